@@ -1,7 +1,10 @@
 //! Random numbers of the world: one ChaCha stream per purpose, integers only.
 
+use std::time::Duration;
+
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use villein_core::time::nanos;
 
 /// The purpose of a random number. Each has its own stream, so that a new draw for one does not
 /// shift the others.
@@ -55,6 +58,11 @@ impl Draw {
     pub(crate) fn below(&mut self, count: u64) -> u64 {
         let product = u128::from(self.next()) * u128::from(count);
         (product >> 64) as u64
+    }
+
+    /// Returns a uniform duration below `limit`, in whole nanoseconds.
+    pub(crate) fn duration_below(&mut self, limit: Duration) -> Duration {
+        Duration::from_nanos(self.below(nanos(limit)))
     }
 
     /// Returns `true` with this probability.

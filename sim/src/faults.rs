@@ -1,11 +1,34 @@
 //! Counts the injected faults.
 
 use serde_json::{Value, json};
+use villein_core::Time;
 
 use crate::units::join;
 
 /// Returns how often a fault happened.
 pub type Counter = fn(&Faults) -> u64;
+
+/// A fault that a scenario asks for. A run warns if it never happens.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestedFault {
+    /// The key or the verb that asks for it.
+    pub name: &'static str,
+    /// Its counter.
+    pub count: Counter,
+    /// `true` for the filters of `block`.
+    pub is_filter: bool,
+}
+
+impl RequestedFault {
+    /// Returns a fault that is not a filter.
+    pub(crate) const fn new(name: &'static str, count: Counter) -> Self {
+        Self {
+            name,
+            count,
+            is_filter: false,
+        }
+    }
+}
 
 /// Declares the counters once. The report uses the field names.
 macro_rules! counters {
@@ -135,8 +158,8 @@ impl Faults {
     }
 
     /// Returns all counts as one JSON object.
-    pub fn json(&self, t_ns: u64) -> Value {
-        let mut line = json!({ "t_ns": t_ns, "kind": "faults" });
+    pub fn json(&self, at: Time) -> Value {
+        let mut line = json!({ "t_ns": at.as_nanos(), "kind": "faults" });
         for (name, count) in self.list() {
             line[name] = count.into();
         }

@@ -8,13 +8,19 @@
 //! its [`Outcome`](play::Outcome), which is the same on every machine. The nodes run the code of
 //! production. The simulator uses what any driver of the core uses, and the getters.
 //!
-//! The modules below stand in layers: each imports only from those that follow it. A test checks
-//! that.
+//! The modules below are layers: each imports only from those that follow it, which a test checks.
+//! [`search`], [`measure`] and [`replay`] decide what to run, [`report`] formats an outcome, and
+//! [`play`] runs one scenario in a `world`. `commands/` belongs to the binary and uses all of them.
+//!
+//! Instants are the core's [`Time`](villein_core::Time), and spans are [`Duration`]s. The header of
+//! `world/agenda.rs` describes the clocks that a `Time` can belong to.
 //!
 //! All random numbers come from the seed, as integers, with one ChaCha stream for each purpose.
 //! Maps are ordered.
 
 #![deny(clippy::float_arithmetic, clippy::print_stdout)]
+
+use std::time::Duration;
 
 pub mod search;
 
@@ -50,10 +56,10 @@ pub use record::words::printable;
 pub use units::{Chance, Delay, Seconds};
 pub use world::Owed;
 
-/// Reads a time such as `90s` or `1h30m`, in nanoseconds.
+/// Parses a duration such as `90s` or `1h30m`.
 ///
 /// # Errors
 /// Returns the expected form.
-pub fn time(text: &str) -> Result<u64, String> {
-    units::nanos(text)
+pub fn duration(text: &str) -> Result<Duration, String> {
+    units::duration(text)
 }

@@ -1,20 +1,27 @@
-//! Runs a scenario: plays it twice with the same seed and compares the results.
+//! Runs a scenario twice with the same seed, and compares the results.
+//!
+//! The two plays restore their nodes from checkpoints at different times, and must still give the
+//! same digest. If they do not, both are repeated to find the first output that differs. The
+//! functions here differ only in how much they record, which decides how long they take.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::check::Broken;
+use villein_core::Time;
+
+use crate::check::Violation;
 use crate::check::expectations::Unmet;
 use crate::draw::Purpose;
 use crate::faults::Faults;
 use crate::record::history::{History, NODES_MAX};
 use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
-use crate::record::trace::Digest;
+use crate::record::trace::{Digest, Trace};
 use crate::record::words::first_few;
-use crate::scenario::{HostId, Scenario};
-use crate::units::Seconds;
-use crate::world::{Owed, World};
+use crate::scenario::{Scenario, Separation, Warning};
+use crate::units::{SECOND, Seconds};
+use crate::world::network::Links;
+use crate::world::{Owed, Played, World};
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -32,16 +39,16 @@ pub struct Outcome {
     /// The deliveries of user events that the expectation `delivered` has checked.
     pub owed: Owed,
     /// Warnings about steps, faults and settings that had no effect.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// Number of expectations that were met.
     pub met: usize,
-    /// Expectations that were not met, by the time of their mistake.
+    /// Expectations that were not met, by the time of their failure.
     pub unmet: Vec<Unmet>,
-    /// For each expectation, the time in nanoseconds since which what it waits for has held, or at
+    /// For each expectation, the time since which what it waits for has held, or at
     /// which it held too late. `None` if it never did. Empty if such times were not looked for.
-    pub reached: Vec<Option<u64>>,
-    /// The first broken safety rule, with its time in nanoseconds and the node.
-    pub broken: Option<(u64, Option<HostId>, Broken)>,
+    pub reached: Vec<Option<Time>>,
+    /// The first broken safety rule.
+    pub broken: Option<Violation>,
     /// Number of inputs that the nodes processed.
     pub inputs: u64,
     /// The verdict.
@@ -52,9 +59,9 @@ pub struct Outcome {
 #[derive(Clone, Copy, Debug)]
 pub enum Failure<'a> {
     /// The two plays differ after this time.
-    Differs(Seconds),
-    /// A safety rule is broken. The first field is the time in nanoseconds.
-    Broken(u64, &'a Broken),
+    Differs(Time),
+    /// A safety rule is broken.
+    Broken(&'a Violation),
     /// An expectation is not met.
     Unmet(&'a Unmet),
 }
@@ -62,11 +69,11 @@ pub enum Failure<'a> {
 impl fmt::Display for Failure<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Differs(from) => write!(f, "the two runs differ after {from}"),
-            Self::Broken(_, broken) => broken.fmt(f),
-            Self::Unmet(unmet) => match (&unmet.mistake, &unmet.closest_reply) {
-                (Some(mistake), _) => write!(f, "{mistake}; expected {}", unmet.expected),
-                (None, Some((_, reply))) => write!(f, "expected {}; {reply}", unmet.expected),
+            Self::Differs(from) => write!(f, "the two runs differ after {}", Seconds::at(*from)),
+            Self::Broken(violation) => violation.broken.fmt(f),
+            Self::Unmet(unmet) => match (&unmet.excess, &unmet.closest_reply) {
+                (Some(excess), _) => write!(f, "{excess}; expected {}", unmet.expected),
+                (None, Some(reply)) => write!(f, "expected {}; {reply}", unmet.expected),
                 (None, None) => write!(f, "expected {}; {}", unmet.expected, unmet.seen),
             },
         }
@@ -85,7 +92,7 @@ impl Outcome {
             return Some(Failure::Differs(from));
         }
         match &self.broken {
-            Some((at, _, broken)) => Some(Failure::Broken(*at, broken)),
+            Some(violation) => Some(Failure::Broken(violation)),
             None => self.unmet.first().map(Failure::Unmet),
         }
     }
@@ -101,7 +108,7 @@ pub enum Verdict {
     /// The two plays differ, so the run is not deterministic.
     Differs {
         /// The last whole second, since the world began, at which both plays were still equal.
-        from: Seconds,
+        from: Time,
         /// The first output that differs, from each play.
         first: Option<(String, String)>,
     },
@@ -123,9 +130,8 @@ impl Verdict {
 /// The plays restore nodes from their own checkpoints at different times. Equal digests thus also
 /// show that a restored node behaves exactly as the original would.
 ///
-/// Calls `progress` after each simulated second with the number of the play (0 or 1) and the time
-/// in nanoseconds.
-pub fn play_twice(scenario: &Scenario, seed: u64, progress: &dyn Fn(u8, u64)) -> Outcome {
+/// Calls `progress` after each simulated second with the number of the play (0 or 1) and the time.
+pub fn play_twice(scenario: &Scenario, seed: u64, progress: &dyn Fn(u8, Time)) -> Outcome {
     run(
         scenario,
         [seed; 2],
@@ -151,7 +157,7 @@ pub fn play_recorded(
     scenario: &Scenario,
     seed: u64,
     records: Records<'_>,
-    progress: &dyn Fn(u8, u64),
+    progress: &dyn Fn(u8, Time),
 ) -> Outcome {
     run(
         scenario,
@@ -206,7 +212,7 @@ enum Detail<'a> {
     Verdict,
     /// The times at which expectations come true.
     Times,
-    /// The causes of reports, the timeline around a late mistake, and these records.
+    /// The causes of reports, the timeline around a late failure, and these records.
     Full(Records<'a>),
 }
 
@@ -219,66 +225,27 @@ fn run(
     seeds: [u64; 2],
     plays: u8,
     detail: Detail<'_>,
-    progress: &dyn Fn(u8, u64),
+    progress: &dyn Fn(u8, Time),
 ) -> Outcome {
-    let restores = [Purpose::RestoreFirst, Purpose::RestoreSecond];
-    let is_quick = matches!(detail, Detail::Quick);
-    let is_timed = matches!(detail, Detail::Times | Detail::Full(_))
-        && scenario.nodes.len() <= TIMED_NODES_MAX;
-    let (explains, records) = match detail {
-        Detail::Full(records) => (scenario.nodes.len() <= NODES_MAX, records),
-        Detail::Quick | Detail::Verdict | Detail::Times => (false, Records::default()),
-    };
-    let mut world = World::new(scenario, seeds[0], restores[0], None, records.history);
-    world.observer.record_to(records.tapes);
-    if explains {
-        world.network.keep_trail();
-        world.observer.follow_timeline();
-    }
-    if is_quick {
-        world.hosts.restore_rarely();
-    }
-    if is_timed {
-        world.observer.time();
-    }
-    let played = world.play(records.entries, &|now| progress(0, now));
-    let again = |place: usize, window, tick: &dyn Fn(u64)| {
-        let world = World::new(scenario, seeds[place], restores[place], window, None);
-        world.play(None, tick).seen.trace
-    };
+    let played = first_play(scenario, seeds[0], detail, &|now| progress(0, now));
     let mut seen = played.seen;
     seen.unmet.sort_by_key(|unmet| unmet.at);
-    let mut verdict = match (&seen.broken, &seen.unmet[..]) {
-        (None, []) => Verdict::AsExpected,
-        _ => Verdict::Failed,
+    let mut verdict = if seen.violation.is_none() && seen.unmet.is_empty() {
+        Verdict::AsExpected
+    } else {
+        Verdict::Failed
     };
-    if plays == 2 {
-        let (trace, second) = (&seen.trace, again(1, None, &|now| progress(1, now)));
-        if trace.digest() != second.digest() {
-            let from = trace.parting(&second);
-            let window = Some((from.0, from.0.saturating_add(1_000_000_001)));
-            let [one, other] = [0, 1].map(|place| again(place, window, &|_| {}));
-            let first = one.first_difference(&other);
-            let first = first.map(|(one, other)| (one.to_owned(), other.to_owned()));
-            verdict = Verdict::Differs { from, first };
-        }
+    if plays == 2
+        && let Some(differs) = second_play(scenario, seeds, &seen.trace, &|now| progress(1, now))
+    {
+        verdict = differs;
     }
     let mut warnings = played.warnings;
-    warnings.extend(scenario.silent(&played.faults));
+    warnings.extend(scenario.missing_faults(&played.faults));
     warnings.extend(scenario.idle_settings());
     warnings.extend(scenario.doubtful_names());
-    // `plug` does not end a cut, and `heal` plugs nobody in.
     if !seen.unmet.is_empty() {
-        for (step, how) in [("plug", "unplugged"), ("heal", "partitioned")] {
-            let hosts = scenario.hosts();
-            let apart = hosts.filter(|&host| played.links.apart_until(host) == Some(step));
-            let apart = first_few(apart.map(|host| scenario.name(host)));
-            if !apart.is_empty() {
-                warnings.push(format!(
-                    "warning: still {how} at the end: {apart}; add a `{step}` step if that is not intended"
-                ));
-            }
-        }
+        warnings.extend(still_apart(scenario, &played.links));
     }
     Outcome {
         seed: seeds[0],
@@ -291,10 +258,82 @@ fn run(
         met: seen.met,
         unmet: seen.unmet,
         reached: seen.reached,
-        broken: seen.broken,
+        broken: seen.violation,
         inputs: played.inputs,
         verdict,
     }
+}
+
+fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(Time)) -> Played {
+    let nodes = scenario.nodes.len();
+    let is_quick = matches!(detail, Detail::Quick);
+    let is_timed = matches!(detail, Detail::Times | Detail::Full(_)) && nodes <= TIMED_NODES_MAX;
+    let explains = matches!(detail, Detail::Full(_)) && nodes <= NODES_MAX;
+    let records = match detail {
+        Detail::Full(records) => records,
+        Detail::Quick | Detail::Verdict | Detail::Times => Records::default(),
+    };
+    let mut world = World::new(scenario, seed, Purpose::RestoreFirst, None, records.history);
+    world.observer.record_to(records.tapes);
+    if explains {
+        world.network.keep_trail();
+        world.observer.follow_timeline();
+    }
+    if is_quick {
+        world.hosts.restore_rarely();
+    }
+    if is_timed {
+        world.observer.start_timing();
+    }
+    world.play(records.entries, tick)
+}
+
+/// Plays with the second seed. Returns the verdict if the outputs differ from those of `first`.
+fn second_play(
+    scenario: &Scenario,
+    seeds: [u64; 2],
+    first: &Trace,
+    tick: &dyn Fn(Time),
+) -> Option<Verdict> {
+    let trace = |seed, restores, window, tick: &dyn Fn(Time)| {
+        World::new(scenario, seed, restores, window, None)
+            .play(None, tick)
+            .seen
+            .trace
+    };
+    let second = trace(seeds[1], Purpose::RestoreSecond, None, tick);
+    if first.digest() == second.digest() {
+        return None;
+    }
+    let from = first.last_equal_second(&second);
+    let window = from..(from + SECOND).next();
+    let one = trace(
+        seeds[0],
+        Purpose::RestoreFirst,
+        Some(window.clone()),
+        &|_| {},
+    );
+    let other = trace(seeds[1], Purpose::RestoreSecond, Some(window), &|_| {});
+    let first = one
+        .first_difference(&other)
+        .map(|(one, other)| (one.to_owned(), other.to_owned()));
+    Some(Verdict::Differs { from, first })
+}
+
+/// Warns about hosts that are still apart at the end. That is easily overlooked, because `plug` does
+/// not end a cut, and `heal` plugs nobody in.
+fn still_apart(scenario: &Scenario, links: &Links) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for separation in [Separation::Unplugged, Separation::Partitioned] {
+        let apart = scenario
+            .hosts()
+            .filter(|&host| links.separation(host) == Some(separation));
+        let hosts = first_few(apart.map(|host| scenario.name(host)));
+        if !hosts.is_empty() {
+            warnings.push(Warning::StillApart { separation, hosts });
+        }
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -1,13 +1,48 @@
 //! Times, probabilities and delays as a scenario writes them. All arithmetic uses integers.
 
 use std::fmt;
+use std::time::Duration;
+
+use villein_core::Time;
+use villein_core::time::nanos;
 
 use crate::draw::Draw;
 
-/// A millisecond in nanoseconds.
-pub(crate) const MILLISECOND: u64 = 1_000_000;
-/// A second in nanoseconds.
-pub(crate) const SECOND: u64 = 1_000 * MILLISECOND;
+/// A millisecond.
+pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
+/// A second.
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+
+/// Operations on a [`Time`] that only the simulator needs.
+pub(crate) trait TimeExt {
+    /// Returns the time that has passed since the origin of its clock.
+    fn since_start(self) -> Duration;
+
+    /// Returns the time that is `duration` earlier, or the origin if there is none.
+    fn earlier_by(self, duration: Duration) -> Self;
+
+    /// Returns the milliseconds since the origin, rounded down.
+    fn whole_millis(self) -> u64;
+}
+
+impl TimeExt for Time {
+    fn since_start(self) -> Duration {
+        self.since(Self::ZERO)
+    }
+
+    fn earlier_by(self, duration: Duration) -> Self {
+        Self::from_nanos(self.as_nanos().saturating_sub(nanos(duration)))
+    }
+
+    fn whole_millis(self) -> u64 {
+        millis(self.since_start())
+    }
+}
+
+/// Returns the milliseconds of a duration, rounded down.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
 
 /// Returns the texts of the items with a separator between them.
 pub(crate) fn join(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {
@@ -15,16 +50,20 @@ pub(crate) fn join(items: impl IntoIterator<Item: ToString>, separator: &str) ->
     texts.join(separator)
 }
 
-/// Parses a duration such as `90s`, `1.5s`, `250ms`, `1m30s` or `2h`. Returns nanoseconds.
+/// Parses a duration such as `90s`, `1.5s`, `250ms`, `1m30s` or `2h`.
 ///
 /// # Errors
 /// Returns a message with valid examples.
-pub(crate) fn nanos(text: &str) -> Result<u64, String> {
-    let is_unsigned = |_: &i64| !text.starts_with(['+', '-']);
-    let nanos = signed_nanos(text).ok().filter(is_unsigned);
-    nanos
-        .map(i64::unsigned_abs)
-        .ok_or_else(|| invalid_time(text))
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    if text.starts_with(['+', '-']) {
+        return Err(invalid_time(text));
+    }
+    Ok(Duration::from_nanos(signed_nanos(text)?.unsigned_abs()))
+}
+
+/// Parses a time of a scenario, which is written as the duration since its start.
+pub(crate) fn time(text: &str) -> Result<Time, String> {
+    Ok(Time::ZERO + duration(text)?)
 }
 
 /// Parses a duration that may begin with `+` or `-`. Returns nanoseconds.
@@ -77,6 +116,11 @@ impl Chance {
         self.0 > 0
     }
 
+    /// Returns the probability in percent, rounded down.
+    pub(crate) const fn percent(self) -> u32 {
+        self.0 / 10_000
+    }
+
     /// Returns `true` with this probability. Draws no random number if the probability is 0.
     pub(crate) fn happens(self, draw: &mut Draw) -> bool {
         self.is_possible() && draw.below(1_000_000) < u64::from(self.0)
@@ -90,17 +134,17 @@ impl fmt::Display for Chance {
     }
 }
 
-/// A distribution of delays, in nanoseconds.
+/// A distribution of delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delay {
     /// A constant delay: `20ms`.
-    Fixed(u64),
+    Fixed(Duration),
     /// Uniform between two values, both included: `1ms..5ms`.
-    Uniform(u64, u64),
+    Uniform(Duration, Duration),
     /// Normal with a mean and a standard deviation, never below zero: `20ms~5ms`.
-    Bell(u64, u64),
+    Normal(Duration, Duration),
     /// A minimum plus an exponential tail with the given mean: `20ms+5ms`.
-    Tail(u64, u64),
+    Exponential(Duration, Duration),
 }
 
 impl Delay {
@@ -114,9 +158,10 @@ impl Delay {
                 "invalid delay \"{text}\": expected \"20ms\", \"1ms..5ms\" (uniform), \"20ms~5ms\" (normal) or \"20ms+5ms\" (exponential)"
             )
         };
-        let time = |text| nanos(text).map_err(wrong);
+        let time = |text| duration(text).map_err(wrong);
         if let Some((low, high)) = text.split_once("..") {
-            let (low, high) = (time(low)?, time(high)?);
+            let low = time(low)?;
+            let high = time(high)?;
             if low > high {
                 return Err(format!(
                     "invalid delay \"{text}\": the minimum exceeds the maximum"
@@ -124,32 +169,34 @@ impl Delay {
             }
             Ok(Self::Uniform(low, high))
         } else if let Some((middle, deviation)) = text.split_once('~') {
-            Ok(Self::Bell(time(middle)?, time(deviation)?))
+            Ok(Self::Normal(time(middle)?, time(deviation)?))
         } else if let Some((least, mean)) = text.split_once('+') {
-            Ok(Self::Tail(time(least)?, time(mean)?))
+            Ok(Self::Exponential(time(least)?, time(mean)?))
         } else {
             time(text).map(Self::Fixed)
         }
     }
 
-    /// Returns a delay that is practically never exceeded, in nanoseconds. Only one tail in 32,768
-    /// is longer.
-    pub(crate) const fn longest(self) -> u64 {
+    /// Returns a delay that is practically never exceeded. Only one exponential tail in 32,768 is
+    /// longer.
+    pub(crate) fn longest(self) -> Duration {
         match self {
-            Self::Fixed(nanos) => nanos,
+            Self::Fixed(delay) => delay,
             Self::Uniform(_, high) => high,
-            Self::Bell(middle, deviation) => middle.saturating_add(deviation.saturating_mul(6)),
-            Self::Tail(least, mean) => least.saturating_add(mean.saturating_mul(10)),
+            Self::Normal(mean, deviation) => mean + deviation * 6,
+            Self::Exponential(least, mean) => least + mean * 10,
         }
     }
 
-    /// Draws a delay, in nanoseconds.
-    pub(crate) fn draw(self, draw: &mut Draw) -> u64 {
+    /// Draws a delay.
+    pub(crate) fn draw(self, draw: &mut Draw) -> Duration {
         match self {
-            Self::Fixed(nanos) => nanos,
-            Self::Uniform(low, high) => low + draw.below((high - low).saturating_add(1)),
-            Self::Bell(middle, deviation) => bell(middle, deviation, draw),
-            Self::Tail(least, mean) => least.saturating_add(tail(mean, draw)),
+            Self::Fixed(delay) => delay,
+            Self::Uniform(low, high) => {
+                low + draw.duration_below(high - low + Duration::from_nanos(1))
+            }
+            Self::Normal(mean, deviation) => normal(mean, deviation, draw),
+            Self::Exponential(least, mean) => least + exponential(mean, draw),
         }
     }
 }
@@ -158,21 +205,21 @@ impl Delay {
 impl fmt::Display for Delay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (one, sign, other) = match *self {
-            Self::Fixed(nanos) => return Length(nanos).fmt(f),
+            Self::Fixed(delay) => return Length(delay).fmt(f),
             Self::Uniform(low, high) => (low, "..", high),
-            Self::Bell(middle, deviation) => (middle, "~", deviation),
-            Self::Tail(least, mean) => (least, "+", mean),
+            Self::Normal(middle, deviation) => (middle, "~", deviation),
+            Self::Exponential(least, mean) => (least, "+", mean),
         };
         write!(f, "{}{sign}{}", Length(one), Length(other))
     }
 }
 
-/// A time in nanoseconds, shown in milliseconds with two decimals at most.
-pub(crate) struct Length(pub(crate) u64);
+/// A duration, shown in milliseconds with two decimals at most.
+pub(crate) struct Length(pub(crate) Duration);
 
 impl fmt::Display for Length {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}ms", fraction(self.0 / 10_000, 2))
+        write!(f, "{}ms", fraction(nanos(self.0) / 10_000, 2))
     }
 }
 
@@ -185,44 +232,59 @@ fn fraction(number: u64, places: usize) -> String {
 
 /// Draws from an approximate normal distribution. The sum of twelve uniform numbers between 0 and 1
 /// has a standard deviation of 1 and is accurate within three deviations.
-fn bell(middle: u64, deviation: u64, draw: &mut Draw) -> u64 {
+fn normal(mean: Duration, deviation: Duration, draw: &mut Draw) -> Duration {
     let sum: i128 = (0..6)
         .map(|_| {
             let pair = draw.next();
             i128::from(pair & 0xffff_ffff) + i128::from(pair >> 32)
         })
         .sum();
-    let offset = (sum - (6_i128 << 32)) * i128::from(deviation) / (1_i128 << 32);
-    u64::try_from(i128::from(middle) + offset).unwrap_or(0)
+    let offset = (sum - (6_i128 << 32)) * i128::from(nanos(deviation)) / (1_i128 << 32);
+    Duration::from_nanos(u64::try_from(i128::from(nanos(mean)) + offset).unwrap_or(0))
 }
 
 /// Draws from an approximate exponential distribution. The number of heads in a row plus a uniform
 /// fraction has a mean of 1.5, so the sum is scaled by 2/3.
-fn tail(mean: u64, draw: &mut Draw) -> u64 {
+fn exponential(mean: Duration, draw: &mut Draw) -> Duration {
     let heads = u128::from(draw.next().trailing_ones());
     let fraction = u128::from(draw.next());
     let value = ((heads << 64) + fraction) / 3 * 2;
-    u64::try_from(((value >> 32) * u128::from(mean)) >> 32).unwrap_or(u64::MAX)
+    let scaled = ((value >> 32) * mean.as_nanos()) >> 32;
+    Duration::from_nanos(u64::try_from(scaled).unwrap_or(u64::MAX))
 }
 
-/// A time since the start, shown in seconds with two decimals: `12.34s`.
+/// A duration, shown in seconds with two decimals: `12.34s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seconds(pub u64);
+pub struct Seconds(pub Duration);
+
+impl Seconds {
+    /// Shows a time as the duration since the start.
+    pub fn at(time: Time) -> Self {
+        Self(time.since_start())
+    }
+}
 
 impl fmt::Display for Seconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hundredths = self.0 / 10_000_000;
+        let hundredths = millis(self.0) / 10;
         f.pad(&format!("{}.{:02}s", hundredths / 100, hundredths % 100))
     }
 }
 
-/// A time in nanoseconds, shown as a scenario writes it, to a tenth of a second: `1h2m3.4s`.
+/// A duration, shown as a scenario writes it, to a tenth of a second: `1h2m3.4s`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Span(pub(crate) u64);
+pub(crate) struct Span(pub(crate) Duration);
+
+impl Span {
+    /// Shows a time as the duration since the start.
+    pub(crate) fn at(time: Time) -> Self {
+        Self(time.since_start())
+    }
+}
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tenths = (self.0 + 50 * MILLISECOND) / (100 * MILLISECOND);
+        let tenths = (millis(self.0) + 50) / 100;
         for (count, unit) in [(tenths / 36_000, 'h'), (tenths / 600 % 60, 'm')] {
             if count > 0 {
                 write!(f, "{count}{unit}")?;
@@ -240,24 +302,21 @@ impl fmt::Display for Span {
 pub(crate) enum Clock {
     /// As [`Seconds`] since the start.
     Run,
-    /// As the time of day in UTC. The start is at these nanoseconds of Unix time.
-    Wall(u64),
+    /// As the time of day in UTC. The start is at this Unix time.
+    Wall(Time),
 }
 
 impl Clock {
     /// Returns the text for a time since the start.
-    pub(crate) fn show(self, at: u64) -> String {
+    pub(crate) fn show(self, at: Time) -> String {
         let Self::Wall(start) = self else {
-            return Seconds(at).to_string();
+            return Seconds::at(at).to_string();
         };
-        let hundredths = start.saturating_add(at) / (10 * MILLISECOND);
-        let part = |unit: u64, count: u64| hundredths / unit % count;
-        let (hour, minute) = (part(360_000, 24), part(6_000, 60));
-        format!(
-            "{hour:02}:{minute:02}:{:02}.{:02}",
-            part(100, 60),
-            part(1, 100)
-        )
+        let hundredths = (start + at.since_start()).whole_millis() / 10;
+        let hour = hundredths / 360_000 % 24;
+        let minute = hundredths / 6_000 % 60;
+        let second = hundredths / 100 % 60;
+        format!("{hour:02}:{minute:02}:{second:02}.{:02}", hundredths % 100)
     }
 }
 
@@ -275,10 +334,10 @@ mod tests {
             ("1m30s", Ok(90_000_000_000)),
             ("0.1us", Ok(100)),
         ] {
-            assert_eq!(nanos(text), want, "{text}");
+            assert_eq!(duration(text).map(nanos), want, "{text}");
         }
         for text in ["", "5", "s", "5 s", "-1s", "1x", "99999999999h"] {
-            assert!(nanos(text).is_err(), "{text}");
+            assert!(duration(text).is_err(), "{text}");
         }
     }
 
@@ -287,7 +346,7 @@ mod tests {
         for text in [
             "0s", "0.1s", "10s", "59.9s", "1m", "30m28.5s", "3h2m", "1h10s",
         ] {
-            assert_eq!(Span(nanos(text).expect(text)).to_string(), text);
+            assert_eq!(Span(duration(text).expect(text)).to_string(), text);
         }
     }
 
@@ -312,7 +371,7 @@ mod tests {
             ("20ms+5ms", 25_000_000, 20_000_000, u64::MAX),
         ] {
             let delay = Delay::read(text).expect(text);
-            let drawn: Vec<u64> = (0..20_000).map(|_| delay.draw(&mut draw)).collect();
+            let drawn: Vec<u64> = (0..20_000).map(|_| nanos(delay.draw(&mut draw))).collect();
             assert!(
                 drawn.iter().all(|nanos| (least..=most).contains(nanos)),
                 "{text}"

@@ -12,7 +12,8 @@ pub(crate) fn work<J, R>(
     one: impl Fn(J) -> R + Sync,
     take: impl FnMut(R) + Send,
 ) {
-    let (jobs, take) = (Mutex::new(jobs), Mutex::new(take));
+    let jobs = Mutex::new(jobs);
+    let take = Mutex::new(take);
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
@@ -23,7 +24,7 @@ pub(crate) fn work<J, R>(
                     let result = one(job);
                     let mut take = take
                         .lock()
-                        .expect("no thread panics while it takes something in");
+                        .expect("no thread panics while it passes on a result");
                     take(result);
                 }
             });

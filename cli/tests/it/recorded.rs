@@ -118,7 +118,7 @@ fn an_eventful_life_of_three_agents_replays_exactly() {
     let early = life(
         &recorded[1],
         &Plan {
-            until: Some(1_000_000),
+            until: Some(std::time::Duration::from_millis(1)),
             ..Plan::default()
         },
     );

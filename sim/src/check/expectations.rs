@@ -1,15 +1,20 @@
-//! Counts the events that expectations are about while the scenario runs.
+//! Follows the expectations of a scenario while it runs.
+//!
+//! Some expectations are about one moment, and need no preparation. The others are about a window:
+//! they count events in it, or forbid something during it. Each expectation has a [`Watch`] that
+//! collects what happens in its window. `world/verdicts.rs` judges it when its time has come.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 use villein_core::event::{MemberEventKind, UserEvent};
 use villein_core::lamport::LamportTime;
 use villein_core::node::MemberView;
 use villein_core::types::Name;
-use villein_core::{Command, Reply, RequestId};
+use villein_core::{Command, Reply, RequestId, Time};
 
-use crate::record::words::{printable, word};
+use super::Observation;
+use crate::record::words::printable;
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
 
 /// An expectation that is not met.
@@ -19,56 +24,90 @@ pub struct Unmet {
     pub index: usize,
     /// Line of the expectation in the scenario file.
     pub line: usize,
-    /// Time of the verdict or of the first violation, in nanoseconds.
-    pub at: u64,
-    /// The event that first made a count too high: "a reported b as failed".
-    pub mistake: Option<String>,
+    /// Time of the verdict or of the first violation.
+    pub at: Time,
     /// The expected result.
     pub expected: String,
-    /// The observed result.
-    pub seen: String,
-    /// The time and the description of the closest reply at a node that lacks the expected one.
-    pub closest_reply: Option<(u64, String)>,
     /// `true` if something expected did not happen, `false` if something forbidden did.
     pub missing: bool,
+    /// The observed result.
+    pub(crate) seen: Observation,
+    /// The event that first made a count too high.
+    pub(crate) excess: Option<Observation>,
+    /// Set if a node lacks an expected reply, and has another one.
+    pub(crate) closest_reply: Option<ClosestReply>,
+}
+
+impl Unmet {
+    /// Returns the text of the observed result.
+    pub fn seen(&self) -> String {
+        self.seen.to_string()
+    }
+
+    /// Returns the observation that says most about the failure.
+    pub(crate) fn evidence(&self) -> &Observation {
+        self.excess.as_ref().unwrap_or(&self.seen)
+    }
+}
+
+/// The reply of a node that is most similar to an expected one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ClosestReply {
+    pub(crate) at: Time,
+    node: Name,
+    line: String,
+}
+
+impl Display for ClosestReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} got \"{}\"", self.node, self.line)
+    }
+}
+
+/// Something that an expectation does not allow, with the time at which it happened.
+#[derive(Clone)]
+pub(crate) struct Breach {
+    pub(crate) at: Time,
+    pub(crate) seen: Observation,
 }
 
 /// Progress of one expectation.
 pub(crate) struct Watch<'a> {
     expect: &'a Expect,
     /// For each host, `true` if the expectation is about it.
-    is_at: Vec<bool>,
+    covered: Vec<bool>,
+    /// For each host, the number of counted events.
     pub(crate) counts: Vec<u64>,
     /// For each host, `true` if anything could be counted there, for example because a process ran.
-    pub(crate) possible: Vec<bool>,
+    pub(crate) was_possible: Vec<bool>,
     /// For each host, the Lamport time of its last user event.
-    last: Vec<LamportTime>,
-    /// The closest reply at each host, with its time, if the expectation is about replies.
-    pub(crate) replies: BTreeMap<HostId, (u64, String)>,
-    /// The first forbidden event, with its time.
-    pub(crate) spoiled: Option<(u64, String)>,
-    /// The event that first made a count too high, with its time.
-    pub(crate) exceeded: Option<(u64, String)>,
+    last_event: Vec<LamportTime>,
+    /// The closest reply at each host, if the expectation is about replies.
+    pub(crate) closest_replies: BTreeMap<HostId, ClosestReply>,
+    /// The first forbidden status, or the first user event out of order.
+    pub(crate) forbidden: Option<Breach>,
+    /// The event that first made a count too high.
+    pub(crate) excess: Option<Breach>,
     /// Time since which the awaited condition has held, or at which it held too late.
-    pub(crate) reached: Option<u64>,
+    pub(crate) reached: Option<Time>,
     pub(crate) is_judged: bool,
 }
 
 impl<'a> Watch<'a> {
     fn new(expect: &'a Expect, hosts: usize) -> Self {
-        let mut is_at = vec![expect.at.is_none(); hosts];
+        let mut covered = vec![expect.at.is_none(); hosts];
         for host in expect.at.iter().flatten() {
-            is_at[host.index()] = true;
+            covered[host.index()] = true;
         }
         Self {
             expect,
-            is_at,
+            covered,
             counts: vec![0; hosts],
-            possible: vec![false; hosts],
-            last: vec![LamportTime(0); hosts],
-            replies: BTreeMap::new(),
-            spoiled: None,
-            exceeded: None,
+            was_possible: vec![false; hosts],
+            last_event: vec![LamportTime(0); hosts],
+            closest_replies: BTreeMap::new(),
+            forbidden: None,
+            excess: None,
             reached: None,
             is_judged: false,
         }
@@ -76,27 +115,31 @@ impl<'a> Watch<'a> {
 
     /// Returns `true` if events count. Awaited ones do after the verdict too, which shows how late
     /// they are.
-    const fn is_open(&self, now: u64) -> bool {
+    fn is_open(&self, now: Time) -> bool {
         self.expect.from <= now && (now <= self.expect.by || self.expect.what.waits())
     }
 
-    /// Counts an event. `text` describes it, in case it is one too many.
-    fn add(&mut self, now: u64, host: HostId, max: u64, text: impl FnOnce() -> String) {
+    /// Counts an event. `describe` is called only if it is the first one too many.
+    fn add(&mut self, now: Time, host: HostId, max: u64, describe: impl FnOnce() -> Observation) {
         self.counts[host.index()] += 1;
-        if self.counts[host.index()] > max && self.is_at(host) && now <= self.expect.by {
-            self.exceeded.get_or_insert_with(|| (now, text()));
+        if self.counts[host.index()] > max && self.covers(host) && now <= self.expect.by {
+            self.excess.get_or_insert_with(|| Breach {
+                at: now,
+                seen: describe(),
+            });
         }
     }
 
-    fn is_at(&self, host: HostId) -> bool {
-        self.is_at[host.index()]
+    fn covers(&self, host: HostId) -> bool {
+        self.covered[host.index()]
     }
 }
 
-/// Counts events for all expectations and collects the verdicts.
+/// Counts events for all expectations and collects the verdicts. Times are those of the scenario.
 pub(crate) struct Judge<'a> {
+    /// The name of each host.
     pub(crate) names: Vec<Name>,
-    pub(crate) places: BTreeMap<Name, HostId>,
+    pub(crate) hosts_by_name: BTreeMap<Name, HostId>,
     pub(crate) watches: Vec<Watch<'a>>,
     pub(crate) unmet: Vec<Unmet>,
     pub(crate) met: usize,
@@ -110,7 +153,7 @@ impl<'a> Judge<'a> {
         Self {
             watches: scenario.expects.iter().map(watch).collect(),
             names: scenario.names().map(Name::from).collect(),
-            places: scenario.places(),
+            hosts_by_name: scenario.places(),
             unmet: Vec::new(),
             met: 0,
             queries: BTreeMap::new(),
@@ -125,220 +168,276 @@ impl<'a> Judge<'a> {
     }
 
     /// Records that a process runs on a host.
-    pub(crate) fn runs(&mut self, now: u64, host: HostId) {
+    pub(crate) fn on_running(&mut self, now: Time, host: HostId) {
         for watch in open(&mut self.watches, now) {
+            // Replies and ordered events take more than a process.
             let what = &watch.expect.what;
             if what.reply().is_none() && !matches!(what, Expectation::Ordered) {
-                watch.possible[host.index()] = true;
+                watch.was_possible[host.index()] = true;
             }
         }
     }
 
-    /// Counts a member event. `own` is `true` if it is about the node that reports it.
-    pub(crate) fn event(
+    /// Counts a member event. `is_own` is `true` if it is about the node that reports it.
+    pub(crate) fn on_member_event(
         &mut self,
-        now: u64,
+        now: Time,
         host: HostId,
         kind: MemberEventKind,
-        name: &Name,
-        own: bool,
+        member: &Name,
+        is_own: bool,
     ) {
-        let is_one_of = |of: &BTreeSet<HostId>| {
-            self.places
-                .get(name)
-                .is_some_and(|member| of.contains(member))
+        let is_one_of = |hosts: &BTreeSet<HostId>| {
+            self.hosts_by_name
+                .get(member)
+                .is_some_and(|host| hosts.contains(host))
         };
-        let text = || {
-            format!(
-                "{} reported {name} as {}",
-                self.names[host.index()],
-                word(kind)
-            )
-        };
-        count(&mut self.watches, (now, host), text, |what| match what {
-            Counted::Members { kind: its, of } => {
-                *its == kind && of.as_ref().map_or(!own, is_one_of)
-            }
+        let is_counted = |what: &Counted| match what {
+            Counted::Members {
+                kind: wanted,
+                of: Some(of),
+            } => *wanted == kind && is_one_of(of),
+            Counted::Members {
+                kind: wanted,
+                of: None,
+            } => *wanted == kind && !is_own,
             _ => false,
+        };
+        count(&mut self.watches, now, host, is_counted, || {
+            Observation::MemberEvent {
+                node: self.names[host.index()].clone(),
+                member: member.clone(),
+                kind,
+            }
         });
     }
 
-    pub(crate) fn user_event(&mut self, now: u64, host: HostId, event: &UserEvent) {
-        self.heard(now, host, false, &event.name, &event.payload);
-        let name = &self.names[host.index()];
-        for watch in open(&mut self.watches, now)
-            .filter(|watch| matches!(watch.expect.what, Expectation::Ordered))
-        {
+    /// Counts a user event, and checks its order.
+    pub(crate) fn on_user_event(&mut self, now: Time, host: HostId, event: &UserEvent) {
+        self.count_received(now, host, false, &event.name, &event.payload);
+        for watch in open(&mut self.watches, now) {
+            if !matches!(watch.expect.what, Expectation::Ordered) {
+                continue;
+            }
             watch.counts[host.index()] += 1;
-            watch.possible[host.index()] = watch.counts[host.index()] > 1;
-            let before = std::mem::replace(&mut watch.last[host.index()], event.ltime);
-            if watch.is_at(host) && event.ltime < before && watch.spoiled.is_none() {
-                let seen = format!(
-                    "{name} gets an event of time {} after one of time {before}",
-                    event.ltime
-                );
-                watch.spoiled = Some((now, seen));
+            watch.was_possible[host.index()] = watch.counts[host.index()] > 1;
+            let previous = std::mem::replace(&mut watch.last_event[host.index()], event.ltime);
+            if watch.covers(host) && event.ltime < previous && watch.forbidden.is_none() {
+                let seen = Observation::OutOfOrder {
+                    node: self.names[host.index()].clone(),
+                    ltime: event.ltime,
+                    previous,
+                };
+                watch.forbidden = Some(Breach { at: now, seen });
             }
         }
     }
 
-    pub(crate) fn asked(&mut self, now: u64, host: HostId, name: &[u8]) {
-        self.heard(now, host, true, name, &[]);
+    /// Counts a query that a node receives.
+    pub(crate) fn on_query(&mut self, now: Time, host: HostId, name: &[u8]) {
+        self.count_received(now, host, true, name, &[]);
     }
 
-    fn heard(&mut self, now: u64, host: HostId, is_query: bool, is_name: &[u8], is_payload: &[u8]) {
-        let fits = |wanted: &Option<String>, is: &[u8]| {
-            wanted.as_ref().is_none_or(|wanted| wanted.as_bytes() == is)
+    fn count_received(
+        &mut self,
+        now: Time,
+        host: HostId,
+        is_query: bool,
+        name: &[u8],
+        payload: &[u8],
+    ) {
+        let fits = |wanted: &Option<String>, actual: &[u8]| {
+            wanted
+                .as_ref()
+                .is_none_or(|wanted| wanted.as_bytes() == actual)
         };
-        let text = || {
-            let (name, kind) = (
-                String::from_utf8_lossy(is_name),
-                if is_query { "query" } else { "event" },
-            );
-            format!("{} received the {kind} {name}", self.names[host.index()])
+        let is_counted = |what: &Counted| match what {
+            Counted::Received {
+                query,
+                name: wanted_name,
+                payload: wanted_payload,
+            } => *query == is_query && fits(wanted_name, name) && fits(wanted_payload, payload),
+            _ => false,
         };
-        count(&mut self.watches, (now, host), text, |what| {
-            matches!(what, Counted::Received { query, name, payload }
-                if *query == is_query && fits(name, is_name) && fits(payload, is_payload))
+        count(&mut self.watches, now, host, is_counted, || {
+            Observation::Received {
+                node: self.names[host.index()].clone(),
+                is_query,
+                name: String::from_utf8_lossy(name).into_owned(),
+            }
         });
     }
 
     /// Records a command, so that the responses to a query can be counted.
-    pub(crate) fn command(&mut self, host: HostId, id: RequestId, command: &Command) {
+    pub(crate) fn on_command(&mut self, host: HostId, id: RequestId, command: &Command) {
         if let Command::Query(question) = command {
             self.queries.insert((host, id), question.name.clone());
         }
     }
 
     /// Counts a reply if it is a response to a query.
-    pub(crate) fn answer(&mut self, now: u64, host: HostId, id: RequestId, reply: &Reply) {
-        match (reply, self.queries.get(&(host, id))) {
-            (Reply::QueryResponse { from, .. }, Some(query)) => {
-                let text = || format!("{} got a response from {from}", self.names[host.index()]);
-                let is_meant = |what: &_| matches!(what, Counted::Answers(name) if *name.as_bytes() == **query);
-                count(&mut self.watches, (now, host), text, is_meant);
-            }
-            (Reply::QueryDone, _) => _ = self.queries.remove(&(host, id)),
-            _ => {}
-        }
-    }
-
-    pub(crate) fn reply(&mut self, now: u64, host: HostId, line: &str) {
-        for watch in open(&mut self.watches, now) {
-            if let Some(wanted) = watch.expect.what.reply() {
-                watch.possible[host.index()] = true;
-                // The last reply may be that of another command, so prefer the most similar one.
-                let shared = |line: &str| wanted.split(' ').filter(|it| line.contains(it)).count();
-                let known = watch.replies.get(&host);
-                if known.is_none_or(|(_, known)| shared(known) <= shared(line)) {
-                    watch.replies.insert(host, (now, printable(line)));
+    pub(crate) fn on_reply(&mut self, now: Time, host: HostId, id: RequestId, reply: &Reply) {
+        if *reply == Reply::QueryDone {
+            self.queries.remove(&(host, id));
+        } else if let Reply::QueryResponse { from, .. } = reply
+            && let Some(query) = self.queries.get(&(host, id))
+        {
+            let is_counted = |what: &Counted| match what {
+                Counted::Answers(name) => *name.as_bytes() == **query,
+                _ => false,
+            };
+            count(&mut self.watches, now, host, is_counted, || {
+                Observation::Response {
+                    node: self.names[host.index()].clone(),
+                    from: from.clone(),
                 }
-            }
+            });
         }
-        let text = || format!("{} got the reply \"{line}\"", self.names[host.index()]);
-        count(
-            &mut self.watches,
-            (now, host),
-            text,
-            |what| matches!(what, Counted::Replies(text) if line.contains(text)),
-        );
     }
 
-    pub(crate) fn log(&mut self, now: u64, host: HostId, log: &dyn Display) {
-        let text = || format!("{} logged \"{log}\"", self.names[host.index()]);
-        count(&mut self.watches, (now, host), text, |what| match what {
-            Counted::Logs(text) => log.to_string().contains(text),
-            _ => false,
+    /// Counts the line in which the timeline shows a command and its last reply.
+    pub(crate) fn on_reply_line(&mut self, now: Time, host: HostId, line: &str) {
+        let node = &self.names[host.index()];
+        for watch in open(&mut self.watches, now) {
+            let Some(wanted) = watch.expect.what.reply() else {
+                continue;
+            };
+            watch.was_possible[host.index()] = true;
+            // The last reply may be that of another command, so prefer the most similar one.
+            let similarity =
+                |line: &str| wanted.split(' ').filter(|word| line.contains(word)).count();
+            let closest = watch.closest_replies.get(&host);
+            if closest.is_none_or(|closest| similarity(&closest.line) <= similarity(line)) {
+                let reply = ClosestReply {
+                    at: now,
+                    node: node.clone(),
+                    line: printable(line),
+                };
+                watch.closest_replies.insert(host, reply);
+            }
+        }
+        let is_counted =
+            |what: &Counted| matches!(what, Counted::Replies(text) if line.contains(text));
+        count(&mut self.watches, now, host, is_counted, || {
+            Observation::Reply {
+                node: node.clone(),
+                line: line.to_owned(),
+            }
         });
     }
 
-    pub(crate) fn shutdown(&mut self, now: u64, host: HostId) {
-        let text = || format!("{} shut down", self.names[host.index()]);
+    /// Counts a log line. It is formatted only if an expectation is about log lines.
+    pub(crate) fn on_log(&mut self, now: Time, host: HostId, line: &dyn Display) {
+        let is_counted =
+            |what: &Counted| matches!(what, Counted::Logs(text) if line.to_string().contains(text));
+        count(&mut self.watches, now, host, is_counted, || {
+            Observation::Logged {
+                node: self.names[host.index()].clone(),
+                line: line.to_string(),
+            }
+        });
+    }
+
+    /// Records that a node asks to be stopped.
+    pub(crate) fn on_shutdown(&mut self, now: Time, host: HostId) {
+        let describe = || Observation::ShutDown(self.names[host.index()].to_string());
         for watch in open(&mut self.watches, now) {
-            if let Expectation::Shutdown(nodes) = &watch.expect.what {
-                let max = if nodes.contains(&host) { u64::MAX } else { 0 };
-                watch.add(now, host, max, text);
+            if let Expectation::Shutdown(allowed) = &watch.expect.what {
+                let max = if allowed.contains(&host) { u64::MAX } else { 0 };
+                watch.add(now, host, max, describe);
             }
         }
     }
 
-    /// Returns `true` if something has gone wrong, even if its verdict is not due yet.
-    pub(crate) fn has_mistake(&self) -> bool {
-        let is_wrong = |watch: &Watch<'_>| watch.spoiled.is_some() || watch.exceeded.is_some();
-        !self.unmet.is_empty() || self.watches.iter().any(is_wrong)
+    /// Returns `true` if an expectation has failed, even if its verdict is not due yet.
+    pub(crate) fn has_failure(&self) -> bool {
+        let has_failed = |watch: &Watch<'_>| watch.forbidden.is_some() || watch.excess.is_some();
+        !self.unmet.is_empty() || self.watches.iter().any(has_failed)
     }
 
     /// Returns `true` if an open expectation depends on what this node lists now.
-    pub(crate) fn wants_view(&self, now: u64, host: HostId) -> bool {
+    pub(crate) fn wants_view(&self, now: Time, host: HostId) -> bool {
         self.watches.iter().any(|watch| {
-            let never = matches!(watch.expect.what, Expectation::NeverSees(_));
-            never && watch.spoiled.is_none() && watch.is_open(now) && watch.is_at(host)
+            matches!(watch.expect.what, Expectation::NeverSees(_))
+                && watch.forbidden.is_none()
+                && watch.is_open(now)
+                && watch.covers(host)
         })
     }
 
-    /// Checks a node's member list for forbidden statuses.
-    pub(crate) fn view(&mut self, now: u64, host: HostId, members: &[MemberView]) {
-        self.look(now, host, |name, standing| {
-            let place = members.binary_search_by(|member| member.info.name.cmp(name));
-            standing.fits(place.ok().map(|place| &members[place]))
+    /// Checks a node's member list, which is sorted by name, for forbidden statuses.
+    pub(crate) fn view(&mut self, now: Time, host: HostId, members: &[MemberView]) {
+        self.find_forbidden(now, host, |name, standing| {
+            let index = members.binary_search_by(|member| member.info.name.cmp(name));
+            standing.fits(index.ok().map(|index| &members[index]))
         });
     }
 
     /// Checks a node's entry for one member.
     pub(crate) fn view_member(
         &mut self,
-        now: u64,
+        now: Time,
         host: HostId,
         member: &Name,
         entry: Option<&MemberView>,
     ) {
-        self.look(now, host, |name, standing| {
+        self.find_forbidden(now, host, |name, standing| {
             name == member && standing.fits(entry)
         });
     }
 
-    fn look(&mut self, now: u64, host: HostId, fits: impl Fn(&Name, Standing) -> bool) {
-        let names = &self.names;
+    /// Records the first forbidden status of each expectation for which `is_listed_as` holds.
+    fn find_forbidden(
+        &mut self,
+        now: Time,
+        host: HostId,
+        is_listed_as: impl Fn(&Name, Standing) -> bool,
+    ) {
         for watch in open(&mut self.watches, now) {
-            let Expectation::NeverSees(sees) = &watch.expect.what else {
+            let Expectation::NeverSees(forbidden) = &watch.expect.what else {
                 continue;
             };
-            if watch.spoiled.is_some() || !watch.is_at(host) {
+            if watch.forbidden.is_some() || !watch.covers(host) {
                 continue;
             }
-            let bad = sees
-                .iter()
-                .find(|(member, never)| fits(&names[member.index()], *never));
-            watch.spoiled = bad.map(|(member, status)| {
-                let (name, member) = (&names[host.index()], &names[member.index()]);
-                let already = if now == watch.expect.from && now > 0 {
-                    " already"
-                } else {
-                    ""
-                };
-                (now, format!("{name} sees {member} {status}{already}"))
-            });
+            for &(member, standing) in forbidden {
+                let member = &self.names[member.index()];
+                if is_listed_as(member, standing) {
+                    let seen = Observation::ForbiddenStatus {
+                        node: self.names[host.index()].clone(),
+                        member: member.clone(),
+                        standing,
+                        is_from_start: now == watch.expect.from && now > Time::ZERO,
+                    };
+                    watch.forbidden = Some(Breach { at: now, seen });
+                    break;
+                }
+            }
         }
     }
 }
 
-/// Counts something for all open expectations about it.
+/// Counts an event at a host for all open expectations about it.
 fn count(
     watches: &mut [Watch<'_>],
-    (now, host): (u64, HostId),
-    text: impl Fn() -> String,
-    is_meant: impl Fn(&Counted) -> bool,
+    now: Time,
+    host: HostId,
+    is_counted: impl Fn(&Counted) -> bool,
+    describe: impl Fn() -> Observation,
 ) {
     for watch in open(watches, now) {
         if let Expectation::Count { what, max, .. } = &watch.expect.what
-            && is_meant(what)
+            && is_counted(what)
         {
-            watch.add(now, host, *max, &text);
+            watch.add(now, host, *max, &describe);
         }
     }
 }
 
 /// Returns the expectations whose window is open.
-fn open<'w, 'a>(watches: &'w mut [Watch<'a>], now: u64) -> impl Iterator<Item = &'w mut Watch<'a>> {
+fn open<'w, 'a>(
+    watches: &'w mut [Watch<'a>],
+    now: Time,
+) -> impl Iterator<Item = &'w mut Watch<'a>> {
     watches.iter_mut().filter(move |watch| watch.is_open(now))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use villein_core::types::Name;
 
-use super::{Broken, Checkers, rule};
+use super::{Broken, Checkers, require};
 
 /// The number of probe intervals without a fault after which neither of two nodes may report the
 /// other as failed.
@@ -36,7 +36,7 @@ impl Checkers {
         probe_interval: Duration,
     ) -> Result<(), Broken> {
         let allowed = probe_interval.saturating_mul(UNDISTURBED_PROBES);
-        rule(
+        require(
             reach.directly < allowed,
             "a healthy, reachable member does not fail",
             || {
@@ -46,7 +46,7 @@ impl Checkers {
             },
         )?;
         let allowed = probe_interval.saturating_mul(UNDISTURBED_PROBES_OF_OTHERS);
-        rule(
+        require(
             reach.through_others < allowed,
             "a member that others reach does not fail",
             || {

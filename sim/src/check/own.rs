@@ -1,5 +1,7 @@
 //! Rules for a node's own state, its datagrams and its files.
 
+use std::time::Duration;
+
 use villein_core::Time;
 use villein_core::command::Reply;
 use villein_core::coordinate::Coordinate;
@@ -8,24 +10,69 @@ use villein_core::lamport::LamportTime;
 use villein_core::node::{MemberView, Stats};
 use villein_core::types::{Name, Tags};
 
-use super::{Broken, Checkers, Life, rule};
+use super::{Broken, Checkers, require};
 use crate::scenario::HostId;
 
-/// The three Lamport clocks of a node: for members, user events and queries.
+/// The three Lamport clocks of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Clocks {
-    now: [LamportTime; 3],
-    /// The highest times of a received user event and a received query.
-    pub(super) heard: [LamportTime; 2],
+    member: Clock,
+    pub(super) event: Clock,
+    pub(super) query: Clock,
+}
+
+/// What is known of one Lamport clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Clock {
+    /// Its value after the last checked input.
+    value: LamportTime,
+    /// The highest time of a received message. It stays zero for the clock of members.
+    newest_received: LamportTime,
+}
+
+impl Clock {
+    pub(super) fn on_received(&mut self, ltime: LamportTime) {
+        self.newest_received = self.newest_received.max(ltime);
+    }
+
+    /// Takes a new value, which must not be lower.
+    fn advance(&mut self, name: &str, now: LamportTime) -> Result<(), Broken> {
+        let before = std::mem::replace(&mut self.value, now);
+        require(now >= before, "a Lamport clock never goes back", || {
+            format!("the {name} clock from {before} to {now}")
+        })
+    }
+
+    /// Checks that the clock has moved past all received messages.
+    fn check_ahead(self, name: &str) -> Result<(), Broken> {
+        let Self {
+            value,
+            newest_received,
+        } = self;
+        let is_ahead = newest_received < value || newest_received == LamportTime(0);
+        require(is_ahead, "what was heard is in the past", || {
+            format!("{name} of time {newest_received}, the clock shows {value}")
+        })
+    }
+}
+
+impl Clocks {
+    fn advance(&mut self, stats: &Stats) -> Result<(), Broken> {
+        self.member.advance("member", stats.member_time)?;
+        self.event.advance("event", stats.event_time)?;
+        self.query.advance("query", stats.query_time)?;
+        self.event.check_ahead("event")?;
+        self.query.check_ahead("query")
+    }
 }
 
 /// Minimum time for which a member that is gone is remembered.
 #[derive(Clone, Copy, Debug)]
 pub struct Remembered {
     /// For failed members.
-    pub failed: std::time::Duration,
+    pub failed: Duration,
     /// For members that left.
-    pub left: std::time::Duration,
+    pub left: Duration,
 }
 
 impl Checkers {
@@ -52,16 +99,16 @@ impl Checkers {
         keys: Option<usize>,
         coordinate: Option<&Coordinate>,
     ) -> Result<(), Broken> {
-        clocks(&mut self.lives[host.index()], stats)?;
-        rule(
+        self.processes[host.index()].clocks.advance(stats)?;
+        require(
             !matches!(status, Status::Failed | Status::None),
             "a node knows itself",
             || format!("it is {status} to itself"),
         )?;
-        rule(keys != Some(0), "an encrypted node has a key", || {
+        require(keys != Some(0), "an encrypted node has a key", || {
             "its keyring is empty".to_owned()
         })?;
-        rule(
+        require(
             coordinate.is_none_or(Coordinate::is_valid),
             "a coordinate is finite",
             || format!("{coordinate:?}"),
@@ -70,7 +117,7 @@ impl Checkers {
 
     /// Checks the size of a sent datagram.
     pub fn datagram(&self, bytes: usize, most: usize) -> Result<(), Broken> {
-        rule(
+        require(
             bytes <= most,
             "no datagram is larger than a packet may be",
             || format!("{bytes} bytes of at most {most}"),
@@ -85,47 +132,28 @@ impl Checkers {
         name: &Name,
         remembered: Remembered,
     ) -> Result<(), Broken> {
-        let Some((seen, since)) = self.lives[host.index()].seen(name, 0) else {
+        let Some(listed) = self.processes[host.index()].listing.find(name, 0) else {
             return Ok(());
         };
-        let long = match seen.info.status {
+        let status = listed.member.info.status;
+        let timeout = match status {
             Status::Failed => remembered.failed,
             Status::Left => remembered.left,
             Status::Alive | Status::Leaving | Status::None => return Ok(()),
         };
-        let (status, since) = (seen.info.status, at.since(since));
-        rule(
-            since >= long,
+        let gone_for = at.since(listed.status_since);
+        require(
+            gone_for >= timeout,
             "a member that is gone is remembered long enough",
-            || format!("{name}, {status} for {since:?}, is forgotten before {long:?}"),
+            || format!("{name}, {status} for {gone_for:?}, is forgotten before {timeout:?}"),
         )
     }
 
     /// Checks that acknowledged tags are on the disk. `kept` holds the tags on the disk.
     pub fn tags_set(&self, reply: &Reply, own: &Tags, kept: Option<&Tags>) -> Result<(), Broken> {
         let is_kept = *reply != Reply::TagsSet || kept.is_none_or(|kept| kept == own);
-        rule(is_kept, "acknowledged tags are on the disk", || {
+        require(is_kept, "acknowledged tags are on the disk", || {
             format!("{kept:?} on the disk, {own:?} announced")
         })
     }
-}
-
-fn clocks(life: &mut Life, stats: &Stats) -> Result<(), Broken> {
-    let now = [stats.member_time, stats.event_time, stats.query_time];
-    let before = std::mem::replace(&mut life.clocks.now, now);
-    for (clock, what) in ["member", "event", "query"].iter().enumerate() {
-        let (before, now) = (before[clock], now[clock]);
-        rule(now >= before, "a Lamport clock never goes back", || {
-            format!("the {what} clock from {before} to {now}")
-        })?;
-    }
-    let [event, query] = life.clocks.heard;
-    for (what, heard, now) in [("event", event, now[1]), ("query", query, now[2])] {
-        rule(
-            heard < now || heard == LamportTime(0),
-            "what was heard is in the past",
-            || format!("{what} of time {heard}, the clock shows {now}"),
-        )?;
-    }
-    Ok(())
 }

@@ -1,6 +1,12 @@
-//! The guarantees of a run: at most one start per member, none on a member that was reported as not
-//! started or after the error limit, the size of the batch, no `ok` that the handlers have not
-//! earned, and one result for each member. Times are those of the asker.
+//! The guarantees of `serf run`:
+//!
+//! - A handler starts at most once per member, and never on one that is reported as not started.
+//! - No member is confirmed after the error limit, or beyond the size of the batch.
+//! - A member is `ok` only if its handler has earned that.
+//! - Each selected member has exactly one result.
+//!
+//! The rules compare what the asker reports with what has really happened to the handlers, which
+//! the world knows (`world/handlers.rs`). Times are those of the asker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +14,7 @@ use std::time::Duration;
 use villein_core::phrases::NotAlive;
 use villein_core::{Name, Run, RunId, RunResult, RunStatus, Time};
 
-use super::Broken;
+use super::{Broken, broken, require};
 
 /// Smaller outputs arrive together with the status.
 const FETCHED_BYTES_MIN: usize = 256;
@@ -19,8 +25,10 @@ pub(crate) struct RunRules {
     runs: BTreeMap<RunId, History>,
 }
 
+/// What is known of one run.
 #[derive(Default)]
 struct History {
+    /// The number of members that may run at the same time.
     batch: usize,
     pause: Duration,
     awaits_restart: bool,
@@ -32,9 +40,10 @@ struct History {
     /// The members whose handler really runs, with the time at which it times out.
     busy: BTreeMap<Name, Time>,
     /// The selected members, with their results.
-    members: BTreeMap<Name, Option<RunStatus>>,
+    results: BTreeMap<Name, Option<RunStatus>>,
     /// The members that were confirmed and have no result yet.
     running: BTreeSet<Name>,
+    /// The members on which a handler has really started.
     started: BTreeSet<Name>,
 }
 
@@ -43,44 +52,44 @@ struct History {
 pub(crate) struct Truth {
     /// The handler has run to its end, and exited with 0.
     pub(crate) has_succeeded: bool,
+    /// The agent has stopped or begun to leave, and has not simply crashed.
     pub(crate) has_stopped_in_order: bool,
     pub(crate) has_restarted: bool,
-}
-
-fn check(holds: bool, rule: &'static str, seen: impl FnOnce() -> String) -> Result<(), Broken> {
-    holds
-        .then_some(())
-        .ok_or_else(|| Broken { rule, seen: seen() })
 }
 
 impl History {
     /// Checks that the status of a member agrees with whether it has started.
     fn agrees(&self, name: &Name) -> Result<(), Broken> {
-        let status = self.members.get(name).copied().flatten();
-        let never = matches!(
-            status,
-            Some(RunStatus::Unreachable | RunStatus::Skipped | RunStatus::NoHandler)
-        );
-        let rule = "a run never starts on a member that is reported as not started";
-        check(!(never && self.started.contains(name)), rule, || {
-            format!(
-                "{name} has started, and is reported as {}",
-                status.map_or("", RunStatus::as_str)
-            )
-        })
+        match self.results.get(name) {
+            Some(Some(
+                status @ (RunStatus::Unreachable | RunStatus::Skipped | RunStatus::NoHandler),
+            )) if self.started.contains(name) => broken(
+                "a run never starts on a member that is reported as not started",
+                format!("{name} has started, and is reported as {}", status.as_str()),
+            ),
+            _ => Ok(()),
+        }
     }
 }
 
 impl RunRules {
+    /// Records the start of a run on these members.
     pub(crate) fn selected(&mut self, id: RunId, members: &[Name], run: &Run, now: Time) {
         let history = self.runs.entry(id).or_default();
         let all = members.len();
         history.batch = run.batch_size(all).unwrap_or(all);
-        history.errors_left = Some(run.batch.map_or(all, |_| run.max_errors.of(all)));
-        (history.pause, history.began) = (run.pause, Some(now));
+        // Without a batch, all members start at once, so the error limit has nothing to stop.
+        let errors_max = if run.batch.is_some() {
+            run.max_errors.of(all)
+        } else {
+            all
+        };
+        history.errors_left = Some(errors_max);
+        history.pause = run.pause;
+        history.began = Some(now);
         history.awaits_restart = run.wait_for_restart.is_some();
         history
-            .members
+            .results
             .extend(members.iter().map(|name| (name.clone(), None)));
     }
 
@@ -88,13 +97,14 @@ impl RunRules {
     pub(crate) fn confirmed(&mut self, id: RunId, name: &Name, now: Time) -> Result<(), Broken> {
         let history = self.runs.entry(id).or_default();
         let rule = "a run confirms no member after its error limit";
-        check(history.errors_left.is_some(), rule, || {
+        require(history.errors_left.is_some(), rule, || {
             format!("{name} is confirmed")
         })?;
         history.running.insert(name.clone());
         history.pausing.retain(|&until| until > now);
-        let (taken, batch) = (history.running.len() + history.pausing.len(), history.batch);
-        check(taken <= batch, "a run keeps to its batch", || {
+        let taken = history.running.len() + history.pausing.len();
+        let batch = history.batch;
+        require(taken <= batch, "a run keeps to its batch", || {
             format!("{taken} members hold a slot in a batch of {batch}")
         })
     }
@@ -115,9 +125,10 @@ impl RunRules {
         let history = self.runs.entry(id).or_default();
         history.busy.retain(|_, &mut timeout| timeout > now);
         history.busy.insert(name.clone(), now + allowed);
-        let (busy, batch) = (history.busy.len(), history.batch);
+        let busy = history.busy.len();
+        let batch = history.batch;
         let rule = "no more handlers than the batch run within their timeout";
-        check(busy <= batch, rule, || {
+        require(busy <= batch, rule, || {
             format!("{busy} run in a batch of {batch} once {name} starts")
         })
     }
@@ -137,26 +148,27 @@ impl RunRules {
         let history = self.runs.entry(id).or_default();
         let awaits_restart = history.awaits_restart;
         let rule = "a member that has to restart is ok only with a new process";
-        check(!awaits_restart || truth.has_restarted, rule, || {
+        require(!awaits_restart || truth.has_restarted, rule, || {
             format!("{name} still has its old one")
         })?;
         let rule = "a member is ok only if its handler has succeeded, or it has restarted in order";
         let is_earned = truth.has_succeeded || (awaits_restart && truth.has_stopped_in_order);
-        check(is_earned, rule, || format!("{name} is ok"))?;
+        require(is_earned, rule, || format!("{name} is ok"))?;
         let rule = "a member is ok only once its handler has ended or timed out";
         let is_busy = history.busy.get(name).is_some_and(|&timeout| timeout > now);
-        check(!is_busy, rule, || format!("it still runs on {name}"))
+        require(!is_busy, rule, || format!("it still runs on {name}"))
     }
 
     /// Records that a member starts its handler.
     pub(crate) fn started(&mut self, id: RunId, name: &Name) -> Result<(), Broken> {
         let history = self.runs.entry(id).or_default();
         let rule = "a run starts at most once on a member, and only on a selected one";
-        let is_due = history.members.contains_key(name) && history.started.insert(name.clone());
-        check(is_due, rule, || format!("{name} starts run {id}"))?;
+        let is_due = history.results.contains_key(name) && history.started.insert(name.clone());
+        require(is_due, rule, || format!("{name} starts run {id}"))?;
         history.agrees(name)
     }
 
+    /// Records and checks the result that the asker reports for a member.
     pub(crate) fn result(
         &mut self,
         id: RunId,
@@ -179,22 +191,29 @@ impl RunRules {
         let has_left = !history.awaits_restart && NotAlive::Left.is_reason_of(result);
         let was_absent =
             status == RunStatus::Unreachable && (history.began == Some(now) || has_left);
+        // A member that was gone before its turn does not count towards the error limit.
         if status != RunStatus::Ok && !was_absent {
             history.errors_left = history.errors_left.and_then(|left| left.checked_sub(1));
         }
-        let is_first = history.members.insert(name.clone(), Some(status)) == Some(None);
-        check(is_first, ONE_RESULT, || format!("{name} has another one"))?;
+        let is_first = history.results.insert(name.clone(), Some(status)) == Some(None);
+        require(is_first, ONE_RESULT, || format!("{name} has another one"))?;
         history.agrees(name)
     }
 
     /// Records the end of a run. Returns its members by status.
     pub(crate) fn done(&self, id: RunId) -> Result<BTreeMap<RunStatus, Vec<String>>, Broken> {
         let mut members = BTreeMap::<_, Vec<_>>::new();
-        for (name, status) in self.runs.get(&id).into_iter().flat_map(|it| &it.members) {
-            check(status.is_some(), ONE_RESULT, || format!("{name} has none"))?;
-            status
-                .iter()
-                .for_each(|&it| members.entry(it).or_default().push(name.to_string()));
+        let Some(history) = self.runs.get(&id) else {
+            return Ok(members);
+        };
+        for (name, status) in &history.results {
+            let Some(status) = status else {
+                return Err(Broken {
+                    rule: ONE_RESULT,
+                    seen: format!("{name} has none"),
+                });
+            };
+            members.entry(*status).or_default().push(name.to_string());
         }
         Ok(members)
     }

@@ -144,8 +144,8 @@ fn gaps_text(gaps: &[Gap], Range { start, end }: &Range<u64>) -> String {
         "incomplete: no result for {missing} of the {all} seeds {start}..{end}. Run these commands with the same sim, and merge their output too\n"
     );
     for gap in gaps {
-        let ((part, parts), count) = (gap.shard, gap.count);
-        text += &format!("shard {part}/{parts}: {count} missing\n  {}\n", remedy(gap));
+        let Gap { shard, count, .. } = gap;
+        text += &format!("shard {shard}: {count} missing\n  {}\n", remedy(gap));
     }
     text
 }

@@ -3,10 +3,12 @@
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use villein_core::Node;
 use villein_core::record::EXTENSION;
+use villein_core::time::nanos;
+use villein_core::{Node, Time};
 use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
 use villein_sim::replay::listing::{Line, list};
 use villein_sim::replay::{Difference, End, Plan, Replayed, replay, segments};
@@ -42,8 +44,8 @@ pub(crate) struct Replay {
     #[arg(long, value_name = "TIME", value_parser = Moment::read)]
     to: Option<Moment>,
     /// Stop at this time after the first input, for example 90s or 1h30m.
-    #[arg(long, value_name = "TIME", value_parser = villein_sim::time)]
-    until: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = villein_sim::duration)]
+    until: Option<Duration>,
     /// Show the state of the node at the end.
     #[arg(long)]
     print: bool,
@@ -125,9 +127,9 @@ impl Replay {
                     "node      {}, recorded by villein {}\nstarted   {} (Unix time)",
                     printable(name.as_deref().unwrap_or("unknown")),
                     printable(build),
-                    Seconds(*started)
+                    Seconds::at(*started)
                 ),
-                json!({ "kind": "listing", "node": name, "build": build, "started_unix_ns": started }),
+                json!({ "kind": "listing", "node": name, "build": build, "started_unix_ns": started.as_nanos() }),
             ),
             Line::Segment(path) => (
                 format!("segment   {}", path.display()),
@@ -135,7 +137,7 @@ impl Replay {
             ),
             Line::Input(since, input) => (
                 format!("{:>9} {}", Seconds(*since).to_string(), short(input)),
-                json!({ "kind": "input", "t_ns": since, "stimulus": input }),
+                json!({ "kind": "input", "t_ns": nanos(*since), "stimulus": input }),
             ),
         };
         super::print(&match self.format {
@@ -202,7 +204,7 @@ impl Replay {
     fn text(&self, run: &Replayed) -> String {
         let Replayed { name, build, .. } = run;
         let mut text = format!("node      {name}, recorded by villein {build}\n");
-        text += &format!("started   {} (Unix time)\n", Seconds(run.started));
+        text += &format!("started   {} (Unix time)\n", Seconds::at(run.started));
         for (path, inputs) in &run.segments {
             text += &format!("segment   {}: {inputs} inputs\n", path.display());
         }
@@ -216,16 +218,20 @@ impl Replay {
                 &format!("events    {before} member events as recorded, {after} with the change\n");
             match &run.first {
                 None => text += "          all outputs are equal\n",
-                Some(first) => text += &parting(run, first, &["as recorded", "with the change"]),
+                Some(first) => {
+                    text += &difference_text(run, first, &["as recorded", "with the change"])
+                }
             }
         }
         let verdict = match &run.end {
             End::Equal => "replays exactly".to_owned(),
             End::Cut => "replays exactly, up to where the recording was cut off".to_owned(),
-            End::Differs(at) => parting(run, at, &["replayed"]) + "DIFFERS from what was recorded",
-            End::Panicked(at) => parting(run, at, &[]) + "the core PANICKED at this input",
+            End::Differs(at) => {
+                difference_text(run, at, &["replayed"]) + "DIFFERS from what was recorded"
+            }
+            End::Panicked(at) => difference_text(run, at, &[]) + "the core PANICKED at this input",
             End::ChangedPanicked(at) => {
-                parting(run, at, &[])
+                difference_text(run, at, &[])
                     + "the core PANICKED at this input under the changed configuration"
             }
         };
@@ -237,9 +243,9 @@ impl Replay {
             "kind": "run",
             "node": run.name,
             "build": run.build,
-            "started_unix_ns": run.started,
+            "started_unix_ns": run.started.as_nanos(),
             "inputs": run.inputs(),
-            "span_ns": span(run),
+            "span_ns": nanos(span(run)),
         })];
         for (path, inputs) in &run.segments {
             let path = path.to_string_lossy();
@@ -280,18 +286,19 @@ const fn exit_code(end: &End) -> u8 {
     }
 }
 
-fn span(run: &Replayed) -> u64 {
+fn span(run: &Replayed) -> Duration {
     run.span
-        .map_or(0, |(first, last)| last.as_nanos() - first.as_nanos())
+        .map_or(Duration::ZERO, |span| span.last.since(span.first))
 }
 
-/// Returns the time of the difference since the first input, in nanoseconds.
-fn since(run: &Replayed, difference: &Difference) -> u64 {
-    let first = run.span.map_or(0, |(first, _)| first.as_nanos());
-    difference.at.as_nanos().saturating_sub(first)
+/// Returns the time from the first input to the difference.
+fn since(run: &Replayed, difference: &Difference) -> Duration {
+    difference
+        .at
+        .since(run.span.map_or(Time::ZERO, |span| span.first))
 }
 
-fn parting(run: &Replayed, difference: &Difference, names: &[&str]) -> String {
+fn difference_text(run: &Replayed, difference: &Difference, names: &[&str]) -> String {
     let (input, path) = (difference.input, difference.path.display());
     let at = Seconds(since(run, difference));
     let mut text = format!("differs   at {at}, input {input} of {path}\n");
@@ -325,7 +332,7 @@ fn short(text: &str) -> String {
 fn difference(run: &Replayed, difference: &Difference) -> Value {
     json!({
         "kind": "difference",
-        "t_ns": since(run, difference),
+        "t_ns": nanos(since(run, difference)),
         "segment": difference.path.display().to_string(),
         "input": difference.input,
         "stimulus": difference.stimulus,

@@ -9,11 +9,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use villein_core::Time;
 use villein_sim::play::{Outcome, Records, play_recorded};
 use villein_sim::record::history::{History, NODES_MAX};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
-use villein_sim::scenario::{Scenario, effective};
+use villein_sim::scenario::{Flag, Scenario, effective};
 use villein_sim::search::trials::{self, trials};
 
 use super::progress::Progress;
@@ -130,7 +131,7 @@ impl RunArgs {
     /// Runs one file, and returns its exit code.
     fn run_file(&self, path: &Path, stop: &AtomicBool) -> Result<u8, String> {
         let text = Scenario::read(path).map_err(|error| error.to_string())?;
-        let load = |settings: &[String]| self.load((path, &text), &effective(settings));
+        let load = |settings: &[String]| self.load(path, &text, &effective(settings));
         let mut scenarios = vec![load(&self.set)?];
         if !self.against.is_empty() {
             scenarios.push(load(&[&self.set[..], &self.against].concat())?);
@@ -142,7 +143,7 @@ impl RunArgs {
     }
 
     /// Parses the scenario with some settings and with the options for its timeline.
-    fn load(&self, (path, text): (&Path, &str), settings: &[String]) -> Result<Scenario, String> {
+    fn load(&self, path: &Path, text: &str, settings: &[String]) -> Result<Scenario, String> {
         let level = self
             .logs
             .iter()
@@ -151,16 +152,17 @@ impl RunArgs {
         let parsed = Scenario::parse_with(&path.display().to_string(), text, &all);
         let mut scenario = parsed.map_err(|error| error.to_string())?;
         scenario.show_only(&self.node)?;
-        for (flag, values) in [
+        for (option, values) in [
             ("--set", settings),
             ("--node", &self.node),
             ("--logs", self.logs.as_slice()),
         ] {
-            scenario.flags.extend(
-                values
-                    .iter()
-                    .flat_map(|value| [flag.to_owned(), value.clone()]),
-            );
+            for value in values {
+                scenario.flags.push(Flag {
+                    option,
+                    value: value.clone(),
+                });
+            }
         }
         Ok(scenario)
     }
@@ -168,8 +170,8 @@ impl RunArgs {
     fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>, stop: &AtomicBool) -> u8 {
         let count = seeds.end - seeds.start;
         let progress = Progress::new(count, "seeds");
-        let workers = (super::threads(self.jobs), stop);
-        let results = trials(scenarios, seeds.clone(), workers, &|done| {
+        let threads = super::threads(self.jobs);
+        let results = trials(scenarios, seeds.clone(), threads, stop, &|done| {
             progress.reach(done)
         });
         progress.finish();
@@ -217,7 +219,7 @@ impl RunArgs {
             }
             Err(panic) => {
                 if let Some(json) = json {
-                    json.end_in_panic(seed, words(panic.as_ref()));
+                    json.end_in_panic(seed, panic_message(panic.as_ref()));
                 }
                 eprintln!(
                     "panicked with seed {seed}; to repeat it:\n{}",
@@ -229,7 +231,7 @@ impl RunArgs {
         if let (Some(path), Some(history)) = (&self.report, &history) {
             let ending = match &played {
                 Ok(outcome) => Ending::Played(outcome),
-                Err(panic) => Ending::Panicked(words(panic.as_ref())),
+                Err(panic) => Ending::Panicked(panic_message(panic.as_ref())),
             };
             std::fs::write(path, html::page(scenario, seed, history, ending))
                 .map_err(|error| unwritable(path, &error))?;
@@ -272,7 +274,7 @@ fn unwritable(path: &Path, error: &std::io::Error) -> String {
 }
 
 /// Returns the message of a panic.
-fn words(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let owned = panic.downcast_ref::<String>().map(String::as_str);
     owned
         .or_else(|| panic.downcast_ref::<&str>().copied())
@@ -280,13 +282,14 @@ fn words(panic: &(dyn Any + Send)) -> &str {
 }
 
 fn play(scenario: &Scenario, seed: u64, records: Records<'_>) -> Outcome {
-    let length = scenario.until / 1_000_000_000;
+    let seconds = |time: Time| time.since(Time::ZERO).as_secs();
+    let length = seconds(scenario.until);
     let progress = Progress::new(length * u64::from(scenario.plays), "simulated seconds");
     // On a terminal, the bar would appear between the lines of the JSON report.
     let is_shown = records.entries.is_none() || !std::io::stdout().is_terminal();
     let outcome = play_recorded(scenario, seed, records, &|play, now| {
         if is_shown {
-            progress.reach(u64::from(play) * length + now / 1_000_000_000);
+            progress.reach(u64::from(play) * length + seconds(now));
         }
     });
     progress.finish();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use villein_daemon::sys::Signal;
 use villein_daemon::sys::on_signal;
 use villein_sim::search::line::{self, Origin};
-use villein_sim::search::sweep::{Plan, Played, Tally, sweep};
+use villein_sim::search::sweep::{Plan, Played, Shard, Tally, sweep};
 
 use super::progress::Progress;
 use crate::Format;
@@ -36,9 +36,9 @@ pub(crate) struct Sweep {
     seeds: Range<u64>,
     /// Run part I of N, counted from 0, to distribute the seeds over several machines.
     #[arg(long, value_name = "I/N", default_value = "0/1", value_parser = shard)]
-    shard: (u64, u64),
+    shard: Shard,
     /// Stop after this time, for example 90s, 10m or 2h.
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = villein_sim::duration)]
     time_limit: Option<Duration>,
     /// Stop at the first seed that fails.
     #[arg(long)]
@@ -58,22 +58,18 @@ pub(super) fn seeds(text: &str) -> Result<Range<u64>, String> {
     super::range(text, "0..1000")
 }
 
-fn shard(text: &str) -> Result<(u64, u64), String> {
+fn shard(text: &str) -> Result<Shard, String> {
     let parts = text
         .split_once('/')
         .and_then(|(part, parts)| Some((part.parse().ok()?, parts.parse().ok()?)));
     match parts {
-        Some((part, parts)) if part < parts => Ok((part, parts)),
+        Some((index, count)) if index < count => Ok(Shard { index, count }),
         Some((_, parts @ 1..)) => Err(format!(
             "expected a part from 0/{parts} to {}/{parts}",
             parts - 1
         )),
         Some(_) | None => Err("expected a part and the number of parts, such as 0/4".to_owned()),
     }
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    villein_sim::time(text).map(Duration::from_nanos)
 }
 
 impl Sweep {
@@ -92,7 +88,7 @@ impl Sweep {
             out: self.out.clone(),
         };
         let progress = Progress::new(
-            (self.seeds.end - self.seeds.start).div_ceil(self.shard.1),
+            (self.seeds.end - self.seeds.start).div_ceil(self.shard.count),
             "seeds",
         );
         let swept = sweep(&plan, &stop, &|played: &Played, known: &Tally| {
@@ -116,9 +112,10 @@ impl Sweep {
             return Ok(ExitCode::from(TERMINATED));
         }
         if tally.played == 0 {
-            let (Range { start, end }, (part, parts)) = (&self.seeds, self.shard);
+            let Range { start, end } = self.seeds;
+            let shard = self.shard;
             return Err(format!(
-                "no seed was run: part {part}/{parts} of {start}..{end} is empty, or the sweep was interrupted"
+                "no seed was run: part {shard} of {start}..{end} is empty, or the sweep was interrupted"
             ));
         }
         self.report(&tally, progress.elapsed());
@@ -165,7 +162,7 @@ pub(super) fn totals_text(tally: &Tally, took: Option<Duration>) -> String {
     let (played, failed, inputs) = (tally.played, tally.failed.len(), tally.inputs);
     let kind = |(kind, count)| format!("{kind} {count}");
     let kinds: Vec<String> = tally.kinds.iter().map(kind).collect();
-    let simulated = tally.simulated_ns / 1_000_000_000;
+    let simulated = tally.simulated.as_secs();
     let took = took.map_or_else(String::new, |took| format!(", in {} s", took.as_secs()));
     let mut text = format!("seeds     {played} run, {failed} failed\n");
     text += &format!("faults    {}\n", tally.faults.line());
@@ -182,9 +179,10 @@ pub(super) fn failure_text(seed: u64, failure: &str, out: &Path) -> String {
 }
 
 /// Returns the command that plays a shard of these seeds.
-pub(super) fn command(Range { start, end }: &Range<u64>, shard: (u64, u64)) -> String {
-    match shard {
-        (0, 1) => format!("sim sweep --seeds {start}..{end}"),
-        (part, parts) => format!("sim sweep --seeds {start}..{end} --shard {part}/{parts}"),
+pub(super) fn command(Range { start, end }: &Range<u64>, shard: Shard) -> String {
+    if shard == Shard::WHOLE {
+        format!("sim sweep --seeds {start}..{end}")
+    } else {
+        format!("sim sweep --seeds {start}..{end} --shard {shard}")
     }
 }

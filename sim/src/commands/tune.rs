@@ -77,7 +77,7 @@ impl Tune {
         // The lines of the scenario mean nothing to the user.
         let problem = |error: ScenarioError| match error.line {
             0 => error.to_string(),
-            _ => error.problem,
+            _ => error.problem.to_string(),
         };
         for plan in &plans {
             let warnings = plan.scenario().map_err(problem)?.idle_settings();

@@ -6,7 +6,7 @@ use villein_core::{
 };
 
 use super::io::Timer;
-use super::joins::Motive;
+use super::joins::{Motive, Parts};
 use super::queries::Inquiry;
 use super::queue::Wait;
 use super::{Model, internal};
@@ -22,7 +22,7 @@ impl Model {
         match command {
             Command::Join { .. } if roster.is_leaving => return Err(CommandError::NotAlive),
             Command::Join { targets, replay } => {
-                let parts = (io, &mut self.streams, roster);
+                let parts = Parts::new(io, &mut self.streams, roster);
                 self.joins
                     .begin(parts, Motive::Operator(id), targets, replay);
             }

@@ -70,8 +70,8 @@ pub(super) struct Io {
     pub(super) waits: BTreeSet<Wait>,
     /// The timers by their time and number.
     timers: BTreeMap<(Time, u64), Timer>,
-    /// Offset of the tickers in nanoseconds. Real processes never start in the same millisecond.
-    phase: u64,
+    /// Offset of the tickers. Real processes never start in the same millisecond.
+    phase: Duration,
     numbers: u64,
 }
 
@@ -80,7 +80,7 @@ impl Io {
         Self {
             now,
             keyring: Keyring::new(std::mem::take(&mut config.keys)),
-            phase: draw.next() >> 16,
+            phase: Duration::from_nanos(draw.next() >> 16),
             config,
             draw,
             queues: Queues::default(),
@@ -100,7 +100,7 @@ impl Io {
 
     /// Returns a uniform time below `limit`.
     pub(super) fn within(&mut self, limit: Duration) -> Duration {
-        Duration::from_nanos(self.draw.below(nanos(limit)))
+        self.draw.duration_below(limit)
     }
 
     pub(super) fn after(&mut self, time: Duration, timer: Timer) {
@@ -109,7 +109,7 @@ impl Io {
 
     /// Arms a timer for the next tick of a ticker, which keeps its phase through any pause.
     pub(super) fn at_tick(&mut self, interval: Duration, timer: Timer) {
-        let past = (self.now.as_nanos() + self.phase) % nanos(interval);
+        let past = (self.now + self.phase).as_nanos() % nanos(interval);
         self.after(interval - Duration::from_nanos(past), timer);
     }
 

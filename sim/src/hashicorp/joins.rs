@@ -34,7 +34,25 @@ struct Join {
 }
 
 /// The parts of the model that a join uses.
-pub(super) type Parts<'a> = (&'a mut Io, &'a mut Streams, &'a mut Roster);
+pub(super) struct Parts<'a> {
+    io: &'a mut Io,
+    streams: &'a mut Streams,
+    roster: &'a mut Roster,
+}
+
+impl<'a> Parts<'a> {
+    pub(super) const fn new(
+        io: &'a mut Io,
+        streams: &'a mut Streams,
+        roster: &'a mut Roster,
+    ) -> Self {
+        Self {
+            io,
+            streams,
+            roster,
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Joins {
@@ -52,7 +70,7 @@ impl Joins {
         replay: bool,
     ) {
         if matches!(motive, Motive::Operator(_) | Motive::Retry) {
-            parts.0.log(Log::Joining(targets.clone(), replay));
+            parts.io.log(Log::Joining(targets.clone(), replay));
         }
         let join = Join {
             motive,
@@ -62,18 +80,25 @@ impl Joins {
             contacted: 0,
             errors: Vec::new(),
         };
-        let number = parts.0.number();
+        let number = parts.io.number();
         self.advance(parts, number, join);
     }
 
     pub(super) fn retry(&mut self, parts: Parts<'_>) {
-        if let Some(retry) = parts.0.config.serf.retry_join.clone() {
+        if let Some(retry) = parts.io.config.serf.retry_join.clone() {
             self.begin(parts, Motive::Retry, retry.targets, retry.replay);
         }
     }
 
     /// Contacts one failed member, with a probability of failed members by live ones.
-    pub(super) fn reconnect(&mut self, (io, streams, roster): Parts<'_>) {
+    pub(super) fn reconnect(
+        &mut self,
+        Parts {
+            io,
+            streams,
+            roster,
+        }: Parts<'_>,
+    ) {
         let failed = Vec::from_iter(roster.with_status(Status::Failed));
         let live = roster.members.len() - failed.len() - roster.with_status(Status::Left).count();
         let mut targets = Vec::new();
@@ -83,7 +108,16 @@ impl Joins {
             io.log(Log::Reconnect(member.name.clone(), to));
             targets.push(JoinTarget::from(to.to_string().as_str()));
         }
-        self.begin((io, streams, roster), Motive::Reconnect, targets, true);
+        self.begin(
+            Parts {
+                io,
+                streams,
+                roster,
+            },
+            Motive::Reconnect,
+            targets,
+            true,
+        );
     }
 
     /// Returns `true` if a join delivers the cluster's past events.
@@ -106,7 +140,8 @@ impl Joins {
     pub(super) fn on_exchange(
         &mut self,
         parts: Parts<'_>,
-        (number, peer): (u64, SocketAddr),
+        number: u64,
+        peer: SocketAddr,
         result: Result<(), ExchangeError>,
     ) {
         let Some(mut join) = self.running.remove(&number) else {
@@ -123,7 +158,16 @@ impl Joins {
     }
 
     /// Contacts the next address or looks the next target up, or ends the join.
-    fn advance(&mut self, (io, streams, roster): Parts<'_>, number: u64, mut join: Join) {
+    fn advance(
+        &mut self,
+        Parts {
+            io,
+            streams,
+            roster,
+        }: Parts<'_>,
+        number: u64,
+        mut join: Join,
+    ) {
         loop {
             if let Some(to) = join.addrs.pop_front() {
                 let deadline = io.now + io.config.swim.stream_timeout;

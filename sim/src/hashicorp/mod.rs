@@ -6,6 +6,9 @@
 //!
 //! docs/internals/serf/protocol.md has the rules, and deviations.md the defects (U-01 and so on).
 //! scenarios/calibration/ compares the model with real agents. Keep it free of improvements.
+//!
+//! A scenario selects it with `like = "serf-0.9"`, and `world/hosts/agent.rs` hides which of the two
+//! programs a process runs.
 
 mod coalesce;
 mod commands;
@@ -22,6 +25,8 @@ mod streams;
 mod table;
 mod views;
 
+pub(crate) use self::views::Failure;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -37,7 +42,7 @@ use villein_core::{
 use self::coalesce::Coalescer;
 use self::events::Recent;
 use self::io::{Io, Lamport, Timer};
-use self::joins::{Joins, Motive};
+use self::joins::{Joins, Motive, Parts};
 use self::probe::Prober;
 use self::queries::{Inquiry, Queries};
 use self::roster::Roster;
@@ -100,7 +105,7 @@ impl Model {
         let mut targets = Vec::from_iter(others.map(target));
         if !targets.is_empty() {
             model.io.draw.shuffle(&mut targets);
-            let parts = (&mut model.io, &mut model.streams, &mut model.roster);
+            let parts = Parts::new(&mut model.io, &mut model.streams, &mut model.roster);
             model.joins.begin(parts, Motive::Snapshot, targets, true);
         }
         model
@@ -195,15 +200,15 @@ impl Model {
     }
 
     fn ask(&mut self, question: Question, inquiry: Inquiry) -> Result<(), CommandError> {
-        let lists = (&self.table, &self.roster);
-        self.queries.ask(&mut self.io, lists, question, inquiry)
+        self.queries
+            .ask(&mut self.io, &self.table, &self.roster, question, inquiry)
     }
 
     fn on_timer(&mut self, timer: Timer, out: &mut Vec<Output>) {
         let (io, table, roster) = (&mut self.io, &mut self.table, &mut self.roster);
         match timer {
             Timer::ProbeTick => self.prober.on_tick(io, table),
-            Timer::ProbeTimeout(seq) => self.prober.on_timeout(io, (table, &mut self.streams), seq),
+            Timer::ProbeTimeout(seq) => self.prober.on_timeout(io, table, &mut self.streams, seq),
             Timer::ProbeDeadline(seq) => self.prober.on_deadline(io, table, seq),
             Timer::Nack(seq) => self.prober.on_nack_timeout(io, seq),
             Timer::Suspicion(name) => table.on_suspicion_timeout(io, name),
@@ -214,8 +219,10 @@ impl Model {
                 turn.into_iter().for_each(|turn| self.on_turn(id, turn));
             }
             Timer::Reap => roster.reap(io),
-            Timer::Reconnect => self.joins.reconnect((io, &mut self.streams, roster)),
-            Timer::RetryJoin => self.joins.retry((io, &mut self.streams, roster)),
+            Timer::Reconnect => self
+                .joins
+                .reconnect(Parts::new(io, &mut self.streams, roster)),
+            Timer::RetryJoin => self.joins.retry(Parts::new(io, &mut self.streams, roster)),
             Timer::Prune(name) => roster.erase(io, &name),
             Timer::Wait(wait) => self.end_wait(wait, true),
             Timer::Left(id) => io.reply(id, Reply::Left),
@@ -247,7 +254,7 @@ impl Model {
                 turn.into_iter().for_each(|turn| self.on_turn(id, turn));
             }
             Stimulus::Resolved { id, result } => {
-                let parts = (io, &mut self.streams, &mut self.roster);
+                let parts = Parts::new(io, &mut self.streams, &mut self.roster);
                 self.joins.on_resolved(parts, id, result);
             }
             Stimulus::Persisted { id, .. } => {
@@ -304,9 +311,7 @@ impl Model {
             SerfMessage::Join(ref intent) => roster.on_join_intent(io, intent),
             SerfMessage::Leave(ref intent) => roster.on_leave_intent(io, intent),
             SerfMessage::Event(ref event) => self.events.deliver(io, event),
-            SerfMessage::Query(ref query) => {
-                self.queries.on_query(io, (&self.table, roster), query)
-            }
+            SerfMessage::Query(ref query) => self.queries.on_query(io, &self.table, roster, query),
             SerfMessage::Response(response) => return self.queries.on_response(io, response),
             SerfMessage::Relay(relay) => {
                 return queries::send_to(io, relay.to, SerfMessage::Response(relay.response));
@@ -392,8 +397,8 @@ impl Model {
             Turn::End(Role::Join(number), peer, answer) => {
                 let replay = self.joins.replays(number);
                 let result = answer.and_then(|answer| self.merge(answer, replay));
-                let parts = (&mut self.io, &mut self.streams, &mut self.roster);
-                self.joins.on_exchange(parts, (number, peer), result);
+                let parts = Parts::new(&mut self.io, &mut self.streams, &mut self.roster);
+                self.joins.on_exchange(parts, number, peer, result);
             }
         }
     }

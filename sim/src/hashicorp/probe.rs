@@ -83,7 +83,8 @@ impl Prober {
     pub(super) fn on_timeout(
         &mut self,
         io: &mut Io,
-        (table, streams): (&Table, &mut Streams),
+        table: &Table,
+        streams: &mut Streams,
         seq: SeqNo,
     ) {
         let Some(running) = self.running(seq) else {

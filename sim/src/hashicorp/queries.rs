@@ -50,7 +50,8 @@ impl Queries {
     pub(super) fn ask(
         &mut self,
         io: &mut Io,
-        (table, roster): (&Table, &Roster),
+        table: &Table,
+        roster: &Roster,
         question: Question,
         inquiry: Inquiry,
     ) -> Result<(), CommandError> {
@@ -76,7 +77,7 @@ impl Queries {
         let (id, heard) = (query.id, BTreeSet::new());
         self.open.insert(query.ltime, Open { id, inquiry, heard });
         io.after(query.timeout, Timer::Query(query.ltime));
-        self.on_query(io, (table, roster), &query);
+        self.on_query(io, table, roster, &query);
         io.spread(SerfMessage::Query(Box::new(query)), None);
         Ok(())
     }
@@ -85,7 +86,8 @@ impl Queries {
     pub(super) fn on_query(
         &mut self,
         io: &mut Io,
-        (table, roster): (&Table, &Roster),
+        table: &Table,
+        roster: &Roster,
         query: &Query,
     ) -> bool {
         if !self.recent.add(query.ltime, query.id) {

@@ -7,6 +7,14 @@ use villein_core::{Config, Key, MemberView, Name, Status, Time};
 
 use super::Model;
 
+/// The failure of a member, as one agent has seen it.
+pub(crate) struct Failure {
+    /// The time since the member was marked as dead.
+    pub(crate) age: Duration,
+    /// The length of the suspicion before.
+    pub(crate) suspected: Duration,
+}
+
 impl Model {
     /// Returns the members that Serf lists, sorted by name.
     pub(crate) fn members(&self) -> Vec<MemberView> {
@@ -25,10 +33,16 @@ impl Model {
         })
     }
 
-    /// Returns the time since a member was marked as dead, and the time of the suspicion before.
-    pub(crate) fn failure(&self, name: &Name) -> Option<(Duration, Duration)> {
+    /// Returns when a member was marked as dead, if it is.
+    pub(crate) fn failure(&self, name: &Name) -> Option<Failure> {
         let entry = self.table.entries.get(name)?;
-        (!entry.is_live()).then(|| (self.io.now.since(entry.since), entry.suspected))
+        if entry.is_live() {
+            return None;
+        }
+        Some(Failure {
+            age: self.io.now.since(entry.since),
+            suspected: entry.suspected,
+        })
     }
 
     pub(crate) fn alive(&self) -> Alive {
@@ -48,10 +62,9 @@ impl Model {
         listed.map_or(Status::None, |listed| listed.info.status)
     }
 
-    /// Returns the number of listed members, and that of the failed ones among them.
-    pub(crate) fn counts(&self) -> (usize, usize) {
-        let failed = self.roster.with_status(Status::Failed).count();
-        (self.roster.members.len(), failed)
+    /// Returns `true` if it lists this number of members, and none of them as failed.
+    pub(crate) fn lists_exactly(&self, members: usize) -> bool {
+        self.roster.members.len() == members && self.roster.with_status(Status::Failed).count() == 0
     }
 
     pub(crate) const fn event_clock(&self) -> villein_core::LamportTime {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use serde_json::json;
 use villein_core::config::SwimConfig;
 use villein_core::scale::push_pull_interval;
-use villein_core::time::nanos;
 
 use crate::scenario::{Scenario, ScenarioError};
 use crate::world::World;
@@ -83,10 +82,10 @@ fn quiet(
     let begun = cpu();
     world.bring_up();
     let forming = cpu().saturating_sub(begun);
-    let start = world.zero() + nanos(interval);
-    world.run_until(start);
-    let (begun, before) = (cpu(), world.inputs());
-    world.run_until(start + scenario.until);
+    world.run_until(world.zero() + interval);
+    let begun = cpu();
+    let before = world.inputs();
+    world.run_for(Duration::from_secs(seconds));
     Ok(Speed {
         nodes,
         seconds,

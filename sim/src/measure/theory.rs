@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::event::MemberEventKind;
 use villein_core::scale::suspicion_min;
-use villein_core::time::nanos;
 use villein_core::types::Name;
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{HostId, Scenario};
+use crate::units::{SECOND, millis};
 use crate::world::hosts::Down;
-use crate::world::{Meter, World};
+use crate::world::{Invocation, MemberReport, Meter, World};
 
-const SECOND: u64 = 1_000_000_000;
 const A: HostId = HostId(0);
 
 fn scenario(nodes: u32, config: &str, link: &str) -> Scenario {
@@ -35,25 +35,17 @@ fn meter<'a>(world: &'a World<'_>) -> &'a Meter {
     world.observer.meter()
 }
 
-fn failures<'a>(world: &'a World<'_>) -> impl Iterator<Item = (u64, HostId, &'a Name)> {
+fn failures<'a>(world: &'a World<'_>) -> impl Iterator<Item = &'a MemberReport> {
     meter(world).reports(MemberEventKind::Failed)
 }
 
 fn send_event(world: &mut World<'_>, name: &str) {
-    let (name, payload) = (
-        name.as_bytes().into(),
-        b"needle in the haystack".as_slice().into(),
-    );
-    world.command(
-        A,
-        String::new(),
-        false,
-        Command::UserEvent {
-            name,
-            payload,
-            coalesce: false,
-        },
-    );
+    let command = Command::UserEvent {
+        name: name.as_bytes().into(),
+        payload: b"needle in the haystack".as_slice().into(),
+        coalesce: false,
+    };
+    world.command(A, Invocation::new("", command));
 }
 
 /// 5.4: in an idle cluster of any size, each node sends one ping and one ack per period.
@@ -63,7 +55,7 @@ fn an_idle_node_sends_two_packets_a_period() {
         let scenario = scenario(nodes, "push_pull_interval = \"0s\"", "");
         let mut world = world(&scenario, 1);
         let before = world.network.faults().packets;
-        world.run_until(world.now() + 1_000 * SECOND);
+        world.run_for(1_000 * SECOND);
         let wanted = u64::from(nodes) * 1_000 * 2;
         let sent = world.network.faults().packets - before;
         assert!(
@@ -89,20 +81,20 @@ fn slow_the_first_verdict_comes_after_an_exponential_time() {
             Draw::new(seed, Purpose::RandomScenario),
         );
         for victim in 1..=6 {
-            world.run_until(world.now() + draw.below(SECOND));
+            world.run_for(draw.duration_below(SECOND));
             let (victim, begun) = (HostId(victim), world.now());
             // The suspicion timeout depends on the number of members, including the victim.
             let members = u64::from(nodes - victim.0 + 1);
-            let rest = SECOND + nanos(suspicion_min(2, members, Duration::from_secs(1)));
+            let rest = SECOND + suspicion_min(2, members, SECOND);
             world.stop(victim, Down::Power);
-            world.run_until(world.now() + 15 * SECOND);
+            world.run_for(15 * SECOND);
             let first = failures(&world)
-                .map(|(at, ..)| at - begun)
+                .map(|report| report.at.since(begun))
                 .min()
                 .expect("somebody notices");
             world.observer.measure(Meter::default());
             // H = N - 1, because members that failed earlier are no longer probed.
-            waits.push((first as f64 - rest as f64) / SECOND as f64);
+            waits.push(first.as_secs_f64() - rest.as_secs_f64());
         }
     }
     waits.sort_unstable_by(f64::total_cmp);
@@ -133,17 +125,17 @@ fn slow_the_first_verdict_comes_after_an_exponential_time() {
 fn a_single_observer_finds_every_failure_within_two_rounds() {
     let nodes = 16_u32;
     let scenario = scenario(nodes, "awareness = false", "");
-    let suspicion = 6 * nanos(suspicion_min(4, u64::from(nodes), Duration::from_secs(1)));
-    let rounds = u64::from(2 * nodes - 1) * SECOND;
-    let mut slowest = 0;
+    let suspicion = 6 * suspicion_min(4, u64::from(nodes), SECOND);
+    let rounds = (2 * nodes - 1) * SECOND;
+    let mut slowest = Duration::ZERO;
     for seed in 0..20 {
         let mut world = world(&scenario, seed);
         let begun = world.now();
         (1..nodes).for_each(|victim| world.stop(HostId(victim), Down::Power));
         world.run_until(begun + rounds + suspicion + 2 * SECOND);
-        let times: Vec<u64> = failures(&world)
-            .filter(|(_, by, _)| *by == A)
-            .map(|(at, ..)| at - begun)
+        let times: Vec<Duration> = failures(&world)
+            .filter(|report| report.by == A)
+            .map(|report| report.at.since(begun))
             .collect();
         assert_eq!(
             times.len(),
@@ -152,8 +144,8 @@ fn a_single_observer_finds_every_failure_within_two_rounds() {
         );
         slowest = slowest.max(times.into_iter().max().unwrap_or_default());
     }
-    assert!(slowest <= rounds + SECOND + suspicion, "{slowest} ns");
-    assert!(slowest > suspicion, "nobody confirms: {slowest} ns");
+    assert!(slowest <= rounds + SECOND + suspicion, "{slowest:?}");
+    assert!(slowest > suspicion, "nobody confirms: {slowest:?}");
 }
 
 /// 5.2: if each packet arrives with probability q and stream pings are off, a probe fails with (1 -
@@ -167,7 +159,7 @@ fn probes_fail_as_often_as_packets_are_lost() {
                       push_pull_interval = \"0s\"";
         let scenario = scenario(10, config, &format!("loss = \"{percent}%\""));
         let mut world = world(&scenario, 1);
-        world.run_until(world.now() + seconds * SECOND);
+        world.run_for(seconds * SECOND);
         let q = 1.0 - f64::from(percent) / 100.0;
         let probes = (10 * seconds) as f64;
         let (chance, found) = (
@@ -195,10 +187,10 @@ fn failed_members_are_tried_as_often_as_there_are_some_or_living_ones() {
         (12 - failed..12).for_each(|victim| {
             world.stop(HostId(u32::try_from(victim).expect("small")), Down::Power)
         });
-        world.run_until(world.now() + 120 * SECOND);
+        world.run_for(120 * SECOND);
         let before = world.network.faults().streams;
         let intervals = 400;
-        world.run_until(world.now() + intervals * 5 * SECOND);
+        world.run_for(Duration::from_secs(intervals * 5));
         let (alive, tried) = (
             12 - failed,
             (world.network.faults().streams - before) as f64,
@@ -220,7 +212,7 @@ fn loss_alone_makes_nobody_fail_while_streams_get_through() {
     let scenario = scenario(32, "", "loss = \"10%\"");
     for seed in 0..3 {
         let mut world = world(&scenario, seed);
-        world.run_until(world.now() + 120 * SECOND);
+        world.run_for(120 * SECOND);
         let failed: Vec<_> = failures(&world).collect();
         assert!(failed.is_empty(), "seed {seed}: {failed:?}");
         let faults = world.network.faults();
@@ -242,7 +234,7 @@ fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_time
         for seed in 0..seeds {
             let mut world = world(&scenario, seed);
             // Waits until the broadcasts from forming the cluster are sent.
-            world.run_until(world.now() + 30 * SECOND);
+            world.run_for(30 * SECOND);
             for number in 0..6 {
                 world.observer.measure(Meter {
                     needle: b"needle in the haystack",
@@ -254,9 +246,9 @@ fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_time
                 let meter = meter_of(&world, nodes);
                 spreads.extend(
                     meter
-                        .heard
+                        .deliveries
                         .iter()
-                        .map(|(at, ..)| (at - begun) / 1_000_000)
+                        .map(|delivery| millis(delivery.at.since(begun)))
                         .max(),
                 );
                 let most = u64::from(nodes * 4 * if nodes < 100 { 2 } else { 3 });
@@ -293,7 +285,7 @@ fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_time
 fn meter_of<'a>(world: &'a World<'_>, nodes: u32) -> &'a Meter {
     let meter = meter(world);
     assert_eq!(
-        meter.heard.len(),
+        meter.deliveries.len(),
         nodes as usize,
         "everybody hears of it once"
     );
@@ -307,7 +299,7 @@ fn gossip_stays_below_its_ceiling_however_much_there_is_to_say() {
     let scenario = scenario(10, "", "");
     let mut world = world(&scenario, 1);
     let begun = world.now();
-    for number in 0..3_000_u64 {
+    for number in 0..3_000 {
         world.run_until(begun + number * SECOND / 300);
         send_event(
             &mut world,
@@ -331,18 +323,18 @@ fn a_leave_is_known_to_all_before_the_leaver_is_gone() {
     let scenario = scenario(nodes, "", "");
     let mut world = world(&scenario, 1);
     let leaver = HostId(nodes - 1);
-    world.command(leaver, String::new(), false, Command::Leave);
+    world.command(leaver, Invocation::new("", Command::Leave));
     while world.hosts[leaver].node().is_some() {
-        world.run_until(world.now() + SECOND / 10);
+        world.run_for(SECOND / 10);
     }
     let gone = world.now();
-    world.run_until(world.now() + 60 * SECOND);
+    world.run_for(60 * SECOND);
     let left = meter(&world)
         .reports(MemberEventKind::Leave)
-        .filter(|(at, by, _)| *by != leaver && *at <= gone);
+        .filter(|report| report.by != leaver && report.at <= gone);
     assert_eq!(left.count(), nodes as usize - 1);
     let failed: Vec<_> = failures(&world)
-        .filter(|(_, by, _)| *by != leaver)
+        .filter(|report| report.by != leaver)
         .collect();
     assert!(failed.is_empty(), "{failed:?}");
 }
@@ -353,19 +345,19 @@ fn a_failed_member_is_forgotten_after_its_time_and_at_the_next_look() {
     let scenario = scenario(6, "reconnect_timeout = \"20s\", reap_interval = \"5s\"", "");
     let mut world = world(&scenario, 1);
     world.stop(HostId(5), Down::Power);
-    world.run_until(world.now() + 60 * SECOND);
-    let times = |kind| -> BTreeMap<HostId, u64> {
+    world.run_for(60 * SECOND);
+    let times = |kind| -> BTreeMap<HostId, Time> {
         let victim = Name::from("n6");
         meter(&world)
             .reports(kind)
-            .filter(|(.., name)| **name == victim)
-            .map(|(at, host, _)| (host, at))
+            .filter(|report| report.member == victim)
+            .map(|report| (report.by, report.at))
             .collect()
     };
     let (failed, reaped) = (times(MemberEventKind::Failed), times(MemberEventKind::Reap));
     assert_eq!(reaped.len(), 5);
     for (host, at) in reaped {
-        let after = at - failed[&host];
-        assert!(after > 20 * SECOND && after <= 25 * SECOND, "{after} ns");
+        let after = at.since(failed[&host]);
+        assert!(after > 20 * SECOND && after <= 25 * SECOND, "{after:?}");
     }
 }

@@ -3,18 +3,19 @@
 use std::fmt;
 
 use serde_json::{Value, json};
+use villein_core::Time;
 use villein_core::keyring::{Key, Keyring};
 use villein_core::wire::{Budget, Envelope, Incoming, Message, Ping};
 
-/// The reason why one member suspects or reports another. Times are in nanoseconds.
+/// The reason why one member suspects or reports another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clue {
     /// Time at which the packet was sent.
-    pub at: u64,
+    pub at: Time,
     /// The packet and its fate: "the ping from a to b was lost".
     pub packet: String,
     /// Time at which the fault began.
-    pub since: u64,
+    pub since: Time,
     /// The fault.
     pub fault: String,
 }
@@ -22,7 +23,7 @@ pub struct Clue {
 impl Clue {
     /// Returns the value of the key `cause` in JSON reports.
     pub(crate) fn json(&self) -> Value {
-        json!({ "t_ns": self.at, "packet": self.packet, "fault_t_ns": self.since, "fault": self.fault })
+        json!({ "t_ns": self.at.as_nanos(), "packet": self.packet, "fault_t_ns": self.since.as_nanos(), "fault": self.fault })
     }
 }
 

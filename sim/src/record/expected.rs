@@ -11,7 +11,8 @@ pub(crate) const LISTED_MAX: usize = 8;
 
 /// Returns the text of the expectation.
 pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
-    let (from, by) = (Seconds(expect.from), Seconds(expect.by));
+    let from = Seconds::at(expect.from);
+    let by = Seconds::at(expect.by);
     match &expect.what {
         Expectation::Sees(sees) => format!("to see {}", listed(scenario, sees)),
         Expectation::Addresses(members) => {

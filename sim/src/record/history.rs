@@ -5,7 +5,9 @@
 //! does not affect the run. The caller owns the history, so that it survives a panic of the core.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::event::Status;
 use villein_core::lamport::LamportTime;
 use villein_core::node::MemberView;
@@ -17,7 +19,7 @@ use villein_page::{Belief, CHANGES_MAX, Change, Process, Traffic};
 use crate::record::clue::Clue;
 use crate::record::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario};
-use crate::units::MILLISECOND;
+use crate::units::TimeExt;
 
 const ENTRIES_MAX: usize = 200_000;
 const HEALTH_MAX: usize = 500_000;
@@ -27,12 +29,27 @@ const SPREADS_MAX: usize = 1_000;
 const HEARD_MAX: usize = 500_000;
 /// Maximum number of traffic intervals on a page.
 const INTERVALS_MAX: u64 = 600;
-/// Time between two checks of a node in a large cluster, in nanoseconds. Events are recorded in
-/// addition.
-const LOOK_EVERY: u64 = 1_000_000_000;
+/// Time between two scans of a node in a large cluster. Events are recorded in addition.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// One node's entry for a member, as far as the page shows it. The default is that of no entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemberState {
+    pub(crate) belief: Belief,
+    pub(crate) incarnation: u32,
+}
+
+impl MemberState {
+    pub(crate) fn of(member: Option<&MemberView>) -> Self {
+        member.map_or_else(Self::default, |member| Self {
+            belief: belief(member),
+            incarnation: member.incarnation.0,
+        })
+    }
+}
 
 /// Returns a member's status as the page shows it.
-pub(crate) fn belief(member: &MemberView) -> Belief {
+fn belief(member: &MemberView) -> Belief {
     match (member.info.status, member.state) {
         (Status::Alive | Status::Leaving, Some(SwimState::Suspect)) => Belief::Suspect,
         (Status::Alive, _) => Belief::Alive,
@@ -47,16 +64,20 @@ pub(crate) fn belief(member: &MemberView) -> Belief {
 #[derive(Clone, Debug)]
 struct Watched {
     process: Process,
-    beliefs: Vec<(Belief, u32)>,
+    beliefs: Vec<MemberState>,
     health: u8,
-    next: u64,
+    next: Time,
 }
 
 /// The text of a user event or query, and the times in milliseconds with the receiving nodes.
 pub(crate) type Spread = (String, Vec<(u64, HostId)>);
 
-/// The Lamport time of a user event or query, and the id of a query.
-pub(crate) type SpreadId = (LamportTime, Option<QueryId>);
+/// Identifies a user event or a query, together with its text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SpreadId {
+    Event(LamportTime),
+    Query(LamportTime, QueryId),
+}
 
 /// Numbers of records dropped because a limit was reached.
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,7 +88,8 @@ pub(crate) struct LeftOut {
     pub(crate) clues: u64,
 }
 
-/// The history of a run. Times are in milliseconds of the scenario's own time.
+/// The history of a run. It stores times as the page has them, in milliseconds of the scenario's
+/// own time.
 #[derive(Debug)]
 pub struct History {
     places: BTreeMap<Name, HostId>,
@@ -96,9 +118,12 @@ impl History {
         Self::of(scenario.places(), scenario.until)
     }
 
-    /// The same for these hosts and a length in nanoseconds.
-    pub(crate) fn of(places: BTreeMap<Name, HostId>, length: u64) -> Option<Self> {
-        (places.len() <= NODES_MAX).then(|| Self::empty(places, interval(length / MILLISECOND)))
+    /// The same for these hosts, until `end`.
+    pub(crate) fn of(places: BTreeMap<Name, HostId>, end: Time) -> Option<Self> {
+        if places.len() > NODES_MAX {
+            return None;
+        }
+        Some(Self::empty(places, interval(end.whole_millis())))
     }
 
     fn empty(places: BTreeMap<Name, HostId>, interval: u64) -> Self {
@@ -131,71 +156,68 @@ impl History {
 
     /// Returns `true` if a node of a large cluster is due for a check. Always `false` while the
     /// cluster forms.
-    pub(crate) fn is_due(&self, now: u64, host: HostId) -> bool {
+    pub(crate) fn is_due(&self, now: Time, host: HostId) -> bool {
         self.has_begun && now >= self.watched[host.index()].next
     }
 
     /// Records a node's complete member list, which is sorted by name.
-    pub(crate) fn view(&mut self, now: u64, host: HostId, members: &[MemberView], health: u8) {
-        let mut beliefs = vec![(Belief::Unknown, 0); self.watched.len()];
+    pub(crate) fn view(&mut self, now: Time, host: HostId, members: &[MemberView], health: u8) {
+        let mut beliefs = vec![MemberState::default(); self.watched.len()];
         // `places` is sorted by name, too, so one pass is enough.
         let mut members = members.iter().peekable();
         for (name, &place) in &self.places {
             while members.next_if(|member| member.info.name < *name).is_some() {}
             if let Some(member) = members.next_if(|member| member.info.name == *name) {
-                beliefs[place.index()] = (belief(member), member.incarnation.0);
+                beliefs[place.index()] = MemberState::of(Some(member));
             }
         }
         for (place, belief) in (0..).zip(beliefs) {
             self.believe(now, host, place, belief);
         }
-        self.watched[host.index()].next = now.saturating_add(LOOK_EVERY);
+        self.watched[host.index()].next = now + SCAN_INTERVAL;
         self.health(now, host, health);
     }
 
     /// Records a node's health score.
-    pub(crate) fn health(&mut self, now: u64, host: HostId, health: u8) {
+    pub(crate) fn health(&mut self, now: Time, host: HostId, health: u8) {
         if std::mem::replace(&mut self.watched[host.index()].health, health) != health {
             if self.health.len() < HEALTH_MAX {
-                self.health.push((now / MILLISECOND, host, health));
+                self.health.push((now.whole_millis(), host, health));
             } else {
                 self.left_out.health += 1;
             }
         }
-        self.end = self.end.max(now / MILLISECOND);
+        self.end = self.end.max(now.whole_millis());
     }
 
     /// Records a node's entry for one member after an event about it.
     pub(crate) fn member(
         &mut self,
-        now: u64,
+        now: Time,
         host: HostId,
         name: &Name,
         member: Option<&MemberView>,
     ) {
         if let Some(&HostId(place)) = self.places.get(name) {
-            let belief = member.map_or((Belief::Unknown, 0), |member| {
-                (belief(member), member.incarnation.0)
-            });
-            self.believe(now, host, place, belief);
+            self.believe(now, host, place, MemberState::of(member));
         }
     }
 
-    /// Records a node's view of one member, with the member's incarnation.
-    pub(crate) fn believe(&mut self, now: u64, host: HostId, of: u32, belief: (Belief, u32)) {
+    /// Records a node's view of one member.
+    pub(crate) fn believe(&mut self, now: Time, host: HostId, of: u32, state: MemberState) {
         let last = &mut self.watched[host.index()].beliefs[of as usize];
-        if std::mem::replace(last, belief) != belief {
+        if std::mem::replace(last, state) != state {
             let change = Change::Belief {
                 of,
-                belief: belief.0,
-                incarnation: belief.1,
+                belief: state.belief,
+                incarnation: state.incarnation,
             };
             self.change(now, host, change);
         }
     }
 
     /// Records the state of a node's process. Discards the node's views if the process has ended.
-    pub(crate) fn process(&mut self, now: u64, host: HostId, name: &Name, process: Process) {
+    pub(crate) fn process(&mut self, now: Time, host: HostId, name: &Name, process: Process) {
         let count = self.watched.len();
         let watched = &mut self.watched[host.index()];
         if watched.process == process {
@@ -210,22 +232,22 @@ impl History {
         let was_guest = || self.aliases.iter().any(|(_, other, _)| *other == host);
         if starts && (self.places.get(name) != Some(&host) || was_guest()) {
             self.aliases
-                .push((now / MILLISECOND, host, name.to_string()));
+                .push((now.whole_millis(), host, name.to_string()));
         }
     }
 
-    fn change(&mut self, now: u64, host: HostId, change: Change) {
+    fn change(&mut self, now: Time, host: HostId, change: Change) {
         if self.changes.len() < CHANGES_MAX {
-            self.changes.push((now / MILLISECOND, host, change));
+            self.changes.push((now.whole_millis(), host, change));
         } else {
             self.left_out.changes += 1;
         }
     }
 
     /// Counts sent packets, their bytes, and bytes written to streams.
-    pub(crate) fn sent(&mut self, now: u64, packets: usize, bytes: usize, stream_bytes: usize) {
+    pub(crate) fn sent(&mut self, now: Time, packets: usize, bytes: usize, stream_bytes: usize) {
         // A cluster that does not form in time runs on beyond the end of the scenario.
-        let Ok(place @ ..10_000) = usize::try_from(now / MILLISECOND / self.traffic.interval)
+        let Ok(place @ ..10_000) = usize::try_from(now.whole_millis() / self.traffic.interval)
         else {
             return;
         };
@@ -239,7 +261,7 @@ impl History {
     }
 
     /// Records that a node received a user event or a query. The timeline shows it as `text`.
-    pub(crate) fn hear(&mut self, now: u64, host: HostId, id: SpreadId, text: &str) {
+    pub(crate) fn hear(&mut self, now: Time, host: HostId, id: SpreadId, text: &str) {
         let key = (id, text.to_owned());
         let known = self.spread_of.get(&key).copied();
         if self.heard == HEARD_MAX || known.is_none() && self.spreads.len() == SPREADS_MAX {
@@ -252,14 +274,14 @@ impl History {
             self.spread_of.insert(key, self.spreads.len() - 1);
             self.spreads.len() - 1
         });
-        self.spreads[place].1.push((now / MILLISECOND, host));
+        self.spreads[place].1.push((now.whole_millis(), host));
     }
 
     /// Records why a node suspects or reports a member.
-    pub(crate) fn explain(&mut self, now: u64, host: HostId, member: &Name, clue: Clue) {
+    pub(crate) fn explain(&mut self, now: Time, host: HostId, member: &Name, clue: Clue) {
         match self.places.get(member) {
             Some(&of) if self.clues.len() < CLUES_MAX => {
-                self.clues.push((now / MILLISECOND, host, of, clue))
+                self.clues.push((now.whole_millis(), host, of, clue))
             }
             Some(_) => self.left_out.clues += 1,
             None => {}
@@ -267,7 +289,7 @@ impl History {
     }
 
     /// Adds a timeline entry.
-    pub(crate) fn record(&mut self, now: u64, mut entry: Entry) {
+    pub(crate) fn record(&mut self, now: Time, mut entry: Entry) {
         if let Entry::Member {
             host, name, clue, ..
         } = &mut entry
@@ -276,12 +298,12 @@ impl History {
             self.explain(now, *host, &Name::from(name.as_str()), *clue);
         }
         self.timeline.add(now, entry);
-        self.end = self.end.max(now / MILLISECOND);
+        self.end = self.end.max(now.whole_millis());
     }
 
     /// Extends the history to a time.
-    pub(crate) fn reach(&mut self, now: u64) {
-        self.end = self.end.max(now / MILLISECOND);
+    pub(crate) fn reach(&mut self, now: Time) {
+        self.end = self.end.max(now.whole_millis());
     }
 }
 
@@ -289,9 +311,9 @@ impl Watched {
     fn new(count: usize) -> Self {
         Self {
             process: Process::Down,
-            beliefs: vec![(Belief::Unknown, 0); count],
+            beliefs: vec![MemberState::default(); count],
             health: 0,
-            next: 0,
+            next: Time::ZERO,
         }
     }
 }
@@ -311,6 +333,13 @@ fn interval(until: u64) -> u64 {
 mod tests {
     use super::*;
 
+    fn state(belief: Belief, incarnation: u32) -> MemberState {
+        MemberState {
+            belief,
+            incarnation,
+        }
+    }
+
     fn history() -> History {
         let text = "[run]\nuntil = \"9s\"\n[cluster]\nnodes = [\"a\", \"b\"]\n";
         History::new(&Scenario::parse("test.toml", text).expect("a scenario"))
@@ -320,14 +349,14 @@ mod tests {
     #[test]
     fn only_changes_are_kept_and_a_process_that_ends_forgets() {
         let (mut history, name) = (history(), Name::from("a"));
-        history.process(0, HostId(0), &name, Process::Up);
-        history.process(1, HostId(0), &name, Process::Up);
+        history.process(Time::ZERO, HostId(0), &name, Process::Up);
+        history.process(Time::from_nanos(1), HostId(0), &name, Process::Up);
         for belief in [Belief::Alive, Belief::Alive, Belief::Failed] {
-            history.believe(2_000_000, HostId(0), 1, (belief, 7));
+            history.believe(Time::from_millis(2), HostId(0), 1, state(belief, 7));
         }
-        history.process(3_000_000, HostId(0), &name, Process::Down);
-        history.process(4_000_000, HostId(0), &name, Process::Up);
-        history.believe(4_000_000, HostId(0), 1, (Belief::Failed, 7));
+        history.process(Time::from_millis(3), HostId(0), &name, Process::Down);
+        history.process(Time::from_millis(4), HostId(0), &name, Process::Up);
+        history.believe(Time::from_millis(4), HostId(0), 1, state(Belief::Failed, 7));
         let belief = |belief| Change::Belief {
             of: 1,
             belief,
@@ -355,7 +384,12 @@ mod tests {
     fn a_change_beyond_the_bound_is_counted() {
         let mut history = history();
         for number in 0..=CHANGES_MAX as u32 {
-            history.believe(5, HostId(0), 1, (Belief::Alive, number + 1));
+            history.believe(
+                Time::from_nanos(5),
+                HostId(0),
+                1,
+                state(Belief::Alive, number + 1),
+            );
         }
         assert_eq!(
             (history.changes.len(), history.left_out.changes),

@@ -1,4 +1,5 @@
-//! Records of a run, and their text forms.
+//! The results of a run, and their text forms: the timeline, the causes of reports (`clue.rs`), the
+//! history of member states for the HTML page, recordings (`tapes.rs`) and the digest (`trace.rs`).
 
 pub mod clue;
 pub mod expected;

@@ -2,14 +2,16 @@
 //! known, so they test what a replay finds.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use villein_core::record::{Head, Writer, build};
 use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
 
 use crate::scenario::HostId;
+use crate::units::TimeExt;
 
-/// Nanoseconds of Unix time at which the simulated world begins: 2030-01-01 00:00 UTC.
-const EPOCH: u64 = 1_893_456_000_000_000_000;
+/// The Unix time at which the simulated world begins: 2030-01-01 00:00 UTC.
+const EPOCH: Time = Time::from_millis(1_893_456_000_000);
 
 /// An input of a node, without its time.
 pub(crate) enum Given<'a> {
@@ -28,18 +30,20 @@ impl<'a> From<Stimulus<'a>> for Given<'a> {
 pub struct Tapes {
     /// The host and the bytes, in the order in which the processes started.
     pub segments: Vec<(HostId, Vec<u8>)>,
-    /// Nanoseconds by which the wall clocks of hosts are ahead.
-    pub ahead: BTreeMap<HostId, u64>,
+    /// How far the wall clocks of hosts are ahead.
+    pub ahead: BTreeMap<HostId, Duration>,
     /// The place and the writer of each host's last segment.
     open: BTreeMap<HostId, (usize, Writer)>,
 }
 
 impl Tapes {
     /// Begins the segment of a process. Its own clock shows `local` at the true time `now`.
-    pub(crate) fn begin(&mut self, host: HostId, node: &Node, (now, local): (u64, Time)) {
+    pub(crate) fn begin(&mut self, host: HostId, node: &Node, now: Time, local: Time) {
+        let ahead = self.ahead.get(&host).copied().unwrap_or_default();
+        let wall = EPOCH + now.since_start() + ahead;
         let head = Head {
             build: build(),
-            run: EPOCH + now + self.ahead.get(&host).unwrap_or(&0) - local.as_nanos(),
+            run: wall.earlier_by(local.since_start()).as_nanos(),
             number: 0,
             checkpoint: node.checkpoint(),
         };

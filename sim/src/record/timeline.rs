@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+use villein_core::Time;
 use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::Name;
 
 use crate::record::clue::Clue;
 use crate::record::words::{few, short, shutdown, word};
 use crate::scenario::{HostId, Scenario, addr, host_at};
-use crate::units::Clock;
+use crate::units::{Clock, TimeExt};
 
 /// Number of entries kept for the text report, which shows a few hundred. A run with 1,000 nodes
 /// has a million.
@@ -17,10 +18,12 @@ const ENTRIES_MAX: usize = 20_000;
 /// Maximum number of groups of entries in a text.
 const GROUPS_SHOWN: usize = 200;
 
-/// Numbers of groups that a text shows before a mistake and after it.
-const AROUND: (usize, usize) = (25, 5);
-/// Numbers of entries that a full timeline keeps before a mistake and after it.
-const TAIL: (usize, usize) = (2_000, 200);
+/// Numbers of groups that a text shows before a failure and after it.
+const GROUPS_BEFORE: usize = 25;
+const GROUPS_AFTER: usize = 5;
+/// Numbers of entries that a full timeline keeps before a failure and after it.
+const TAIL_BEFORE: usize = 2_000;
+const TAIL_AFTER: usize = 200;
 
 /// The address of a member that does not always have the same one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,19 +129,36 @@ fn mentions(text: &str, name: &str) -> bool {
     })
 }
 
-/// Receives each entry with its time in nanoseconds.
-pub type EntrySink<'a> = Box<dyn FnMut(u64, &Entry) + 'a>;
+/// Receives each entry with its time.
+pub type EntrySink<'a> = Box<dyn FnMut(Time, &Entry) + 'a>;
 
 /// The timeline of a run.
 #[derive(Clone, Debug)]
 pub struct Timeline {
-    entries: Vec<(u64, Entry)>,
+    entries: Vec<(Time, Entry)>,
     room: usize,
     left_out: usize,
     /// The latest of the entries that were left out.
-    tail: VecDeque<(u64, Entry)>,
-    /// Number of entries that the tail still takes. `usize::MAX` until there is a mistake.
-    tail_wants: usize,
+    tail: VecDeque<(Time, Entry)>,
+    following: Following,
+}
+
+/// Which entries a full timeline adds to its tail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Following {
+    No,
+    /// All of them, because nothing has failed yet.
+    UntilFailure,
+    /// This many more. It is at least 1.
+    AfterFailure(usize),
+}
+
+/// The lines around a failure.
+pub(crate) struct Excerpt {
+    pub(crate) before: Vec<String>,
+    pub(crate) after: Vec<String>,
+    /// `true` if these are all lines of the timeline.
+    pub(crate) is_complete: bool,
 }
 
 impl Timeline {
@@ -153,49 +173,52 @@ impl Timeline {
             room,
             left_out: 0,
             tail: VecDeque::new(),
-            tail_wants: 0,
+            following: Following::No,
         }
     }
 
-    pub(crate) fn add(&mut self, at: u64, entry: Entry) {
+    pub(crate) fn add(&mut self, at: Time, entry: Entry) {
         if self.entries.len() < self.room {
             return self.entries.push((at, entry));
         }
         self.leave_out();
-        if self.tail_wants > 0 {
-            self.tail_wants -= usize::from(self.tail_wants < usize::MAX);
-            self.tail
-                .drain(..self.tail.len().saturating_sub(TAIL.0 + TAIL.1));
-            self.tail.push_back((at, entry));
-        }
+        self.following = match self.following {
+            Following::No => return,
+            Following::UntilFailure => Following::UntilFailure,
+            Following::AfterFailure(1) => Following::No,
+            Following::AfterFailure(more) => Following::AfterFailure(more - 1),
+        };
+        self.tail
+            .drain(..self.tail.len().saturating_sub(TAIL_BEFORE + TAIL_AFTER));
+        self.tail.push_back((at, entry));
     }
 
     /// Forgets all entries.
     pub(crate) fn clear(&mut self) {
         *self = Self {
-            tail_wants: self.tail_wants,
+            following: self.following,
             ..Self::with_room(self.room)
         };
     }
 
     /// Keeps the latest entries when the timeline is full.
     pub(crate) const fn follow(&mut self) {
-        self.tail_wants = usize::MAX;
+        self.following = Following::UntilFailure;
     }
 
     /// Returns `true` if the timeline is full and keeps the latest entries.
     pub(crate) const fn is_following(&self) -> bool {
-        self.tail_wants == usize::MAX && self.entries.len() >= self.room
+        matches!(self.following, Following::UntilFailure) && self.entries.len() >= self.room
     }
 
     /// Keeps only a few more entries.
     pub(crate) const fn stop_following(&mut self) {
-        self.tail_wants = TAIL.1;
+        self.following = Following::AfterFailure(TAIL_AFTER);
     }
 
     /// Returns `true` if another entry would be kept.
     pub(crate) const fn has_room(&self) -> bool {
-        self.entries.len() < self.room || self.tail_wants > 0
+        self.entries.len() < self.room || !matches!(self.following, Following::No)
     }
 
     /// Counts an entry that is not kept.
@@ -203,8 +226,8 @@ impl Timeline {
         self.left_out += 1;
     }
 
-    /// Returns the kept entries with their times in nanoseconds.
-    pub fn entries(&self) -> &[(u64, Entry)] {
+    /// Returns the kept entries with their times.
+    pub fn entries(&self) -> &[(Time, Entry)] {
         &self.entries
     }
 
@@ -221,35 +244,42 @@ impl Timeline {
     /// Returns the first lines of the text, and a last one that counts the missing entries. `names`
     /// are those of the hosts.
     pub(crate) fn lines(&self, names: &[&str], clock: Clock) -> Vec<String> {
-        let told: Vec<EntryGroup<'_>> = self.told().collect();
-        let (shown, rest) = told.split_at(told.len().min(GROUPS_SHOWN));
+        let groups = Vec::from_iter(self.groups());
+        let (shown, rest) = groups.split_at(groups.len().min(GROUPS_SHOWN));
+        let mut lines = Vec::from_iter(shown.iter().flat_map(|group| group.lines(names, clock)));
         let left_out = rest.iter().map(EntryGroup::entries).sum::<usize>() + self.left_out;
-        let from = rest
-            .first()
-            .map(|told| told.at)
-            .or_else(|| self.entries.last().map(|(at, _)| *at));
-        let more = from.filter(|_| left_out > 0).map(|from| {
+        let from = match rest.first() {
+            Some(group) => Some(group.at),
+            None => self.entries.last().map(|(at, _)| *at),
+        };
+        if left_out > 0
+            && let Some(from) = from
+        {
             let from = clock.show(from);
-            format!(
+            lines.push(format!(
                 "           … {left_out} more entries from {from} on; --format=json writes them all"
-            )
-        });
-        let lines = shown.iter().flat_map(|group| group.lines(names, clock));
-        lines.chain(more).collect()
+            ));
+        }
+        lines
     }
 
-    /// Returns the lines before a time and those after it, and `true` if they are all lines.
-    pub(crate) fn around(&self, at: u64, names: &[&str]) -> ([Vec<String>; 2], bool) {
+    /// Returns the lines before a time and after it.
+    pub(crate) fn around(&self, at: Time, names: &[&str]) -> Excerpt {
         let tail = Vec::from_iter(self.tail.iter().cloned());
         let has_gap = tail.len() < self.left_out;
         let is_in_head = self.entries.last().is_none_or(|(last, _)| at < *last);
-        let head = self.told().filter(|_| is_in_head || !has_gap);
-        let mut told =
-            Vec::from_iter(head.chain(groups(&tail).filter(|_| !is_in_head || !has_gap)));
-        let is_short = !has_gap && told.len() <= AROUND.0 + AROUND.1;
-        if !is_short {
+        // If entries are missing between the head and the tail, only the part with `at` is used.
+        let mut all = Vec::new();
+        if is_in_head || !has_gap {
+            all.extend(self.groups());
+        }
+        if !is_in_head || !has_gap {
+            all.extend(groups(&tail));
+        }
+        let is_complete = !has_gap && all.len() <= GROUPS_BEFORE + GROUPS_AFTER;
+        if !is_complete {
             // One member's join or failure takes many lines to spread, and would fill the excerpt.
-            told.dedup_by(|later, kept| {
+            all.dedup_by(|later, kept| {
                 let is_repeat = later.at <= at
                     && matches!((&later.what, &kept.what),
                     (What::Shared(Some(a), b), What::Shared(Some(c), d)) if (a, b) == (c, d));
@@ -259,39 +289,39 @@ impl Timeline {
                 is_repeat
             });
         }
-        let (before, after) = told.split_at(told.partition_point(|group| group.at <= at));
-        let parts = match is_short {
-            true => [before, after],
-            false => [
-                &before[before.len().saturating_sub(AROUND.0)..],
-                &after[..after.len().min(AROUND.1)],
-            ],
-        };
+        let (mut before, mut after) = all.split_at(all.partition_point(|group| group.at <= at));
+        if !is_complete {
+            before = &before[before.len().saturating_sub(GROUPS_BEFORE)..];
+            after = &after[..after.len().min(GROUPS_AFTER)];
+        }
         let lines = |group: &EntryGroup<'_>| group.lines(names, Clock::Run);
-        (
-            parts.map(|part| part.iter().flat_map(lines).collect()),
-            is_short,
-        )
+        Excerpt {
+            before: before.iter().flat_map(lines).collect(),
+            after: after.iter().flat_map(lines).collect(),
+            is_complete,
+        }
     }
 
     /// Returns the entries grouped for display.
-    pub(crate) fn told(&self) -> impl Iterator<Item = EntryGroup<'_>> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = EntryGroup<'_>> {
         groups(&self.entries)
     }
 }
 
 /// Groups entries. Equal events at several nodes within 10 ms form one group.
-fn groups(entries: &[(u64, Entry)]) -> impl Iterator<Item = EntryGroup<'_>> {
-    let moments = entries.chunk_by(|(one, _), (other, _)| one / 10_000_000 == other / 10_000_000);
+fn groups(entries: &[(Time, Entry)]) -> impl Iterator<Item = EntryGroup<'_>> {
+    let hundredths = |at: &Time| at.whole_millis() / 10;
+    let moments =
+        entries.chunk_by(move |(one, _), (other, _)| hundredths(one) == hundredths(other));
     moments.flat_map(moment)
 }
 
 /// A group of entries.
 pub(crate) struct EntryGroup<'a> {
     /// Time of the first entry within the same 10 ms.
-    pub(crate) at: u64,
+    pub(crate) at: Time,
     /// Time of the last entry within the same 10 ms.
-    pub(crate) until: u64,
+    pub(crate) until: Time,
     /// The nodes. Empty for a step.
     pub(crate) hosts: Vec<HostId>,
     pub(crate) what: What<'a>,
@@ -338,7 +368,7 @@ pub(crate) enum What<'a> {
 }
 
 /// Groups the entries of one moment by event, then by the nodes that report it.
-fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
+fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
     // The nodes that report each event. User events and queries have no kind.
     let mut reports: BTreeMap<(Option<MemberEventKind>, &str), Vec<HostId>> = BTreeMap::new();
     let mut order = Vec::new();
@@ -359,15 +389,15 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
         what,
         clues: Vec::new(),
     };
-    let mut tell = |hosts, what| all.push(group(hosts, what));
+    let mut single = |hosts, what| all.push(group(hosts, what));
     for (_, entry) in moment {
         match entry {
-            Entry::Step { text } => tell(Vec::new(), What::Single("step", text.clone())),
-            Entry::Reply { host, text } => tell(vec![*host], What::Single("reply", text.clone())),
-            Entry::Log { host, text } => tell(vec![*host], What::Single("log", text.clone())),
+            Entry::Step { text } => single(Vec::new(), What::Single("step", text.clone())),
+            Entry::Reply { host, text } => single(vec![*host], What::Single("reply", text.clone())),
+            Entry::Log { host, text } => single(vec![*host], What::Single("log", text.clone())),
             Entry::Shutdown { host, reason } => {
                 let text = format!("shuts down ({})", shutdown(*reason));
-                tell(vec![*host], What::Single("shutdown", text));
+                single(vec![*host], What::Single("shutdown", text));
             }
             Entry::Received { host, text } => report(None, text.as_str(), *host),
             Entry::Member {

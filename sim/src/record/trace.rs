@@ -1,12 +1,13 @@
 //! The digest: a 128-bit keyed hash over every output of every node, with its time and its host.
 
 use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
 
 use villein_core::record::OutputHash;
-use villein_core::{Note, Output};
+use villein_core::{Note, Output, Time};
 
 use crate::scenario::HostId;
-use crate::units::Seconds;
 
 /// The digest of one play.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,32 +25,33 @@ pub(crate) struct Trace {
     /// The digest at each whole second.
     marks: Vec<Digest>,
     /// Outputs in this window are kept as text.
-    window: std::ops::Range<u64>,
+    window: Range<Time>,
     lines: Vec<String>,
 }
 
 impl Trace {
     /// Creates a trace whose hash depends on `key`.
-    pub(crate) fn new(key: (u64, u64), window: Option<(u64, u64)>) -> Self {
+    pub(crate) fn new(key: (u64, u64), window: Option<Range<Time>>) -> Self {
         Self {
             hash: OutputHash::new(key),
             marks: Vec::new(),
-            window: window.map_or(0..0, |(from, to)| from..to),
+            window: window.unwrap_or_default(),
             lines: Vec::new(),
         }
     }
 
     /// Adds the outputs of one input.
-    pub(crate) fn record(&mut self, now: u64, host: HostId, outputs: &[Output]) {
-        while (self.marks.len() as u64 + 1) * 1_000_000_000 <= now {
+    pub(crate) fn record(&mut self, now: Time, host: HostId, outputs: &[Output]) {
+        let nanos = now.as_nanos();
+        while (self.marks.len() as u64) < nanos / 1_000_000_000 {
             self.marks.push(self.digest());
         }
         for output in outputs {
-            self.hash.number(now);
+            self.hash.number(nanos);
             self.hash.number(u64::from(host.0));
             self.hash.output(output);
             if self.window.contains(&now) {
-                let line = format!("{now} ns, host {}: {output:?}", host.0);
+                let line = format!("{nanos} ns, host {}: {output:?}", host.0);
                 self.lines.push(line);
             }
         }
@@ -66,14 +68,10 @@ impl Trace {
     }
 
     /// Returns the last whole second at which two traces are still equal.
-    pub(crate) fn parting(&self, other: &Self) -> Seconds {
-        let second = self
-            .marks
-            .iter()
-            .zip(&other.marks)
-            .take_while(|(one, two)| one == two)
-            .count();
-        Seconds(second as u64 * 1_000_000_000)
+    pub(crate) fn last_equal_second(&self, other: &Self) -> Time {
+        let pairs = self.marks.iter().zip(&other.marks);
+        let seconds = pairs.take_while(|(one, two)| one == two).count();
+        Time::ZERO + Duration::from_secs(seconds as u64)
     }
 
     /// Returns the first outputs that differ within the window, one from each trace.
@@ -106,7 +104,7 @@ mod tests {
     fn every_part_of_an_output_counts() {
         let digest = |now, host, output: Output| {
             let mut trace = Trace::new((1, 2), None);
-            trace.record(now, HostId(host), &[output]);
+            trace.record(Time::from_nanos(now), HostId(host), &[output]);
             trace.digest()
         };
         let one = digest(5, 0, datagram(1));
@@ -126,15 +124,19 @@ mod tests {
 
     #[test]
     fn the_second_and_the_output_at_which_two_plays_part_are_found() {
-        let window = Some((3_000_000_000, 4_000_000_000));
-        let (mut one, mut two) = (Trace::new((1, 2), window), Trace::new((1, 2), window));
+        let window = || Some(Time::from_millis(3_000)..Time::from_millis(4_000));
+        let (mut one, mut two) = (Trace::new((1, 2), window()), Trace::new((1, 2), window()));
         for (trace, byte) in [(&mut one, 7), (&mut two, 8)] {
             for second in 0..6_u64 {
                 let byte = if second == 3 { byte } else { 0 };
-                trace.record(second * 1_000_000_000 + 5, HostId(0), &[datagram(byte)]);
+                trace.record(
+                    Time::from_nanos(second * 1_000_000_000 + 5),
+                    HostId(0),
+                    &[datagram(byte)],
+                );
             }
         }
-        assert_eq!(one.parting(&two), Seconds(3_000_000_000));
+        assert_eq!(one.last_equal_second(&two), Time::from_millis(3_000));
         let (left, right) = one.first_difference(&two).expect("a difference");
         assert!(
             left.contains("[7]") && right.contains("[8]"),

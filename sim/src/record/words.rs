@@ -1,6 +1,7 @@
 //! Text forms of steps, replies and events.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use villein_core::Finding;
 use villein_core::command::{Command, KeyOutcome, Reply};
@@ -119,7 +120,7 @@ fn key_outcome(outcome: &KeyOutcome) -> String {
 }
 
 /// Summarizes a query that has ended. Members are sorted by name.
-pub(crate) fn words(words: QueryTally, took: u64) -> String {
+pub(crate) fn query_summary(tally: QueryTally, took: Duration) -> String {
     let listed = |mut list: Vec<String>, what| {
         list.sort();
         match list.len() {
@@ -127,7 +128,8 @@ pub(crate) fn words(words: QueryTally, took: u64) -> String {
             count => format!("{} ({})", counted(count, what), short(&list)),
         }
     };
-    let (acks, answers) = (listed(words.acks, "ack"), listed(words.answers, "answer"));
+    let acks = listed(tally.acks, "ack");
+    let answers = listed(tally.answers, "answer");
     format!("{acks}, {answers}, over after {}", Seconds(took))
 }
 
@@ -244,7 +246,7 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
             text + if *disk { "" } else { " with an empty disk" }
         }
         Verb::Rolling(rolling) => {
-            let ended = rolling.turns.iter().flat_map(|[end, _]| end.nodes());
+            let ended = rolling.turns.iter().flat_map(|turn| turn.end.nodes());
             format!(
                 "rolling restart of {}",
                 named(&Vec::from_iter(ended.copied()))
@@ -326,7 +328,7 @@ pub(crate) fn jump(by: i64) -> String {
     format!(
         "{}{}",
         if by < 0 { '-' } else { '+' },
-        Span(by.unsigned_abs())
+        Span(Duration::from_nanos(by.unsigned_abs()))
     )
 }
 

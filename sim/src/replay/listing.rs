@@ -18,26 +18,27 @@ pub enum Line<'a> {
         name: Option<String>,
         /// The build that recorded the run.
         build: &'a str,
-        /// Start time of the process, in nanoseconds of Unix time.
-        started: u64,
+        /// Start time of the process, in Unix time.
+        started: Time,
     },
     /// A segment begins.
     Segment(&'a Path),
-    /// An input, with the nanoseconds since the first input of its run.
-    Input(u64, String),
+    /// An input, with the time since the first input of its run.
+    Input(Duration, String),
 }
 
 /// Passes the lines of all segments that other builds recorded to `each`. Inputs later than `until`
-/// nanoseconds into their run are left out.
+/// into their run are left out.
 ///
 /// # Errors
 /// A segment cannot be read, or is damaged.
 pub fn list(
     segments: &[PathBuf],
-    until: Option<u64>,
+    until: Option<Duration>,
     mut each: impl FnMut(Line<'_>),
 ) -> Result<(), ReplayError> {
-    let (mut run, mut first) = (None, None::<Time>);
+    let mut run = None;
+    let mut first = None;
     for path in segments {
         let bytes = std::fs::read(path).map_err(|error| refused(path, error))?;
         let opened = Reader::open(&bytes).ok().flatten();
@@ -51,7 +52,7 @@ pub fn list(
             each(Line::Run {
                 name: node.ok().map(|node| node.config().name.to_string()),
                 build: &head.build,
-                started: head.run,
+                started: Time::from_nanos(head.run),
             });
         }
         each(Line::Segment(path));
@@ -61,11 +62,10 @@ pub fn list(
                 Entry::Request { at, request, .. } => (at, words::request(&request)),
                 Entry::End { .. } | Entry::Cut => break,
             };
-            let first = *first.get_or_insert(at);
-            if until.is_some_and(|until| at.since(first) > Duration::from_nanos(until)) {
+            let since = at.since(*first.get_or_insert(at));
+            if until.is_some_and(|until| since > until) {
                 break;
             }
-            let since = at.as_nanos().saturating_sub(first.as_nanos());
             each(Line::Input(since, text));
         }
     }

@@ -1,6 +1,8 @@
 //! Replays recordings of production agents (`serf agent -record`) and compares the hashes of their
-//! outputs. It can also show what another configuration would have changed. `incident/` joins the
-//! replays of several agents.
+//! outputs. It can also show what another configuration would have changed.
+//!
+//! While an agent runs again, `notes.rs` notes what it sent, read and believed. `incident/` joins the
+//! notes of several agents, finds their faults, and writes the page and the scenario.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,9 +25,9 @@ use notes::Notes;
 /// Options of a replay.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// Nanoseconds after the first input of a run at which the replay stops; `None` if it replays
+    /// Time after the first input of a run at which the replay stops; `None` if it replays
     /// everything.
-    pub until: Option<u64>,
+    pub until: Option<Duration>,
     /// Changed settings, as `key = value` of a scenario's `config`.
     pub set: Vec<String>,
 }
@@ -51,12 +53,12 @@ pub struct Replayed {
     pub name: String,
     /// The build that recorded the run.
     pub build: String,
-    /// Start time of the process, in nanoseconds of Unix time.
-    pub started: u64,
+    /// Start time of the process, in Unix time.
+    pub started: Time,
     /// Replayed segments, each with its number of inputs.
     pub segments: Vec<(PathBuf, u64)>,
-    /// Times of the first and the last input.
-    pub span: Option<(Time, Time)>,
+    /// `None` if there was no input.
+    pub span: Option<InputSpan>,
     /// Result of the replay.
     pub end: End,
     /// The node after the last input.
@@ -75,6 +77,15 @@ pub struct Replayed {
     /// Hash over the outputs of the current segment.
     hash: OutputHash,
     is_over: bool,
+}
+
+/// The times of the first and the last input of a run, by its own clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct InputSpan {
+    /// Time of the first input.
+    pub first: Time,
+    /// Time of the last input.
+    pub last: Time,
 }
 
 /// The place where outputs differ.
@@ -208,7 +219,7 @@ pub fn replay(
         // The inputs after a cut are missing, so the next segment starts a new run.
         match runs.last_mut().filter(|run| follows && run.end != End::Cut) {
             None => runs.push(Replayed::begin(plan, path, &head)?),
-            Some(run) => run.go_on(path, &head),
+            Some(run) => run.begin_next_segment(path, &head),
         }
         if let Some(run) = runs.last_mut().filter(|run| !run.is_over) {
             run.segments.push((path.clone(), 0));
@@ -241,7 +252,7 @@ impl Replayed {
         Ok(Self {
             name: node.config().name.to_string(),
             build: head.build.clone(),
-            started: head.run,
+            started: Time::from_nanos(head.run),
             segments: Vec::new(),
             span: None,
             end: End::Equal,
@@ -268,9 +279,9 @@ impl Replayed {
     }
 
     /// Starts the next segment. Its checkpoint must equal the state of the node.
-    fn go_on(&mut self, path: &Path, head: &Head) {
+    fn begin_next_segment(&mut self, path: &Path, head: &Head) {
         self.hash = OutputHash::new((0, 0));
-        let at = self.span.map_or(Time::ZERO, |(_, last)| last);
+        let at = self.span.map_or(Time::ZERO, |span| span.last);
         if !self.is_over && self.node.checkpoint() != head.checkpoint {
             let mut difference = Difference::at_start(path, at, "the checkpoint of the segment");
             difference.outputs[0].push("the node is in another state".to_owned());
@@ -316,12 +327,13 @@ impl Replayed {
                 }) => (hash, at, Given::Request(at, id, request)),
             };
             self.check(path, hash, last.as_ref());
-            let begun = self.span.map_or(at, |(first, _)| first);
-            self.is_over |= plan
-                .until
-                .is_some_and(|until| at.since(begun) > Duration::from_nanos(until));
+            let begun = self.span.map_or(at, |span| span.first);
+            self.is_over |= plan.until.is_some_and(|until| at.since(begun) > until);
             if !self.is_over {
-                self.span = Some((begun, at));
+                self.span = Some(InputSpan {
+                    first: begun,
+                    last: at,
+                });
                 last = self.input(path, given);
             }
         }
@@ -367,7 +379,7 @@ impl Replayed {
             return None;
         };
         self.notes
-            .outputs(&self.node, input.as_input().at.as_nanos(), &outputs);
+            .outputs(&self.node, input.as_input().at, &outputs);
         last.outputs = outputs;
         for output in &last.outputs {
             self.hash.output(output);

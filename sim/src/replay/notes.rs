@@ -1,27 +1,28 @@
 //! The notes that a replay takes for an incident: the packets, connections, beliefs and pauses of one
-//! run. Times are in nanoseconds since the start of the process.
+//! run. Times are those of the process's own clock.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::Duration;
 
 use villein_core::{
     Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Reason,
-    Stimulus, StreamAction, StreamError, StreamEvent, StreamId, WireError,
+    Stimulus, StreamAction, StreamError, StreamEvent, StreamId, Time, WireError,
 };
 use villein_page::Belief;
 
 use crate::record::clue::{Probe, Sniffer};
-use crate::record::history::{self, SpreadId};
+use crate::record::history::{MemberState, SpreadId};
 use crate::record::words;
-use crate::units::MILLISECOND;
 
 /// Shortest delay of a timer that counts as a pause of the process.
-pub(super) const PAUSE_MIN: u64 = villein_core::faults::PAUSE_MIN.as_nanos() as u64;
+pub(super) const PAUSE_MIN: Duration = villein_core::faults::PAUSE_MIN;
 /// Largest cluster whose member list is compared after every input.
 const SMALL: usize = 16;
 /// Time per member between two comparisons in a larger one. Log lines are followed at once.
-const LOOK_PER_MEMBER: u64 = 5 * MILLISECOND;
+const SCAN_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
 
 /// The other end of a packet or connection: an index into [`Notes::peers`].
 pub(super) type Peer = usize;
@@ -29,13 +30,13 @@ pub(super) type Peer = usize;
 /// A datagram that the agent has sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sent {
-    pub(super) at: u64,
+    pub(super) at: Time,
     pub(super) to: Peer,
     pub(super) hash: u64,
     pub(super) bytes: usize,
     pub(super) kind: PacketKind,
     /// Time at which the direct ack of a ping was read.
-    pub(super) answered: Option<u64>,
+    pub(super) answered: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub(super) enum PacketKind {
 /// A datagram that the agent has read. One that it could not decode has no hash.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Read {
-    pub(super) at: u64,
+    pub(super) at: Time,
     pub(super) from: Peer,
     pub(super) hash: Option<u64>,
 }
@@ -66,7 +67,7 @@ pub(super) enum Dial {
 /// Anything else that happened at the agent.
 #[derive(Clone, Debug)]
 pub(super) enum Note {
-    Belief(Name, Belief, u32),
+    Belief(Name, MemberState),
     /// A log line about a member's status. A failure has its reason.
     Member(MemberEventKind, Name, Option<Reason>),
     /// An operator, here or elsewhere, has forced a member to leave.
@@ -87,22 +88,22 @@ pub(super) struct Notes {
     pub(super) peers: Vec<(Name, SocketAddr)>,
     pub(super) sent: Vec<Sent>,
     pub(super) read: Vec<Read>,
-    pub(super) dials: Vec<(u64, Peer, Dial)>,
-    /// The last input before each pause of the process, and the first one after it.
-    pub(super) pauses: Vec<(u64, u64)>,
-    pub(super) rest: Vec<(u64, Note)>,
+    pub(super) dials: Vec<(Time, Peer, Dial)>,
+    /// From the last input before each pause of the process to the first one after it.
+    pub(super) pauses: Vec<Range<Time>>,
+    pub(super) rest: Vec<(Time, Note)>,
     /// The current peer at each address, and the place of each peer.
     current: BTreeMap<SocketAddr, Peer>,
     places: BTreeMap<(Name, SocketAddr), Peer>,
     /// The places of unanswered pings in `sent`, and of connections without a result in `dials`.
     pings: BTreeMap<u32, usize>,
     streams: BTreeMap<StreamId, usize>,
-    beliefs: BTreeMap<Name, (Belief, u32)>,
+    beliefs: BTreeMap<Name, MemberState>,
     health: u8,
-    next_look: u64,
+    next_scan: Time,
     /// Time of the last input that was not held back before a deadline, and that deadline.
-    punctual: Option<u64>,
-    overdue: Option<u64>,
+    punctual: Option<Time>,
+    overdue: Option<Time>,
     sniffer: Sniffer,
 }
 
@@ -121,7 +122,7 @@ impl Notes {
             streams: BTreeMap::new(),
             beliefs: BTreeMap::new(),
             health: 0,
-            next_look: 0,
+            next_scan: Time::ZERO,
             punctual: None,
             overdue: None,
             sniffer: Sniffer::new(),
@@ -130,11 +131,11 @@ impl Notes {
 
     /// Takes notes of an input before the node handles it.
     pub(super) fn input(&mut self, node: &Node, input: &Input<'_>) {
-        let at = input.at.as_nanos();
+        let at = input.at;
         if self.punctual.is_none() {
-            self.look(node, at);
+            self.scan(node, at);
         }
-        self.find_pause(at, node.next_deadline().map(|due| due.at.as_nanos()));
+        self.find_pause(at, node.next_deadline().map(|due| due.at));
         match &input.stimulus {
             Stimulus::Datagram { from, bytes } => {
                 if let Some(Probe::Ack(seq)) =
@@ -168,7 +169,7 @@ impl Notes {
     }
 
     /// Takes notes of the outputs of an input, and of the node after it.
-    pub(super) fn outputs(&mut self, node: &Node, at: u64, outputs: &[Output]) {
+    pub(super) fn outputs(&mut self, node: &Node, at: Time, outputs: &[Output]) {
         // A member that has just joined may get a packet already.
         for output in outputs {
             if let Output::Log(log) = output {
@@ -191,16 +192,16 @@ impl Notes {
                 _ => {}
             }
         }
-        if at >= self.next_look {
-            self.look(node, at);
+        if at >= self.next_scan {
+            self.scan(node, at);
         }
     }
 
     /// Finds the end of a pause. The driver stamps the packets that have waited with the time just
     /// before the next deadline (ARCHITECTURE.md: the contract, 2), so their notes move to that end.
-    fn find_pause(&mut self, at: u64, due: Option<u64>) {
+    fn find_pause(&mut self, at: Time, due: Option<Time>) {
         let before = *self.punctual.get_or_insert(at);
-        if due == at.checked_add(1) {
+        if due == Some(at.next()) {
             self.overdue = self.overdue.or(due);
             return;
         }
@@ -208,9 +209,9 @@ impl Notes {
             return;
         }
         let due = self.overdue.take().or(due).unwrap_or(at);
-        if at.saturating_sub(due) >= PAUSE_MIN {
-            self.pauses.push((before, at));
-            let times: [&mut dyn Iterator<Item = &mut u64>; 4] = [
+        if at.since(due) >= PAUSE_MIN {
+            self.pauses.push(before..at);
+            let times: [&mut dyn Iterator<Item = &mut Time>; 4] = [
                 &mut self.sent.iter_mut().rev().map(|sent| &mut sent.at),
                 &mut self.read.iter_mut().rev().map(|read| &mut read.at),
                 &mut self.dials.iter_mut().rev().map(|(at, ..)| at),
@@ -225,7 +226,7 @@ impl Notes {
         self.punctual = Some(at);
     }
 
-    fn on_sent(&mut self, node: &Node, at: u64, addr: SocketAddr, bytes: &[u8]) {
+    fn on_sent(&mut self, node: &Node, at: Time, addr: SocketAddr, bytes: &[u8]) {
         let (kind, to) = match self.sniffer.probe(node.keys(), &node.config().label, bytes) {
             Some(Probe::Ping(ping)) => {
                 self.pings.insert(ping.seq.0, self.sent.len());
@@ -264,7 +265,7 @@ impl Notes {
     }
 
     /// Follows the log, because member events may be coalesced.
-    fn on_log(&mut self, node: &Node, at: u64, log: &Log) {
+    fn on_log(&mut self, node: &Node, at: Time, log: &Log) {
         if log.level() >= Level::Warn {
             self.rest
                 .push((at, Note::Warning(format!("[{}] {log}", log.level()))));
@@ -290,13 +291,13 @@ impl Notes {
     }
 
     /// Compares the node's members and health with the notes.
-    fn look(&mut self, node: &Node, at: u64) {
+    fn scan(&mut self, node: &Node, at: Time) {
         let members = node.members();
         for member in &members {
             self.believe(at, &member.info.name, Some(member));
         }
         if members.len() > SMALL {
-            self.next_look = at.saturating_add(members.len() as u64 * LOOK_PER_MEMBER);
+            self.next_scan = at + SCAN_INTERVAL_PER_MEMBER * members.len() as u32;
         }
         let health = node.stats().health_score;
         if std::mem::replace(&mut self.health, health) != health {
@@ -304,22 +305,18 @@ impl Notes {
         }
     }
 
-    fn believe(&mut self, at: u64, name: &Name, member: Option<&MemberView>) {
-        let unknown = (Belief::Unknown, 0);
-        let belief = member.map_or(unknown, |member| {
-            (history::belief(member), member.incarnation.0)
-        });
-        if *self.beliefs.get(name).unwrap_or(&unknown) == belief {
+    fn believe(&mut self, at: Time, name: &Name, member: Option<&MemberView>) {
+        let state = MemberState::of(member);
+        if self.beliefs.get(name).copied().unwrap_or_default() == state {
             return;
         }
-        self.beliefs.insert(name.clone(), belief);
-        self.rest
-            .push((at, Note::Belief(name.clone(), belief.0, belief.1)));
+        self.beliefs.insert(name.clone(), state);
+        self.rest.push((at, Note::Belief(name.clone(), state)));
         if let Some(member) = member {
             let addr = member.info.addr.socket_addr();
             let peer = self.peer(name.clone(), addr);
             // A member that is gone does not displace its successor at the address.
-            if belief.0 == Belief::Alive || !self.current.contains_key(&addr) {
+            if state.belief == Belief::Alive || !self.current.contains_key(&addr) {
                 self.current.insert(addr, peer);
             }
         }
@@ -342,11 +339,12 @@ impl Notes {
 fn heard(event: &Event) -> Option<Note> {
     let text = String::from_utf8_lossy;
     Some(match event {
-        Event::User(event) => {
-            Note::Heard((event.ltime, None), words::event(&text(&event.name), ""))
-        }
+        Event::User(event) => Note::Heard(
+            SpreadId::Event(event.ltime),
+            words::event(&text(&event.name), ""),
+        ),
         Event::Query(query) => {
-            let id = (query.key.ltime, Some(query.key.id));
+            let id = SpreadId::Query(query.key.ltime, query.key.id);
             Note::Heard(id, format!("query {}", text(&query.name)))
         }
         Event::Members { .. } | Event::Shutdown(_) => return None,

@@ -4,8 +4,10 @@
 use std::io::Write;
 
 use serde_json::{Value, json};
+use villein_core::Time;
 
 use super::{late, repeat, start, verdict};
+use crate::check::Violation;
 use crate::play::{Outcome, Verdict};
 use crate::record::timeline::{Entry, EntrySink};
 use crate::record::words::why;
@@ -31,7 +33,7 @@ impl<'a, W: Write> JsonReport<'a, W> {
         report.line(&json!({
             "t_ns": 0, "kind": "run", "scenario": scenario.file, "title": scenario.title, "seed": seed,
             "nodes": scenario.nodes.len(), "profile": scenario.profile.to_string(), "start": start(scenario.start),
-            "encrypt": scenario.nodes.iter().all(|node| node.key.is_some()), "until_ns": scenario.until,
+            "encrypt": scenario.nodes.iter().all(|node| node.key.is_some()), "until_ns": scenario.until.as_nanos(),
         }));
         report
     }
@@ -47,25 +49,28 @@ impl<'a, W: Write> JsonReport<'a, W> {
 
     /// Writes the results of the run.
     pub fn end(mut self, outcome: &Outcome) {
-        let (scenario, end) = (self.scenario, self.scenario.until);
+        let scenario = self.scenario;
+        let end = scenario.until.as_nanos();
         let left_out = outcome.timeline.count().saturating_sub(self.entries);
         if left_out > 0 {
             self.line(&json!({ "t_ns": end, "kind": "left-out", "entries": left_out }));
         }
-        self.line(&outcome.faults.json(end));
+        self.line(&outcome.faults.json(scenario.until));
         for warning in &outcome.warnings {
-            self.line(&json!({ "t_ns": end, "kind": "warning", "text": warning }));
+            self.line(&json!({ "t_ns": end, "kind": "warning", "text": warning.to_string() }));
         }
         self.line(&json!({ "t_ns": end, "kind": "digest", "digest": outcome.digest.to_string() }));
         for unmet in &outcome.unmet {
             self.line(&json!({
-                "t_ns": unmet.at, "kind": "unmet", "file": scenario.file, "line": unmet.line,
-                "expected": unmet.expected, "seen": unmet.seen, "mistake": unmet.mistake, "late_ns": late(outcome, unmet),
+                "t_ns": unmet.at.as_nanos(), "kind": "unmet", "file": scenario.file, "line": unmet.line,
+                "expected": unmet.expected, "seen": unmet.seen(),
+                "mistake": unmet.excess.as_ref().map(ToString::to_string),
+                "late_ns": late(outcome, unmet).map(Time::as_nanos),
             }));
         }
-        if let Some((at, host, broken)) = &outcome.broken {
+        if let Some(Violation { at, host, broken }) = &outcome.broken {
             self.line(&json!({
-                "t_ns": at, "kind": "broken", "node": host.map(|host| scenario.name(host)),
+                "t_ns": at.as_nanos(), "kind": "broken", "node": host.map(|host| scenario.name(host)),
                 "rule": broken.rule, "seen": broken.seen,
             }));
         }
@@ -82,7 +87,7 @@ impl<'a, W: Write> JsonReport<'a, W> {
     /// Writes the last line of a run in which the core has panicked.
     pub fn end_in_panic(mut self, seed: u64, message: &str) {
         self.line(&json!({
-            "t_ns": self.scenario.until, "kind": "verdict", "as_expected": false,
+            "t_ns": self.scenario.until.as_nanos(), "kind": "verdict", "as_expected": false,
             "text": format!("the core panicked: {message}"), "repeat": repeat(self.scenario, seed),
         }));
     }
@@ -93,7 +98,12 @@ impl<'a, W: Write> JsonReport<'a, W> {
 }
 
 /// Returns a timeline entry as one object.
-pub(crate) fn entry_json<'a>(name_of: impl Fn(HostId) -> &'a str, at: u64, entry: &Entry) -> Value {
+pub(crate) fn entry_json<'a>(
+    name_of: impl Fn(HostId) -> &'a str,
+    at: Time,
+    entry: &Entry,
+) -> Value {
+    let at = at.as_nanos();
     let (kind, host, key, text): (&str, _, _, &str) = match entry {
         Entry::Step { text } => return json!({ "t_ns": at, "kind": "step", "text": text }),
         Entry::Member {

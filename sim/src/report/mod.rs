@@ -1,12 +1,15 @@
-//! Reports about a run: header, timeline, counters, digest and verdict.
+//! The outcome of a run as text, as JSON (`json.rs`), or as the data of the HTML page (`html/`).
 
 use std::path::Path;
 
+use villein_core::Time;
+
+use crate::check::Violation;
 use crate::check::expectations::Unmet;
 use crate::play::{Failure, Outcome, Verdict};
 use crate::record::words::counted;
-use crate::scenario::{Like, Scenario, Start};
-use crate::units::{Clock, Seconds, join};
+use crate::scenario::{Like, Scenario, Start, Warning};
+use crate::units::{Clock, SECOND, Seconds, join};
 
 pub mod html;
 mod json;
@@ -14,33 +17,19 @@ mod json;
 pub use json::JsonReport;
 pub(crate) use json::entry_json;
 
-/// Formats the text report. That of a failed run begins with the lines around its first mistake, and
+/// Formats the text report. That of a failed run begins with the lines around its first failure, and
 /// ends with the command that repeats it.
 pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
-    let names = Vec::from_iter(scenario.names());
-    let mut lines = Vec::new();
-    let mut is_complete = false;
-    if let Some((at, finding)) = findings(scenario, outcome)
-        .into_iter()
-        .min_by_key(|(at, _)| *at)
-    {
-        let ([before, after], is_all) = outcome.timeline.around(at, &names);
-        lines.extend((!is_all).then(|| "Around the first failure (repeats omitted):".to_owned()));
-        lines.extend(before);
-        lines.push(format!("{:>9}  {finding}", ">>>"));
-        lines.extend(after);
-        lines.extend((!is_all).then(|| "\nFrom the start:".to_owned()));
-        is_complete = is_all;
-    }
-    if !is_complete {
-        lines.extend(outcome.timeline.lines(&names, Clock::Run));
-    }
+    let findings = findings(scenario, outcome);
+    let mut lines = timeline(
+        scenario,
+        outcome,
+        findings.iter().min_by_key(|finding| finding.at),
+    );
     lines.push(format!("\nfaults    {}", outcome.faults.line()));
-    lines.extend_from_slice(&outcome.warnings);
+    lines.extend(outcome.warnings.iter().map(Warning::to_string));
     lines.push(format!("digest    {}", outcome.digest));
-    for (_, line) in findings(scenario, outcome) {
-        lines.push(line);
-    }
+    lines.extend(findings.into_iter().map(|finding| finding.text));
     lines.push(verdict(outcome));
     if outcome.verdict != Verdict::AsExpected {
         lines.push(repeat(scenario, outcome.seed));
@@ -48,14 +37,33 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
     header(scenario, outcome.seed) + &lines.join("\n") + "\n"
 }
 
+/// Returns the lines of the timeline, with the first failure marked. If the timeline is long, an
+/// excerpt around the failure comes first.
+fn timeline(scenario: &Scenario, outcome: &Outcome, failure: Option<&Finding>) -> Vec<String> {
+    let names = Vec::from_iter(scenario.names());
+    let Some(failure) = failure else {
+        return outcome.timeline.lines(&names, Clock::Run);
+    };
+    let excerpt = outcome.timeline.around(failure.at, &names);
+    let mut lines = excerpt.before;
+    lines.push(format!("{:>9}  {}", ">>>", failure.text));
+    lines.extend(excerpt.after);
+    if !excerpt.is_complete {
+        lines.insert(0, "Around the first failure (repeats omitted):".to_owned());
+        lines.push("\nFrom the start:".to_owned());
+        lines.extend(outcome.timeline.lines(&names, Clock::Run));
+    }
+    lines
+}
+
 /// Returns the command that repeats a run, with the program as it was called.
 pub fn repeat(scenario: &Scenario, seed: u64) -> String {
-    let (seed, flags) = (seed.to_string(), scenario.flags.iter().map(String::as_str));
-    command(
-        ["run", &scenario.file, "--seed", &seed]
-            .into_iter()
-            .chain(flags),
-    )
+    let seed = seed.to_string();
+    let mut words = vec!["run", &scenario.file, "--seed", &seed];
+    for flag in &scenario.flags {
+        words.extend([flag.option, &flag.value]);
+    }
+    command(words)
 }
 
 /// Returns a command for a shell, with the program as it was called.
@@ -107,7 +115,7 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         "{}{like}, {} profile, {start}, {sealed}, until {}",
         counted(count, "node"),
         scenario.profile,
-        Seconds(scenario.until),
+        Seconds::at(scenario.until),
     )
 }
 
@@ -119,35 +127,55 @@ const fn start(start: Start) -> &'static str {
     }
 }
 
-/// Returns a line for each failure, with the time of its first mistake in nanoseconds.
-pub(crate) fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<(u64, String)> {
-    let mut lines = Vec::new();
+/// A line about a failure.
+struct Finding {
+    /// The time at which the failure first showed.
+    at: Time,
+    text: String,
+}
+
+fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut add = |at, text| findings.push(Finding { at, text });
     for unmet in &outcome.unmet {
-        let (file, line, at) = (&scenario.file, unmet.line, Seconds(unmet.at));
-        let failure = Failure::Unmet(unmet);
-        let late = late(outcome, unmet)
-            .map_or_else(String::new, |at| format!("; met late, at {}", Seconds(at)));
-        lines.push((unmet.at, format!("{file}:{line}: at {at} {failure}{late}")));
+        let at = Seconds::at(unmet.at);
+        let mut text = format!(
+            "{}:{}: at {at} {}",
+            scenario.file,
+            unmet.line,
+            Failure::Unmet(unmet)
+        );
+        if let Some(late) = late(outcome, unmet) {
+            text += &format!("; met late, at {}", Seconds::at(late));
+        }
+        add(unmet.at, text);
     }
-    if let Some((at, host, broken)) = &outcome.broken {
+    if let Some(Violation { at, host, broken }) = &outcome.broken {
         let node = host.map_or_else(String::new, |host| format!(" at {}", scenario.name(host)));
-        let line = format!("invariant violated: at {}{node}: {broken}", Seconds(*at));
-        lines.push((*at, line));
+        add(
+            *at,
+            format!(
+                "invariant violated: at {}{node}: {broken}",
+                Seconds::at(*at)
+            ),
+        );
     }
     if let Verdict::Differs { from, first } = &outcome.verdict {
-        let end = Seconds(from.0 + 1_000_000_000);
-        let line = format!("two runs of one seed differ within the second that ends at {end}");
-        lines.push((from.0, line));
+        let end = Seconds::at(*from + SECOND);
+        add(
+            *from,
+            format!("two runs of one seed differ within the second that ends at {end}"),
+        );
         if let Some((one, other)) = first {
-            lines.push((from.0, format!("  first run:  {one}")));
-            lines.push((from.0, format!("  second run: {other}")));
+            add(*from, format!("  first run:  {one}"));
+            add(*from, format!("  second run: {other}"));
         }
     }
-    lines
+    findings
 }
 
 /// Returns the time at which an expectation came true after its verdict.
-fn late(outcome: &Outcome, unmet: &Unmet) -> Option<u64> {
+fn late(outcome: &Outcome, unmet: &Unmet) -> Option<Time> {
     outcome
         .reached
         .get(unmet.index)?

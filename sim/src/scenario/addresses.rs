@@ -24,18 +24,21 @@ pub(crate) fn host_at(addr: SocketAddr, hosts: usize) -> Option<HostId> {
     (addr.port() == PORT && (place as usize) < hosts).then_some(HostId(place))
 }
 
-/// The address of the first gateway, 100.64.0.1, and the port that it gives to the first host.
-const FIRST_MAPPED: (u32, u32) = (0x6440_0001, 20_000);
+/// The address of the first gateway, 100.64.0.1.
+const FIRST_GATEWAY: u32 = 0x6440_0001;
+
+/// The port that a gateway gives to the first host.
+const FIRST_MAPPED_PORT: u32 = 20_000;
 
 /// Returns the source address that a host's packets have outside its gateway.
 pub(crate) fn mapped(host: HostId, nat: Nat) -> SocketAddr {
-    let (ip, port) = FIRST_MAPPED;
-    (Ipv4Addr::from(ip + nat.gateway), (port + host.0) as u16).into()
+    let ip = Ipv4Addr::from(FIRST_GATEWAY + nat.gateway);
+    (ip, (FIRST_MAPPED_PORT + host.0) as u16).into()
 }
 
 /// Returns the host that has this address outside its gateway.
 pub(crate) fn mapped_host(addr: SocketAddr, nodes: &[NodeSpec]) -> Option<HostId> {
-    let host = HostId(u32::from(addr.port()).checked_sub(FIRST_MAPPED.1)?);
+    let host = HostId(u32::from(addr.port()).checked_sub(FIRST_MAPPED_PORT)?);
     (mapped(host, nodes.get(host.index())?.nat?) == addr).then_some(host)
 }
 

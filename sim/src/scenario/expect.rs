@@ -5,7 +5,7 @@ use std::fmt;
 
 use villein_core::event::{MemberEventKind, Status};
 use villein_core::types::Tags;
-use villein_core::{MemberView, SwimState};
+use villein_core::{MemberView, SwimState, Time};
 
 use super::HostId;
 
@@ -16,10 +16,10 @@ pub struct Expect {
     pub line: usize,
     /// Index of its `[[expect]]`. One with several `never_events` has an expectation for each.
     pub table: usize,
-    /// Start of the window, in nanoseconds.
-    pub from: u64,
-    /// End of the window and time of the verdict, in nanoseconds.
-    pub by: u64,
+    /// Start of the window.
+    pub from: Time,
+    /// End of the window and time of the verdict.
+    pub by: Time,
     /// The nodes to check. `None` selects the running ones at the time of the verdict, or all of
     /// them for counts.
     pub at: Option<Vec<HostId>>,

@@ -1,14 +1,17 @@
 //! The links between hosts: the type, parser, text and counter of each property. Its effect is in
 //! `world/network/links.rs`.
 
-use super::HostId;
+use std::fmt;
+use std::time::Duration;
+
 use super::parse::Names;
 use super::parse::read::{Parsed, Table, Value};
-use crate::faults::{Counter, Faults};
-use crate::units::{Chance, Delay, Length, SECOND, Span, nanos};
+use super::{HostId, Route};
+use crate::faults::{Counter, Faults, RequestedFault};
+use crate::units::{Chance, Delay, Length, Span, duration};
 
 /// The value of a property.
-trait Property: Copy {
+trait PropertyValue: Copy {
     fn read(value: &Value<'_>) -> Parsed<Self>;
 
     /// Returns the text for reports.
@@ -18,10 +21,25 @@ trait Property: Copy {
     fn is_fault(self) -> bool;
 }
 
-/// Declares the properties of a link once: type, value in a perfect network, and the counter in
-/// [`Faults`] if the property can do harm.
+/// Declares the properties of a link once: key, variant of [`LinkProperty`], type, value in a
+/// perfect network, and the counter in [`Faults`] if the property can do harm.
 macro_rules! properties {
-    ($($(#[$doc:meta])* $name:ident: $type:ty = $perfect:expr $(, counted by $counter:expr)?;)*) => {
+    ($($(#[$doc:meta])* $name:ident as $variant:ident: $type:ty = $perfect:expr $(, counted by $counter:expr)?;)*) => {
+        /// Identifies a field of [`Link`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum LinkProperty {
+            $($variant,)*
+        }
+
+        /// Shown as its key in a scenario.
+        impl fmt::Display for LinkProperty {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $(Self::$variant => stringify!($name),)*
+                })
+            }
+        }
+
         /// Properties of a link for packets and streams.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub struct Link {
@@ -34,21 +52,21 @@ macro_rules! properties {
 
             /// Returns a rule that sets the faults of this link on all links, if it has any.
             pub(crate) fn faulty_rule(&self) -> Option<LinkRule> {
-                let is_fault = |name| self.faults().any(|(fault, _)| fault == name);
-                let rule = LinkRule {
-                    $($name: is_fault(stringify!($name)).then_some(self.$name),)*
-                    ..LinkRule::default()
-                };
-                (rule != LinkRule::default()).then_some(rule)
+                let mut rule = LinkRule::default();
+                $(if self.$name.is_fault() {
+                    rule.$name = Some(self.$name);
+                })*
+                if rule == LinkRule::default() { None } else { Some(rule) }
             }
 
-            /// Returns the faults of the link, each with its counter.
-            pub fn faults(&self) -> impl Iterator<Item = (&'static str, Counter)> {
-                let all: [(bool, _, Counter); _] = [
-                    $($((self.$name.is_fault(), stringify!($name), $counter),)?)*
-                ];
-                let faults = all.into_iter().filter(|(is_fault, ..)| *is_fault);
-                faults.map(|(_, name, counter)| (name, counter)).chain(self.block.fault())
+            /// Returns the faults of the link.
+            pub fn faults(&self) -> Vec<RequestedFault> {
+                let mut faults = Vec::new();
+                $($(if self.$name.is_fault() {
+                    faults.push(RequestedFault::new(stringify!($name), $counter));
+                })?)*
+                faults.extend(self.block.fault());
+                faults
             }
         }
 
@@ -83,15 +101,14 @@ macro_rules! properties {
                     from: hosts("from")?,
                     to: hosts("to")?,
                     both: table.flag("both", false)?,
-                    $($name: table.read(stringify!($name), |value| Property::read(&value))?,)*
+                    $($name: table.read(stringify!($name), |value| PropertyValue::read(&value))?,)*
                 })
             }
 
-            /// Returns the names of the properties that the rule changes.
-            pub(crate) fn properties(&self) -> impl Iterator<Item = &'static str> {
-                [$(self.$name.map(|_| stringify!($name)),)*].into_iter().flatten()
+            /// Returns the properties that the rule changes.
+            pub(crate) fn properties(&self) -> impl Iterator<Item = LinkProperty> {
+                [$(self.$name.map(|_| LinkProperty::$variant),)*].into_iter().flatten()
             }
-
 
             /// Lists the properties that the rule changes.
             pub(crate) fn text(&self) -> String {
@@ -112,37 +129,36 @@ const fn lost(faults: &Faults) -> u64 {
 
 properties! {
     /// Travel time of a packet.
-    delay: Delay = Delay::Fixed(200_000);
+    delay as Delay: Delay = Delay::Fixed(Duration::from_micros(200));
     /// Probability that a packet is lost. Streams send the segment again, which delays them.
-    loss: Chance = Chance(0), counted by lost;
+    loss as Loss: Chance = Chance(0), counted by lost;
     /// Probability that a packet gets a copy, which arrives even if the packet is lost.
-    duplicate: Chance = Chance(0), counted by |it| it.duplicated;
+    duplicate as Duplicate: Chance = Chance(0), counted by |it| it.duplicated;
     /// Probability that a packet is held back.
-    reorder: Chance = Chance(0), counted by |it| it.reordered;
+    reorder as Reorder: Chance = Chance(0), counted by |it| it.reordered;
     /// Additional delay of packets that are held back.
-    reorder_delay: Delay = Delay::Uniform(5_000_000, 50_000_000);
+    reorder_delay as ReorderDelay: Delay = Delay::Uniform(Duration::from_millis(5), Duration::from_millis(50));
     /// Probability that bits of a packet are flipped.
-    corrupt: Chance = Chance(0), counted by |it| it.corrupted;
+    corrupt as Corrupt: Chance = Chance(0), counted by |it| it.corrupted;
     /// Probability that a packet is truncated.
-    truncate: Chance = Chance(0), counted by |it| it.truncated;
+    truncate as Truncate: Chance = Chance(0), counted by |it| it.truncated;
     /// Probability that a connection is refused.
-    refuse: Chance = Chance(0), counted by |it| it.refused;
+    refuse as Refuse: Chance = Chance(0), counted by |it| it.refused;
     /// Probability that a stream segment causes a reset of its stream.
-    reset: Chance = Chance(0), counted by |it| it.resets;
+    reset as Reset: Chance = Chance(0), counted by |it| it.resets;
     /// Size of the largest datagram that passes, in bytes. `None` means no limit.
-    mtu: Option<u32> = None, counted by |it| it.oversized;
-    /// Interval in nanoseconds at whose multiples held-back datagrams are released together. 0
-    /// disables this.
-    clog: u64 = 0, counted by |it| it.clogged;
+    mtu as Mtu: Option<u32> = None, counted by |it| it.oversized;
+    /// Interval at whose multiples held-back datagrams are released together. Zero disables this.
+    clog as Clog: Duration = Duration::ZERO, counted by |it| it.clogged;
     /// Traffic that the link blocks.
-    block: Block = Block::Nothing;
+    block as Block: Block = Block::Nothing;
     /// The memory of a filter that lets answers pass.
-    stateful: Stateful = Stateful(0);
+    stateful as Stateful: Stateful = Stateful::No;
 }
 
 impl LinkRule {
     /// Returns `true` if the rule applies to packets from one host to another.
-    pub(crate) fn covers(&self, from: HostId, to: HostId) -> bool {
+    pub(crate) fn covers(&self, Route { from, to }: Route) -> bool {
         let has =
             |hosts: &Option<Vec<_>>, host| hosts.as_ref().is_none_or(|all| all.contains(&host));
         let leads = |from, to| has(&self.from, from) && has(&self.to, to);
@@ -159,8 +175,11 @@ impl LinkRule {
     /// for some links: these are the incident.
     pub(super) fn set_in(&self, link: &mut Link, rules: &mut [Self], hosts: usize) {
         self.apply(link);
-        let general = rules.iter_mut().filter(|rule| rule.is_general(hosts));
-        general.for_each(|rule| self.replace_in(rule));
+        for rule in rules {
+            if rule.is_general(hosts) {
+                self.replace_in(rule);
+            }
+        }
     }
 }
 
@@ -178,28 +197,44 @@ pub enum Block {
     All,
 }
 
-/// The time in nanoseconds for which a filter passes answers to a datagram of the host behind it. It
-/// then also passes the streams that this host opens. 0 is a filter without a memory.
+/// Whether the filter of a link lets answers pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stateful(pub u64);
+pub enum Stateful {
+    /// It treats all packets alike.
+    No,
+    /// It passes answers to a datagram of the host behind it for this time. It also passes the
+    /// streams that this host opens.
+    For(Duration),
+}
 
 impl Stateful {
     /// The time for which Linux remembers a flow of datagrams in both directions.
-    pub(super) const USUAL: Self = Self(120 * SECOND);
+    pub(super) const USUAL_TIMEOUT: Duration = Duration::from_secs(120);
+
+    /// Returns `true` if answers pass.
+    pub(crate) const fn is_on(self) -> bool {
+        matches!(self, Self::For(_))
+    }
 }
 
-impl Property for Stateful {
+impl PropertyValue for Stateful {
     fn read(value: &Value<'_>) -> Parsed<Self> {
-        match value.flag() {
-            Ok(is_on) => Ok(if is_on { Self::USUAL } else { Self(0) }),
-            Err(_) => value.parsed(nanos).map(Self),
-        }
+        let timeout = match value.flag() {
+            Ok(true) => Self::USUAL_TIMEOUT,
+            Ok(false) => Duration::ZERO,
+            Err(_) => value.parsed(duration)?,
+        };
+        Ok(if timeout.is_zero() {
+            Self::No
+        } else {
+            Self::For(timeout)
+        })
     }
 
     fn text(self, name: &str) -> String {
-        match self.0 {
-            0 => format!("not {name}"),
-            time => format!("{name} for {}", Span(time)),
+        match self {
+            Self::No => format!("not {name}"),
+            Self::For(timeout) => format!("{name} for {}", Span(timeout)),
         }
     }
 
@@ -208,7 +243,7 @@ impl Property for Stateful {
     }
 }
 
-impl Property for Chance {
+impl PropertyValue for Chance {
     fn read(value: &Value<'_>) -> Parsed<Self> {
         value.parsed(Self::read)
     }
@@ -222,7 +257,7 @@ impl Property for Chance {
     }
 }
 
-impl Property for Delay {
+impl PropertyValue for Delay {
     fn read(value: &Value<'_>) -> Parsed<Self> {
         value.parsed(Self::read)
     }
@@ -236,10 +271,10 @@ impl Property for Delay {
     }
 }
 
-/// A time in nanoseconds, such as the interval of `clog`.
-impl Property for u64 {
+/// The interval of `clog`.
+impl PropertyValue for Duration {
     fn read(value: &Value<'_>) -> Parsed<Self> {
-        value.parsed(nanos)
+        value.parsed(duration)
     }
 
     fn text(self, name: &str) -> String {
@@ -247,12 +282,12 @@ impl Property for u64 {
     }
 
     fn is_fault(self) -> bool {
-        self > 0
+        !self.is_zero()
     }
 }
 
 /// A number of bytes, or `"none"`.
-impl Property for Option<u32> {
+impl PropertyValue for Option<u32> {
     fn read(value: &Value<'_>) -> Parsed<Self> {
         if value.is_text() {
             return value.word(&[("none", None)]);
@@ -269,7 +304,7 @@ impl Property for Option<u32> {
     }
 }
 
-impl Property for Block {
+impl PropertyValue for Block {
     /// Each filter has a counter of its own, so [`Self::fault`] reports it.
     fn is_fault(self) -> bool {
         false
@@ -296,16 +331,31 @@ impl Property for Block {
 }
 
 impl Block {
+    /// Returns `true` if the filter stops datagrams.
+    pub(crate) const fn stops_datagrams(self) -> bool {
+        matches!(self, Self::Datagrams | Self::All)
+    }
+
+    /// Returns `true` if the filter stops streams.
+    pub(crate) const fn stops_streams(self) -> bool {
+        matches!(self, Self::Streams | Self::All)
+    }
+
     /// Returns the fault that the filter causes. Each filter has a counter of its own.
-    fn fault(self) -> Option<(&'static str, Counter)> {
-        match self {
-            Self::Nothing => None,
-            Self::Datagrams => Some(("block = \"udp\"", |faults| faults.udp_blocked)),
-            Self::Streams => Some(("block = \"tcp\"", |faults| faults.tcp_blocked)),
-            Self::All => Some(("block = \"all\"", |faults| {
+    fn fault(self) -> Option<RequestedFault> {
+        let (name, count): (_, Counter) = match self {
+            Self::Nothing => return None,
+            Self::Datagrams => ("block = \"udp\"", |faults| faults.udp_blocked),
+            Self::Streams => ("block = \"tcp\"", |faults| faults.tcp_blocked),
+            Self::All => ("block = \"all\"", |faults| {
                 faults.udp_blocked + faults.tcp_blocked
-            })),
-        }
+            }),
+        };
+        Some(RequestedFault {
+            name,
+            count,
+            is_filter: true,
+        })
     }
 }
 

@@ -1,17 +1,16 @@
-//! A scenario: the cluster, its network, the steps and the expectations. `scenarios/README.md`
-//! documents the format.
+//! A scenario: the cluster, its network, the steps and the expectations. `parse/` reads it from
+//! TOML, in the format that `scenarios/README.md` documents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
-use villein_core::event::Status;
 use villein_core::log::Level;
-use villein_core::settings::Tunable;
 use villein_core::types::{Name, Tags};
 
-use crate::faults::{Counter, Faults};
 use crate::units::Delay;
 
 mod addresses;
@@ -21,16 +20,22 @@ mod node;
 mod parse;
 pub(crate) mod script;
 mod step;
+mod warning;
 
 pub(crate) use addresses::{addr, host_at, mapped, mapped_host};
 pub use expect::{Counted, Expect, Expectation, Standing};
+pub(crate) use link::LinkProperty;
 pub use link::{Block, Link, LinkRule, Stateful};
 pub(crate) use node::{config, key, model_draw, seed};
-pub use parse::ScenarioError;
 pub use parse::effective;
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
-pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Verb};
-pub(crate) use step::{across, one_way};
+pub use parse::{Problem, ScenarioError};
+pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Turn, Verb};
+pub(crate) use step::{HostFault, Lasting, across, one_way};
+pub use warning::{Separation, StepProblem, Warning};
+
+/// The name of the user events and queries that a `forge` step sends.
+pub(crate) const FORGED_NAME: &str = "forged";
 
 /// A host, identified by its index in the cluster's list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
@@ -49,6 +54,33 @@ impl From<HostId> for u32 {
     }
 }
 
+/// The direction from one host to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Route {
+    pub(crate) from: HostId,
+    pub(crate) to: HostId,
+}
+
+impl Route {
+    pub(crate) const fn new(from: HostId, to: HostId) -> Self {
+        Self { from, to }
+    }
+
+    /// Returns the way back.
+    pub(crate) const fn reversed(self) -> Self {
+        Self::new(self.to, self.from)
+    }
+}
+
+/// An option of the command line that has changed a scenario.
+#[derive(Clone, Debug)]
+pub struct Flag {
+    /// The option, such as `--set`.
+    pub option: &'static str,
+    /// Its value, as it was typed.
+    pub value: String,
+}
+
 /// A checked scenario.
 #[derive(Clone, Debug)]
 pub struct Scenario {
@@ -61,14 +93,14 @@ pub struct Scenario {
     /// Number of plays per `sim run`: 2 shows that the scenario is deterministic, 1 is for
     /// scenarios that take long.
     pub plays: u8,
-    /// End of the scenario, in nanoseconds.
-    pub until: u64,
+    /// End of the scenario.
+    pub until: Time,
     /// Minimum level of the nodes' log lines in the timeline. `None` shows no log lines.
     pub logs: Option<Level>,
     /// The nodes that the timeline is about. `None` shows all.
     pub shown: Option<Vec<HostId>>,
-    /// The options of the command line that have changed the scenario, as they were typed.
-    pub flags: Vec<String>,
+    /// The options of the command line that have changed the scenario.
+    pub flags: Vec<Flag>,
     /// Profile with the default timings of the nodes.
     pub profile: Profile,
     /// The way in which the cluster forms.
@@ -125,8 +157,8 @@ pub struct Nat {
     pub gateway: u32,
     /// `true` if the host's own address can be reached from outside.
     pub forward: bool,
-    /// Time for which answers to a datagram are let in, in nanoseconds.
-    pub timeout: u64,
+    /// Time for which answers to a datagram are let in.
+    pub timeout: Duration,
 }
 
 /// The settings of one node.
@@ -220,23 +252,15 @@ impl Scenario {
     /// The file cannot be read, or is not UTF-8.
     pub fn read(path: &Path) -> Result<String, ScenarioError> {
         let file = path.display().to_string();
-        let wrong = |line, problem| ScenarioError {
+        let wrong = |line, problem: String| ScenarioError {
             file: file.clone(),
             line,
-            problem,
+            problem: problem.into(),
         };
         let bytes =
             std::fs::read(path).map_err(|error| wrong(0, format!("cannot be read: {error}")))?;
         let text = utf8(&bytes).map_err(|(line, problem)| wrong(line, problem.to_owned()))?;
         Ok(text.to_owned())
-    }
-
-    /// Returns a warning for each valid name that was probably meant as several nodes.
-    pub(crate) fn doubtful_names(&self) -> impl Iterator<Item = String> {
-        let doubtful = self
-            .names()
-            .filter(|name| name.contains("..") || name.contains([',', '[']));
-        doubtful.map(|name| format!("warning: {name:?} is the name of a single node; for several, write [\"a\", \"b\"] or \"web1..web3\""))
     }
 
     /// Parses a scenario. Errors and reports refer to it as `file`.
@@ -323,111 +347,9 @@ impl Scenario {
         self.nodes[one.index()].label == self.nodes[other.index()].label
     }
 
-    /// Returns a warning for each fault that the scenario asks for but that never happened.
-    pub(crate) fn silent(&self, faults: &Faults) -> Vec<String> {
-        let mut asked: BTreeMap<&str, Counter> = self.link.faults().collect();
-        asked.extend(self.verbs().filter_map(Verb::fault));
-        for rule in self.link_rules() {
-            let mut link = self.link;
-            rule.apply(&mut link);
-            asked.extend(link.faults());
-        }
-        asked.retain(|_, count| count(faults) == 0);
-        let warn = |name: &&str| match name.starts_with("block") && self.is_stateful() {
-            true => format!("warning: {name} dropped nothing: a stateful filter lets answers pass"),
-            false => format!("warning: the scenario asks for {name}, but it never happened"),
-        };
-        asked.keys().map(warn).collect()
-    }
-
-    /// Returns a warning for each setting that cannot have an effect, and for some expectations that
-    /// cannot be met.
-    pub fn idle_settings(&self) -> Vec<String> {
-        let upgraded = self.verbs().flat_map(|verb| match verb {
-            Verb::Restart { nodes, like, .. } if *like == Some(Like::Villein) => &nodes[..],
-            _ => &[],
-        });
-        let upgraded = BTreeSet::from_iter(upgraded);
-        let models = || {
-            let others = self.hosts().filter(|host| !upgraded.contains(host));
-            let nodes = others.map(|host| &self.nodes[host.index()]);
-            nodes.filter(|node| node.like == Like::Serf)
-        };
-        let is_idle = |tunable: &&Tunable| {
-            let is_set = |node: &NodeSpec| {
-                tunable.value(&node.swim, &node.serf) != tunable.default(self.profile)
-            };
-            tunable.is_own && models().any(is_set)
-        };
-        let like = Like::Serf.name();
-        let warn = |name| format!("warning: {name} has no effect on nodes like {like}");
-        let idle = Tunable::all().filter(is_idle).map(|tunable| tunable.name);
-        let wire = models()
-            .any(|node| node.wire == Wire::Native)
-            .then_some("wire");
-        let persist = models().any(|node| !node.persist).then_some("persist");
-        let mut warnings = Vec::from_iter(idle.chain(wire).chain(persist).map(warn));
-        let mut blocks = self
-            .link_rules()
-            .filter_map(|rule| rule.block)
-            .chain([self.link.block]);
-        if self.is_stateful() && blocks.all(|block| block == Block::Nothing) {
-            warnings.push("warning: stateful has no effect without block".to_owned());
-        }
-        warnings.extend(self.absent_members());
-        warnings
-    }
-
-    /// Returns a warning for each expectation about a member that never exists, such as a spare host.
-    fn absent_members(&self) -> impl Iterator<Item = String> {
-        let starts = |member: HostId, verb: &Verb| match verb {
-            Verb::Restart {
-                name: Some(name), ..
-            } => name == self.name(member),
-            Verb::Restart { nodes, .. } => nodes.contains(&member),
-            _ => false,
-        };
-        let is_absent = move |member: &HostId| {
-            self.nodes[member.index()].down && !self.verbs().any(|verb| starts(*member, verb))
-        };
-        let listed = move |sees: &[(HostId, Standing)]| {
-            let listed = sees
-                .iter()
-                .filter(|(_, it)| *it != Standing::Status(Status::None));
-            listed
-                .map(|(member, _)| *member)
-                .filter(is_absent)
-                .collect()
-        };
-        self.expects.iter().filter_map(move |expect| {
-            // A ban for several members can still be broken by the others.
-            let (absent, all): (Vec<HostId>, _) = match &expect.what {
-                Expectation::Sees(sees) => (listed(sees), 1),
-                Expectation::NeverSees(sees) => (listed(sees), sees.len()),
-                Expectation::Count {
-                    what: Counted::Members { of: Some(of), .. },
-                    ..
-                } => (of.iter().copied().filter(is_absent).collect(), of.len()),
-                _ => return None,
-            };
-            let name = self.name(*absent.first().filter(|_| absent.len() >= all)?);
-            let remedy = match expect.what {
-                Expectation::Sees(_) => format!("leave it out, or add {name} = \"none\""),
-                _ => "use the name that a restart gives it".to_owned(),
-            };
-            let line = expect.line;
-            Some(format!(
-                "warning: line {line}: no process is ever named {name}; {remedy}"
-            ))
-        })
-    }
-
     fn is_stateful(&self) -> bool {
-        let mut all = self
-            .link_rules()
-            .filter_map(|rule| rule.stateful)
-            .chain([self.link.stateful]);
-        all.any(|Stateful(time)| time > 0)
+        let mut changes = self.link_rules().filter_map(|rule| rule.stateful);
+        self.link.stateful.is_on() || changes.any(Stateful::is_on)
     }
 
     /// Returns the members that are not always at the address of their own host.

@@ -1,6 +1,7 @@
 //! The steps and expectations of a random scenario, as text.
 //!
-//! Names are plain ASCII, so their `Debug` form is valid TOML, and so is that of lists of them.
+//! Times are whole milliseconds, because the generators draw them and the text has them in that
+//! unit. Names are plain ASCII, so their `Debug` form is valid TOML, and so is that of lists of them.
 
 use std::fmt::{self, Debug, Write as _};
 

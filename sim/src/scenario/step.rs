@@ -1,19 +1,23 @@
 //! The steps of a scenario.
 
+use std::time::Duration;
+
+use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::config::Wire;
 use villein_core::io::Activity;
 use villein_core::types::JoinTarget;
 
 use super::{HostId, Like, LinkRule};
-use crate::faults::Counter;
+use crate::faults::{Counter, RequestedFault};
+use crate::scenario::Route;
 use crate::units::Delay;
 
 /// A step of a scenario.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// Time of the step, in nanoseconds.
-    pub at: u64,
+    /// Time of the step.
+    pub at: Time,
     /// Line in the scenario file.
     pub line: usize,
     /// The action.
@@ -138,8 +142,8 @@ pub enum Verb {
     Clock {
         /// The nodes whose clocks jump.
         nodes: Vec<HostId>,
-        /// Size of the jump, in nanoseconds.
-        forward: u64,
+        /// Size of the jump.
+        forward: Duration,
     },
     /// Sends packets from an attacker.
     Forge {
@@ -174,22 +178,50 @@ pub enum Verb {
 /// A restart of some nodes, each when the one before is a member again.
 #[derive(Clone, Debug)]
 pub struct Rolling {
-    /// For each node, the step that ends its process and the one that starts the next.
-    pub turns: Vec<[Verb; 2]>,
-    /// Time from the end of a process to the start of the next, in nanoseconds.
-    pub down: u64,
-    /// Time from the moment at which a node is a member to the next turn, in nanoseconds.
-    pub wait: u64,
+    /// The restarts, in their order.
+    pub turns: Vec<Turn>,
+    /// Time from the end of a process to the start of the next.
+    pub down: Duration,
+    /// Time from the moment at which a node is a member to the next turn.
+    pub wait: Duration,
+}
+
+/// The restart of one node within a [`Rolling`].
+#[derive(Clone, Debug)]
+pub struct Turn {
+    /// The step that ends the old process.
+    pub end: Verb,
+    /// The step that starts the new one.
+    pub start: Verb,
+}
+
+/// A fault of a host that lasts until another step ends it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HostFault {
+    /// The process has crashed or was stopped.
+    Down,
+    Paused,
+    Unplugged,
+    SlowCpu,
+    Disk,
+}
+
+/// The beginning or the end of a [`HostFault`].
+pub(crate) struct Lasting<'a> {
+    pub(crate) fault: HostFault,
+    pub(crate) nodes: &'a [HostId],
+    /// The label of the fault that begins. `None` if the step ends the fault.
+    pub(crate) begins: Option<String>,
 }
 
 impl Verb {
     /// Returns this verb, and those that it consists of.
     pub(crate) fn with_parts(&self) -> impl Iterator<Item = &Self> + Clone {
-        let parts = match self {
-            Self::Rolling(rolling) => rolling.turns.as_flattened(),
+        let turns: &[Turn] = match self {
+            Self::Rolling(rolling) => &rolling.turns,
             _ => &[],
         };
-        std::iter::once(self).chain(parts)
+        std::iter::once(self).chain(turns.iter().flat_map(|turn| [&turn.end, &turn.start]))
     }
 
     /// Returns the nodes whose processes or hosts the step acts on.
@@ -234,9 +266,9 @@ impl Verb {
         }
     }
 
-    /// Returns the name and the counter of the fault that the step causes.
-    pub(crate) fn fault(&self) -> Option<(&'static str, Counter)> {
-        Some(match self {
+    /// Returns the fault that the step causes.
+    pub(crate) fn fault(&self) -> Option<RequestedFault> {
+        let (name, count): (_, Counter) = match self {
             Self::Cut { .. } | Self::CutOneWay { .. } => ("cut", |faults| faults.cut),
             Self::Crash { .. } => ("crash", |faults| faults.crashes),
             Self::Restart { .. } => ("restart", |faults| faults.restarts),
@@ -268,35 +300,44 @@ impl Verb {
             | Self::Link(_)
             | Self::Dns(_)
             | Self::Unstall { .. } => return None,
-        })
+        };
+        Some(RequestedFault::new(name, count))
     }
 
-    /// Returns the fault of nodes that the step begins or ends, and the nodes. The text is that of
-    /// a new fault, and `None` if the step ends one.
-    pub(crate) fn lasting(&self) -> Option<(&'static str, &[HostId], Option<String>)> {
-        let begins = |text: &str| Some(text.to_owned());
-        Some(match self {
-            Self::Crash { nodes, power: true } => ("crash", nodes, begins("power off")),
-            Self::Crash { nodes, .. } => ("crash", nodes, begins("crash")),
+    /// Returns the fault of hosts that the step begins or ends.
+    pub(crate) fn lasting(&self) -> Option<Lasting<'_>> {
+        let begins = |label: &str| Some(label.to_owned());
+        let (fault, nodes, begins) = match self {
+            Self::Crash { nodes, power: true } => (HostFault::Down, nodes, begins("power off")),
+            Self::Crash { nodes, .. } => (HostFault::Down, nodes, begins("crash")),
             Self::Command {
                 nodes,
                 command: Command::Stop,
-            } => ("crash", nodes, begins("stop")),
-            Self::Restart { nodes, .. } => ("crash", nodes, None),
-            Self::Pause(nodes) => ("pause", nodes, begins("pause")),
-            Self::Resume(nodes) => ("pause", nodes, None),
-            Self::Unplug(nodes) => ("unplug", nodes, begins("unplug")),
-            Self::Plug(nodes) => ("unplug", nodes, None),
-            Self::Cpu { nodes, by } => ("cpu", nodes, by.map(|by| format!("cpu slow by {by}"))),
+            } => (HostFault::Down, nodes, begins("stop")),
+            Self::Restart { nodes, .. } => (HostFault::Down, nodes, None),
+            Self::Pause(nodes) => (HostFault::Paused, nodes, begins("pause")),
+            Self::Resume(nodes) => (HostFault::Paused, nodes, None),
+            Self::Unplug(nodes) => (HostFault::Unplugged, nodes, begins("unplug")),
+            Self::Plug(nodes) => (HostFault::Unplugged, nodes, None),
+            Self::Cpu { nodes, by } => (
+                HostFault::SlowCpu,
+                nodes,
+                by.map(|by| format!("cpu slow by {by}")),
+            ),
             Self::Disk { nodes, disk } => {
                 let text = match disk {
                     DiskFault::None => None,
                     DiskFault::Full => begins("disk full"),
                     DiskFault::Slow(by) => Some(format!("disk slow by {by}")),
                 };
-                ("disk", nodes, text)
+                (HostFault::Disk, nodes, text)
             }
             _ => return None,
+        };
+        Some(Lasting {
+            fault,
+            nodes,
+            begins,
         })
     }
 
@@ -315,17 +356,19 @@ impl Verb {
 }
 
 /// Returns every pair of a sender and a receiver from two different groups.
-pub(crate) fn across(groups: &[Vec<HostId>]) -> impl Iterator<Item = (HostId, HostId)> {
+pub(crate) fn across(groups: &[Vec<HostId>]) -> impl Iterator<Item = Route> {
     groups.iter().enumerate().flat_map(move |(place, group)| {
         let others = groups[..place].iter().chain(&groups[place + 1..]).flatten();
-        others.flat_map(move |to| group.iter().map(move |from| (*from, *to)))
+        others.flat_map(move |&to| group.iter().map(move |&from| Route { from, to }))
     })
 }
 
 /// Returns every pair of a sender and a different receiver.
-pub(crate) fn one_way(from: &[HostId], to: &[HostId]) -> impl Iterator<Item = (HostId, HostId)> {
-    let links = |&from| to.iter().map(move |&to| (from, to));
-    from.iter().flat_map(links).filter(|(from, to)| from != to)
+pub(crate) fn one_way(from: &[HostId], to: &[HostId]) -> impl Iterator<Item = Route> {
+    let links = |&from| to.iter().map(move |&to| Route { from, to });
+    from.iter()
+        .flat_map(links)
+        .filter(|route| route.from != route.to)
 }
 
 /// A disk fault.

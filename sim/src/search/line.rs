@@ -5,10 +5,12 @@
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use villein_core::time::nanos;
 
-use super::sweep::Played;
+use super::sweep::{Played, Shard};
 use crate::faults::Faults;
 use crate::world::Owed;
 
@@ -17,8 +19,8 @@ use crate::world::Owed;
 pub struct Origin {
     /// Seeds of all shards.
     pub seeds: Range<u64>,
-    /// Shard `(i, n)`.
-    pub shard: (u64, u64),
+    /// The shard.
+    pub shard: Shard,
     /// The program; see [`build`].
     pub build: String,
 }
@@ -45,11 +47,11 @@ pub fn write(played: &Played, origin: &Origin) -> Value {
         "digest": played.digest,
         "inputs": played.inputs,
         "scenario": played.kind,
-        "simulated_ns": played.simulated_ns,
+        "simulated_ns": nanos(played.simulated),
         "faults": Value::from_iter(played.faults.happened()),
         "deliveries": played.owed.json(),
         "range": [origin.seeds.start, origin.seeds.end],
-        "shard": [origin.shard.0, origin.shard.1],
+        "shard": [origin.shard.index, origin.shard.count],
         "build": origin.build,
     })
 }
@@ -86,11 +88,12 @@ pub(super) fn read(line: &Value) -> Result<(Played, Origin), String> {
         })?,
         owed: Owed::from_json(&line["deliveries"]),
         inputs: number("inputs")?,
-        simulated_ns: number("simulated_ns")?,
+        simulated: Duration::from_nanos(number("simulated_ns")?),
     };
+    let (index, count) = pair("shard")?;
     let origin = Origin {
         seeds: start..end,
-        shard: pair("shard")?,
+        shard: Shard { index, count },
         build: text("build")?,
     };
     Ok((played, origin))
@@ -110,7 +113,9 @@ pub(super) fn find(mut text: &str) -> (Vec<Value>, bool) {
         text = &text[start..];
         let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
         if let Some(Ok(value)) = values.next() {
-            found.extend((value["kind"] == "seed").then_some(value));
+            if value["kind"] == "seed" {
+                found.push(value);
+            }
             text = &text[values.byte_offset()..];
         } else {
             is_cut = true;

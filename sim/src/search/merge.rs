@@ -6,7 +6,7 @@ use std::io::BufRead;
 use std::ops::Range;
 
 use super::line::{self, Origin};
-use super::sweep::{Played, Tally};
+use super::sweep::{Played, Shard, Tally};
 
 /// Largest number of shards that get a command each. Kubernetes has the same limit.
 const SHARDS_MAX: u64 = 100_000;
@@ -29,8 +29,8 @@ pub struct Merger {
 pub struct Gap {
     /// From the first missing seed to the last one. Some between them may have a result.
     pub seeds: Range<u64>,
-    /// Shard `(i, n)`.
-    pub shard: (u64, u64),
+    /// The shard.
+    pub shard: Shard,
     /// Number of missing seeds.
     pub count: u64,
 }
@@ -79,7 +79,7 @@ impl Merger {
             ));
         }
         self.require(origin.seeds);
-        *self.splits.entry(origin.shard.1).or_default() += 1;
+        *self.splits.entry(origin.shard.count).or_default() += 1;
         match self.seeds.entry(played.seed) {
             Entry::Vacant(entry) => {
                 entry.insert((played, place.to_owned()));
@@ -104,7 +104,7 @@ impl Merger {
     pub fn origin(&self) -> Option<Origin> {
         Some(Origin {
             seeds: self.range.clone()?,
-            shard: (0, 1),
+            shard: Shard::WHOLE,
             build: self.build.as_ref()?.0.clone(),
         })
     }
@@ -145,7 +145,10 @@ impl Merger {
             let low = missing.next()?;
             Some(Gap {
                 seeds: low..missing.next_back().unwrap_or(low) + 1,
-                shard: (part, parts),
+                shard: Shard {
+                    index: part,
+                    count: parts,
+                },
                 count: all - played.get(&part).unwrap_or(&0),
             })
         };

@@ -1,5 +1,8 @@
-//! Searches for failing scenarios: plays many random ones, then shrinks a failing one to the
-//! smallest that still fails.
+//! Searches for failing scenarios.
+//!
+//! `random/` draws a scenario from a seed. `sweep.rs` runs many of them, and `merge.rs` joins the
+//! sweeps of several machines. `trials/` runs one scenario with many seeds. `shrink/` reduces a
+//! failing scenario to the smallest that still fails.
 
 pub mod line;
 pub mod merge;

@@ -1,17 +1,21 @@
 //! Plays the random scenarios of many seeds and saves those that fail as scenario files.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::Write as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use villein_core::Time;
 
 use crate::faults::Faults;
 use crate::play::{play_caught, play_quickly};
 use crate::scenario::Scenario;
 use crate::search::random;
+use crate::units::TimeExt;
 use crate::workers::work;
 use crate::world::Owed;
 
@@ -23,12 +27,33 @@ const TWICE_EVERY: u64 = 16;
 pub struct Plan {
     /// Range of seeds.
     pub seeds: Range<u64>,
-    /// Shard `(i, n)`: only seeds whose remainder by `n` is `i` are played.
-    pub shard: (u64, u64),
+    /// The part of them that is played.
+    pub shard: Shard,
     /// Number of threads.
     pub jobs: usize,
     /// Directory for the scenarios of failing seeds.
     pub out: PathBuf,
+}
+
+/// A part of a sweep: the seeds whose remainder by `count` is `index`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Shard {
+    /// The number of this part, from 0.
+    pub index: u64,
+    /// The number of all parts.
+    pub count: u64,
+}
+
+impl Shard {
+    /// The only part of a sweep that is not split.
+    pub const WHOLE: Self = Self { index: 0, count: 1 };
+}
+
+/// Shown as `--shard` takes it.
+impl fmt::Display for Shard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.index, self.count)
+    }
 }
 
 /// Results of a sweep so far.
@@ -46,8 +71,8 @@ pub struct Tally {
     pub kinds: BTreeMap<String, u64>,
     /// Inputs that the nodes processed.
     pub inputs: u64,
-    /// Simulated time, in nanoseconds.
-    pub simulated_ns: u128,
+    /// Simulated time.
+    pub simulated: Duration,
     /// First seed of the shard that was not started; `None` if all were.
     pub next: Option<u64>,
 }
@@ -67,33 +92,32 @@ pub struct Played {
     pub faults: Faults,
     pub(super) owed: Owed,
     pub(super) inputs: u64,
-    pub(super) simulated_ns: u64,
+    pub(super) simulated: Duration,
 }
 
 impl Tally {
     pub(super) fn add(&mut self, played: &Played) {
         self.played += 1;
-        self.failed
-            .extend(played.failure.clone().map(|failure| (played.seed, failure)));
+        if let Some(failure) = &played.failure {
+            self.failed.push((played.seed, failure.clone()));
+        }
         self.faults.add(&played.faults);
         self.owed.add(&played.owed);
         *self.kinds.entry(played.kind.clone()).or_default() += 1;
         self.inputs = self.inputs.saturating_add(played.inputs);
-        self.simulated_ns += u128::from(played.simulated_ns);
+        self.simulated = self.simulated.saturating_add(played.simulated);
     }
 
     /// Returns the results as a JSON object.
     pub fn json(&self) -> Value {
-        let mut line = self.faults.json(0);
+        let mut line = self.faults.json(Time::ZERO);
         line["kind"] = "sweep".into();
         line["seeds"] = self.played.into();
         line["failed"] = self.failed.iter().map(|(seed, _)| *seed).collect();
         line["kinds"] = json!(self.kinds);
         line["deliveries"] = self.owed.json();
         line["inputs"] = self.inputs.into();
-        line["simulated_s"] = u64::try_from(self.simulated_ns / 1_000_000_000)
-            .unwrap_or(u64::MAX)
-            .into();
+        line["simulated_s"] = self.simulated.as_secs().into();
         line["next"] = self.next.into();
         line
     }
@@ -109,9 +133,10 @@ pub fn sweep(
     stop: &AtomicBool,
     each: &(dyn Fn(&Played, &Tally) + Sync),
 ) -> std::io::Result<Tally> {
-    let (part, parts) = plan.shard;
-    let mut seeds = plan.seeds.clone().filter(|seed| seed % parts == part);
-    let (mut tally, mut result) = (Tally::default(), Ok(()));
+    let Shard { index, count } = plan.shard;
+    let mut seeds = plan.seeds.clone().filter(|seed| seed % count == index);
+    let mut tally = Tally::default();
+    let mut result = Ok(());
     work(&mut seeds, plan.jobs, stop, play, |played| {
         let kept = keep(&plan.out, &played);
         tally.add(&played);
@@ -150,7 +175,7 @@ pub fn play(seed: u64) -> Played {
             digest: Some(outcome.digest.to_string()),
             kind: scenario.title.clone(),
             inputs: outcome.inputs,
-            simulated_ns: scenario.until,
+            simulated: scenario.until.since_start(),
             faults: outcome.faults,
             owed: outcome.owed,
         },

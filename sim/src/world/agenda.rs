@@ -1,10 +1,27 @@
 //! Virtual time, and the events that are scheduled.
+//!
+//! A [`Time`] in the simulator belongs to one of three clocks:
+//!
+//! | Clock | Zero is | Used for |
+//! |---|---|---|
+//! | true time | the creation of the world | the queue, and everything in `world/` by default |
+//! | scenario time | the moment at which the cluster is ready | steps, expectations, reports |
+//! | a host's clock | arbitrary, and it may drift (`hosts/clock.rs`) | the inputs of its node |
+//!
+//! Time jumps from one event to the next. Events of the same time happen in the order in which they
+//! were scheduled. An event for a process carries the number of that process, so one that starts
+//! later on the same host never receives it.
 
-use villein_core::command::Command;
+use std::time::Duration;
+
+use villein_core::Time;
 use villein_core::io::{Activity, Host, Persist, PersistId, ResolveId, StreamError};
 
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Route};
+use crate::units::TimeExt;
+use crate::world::Invocation;
 use crate::world::hosts::Inbound;
+use crate::world::network::{ConnectionId, Endpoint};
 use crate::world::queue::Queue;
 
 /// An event in the queue.
@@ -16,15 +33,14 @@ pub(crate) enum WorldEvent {
     /// A node's deadline may have passed.
     Wake(HostId),
     /// A datagram arrives.
-    Packet {
-        from: HostId,
-        to: HostId,
-        bytes: Box<[u8]>,
-    },
-    /// The first segment in one direction of a stream may arrive.
-    Segment { number: u64, side: usize },
+    Packet { route: Route, bytes: Box<[u8]> },
+    /// The oldest segment that this end of a stream has sent may arrive.
+    Segment(Endpoint),
     /// Both ends of a stream receive an error.
-    Broken { number: u64, error: StreamError },
+    StreamBroken {
+        connection: ConnectionId,
+        error: StreamError,
+    },
     /// An event for a process. It is dropped if that process has ended.
     Process {
         host: HostId,
@@ -33,10 +49,12 @@ pub(crate) enum WorldEvent {
     },
     /// The handler with this index may end or time out. It outlives its process.
     Handler(usize),
-    /// A step of the scenario.
+    /// The step of the scenario with this index is due.
     Step(usize),
-    /// The window of an expectation opens, or its verdict is due.
-    Judge { expect: usize, verdict: bool },
+    /// The window of the expectation with this index opens.
+    WindowOpens(usize),
+    /// The verdict on the expectation with this index is due.
+    Verdict(usize),
 }
 
 /// An event for a running process.
@@ -47,8 +65,8 @@ pub(crate) enum ProcessEvent {
     LookupDone(ResolveId, Box<Host>),
     /// A record has reached the disk.
     Stored(PersistId, Box<Persist>),
-    /// A query handler gives its answer: a command with its text.
-    Answer(Box<(String, Command)>),
+    /// A query handler gives its answer.
+    Answer(Box<Invocation>),
     /// The node is notified that the gate of an activity is closed.
     Stalled(Activity),
     /// The process reads the next part of its backlog.
@@ -58,18 +76,19 @@ pub(crate) enum ProcessEvent {
     /// The process exits. If `revives` is set, a supervisor restarts it.
     Stop { revives: bool },
     /// A handler ends the process, and a new one starts after this time.
-    Restart { down: u64 },
+    Restart { down: Duration },
 }
 
 const _: () = assert!(
     size_of::<WorldEvent>() <= 48,
-    "what happens travels through the queue and must stay small"
+    "the queue moves and sorts its events, so they must stay small"
 );
 
 /// The current time and the events to come.
 pub(crate) struct Agenda {
-    now: u64,
-    zero: u64,
+    now: Time,
+    /// The true time at which the scenario time began.
+    zero: Time,
     queue: Queue<WorldEvent>,
     /// Number of times that a process has started or ended on each host.
     lives: Vec<u32>,
@@ -78,26 +97,31 @@ pub(crate) struct Agenda {
 impl Agenda {
     pub(crate) fn new(hosts: usize) -> Self {
         Self {
-            now: 0,
-            zero: 0,
+            now: Time::ZERO,
+            zero: Time::ZERO,
             queue: Queue::default(),
             lives: vec![0; hosts],
         }
     }
 
-    /// Returns the true time in nanoseconds since the world began.
-    pub(crate) const fn now(&self) -> u64 {
+    /// Returns the true time.
+    pub(crate) const fn now(&self) -> Time {
         self.now
     }
 
     /// Returns the true time at which the scenario's own time began.
-    pub(crate) const fn zero(&self) -> u64 {
+    pub(crate) const fn zero(&self) -> Time {
         self.zero
     }
 
     /// Returns the scenario's own time. Until it begins, this is the true time.
-    pub(crate) const fn time(&self) -> u64 {
-        self.now - self.zero
+    pub(crate) const fn scenario_time(&self) -> Time {
+        Time::from_nanos(self.now.as_nanos() - self.zero.as_nanos())
+    }
+
+    /// Converts a time of the scenario to the true time.
+    pub(crate) fn true_time(&self, scenario_time: Time) -> Time {
+        self.zero + scenario_time.since_start()
     }
 
     /// Starts the scenario's own time.
@@ -106,7 +130,7 @@ impl Agenda {
     }
 
     /// Advances to the next event, if one is due by `end`, and returns it.
-    pub(crate) fn next(&mut self, end: u64) -> Option<WorldEvent> {
+    pub(crate) fn next(&mut self, end: Time) -> Option<WorldEvent> {
         loop {
             let next = self.queue.pop_until(end)?;
             assert!(next.at >= self.now, "time never goes back");
@@ -119,29 +143,29 @@ impl Agenda {
     }
 
     /// Advances to a true time. No event may be due before it.
-    pub(crate) fn reach(&mut self, time: u64) {
+    pub(crate) fn reach(&mut self, time: Time) {
         self.now = self.now.max(time);
     }
 
-    /// Schedules an event `after` nanoseconds from now.
-    pub(crate) fn push(&mut self, after: u64, what: WorldEvent) {
-        self.push_at(self.now.saturating_add(after), what);
+    /// Schedules an event `after` some time from now.
+    pub(crate) fn push(&mut self, after: Duration, what: WorldEvent) {
+        self.push_at(self.now + after, what);
     }
 
     /// Schedules an event at a true time.
-    pub(crate) fn push_at(&mut self, at: u64, what: WorldEvent) {
+    pub(crate) fn push_at(&mut self, at: Time, what: WorldEvent) {
         self.queue.push(at, what);
     }
 
     /// Schedules an event for the current process of a host.
-    pub(crate) fn push_for(&mut self, host: HostId, after: u64, what: ProcessEvent) {
+    pub(crate) fn push_for(&mut self, host: HostId, after: Duration, what: ProcessEvent) {
         let life = self.lives[host.index()];
         self.push(after, WorldEvent::Process { host, life, what });
     }
 
     /// Schedules an input for the current process of a host.
-    pub(crate) fn arrive(&mut self, host: HostId, after: u64, waiting: Inbound) {
-        self.push_for(host, after, ProcessEvent::Arrive(Box::new(waiting)));
+    pub(crate) fn arrive(&mut self, host: HostId, after: Duration, input: Inbound) {
+        self.push_for(host, after, ProcessEvent::Arrive(Box::new(input)));
     }
 
     /// Drops all events for the current process of a host, because it ends or another one starts.
@@ -152,14 +176,16 @@ impl Agenda {
         *life - 1
     }
 
-    /// Removes the datagrams in flight between hosts for which `is_cut` returns `true`. Returns
-    /// their number.
-    pub(crate) fn drop_packets(&mut self, is_cut: impl Fn(HostId, HostId) -> bool) -> u64 {
+    /// Removes the datagrams in flight on the routes for which `is_cut` returns `true`. Returns their
+    /// number.
+    pub(crate) fn drop_packets(&mut self, is_cut: impl Fn(Route) -> bool) -> u64 {
         let mut dropped = 0;
-        self.queue.retain(|what| {
-            let stopped = matches!(*what, WorldEvent::Packet { from, to, .. } if is_cut(from, to));
-            dropped += u64::from(stopped);
-            !stopped
+        self.queue.retain(|what| match *what {
+            WorldEvent::Packet { route, .. } if is_cut(route) => {
+                dropped += 1;
+                false
+            }
+            _ => true,
         });
         dropped
     }
@@ -169,9 +195,17 @@ impl Agenda {
         &mut self,
         host: HostId,
         wanted: impl Fn(&ProcessEvent) -> bool,
-    ) -> Vec<WorldEvent> {
-        self.queue.extract(|event| {
-            matches!(event, WorldEvent::Process { host: whose, what, .. } if *whose == host && wanted(what))
-        })
+    ) -> Vec<ProcessEvent> {
+        let events = self.queue.extract(|event| match event {
+            WorldEvent::Process {
+                host: owner, what, ..
+            } => *owner == host && wanted(what),
+            _ => false,
+        });
+        let unwrap = |event| match event {
+            WorldEvent::Process { what, .. } => what,
+            _ => unreachable!("only events of a process were extracted"),
+        };
+        events.into_iter().map(unwrap).collect()
     }
 }

@@ -1,11 +1,19 @@
 //! Finds steps that have no effect. They are usually mistakes, which make a scenario too mild.
+//!
+//! A step is compared with the state of the world just before it. It is useless only if it changes
+//! nothing at all: one that acts on several nodes may well find some of them in the wanted state.
+
+use std::time::Duration;
 
 use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::Status;
+use villein_core::types::JoinTarget;
 
 use crate::record::words;
-use crate::scenario::{Block, DiskFault, HostId, Step, Verb, across, one_way};
-use crate::units::{Delay, Seconds};
+use crate::scenario::{
+    Block, DiskFault, HostId, Step, StepProblem, Verb, Warning, across, one_way,
+};
+use crate::units::Delay;
 use crate::world::hosts::Host;
 use crate::world::scene::Scene;
 
@@ -22,112 +30,122 @@ pub(super) fn is_refusal(reply: &Reply) -> bool {
 
 impl Scene<'_> {
     /// Returns a warning if a step is about to change nothing.
-    pub(super) fn warning(&self, Step { at, line, verb }: &Step) -> Option<String> {
-        let reason = self.futility(verb)?;
-        let (at, text) = (Seconds(*at), words::verb(self.scenario, verb));
-        Some(format!(
-            "warning: line {line}: at {at} \"{text}\" had no effect: {reason}"
-        ))
+    pub(super) fn useless_step(&self, step: &Step) -> Option<Warning> {
+        let reason = if step.verb.changes_links() {
+            self.why_links_stay(&step.verb)?
+        } else {
+            self.why_hosts_stay(&step.verb)?
+        };
+        let problem = StepProblem::NoEffect {
+            step: words::verb(self.scenario, &step.verb),
+            reason,
+        };
+        Some(Warning::Step {
+            line: step.line,
+            at: step.at,
+            problem,
+        })
     }
 
     /// Returns a warning about a step whose command was refused, unless an expectation is about that.
     /// `text` has the command and the reply.
-    pub(super) fn refusal(&self, line: usize, host: HostId, text: &str) -> Option<String> {
-        let mut replies = self
+    pub(super) fn refused_step(&self, line: usize, host: HostId, text: &str) -> Option<Warning> {
+        let mut expected = self
             .scenario
             .expects
             .iter()
             .filter_map(|it| it.what.reply());
-        let (at, name) = (Seconds(self.agenda.time()), self.hosts[host].name());
-        (!replies.any(|reply| text.contains(reply))).then(|| {
-            format!("warning: line {line}: at {at} the step had no effect at {name} ({text})")
+        if expected.any(|part| text.contains(part)) {
+            return None;
+        }
+        let problem = StepProblem::Refused {
+            node: self.hosts[host].name().clone(),
+            reply: text.to_owned(),
+        };
+        Some(Warning::Step {
+            line,
+            at: self.agenda.scenario_time(),
+            problem,
         })
     }
 
-    /// Returns `true` if a node or a step has a join target with this name.
-    fn is_target(&self, name: &str) -> bool {
-        let retries = self
-            .scenario
-            .nodes
-            .iter()
-            .flat_map(|node| &node.serf.retry_join);
-        let stepped = self
-            .scenario
-            .verbs()
-            .flat_map(|verb| match (verb, verb.command()) {
-                (
-                    Verb::Restart {
-                        join: Some(targets),
-                        ..
-                    },
-                    _,
-                )
-                | (_, Some(Command::Join { targets, .. })) => &targets[..],
-                _ => &[],
-            });
-        let mut targets = retries.flat_map(|retry| &retry.targets).chain(stepped);
-        targets.any(|target| target.host_and_port(0).is_ok_and(|(host, _)| host == name))
+    /// Returns the reason why a step changes none of its links, if it does not.
+    fn why_links_stay(&self, verb: &Verb) -> Option<&'static str> {
+        let links = &self.network.links;
+        let hosts = Vec::from_iter(self.scenario.hosts());
+        let all_routes = || one_way(&hosts, &hosts);
+        let is_cut = |route| links.has_cut(route);
+        let is_unplugged = |host: &HostId| links.is_unplugged(*host);
+        match verb {
+            Verb::Cut { groups, .. } if across(groups).all(is_cut) => Some("it is already cut"),
+            Verb::CutOneWay { from, to } if one_way(from, to).all(is_cut) => {
+                Some("it is already cut")
+            }
+            Verb::Heal(Some(groups)) if !across(groups).any(is_cut) => Some("nothing is cut there"),
+            Verb::Heal(None) if !all_routes().any(is_cut) => {
+                if all_routes().any(|route| links.link(route).block != Block::Nothing) {
+                    Some("nothing is cut. A block ends with a link step that has block = \"none\"")
+                } else {
+                    Some("nothing is cut")
+                }
+            }
+            Verb::Unplug(nodes) if nodes.iter().all(is_unplugged) => {
+                Some("it is already unplugged")
+            }
+            Verb::Plug(nodes) if !nodes.iter().any(is_unplugged) => Some("it is not unplugged"),
+            Verb::Link(rule) => {
+                let changes = |route| {
+                    let before = links.link(route);
+                    let mut after = before;
+                    rule.apply(&mut after);
+                    rule.covers(route) && after != before
+                };
+                if all_routes().any(changes) {
+                    None
+                } else {
+                    Some("the links already have these settings")
+                }
+            }
+            _ => None,
+        }
     }
 
-    /// Returns the reason why a step changes nothing at any of its nodes or links.
-    fn futility(&self, verb: &Verb) -> Option<&'static str> {
-        let links = &self.network.links;
+    /// Returns the reason why a step changes none of its hosts, if it does not.
+    fn why_hosts_stay(&self, verb: &Verb) -> Option<&'static str> {
         let all = |holds: &dyn Fn(&Host) -> bool| {
             verb.nodes().iter().all(|&host| holds(&self.hosts[host]))
         };
-        let is_cut = |(from, to)| links.has_cut(from, to);
-        let is_blocked = |(from, to)| links.link(from, to).block != Block::Nothing;
-        let is_unplugged = |host: &HostId| links.is_unplugged(*host);
-        let everyone = || Vec::from_iter(self.scenario.hosts());
-        let (is_futile, reason) = match verb {
-            Verb::Cut { groups, .. } => (across(groups).all(is_cut), "it is already cut"),
-            Verb::CutOneWay { from, to } => (one_way(from, to).all(is_cut), "it is already cut"),
-            Verb::Heal(Some(groups)) => (!across(groups).any(is_cut), "nothing is cut there"),
-            Verb::Heal(None) => (
-                !one_way(&everyone(), &everyone()).any(is_cut),
-                match one_way(&everyone(), &everyone()).any(is_blocked) {
-                    true => {
-                        "nothing is cut. A block ends with a link step that has block = \"none\""
-                    }
-                    false => "nothing is cut",
-                },
+        let (is_useless, reason) = match verb {
+            Verb::Disk {
+                disk: DiskFault::None,
+                ..
+            } => (
+                all(&|host| host.disk_fault() == DiskFault::None),
+                "the disk has no fault",
             ),
-            Verb::Unplug(nodes) => (nodes.iter().all(is_unplugged), "it is already unplugged"),
-            Verb::Plug(nodes) => (!nodes.iter().any(is_unplugged), "it is not unplugged"),
-            Verb::Link(rule) => {
-                let changes = |(from, to)| {
-                    let (before, mut after) = (links.link(from, to), links.link(from, to));
-                    rule.apply(&mut after);
-                    rule.covers(from, to) && after != before
-                };
-                (
-                    !one_way(&everyone(), &everyone()).any(changes),
-                    "the links already have these settings",
-                )
-            }
             Verb::Disk { disk, .. } => (
                 all(&|host| host.disk_fault() == *disk),
-                if *disk == DiskFault::None {
-                    "the disk has no fault"
-                } else {
-                    "the disk already has that fault"
-                },
+                "the disk already has that fault",
             ),
             Verb::Cpu { by: None, .. } => (all(&|host| !host.is_slow()), "the CPU is not slow"),
             Verb::Cpu {
-                by: Some(Delay::Fixed(0)),
+                by: Some(Delay::Fixed(Duration::ZERO)),
                 ..
             }
             | Verb::WallClock { by: 0, .. }
-            | Verb::Clock { forward: 0, .. } => (true, "its time is zero"),
+            | Verb::Clock {
+                forward: Duration::ZERO,
+                ..
+            } => (true, "its time is zero"),
             Verb::Dns(answers) => (
-                !answers.iter().any(|(name, _)| self.is_target(name)),
+                !answers.iter().any(|(name, _)| self.is_join_target(name)),
                 "no join target has that name",
             ),
             Verb::Restart { .. } | Verb::Rolling(_) | Verb::Cpu { .. } | Verb::WallClock { .. } => {
                 return None;
             }
             Verb::Crash { power: true, .. } => (all(&Host::is_off), "the host has no power"),
+            // All other steps need a process.
             _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
             Verb::Run { .. } => (
                 all(&|host| host.core().is_none()),
@@ -157,6 +175,32 @@ impl Scene<'_> {
             ),
             _ => return None,
         };
-        is_futile.then_some(reason)
+        if is_useless { Some(reason) } else { None }
+    }
+
+    /// Returns `true` if a node or a step has a join target with this name.
+    fn is_join_target(&self, name: &str) -> bool {
+        let has_name = |targets: &[JoinTarget]| {
+            targets
+                .iter()
+                .any(|target| target.host_and_port(0).is_ok_and(|(host, _)| host == name))
+        };
+        let mut retries = self
+            .scenario
+            .nodes
+            .iter()
+            .filter_map(|node| node.serf.retry_join.as_ref());
+        retries.any(|retry| has_name(&retry.targets))
+            || self.scenario.verbs().any(|verb| match verb {
+                Verb::Restart {
+                    join: Some(targets),
+                    ..
+                }
+                | Verb::Command {
+                    command: Command::Join { targets, .. },
+                    ..
+                } => has_name(targets),
+                _ => false,
+            })
     }
 }

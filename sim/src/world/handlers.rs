@@ -2,8 +2,20 @@
 //!
 //! An agent with a snapshot records them, and the next agent adopts them. A handler that nobody
 //! adopts escapes its timeout.
+//!
+//! | [`State`] | Its agent ends | An agent adopts it | It ends | Its timeout passes |
+//! |---|---|---|---|---|
+//! | `Supervised` | `Orphaned` | | `Finished` | `TimedOut` |
+//! | `Orphaned` | | `Adopted` | `Outlived` | |
+//! | `Adopted` | `Orphaned` | | `Outlived` | `TimedOut` |
+//!
+//! A loss of power takes each of these three to `PoweredOff`. All other states are final.
 
-use villein_core::{InheritedHandlers, InheritedRun, Name, Request, RunId, RunResult, RunStatus};
+use std::time::Duration;
+
+use villein_core::{
+    InheritedHandlers, InheritedRun, Name, Request, RunId, RunResult, RunStatus, Time,
+};
 
 use crate::check::runs::Truth;
 use crate::scenario::HostId;
@@ -23,12 +35,12 @@ pub(super) struct Handler {
     pub(super) member: Name,
     pub(super) run: RunId,
     /// The true times at which it ends by itself, and at which it times out.
-    pub(super) ends_at: u64,
-    pub(super) times_out_at: u64,
+    pub(super) ends_at: Time,
+    pub(super) times_out_at: Time,
     /// Its result if it ends by itself.
     pub(super) result: RunResult,
     /// The downtime of the restart that its success causes.
-    pub(super) restart: Option<u64>,
+    pub(super) restart: Option<Duration>,
     /// Set while the next agent on its host would learn of it.
     pub(super) is_recorded: bool,
     pub(super) state: State,
@@ -40,6 +52,7 @@ pub(super) struct Handler {
 pub(super) enum State {
     /// It runs under the agent that has started it.
     Supervised,
+    /// It runs under a later agent, which has found its record.
     Adopted,
     /// It runs, and no agent knows of it.
     Orphaned,
@@ -65,7 +78,7 @@ impl Handler {
     }
 
     /// Ends the handler if that is due. Returns the news for the agent, if one knows of it.
-    pub(super) fn advance(&mut self, now: u64) -> Option<Request> {
+    pub(super) fn advance(&mut self, now: Time) -> Option<Request> {
         let before = self.state;
         self.state = match before {
             State::Supervised | State::Adopted if now >= self.times_out_at => State::TimedOut,
@@ -111,6 +124,7 @@ impl Handler {
         Some(self.inherited())
     }
 
+    /// Returns what an agent that has not started the handler can tell its core about it.
     fn inherited(&self) -> Request {
         let handlers = match self.state {
             State::Supervised | State::Adopted | State::Orphaned => InheritedHandlers::Running,

@@ -1,22 +1,20 @@
-//! Counters of a measurement.
+//! What a measurement collects in place of the checks. Times are true times.
 
-use villein_core::Diagnosis;
 use villein_core::event::MemberEventKind;
 use villein_core::io::Activity;
 use villein_core::lamport::LamportTime;
 use villein_core::types::Name;
+use villein_core::{Diagnosis, Time};
 
 use crate::scenario::HostId;
 
 /// Counters of a measurement.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
-    /// Member events: true time, reporting node, kind, and member.
-    pub(crate) events: Vec<(u64, HostId, MemberEventKind, Name)>,
+    pub(crate) member_events: Vec<MemberReport>,
     /// Number of failed probes.
     pub(crate) suspicions: u64,
-    /// User events: true time, receiving node, and Lamport time.
-    pub(crate) heard: Vec<(u64, HostId, LamportTime)>,
+    pub(crate) deliveries: Vec<Delivery>,
     /// Bytes sent in datagrams and streams.
     pub(crate) bytes: u64,
     /// Number of writes to streams.
@@ -31,17 +29,29 @@ pub(crate) struct Meter {
     pub(crate) diagnosis: Option<Box<Diagnosis>>,
 }
 
+/// A node reports an event about a member.
+#[derive(Debug)]
+pub(crate) struct MemberReport {
+    pub(crate) at: Time,
+    pub(crate) by: HostId,
+    pub(crate) kind: MemberEventKind,
+    pub(crate) member: Name,
+}
+
+/// A node delivers a user event.
+#[derive(Debug)]
+pub(crate) struct Delivery {
+    pub(crate) at: Time,
+    pub(crate) host: HostId,
+    pub(crate) ltime: LamportTime,
+}
+
 impl Meter {
-    /// Returns the member events of a kind, each with its true time, the reporting node and the
-    /// member.
-    pub(crate) fn reports(
-        &self,
-        kind: MemberEventKind,
-    ) -> impl Iterator<Item = (u64, HostId, &Name)> {
-        self.events
+    /// Returns the member events of a kind, in order.
+    pub(crate) fn reports(&self, kind: MemberEventKind) -> impl Iterator<Item = &MemberReport> {
+        self.member_events
             .iter()
-            .filter(move |event| event.2 == kind)
-            .map(|(at, host, _, name)| (*at, *host, name))
+            .filter(move |report| report.kind == kind)
     }
 
     /// Counts a datagram.
@@ -50,12 +60,9 @@ impl Meter {
         if activity == Activity::Gossip {
             self.gossiped += bytes.len() as u64;
         }
-        if let Some(first) = self.needle.first() {
-            let found = bytes
-                .iter()
-                .enumerate()
-                .filter(|(at, byte)| *byte == first && bytes[*at..].starts_with(self.needle));
-            self.copies += found.count() as u64;
+        if !self.needle.is_empty() {
+            let windows = bytes.windows(self.needle.len());
+            self.copies += windows.filter(|window| *window == self.needle).count() as u64;
         }
     }
 }

@@ -1,9 +1,18 @@
-//! The simulated world: takes the next event from the queue and hands it to the part that it is for.
+//! The cluster in virtual time. This file takes the next event from the queue and hands it to the
+//! part that it is for.
 //!
-//! Each part owns its fields: [`Agenda`] the time and the queue, [`Hosts`] the processes with their
-//! disks and clocks, [`Network`] the links and streams, [`Script`] the commands that wait for a
-//! reply, and [`Observer`] the checks and all records. A part that needs another gets it as a
-//! parameter. [`Scene`] is the view that checks have.
+//! | Part | Owns |
+//! |---|---|
+//! | [`Agenda`] | the time and the events to come |
+//! | [`Hosts`] | processes, disks and clocks |
+//! | [`Network`] | links, streams, an attacker, and the trail of lost pings |
+//! | [`Script`] | the commands that wait for a reply |
+//! | [`Runs`] | the runs of `serf run`, and their handlers |
+//! | [`Observer`] | all checks and records |
+//!
+//! A part that needs another gets it as a parameter. [`Scene`] is the read-only view that checks
+//! have. `start.rs` forms the cluster, `steps.rs` performs the steps of the scenario, and
+//! `outputs.rs` the outputs of the nodes.
 
 mod agenda;
 mod deliveries;
@@ -25,15 +34,18 @@ mod steps;
 mod verdicts;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
 
-use villein_core::{LamportTime, Note, Output, Request, RequestId, Stimulus, Time};
+use villein_core::{LamportTime, Note, Output, Request, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
 use crate::record::history::History;
 use crate::record::tapes::Given;
 use crate::record::timeline::EntrySink;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{HostId, Scenario, Warning};
+use crate::units::SECOND;
 use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Host, Hosts, Inbound};
@@ -45,16 +57,22 @@ use crate::world::scene::Scene;
 use crate::world::script::Script;
 
 pub use self::deliveries::Owed;
+#[cfg(test)]
+pub(crate) use self::meter::MemberReport;
 pub(crate) use self::meter::Meter;
+pub(crate) use self::script::Invocation;
 
-/// Duration of one turn of a process that reads its backlog, in nanoseconds: 64 packets at 30 µs
-/// each (protocol.md 4.6).
-const TURN_TIME: u64 = 2_000_000;
+/// Duration of one turn of a process that reads its backlog: 64 packets at 30 µs each (protocol.md
+/// 4.6).
+const TURN_TIME: Duration = Duration::from_millis(2);
 /// Maximum number of inputs that a process reads from its backlog in one turn.
-const TURN: usize = 64;
+const TURN_INPUTS_MAX: usize = 64;
 
-/// Interval in nanoseconds at which the world looks whether something that is waited for has happened.
-const LOOK_EVERY: u64 = 100_000_000;
+/// Interval at which the world tests whether something that is waited for has happened.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time after which a supervisor restarts a process that has exited.
+const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
 
 /// A run in progress.
 pub(crate) struct World<'a> {
@@ -70,7 +88,8 @@ pub(crate) struct World<'a> {
     /// The rolling restarts that have not ended, by the index of their step.
     rolling: BTreeMap<usize, Progress>,
     /// Warnings about steps, by their line.
-    warnings: BTreeMap<usize, String>,
+    warnings: BTreeMap<usize, Warning>,
+    /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
     outputs: Vec<Output>,
 }
 
@@ -82,15 +101,17 @@ pub(crate) struct Played {
     pub(crate) inputs: u64,
     pub(crate) links: Links,
     /// Warnings about steps that had no effect or did not end.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<Warning>,
 }
 
 impl<'a> World<'a> {
+    /// Creates a world in which no process runs yet. `restores` selects the times at which nodes are
+    /// restored from their checkpoints. Outputs in `window` are kept as text.
     pub(crate) fn new(
         scenario: &'a Scenario,
         seed: u64,
         restores: Purpose,
-        window: Option<(u64, u64)>,
+        window: Option<Range<Time>>,
         history: Option<&'a mut History>,
     ) -> Self {
         Self {
@@ -118,42 +139,31 @@ impl<'a> World<'a> {
 
     /// Creates a world for a measurement and lets its cluster form and settle. The counters then
     /// start at zero.
-    pub(crate) fn settled(scenario: &'a Scenario, seed: u64, settling: u64) -> Self {
+    pub(crate) fn settled(scenario: &'a Scenario, seed: u64, settling: Duration) -> Self {
         let mut world = Self::measured(scenario, seed);
         assert!(world.bring_up(), "a cluster forms on a perfect network");
-        world.run_until(world.now() + settling);
+        world.run_for(settling);
         world.observer.measure(Meter::default());
         world
     }
 
     /// Runs the scenario. Calls `tick` with the scenario time after each simulated second.
-    pub(crate) fn play(mut self, entries: Option<EntrySink<'a>>, tick: &dyn Fn(u64)) -> Played {
-        let formed = self.bring_up();
+    pub(crate) fn play(mut self, entries: Option<EntrySink<'a>>, tick: &dyn Fn(Time)) -> Played {
+        let has_formed = self.bring_up();
         // `entries` receives only what happens in the scenario's own time, unless the cluster does
         // not form.
-        self.observer.pass_on(entries, !formed);
+        if let Some(mut entries) = entries {
+            if !has_formed {
+                self.observer.repeat_entries(&mut entries);
+            }
+            self.observer.send_entries_to(entries);
+        }
         self.observe(Observer::time_expectations);
-        for second in (1..).take_while(|_| formed) {
-            let until = self.scenario.until.min(second * 1_000_000_000);
-            while self.observer.is_timed() && self.agenda.time() + LOOK_EVERY < until {
-                self.run_until(self.now() + LOOK_EVERY);
-                self.observe(Observer::time_expectations);
-            }
-            self.run_until(self.zero() + until);
-            self.observe(Observer::time_expectations);
-            self.observe(Observer::check_present);
-            tick(until);
-            if until == self.scenario.until || self.observer.broken().is_some() {
-                break;
-            }
+        if has_formed {
+            self.run_to_end(tick);
+            self.check_overdue();
         }
-        let late = self.script.overdue(&self.hosts, self.now());
-        if formed
-            && let Some((host, late)) = late.or_else(|| self.runs.overdue(&self.hosts, self.now()))
-        {
-            self.observer.fail(&self.agenda, Some(host), late);
-        }
-        self.observe(Observer::look_at_all);
+        self.observe(Observer::record_all_views);
         self.warn_about_rolling();
         Played {
             faults: self.faults(),
@@ -164,14 +174,50 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Returns the true time in nanoseconds since the world began.
-    pub(crate) const fn now(&self) -> u64 {
+    /// Runs one second after the other, until the scenario ends or a rule is broken.
+    fn run_to_end(&mut self, tick: &dyn Fn(Time)) {
+        let mut until = Time::ZERO;
+        loop {
+            until = self.scenario.until.min(until + SECOND);
+            while self.observer.is_timed() && self.agenda.scenario_time() + POLL_INTERVAL < until {
+                self.run_for(POLL_INTERVAL);
+                self.observe(Observer::time_expectations);
+            }
+            self.run_until(self.true_time(until));
+            self.observe(Observer::time_expectations);
+            self.observe(Observer::check_present);
+            tick(until);
+            if until == self.scenario.until || self.observer.violation().is_some() {
+                return;
+            }
+        }
+    }
+
+    /// Checks that no command and no run is still waiting for a reply that is long due.
+    fn check_overdue(&mut self) {
+        let now = self.now();
+        let overdue = self
+            .script
+            .overdue(&self.hosts, now)
+            .or_else(|| self.runs.overdue(&self.hosts, now));
+        if let Some((host, broken)) = overdue {
+            self.observer.fail(&self.agenda, Some(host), broken);
+        }
+    }
+
+    /// Returns the true time.
+    pub(crate) const fn now(&self) -> Time {
         self.agenda.now()
     }
 
     /// Returns the true time at which the scenario's own time began.
-    pub(crate) const fn zero(&self) -> u64 {
+    pub(crate) const fn zero(&self) -> Time {
         self.agenda.zero()
+    }
+
+    /// Converts a time of the scenario to the true time.
+    pub(crate) fn true_time(&self, scenario_time: Time) -> Time {
+        self.agenda.true_time(scenario_time)
     }
 
     /// Returns the counts of all faults.
@@ -208,17 +254,23 @@ impl<'a> World<'a> {
         look(&mut self.observer, scene);
     }
 
-    pub(crate) fn run_until(&mut self, end: u64) {
-        while self.observer.broken().is_none()
-            && let Some(what) = self.agenda.next(end)
+    /// Handles all events up to a true time. After a broken rule, only the time advances.
+    pub(crate) fn run_until(&mut self, end: Time) {
+        while self.observer.violation().is_none()
+            && let Some(event) = self.agenda.next(end)
         {
-            self.happen(what);
+            self.on_event(event);
         }
         self.agenda.reach(end);
     }
 
-    fn happen(&mut self, what: WorldEvent) {
-        match what {
+    /// Lets some time pass.
+    pub(crate) fn run_for(&mut self, duration: Duration) {
+        self.run_until(self.now() + duration);
+    }
+
+    fn on_event(&mut self, event: WorldEvent) {
+        match event {
             WorldEvent::Start(host) => self.start_first(host),
             WorldEvent::FirstJoin(host) => self.first_join(host),
             WorldEvent::Wake(host) => {
@@ -226,67 +278,73 @@ impl<'a> World<'a> {
                     self.input(host, at, Stimulus::Tick);
                 }
             }
-            WorldEvent::Packet { from, to, bytes } => {
-                let arrival = self.network.deliver((from, to), bytes, &self.hosts);
-                arrival.into_iter().for_each(|arrival| self.arrive(arrival));
+            WorldEvent::Packet { route, bytes } => {
+                if let Some(datagram) = self.network.deliver(route, bytes, &self.hosts) {
+                    self.arrive(route.to, datagram);
+                }
             }
-            WorldEvent::Segment { number, side } => {
-                let (hosts, agenda) = (&self.hosts, &mut self.agenda);
-                let arrival = self.network.segment(number, side, hosts, agenda);
-                arrival.into_iter().for_each(|arrival| self.arrive(arrival));
-                self.network.next_segment(number, side, &mut self.agenda);
+            WorldEvent::Segment(sender) => {
+                let arrival = self
+                    .network
+                    .on_segment(sender, &self.hosts, &mut self.agenda);
+                if let Some(Arrival { host, input }) = arrival {
+                    self.arrive(host, input);
+                }
+                self.network.after_segment(sender, &mut self.agenda);
             }
-            WorldEvent::Broken { number, error } => {
-                let arrivals = self.network.broken(number, error).into_iter().flatten();
-                arrivals.for_each(|arrival| self.arrive(arrival));
+            WorldEvent::StreamBroken { connection, error } => {
+                for Arrival { host, input } in self.network.on_broken(connection, error) {
+                    self.arrive(host, input);
+                }
             }
             WorldEvent::Handler(index) => {
                 let news = self
                     .runs
                     .advance_handler(index, &self.hosts, &mut self.agenda);
-                news.into_iter().for_each(|arrival| self.arrive(arrival));
+                if let Some(Arrival { host, input }) = news {
+                    self.arrive(host, input);
+                }
             }
             WorldEvent::Step(index) => self.step(index),
-            WorldEvent::Judge { expect, verdict } => self.observe(|observer, scene| {
-                if verdict {
-                    observer.judge(scene, expect);
-                } else {
-                    observer.look_at_window(scene, expect);
-                }
-            }),
-            WorldEvent::Process { host, what, .. } => self.process(host, what),
+            WorldEvent::WindowOpens(expect) => {
+                self.observe(|observer, scene| observer.scan_for_window(scene, expect));
+            }
+            WorldEvent::Verdict(expect) => {
+                self.observe(|observer, scene| observer.judge(scene, expect));
+            }
+            WorldEvent::Process { host, what, .. } => self.on_process_event(host, what),
         }
     }
 
     /// Handles an event that a running process has waited for.
-    fn process(&mut self, host: HostId, what: ProcessEvent) {
-        match what {
-            ProcessEvent::Arrive(waiting) => self.arrive((host, *waiting)),
+    fn on_process_event(&mut self, host: HostId, event: ProcessEvent) {
+        match event {
+            ProcessEvent::Arrive(input) => self.arrive(host, *input),
             ProcessEvent::LookupDone(id, question) => {
                 let result = self.network.look_up(&question, &self.hosts);
-                let found = Inbound::other(Stimulus::Resolved { id, result });
-                self.arrive((host, found));
+                self.arrive(host, Inbound::other(Stimulus::Resolved { id, result }));
             }
             ProcessEvent::Stored(id, record) => {
                 let result = self.hosts.store(host, *record);
-                let stored = Inbound::other(Stimulus::Persisted { id, result });
-                self.arrive((host, stored));
+                self.arrive(host, Inbound::other(Stimulus::Persisted { id, result }));
             }
-            ProcessEvent::Answer(answer) => self.command(host, answer.0, false, answer.1),
+            ProcessEvent::Answer(answer) => self.command(host, *answer),
             ProcessEvent::Stalled(activity) => {
                 if self.hosts[host].stall(activity) {
                     self.input_now(host, Stimulus::Stalled { activity });
                 }
             }
             ProcessEvent::Drain => self.drain(host),
-            ProcessEvent::Revive => self.restart(host, true, None),
+            ProcessEvent::Revive => self.restart(host, None),
             ProcessEvent::Restart { down } => {
                 self.observer.note_change();
                 self.runs.record_all(host);
                 // The runtime's last request makes the node complete its snapshot.
-                let (started, waiting) = (LamportTime(0), Vec::new());
-                let last = Box::new(Request::RecordUnhandled { started, waiting });
-                self.arrive((host, Inbound::Request(RequestId(0), last)));
+                let last = Request::RecordUnhandled {
+                    started: LamportTime(0),
+                    waiting: Vec::new(),
+                };
+                self.arrive(host, Inbound::from_driver(last));
                 self.end_process(host, Down::Process, Exit::Orderly);
                 self.agenda.push_for(host, down, ProcessEvent::Revive);
             }
@@ -294,17 +352,17 @@ impl<'a> World<'a> {
                 self.end_process(host, Down::Process, Exit::Orderly);
                 if revives {
                     self.agenda
-                        .push_for(host, 1_000_000_000, ProcessEvent::Revive);
+                        .push_for(host, SUPERVISOR_DELAY, ProcessEvent::Revive);
                 }
             }
         }
     }
 
     /// Passes an input to a process, or adds it to the backlog if the process cannot read it now.
-    fn arrive(&mut self, (host, waiting): Arrival) {
-        if let Some(waiting) = self.hosts.accept(host, waiting, &mut self.agenda) {
+    fn arrive(&mut self, host: HostId, input: Inbound) {
+        if let Some(input) = self.hosts.accept(host, input, &mut self.agenda) {
             let at = self.hosts[host].local(self.now());
-            waiting.with(|given| self.input(host, at, given));
+            input.with(|given| self.input(host, at, given));
         }
     }
 
@@ -317,15 +375,15 @@ impl<'a> World<'a> {
         let now = self.hosts[host].local(self.now());
         // Reading a backlog counts as a fault of the host, because the process lags behind.
         self.hosts.disturb(&[host], self.agenda.now());
-        for _ in 0..TURN {
+        for _ in 0..TURN_INPUTS_MAX {
             let state = &mut self.hosts[host];
-            if !state.runs() || self.observer.broken().is_some() {
+            if !state.runs() || self.observer.violation().is_some() {
                 return;
             }
-            let Some((at, waiting)) = state.read(now) else {
+            let Some((at, input)) = state.read(now) else {
                 break;
             };
-            waiting.with(|given| self.input(host, at, given));
+            input.with(|given| self.input(host, at, given));
         }
         if self.hosts[host].drains_on() {
             self.agenda.push_for(host, TURN_TIME, ProcessEvent::Drain);
@@ -340,9 +398,12 @@ impl<'a> World<'a> {
             return;
         }
         let now = state.local(self.agenda.now());
-        match state.reads_next(TURN).then(|| state.read(now)).flatten() {
-            Some((at, waiting)) => waiting.with(|given| self.input(host, at, given)),
-            None => self.input(host, now, Stimulus::Tick),
+        if state.reads_next(TURN_INPUTS_MAX)
+            && let Some((at, input)) = state.read(now)
+        {
+            input.with(|given| self.input(host, at, given));
+        } else {
+            self.input(host, now, Stimulus::Tick);
         }
         if self.hosts[host].drains_on() {
             self.hosts.occupy(host, &mut self.agenda);
@@ -366,30 +427,34 @@ impl<'a> World<'a> {
         if self.hosts[host].node().is_none() {
             return;
         }
-        self.observer.input(host, at, &given);
+        self.observer.on_input(host, at, &given);
         let mut outputs = std::mem::take(&mut self.outputs);
         let deadline = self.hosts[host].handle(at, given, &mut outputs);
-        let notes = self.hosts[host].core().map(|node| node.notes().to_vec());
-        self.observe(|observer, scene| observer.outputs(scene, (host, at), deadline, &outputs));
+        let notes = self.hosts[host].notes().to_vec();
+        self.observe(|observer, scene| observer.on_outputs(scene, host, at, deadline, &outputs));
         for output in outputs.drain(..) {
             self.perform(host, output);
         }
         self.outputs = outputs;
-        for note in notes.into_iter().flatten() {
-            if let Note::SendFromNewPort(to, bytes) = note {
-                self.send_from_new_port(host, to, bytes);
-                continue;
-            }
-            match self
-                .runs
-                .on_note(host, at, note, &mut self.hosts, &mut self.agenda)
-            {
-                Ok(Some(text)) => self.observer.answered(&self.agenda, host, text, true),
-                Ok(None) => {}
-                Err(broken) => self.observer.fail(&self.agenda, Some(host), broken),
-            }
+        for note in notes {
+            self.on_note(host, at, note);
         }
-        self.observe(|observer, scene| observer.handled(scene, host));
+        self.observe(|observer, scene| observer.after_input(scene, host));
         self.hosts.plan_wake(host, &mut self.agenda);
+    }
+
+    /// Acts on a note of a node whose clock shows `at`.
+    fn on_note(&mut self, host: HostId, at: Time, note: Note) {
+        if let Note::SendFromNewPort(to, bytes) = note {
+            return self.send_from_new_port(host, to, bytes);
+        }
+        match self
+            .runs
+            .on_note(host, at, note, &mut self.hosts, &mut self.agenda)
+        {
+            Ok(Some(text)) => self.observer.on_reply_line(&self.agenda, host, text),
+            Ok(None) => {}
+            Err(broken) => self.observer.fail(&self.agenda, Some(host), broken),
+        }
     }
 }

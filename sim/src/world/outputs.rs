@@ -1,23 +1,27 @@
 //! Performs the outputs of a simulated node as the runtime does.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use villein_core::command::{Command, Reply};
-use villein_core::event::Event;
+use villein_core::event::{Event, QueryEvent};
 use villein_core::io::{Activity, RequestId, StreamAction};
-use villein_core::{Output, Request};
+use villein_core::{Output, Request, Stimulus};
 
 use crate::scenario::HostId;
-use crate::world::World;
 use crate::world::agenda::ProcessEvent;
 use crate::world::effects::is_refusal;
 use crate::world::hosts::Inbound;
+use crate::world::{Invocation, World};
+
+/// A name lookup takes this time, and up to the next constant more.
+const LOOKUP_MIN: Duration = Duration::from_millis(1);
+const LOOKUP_SPREAD: Duration = Duration::from_millis(4);
 
 impl World<'_> {
     /// Performs one output of a node.
     pub(super) fn perform(&mut self, host: HostId, output: Output) {
-        let (hosts, agenda) = (&mut self.hosts, &mut self.agenda);
-        let Some(output) = hosts.release(host, output, agenda) else {
+        let Some(output) = self.hosts.release(host, output, &mut self.agenda) else {
             return;
         };
         match output {
@@ -25,32 +29,46 @@ impl World<'_> {
                 activity,
                 to,
                 bytes,
-            } => {
-                let from = (host, activity);
-                if !self
-                    .network
-                    .fails_to_send(from, (to, &bytes), hosts, agenda)
-                {
-                    self.observer.datagram(agenda, host, activity, &bytes);
-                    self.network.send(host, to, bytes, hosts, agenda);
-                }
-            }
+            } => self.send_datagram(host, activity, to, bytes),
             Output::Stream { id, action, .. } => {
                 if let StreamAction::Write(bytes) = &action {
                     let is_open = self.network.has_stream(host, id);
-                    self.observer.written(agenda, bytes.len(), is_open);
+                    self.observer
+                        .on_stream_write(&self.agenda, bytes.len(), is_open);
                 }
-                self.network.stream_action((host, id), action, agenda);
+                self.network
+                    .stream_action(host, id, action, &mut self.agenda);
             }
             Output::Resolve { id, host: question } => {
-                let after = 1_000_000 + hosts.schedule().below(4_000_000);
-                agenda.push_for(host, after, ProcessEvent::LookupDone(id, question));
+                let after = LOOKUP_MIN + self.hosts.schedule().duration_below(LOOKUP_SPREAD);
+                self.agenda
+                    .push_for(host, after, ProcessEvent::LookupDone(id, question));
             }
-            Output::Event(event) => self.event(host, *event),
-            Output::Reply { id, reply } => self.reply(host, id, *reply),
-            Output::Persist { id, record } => hosts.write(host, id, record, agenda),
-            Output::Log(log) => self.observe(|observer, scene| observer.log(scene, host, &log)),
+            Output::Event(event) => self.on_node_event(host, *event),
+            Output::Reply { id, reply } => self.on_reply(host, id, *reply),
+            Output::Persist { id, record } => self.hosts.write(host, id, record, &mut self.agenda),
+            Output::Log(log) => self.observe(|observer, scene| observer.on_log(scene, host, &log)),
         }
+    }
+
+    /// Sends a datagram. If the host's network interface is down, its process gets an error instead.
+    fn send_datagram(
+        &mut self,
+        host: HostId,
+        activity: Activity,
+        to: SocketAddr,
+        bytes: Box<[u8]>,
+    ) {
+        if self.network.links.is_unplugged(host) {
+            self.network
+                .note_unsent(host, to, &bytes, &self.hosts, &self.agenda);
+            let error = Inbound::other(Stimulus::SendFailed { to, activity });
+            return self.agenda.arrive(host, Duration::ZERO, error);
+        }
+        self.observer
+            .on_datagram(&self.agenda, host, activity, &bytes);
+        self.network
+            .send(host, to, bytes, &self.hosts, &mut self.agenda);
     }
 
     /// Sends a datagram that no stateful filter takes for a reply. Ports are not modelled otherwise.
@@ -66,65 +84,82 @@ impl World<'_> {
                 },
             );
         }
-        let sent = Inbound::Request(RequestId(0), Box::new(Request::SentFromNewPort(to)));
-        self.agenda.arrive(host, 0, sent);
+        let sent = Inbound::from_driver(Request::SentFromNewPort(to));
+        self.agenda.arrive(host, Duration::ZERO, sent);
     }
 
     /// Handles the reply to a command.
-    fn reply(&mut self, host: HostId, id: RequestId, reply: Reply) {
-        self.observe(|observer, scene| observer.reply(scene, host, id, &reply));
+    fn on_reply(&mut self, host: HostId, id: RequestId, reply: Reply) {
+        self.observe(|observer, scene| observer.on_reply(scene, host, id, &reply));
         if reply == Reply::Rejoined {
             self.hosts.disturb(&[host], self.agenda.now());
         }
-        let (stops, shown) = (reply == Reply::Stopping, reply != Reply::EventSent);
-        let refused = self.script.line(host, id).filter(|_| is_refusal(&reply));
-        if let Some((text, ends)) = self.script.reply(host, id, reply, self.agenda.now()) {
-            if let Some(line) = refused
-                && let Some(warning) = self.scene().refusal(line, host, &text)
-            {
-                self.warnings.entry(line).or_insert(warning);
-            }
-            if ends {
-                self.faults.stops += u64::from(stops);
-                let revives = false;
-                self.agenda
-                    .push_for(host, 0, ProcessEvent::Stop { revives });
-            }
-            self.observer.answered(&self.agenda, host, text, shown);
+        let Some(answered) = self.script.on_reply(host, id, &reply, self.agenda.now()) else {
+            return;
+        };
+        if is_refusal(&reply)
+            && let Some(line) = answered.line
+            && let Some(warning) = self.scene().refused_step(line, host, &answered.text)
+        {
+            self.warnings.entry(line).or_insert(warning);
+        }
+        if answered.ends_process {
+            self.faults.stops += u64::from(reply == Reply::Stopping);
+            self.exit(host, false);
+        }
+        if reply == Reply::EventSent {
+            // The nodes that receive the event add their own timeline entries.
+            self.observer
+                .count_reply_line(&self.agenda, host, &answered.text);
+        } else {
+            self.observer
+                .on_reply_line(&self.agenda, host, answered.text);
         }
     }
 
     /// Handles an event that a node reports.
-    pub(super) fn event(&mut self, host: HostId, event: Event) {
+    pub(super) fn on_node_event(&mut self, host: HostId, event: Event) {
         match event {
             Event::Members { kind, members } => self.observe(|observer, scene| {
                 for member in members {
-                    observer.member_event(scene, host, kind, member);
+                    observer.on_member_event(scene, host, kind, member);
                 }
             }),
-            Event::User(event) => self.observer.user_event(&self.agenda, host, &event),
+            Event::User(event) => self.observer.on_user_event(&self.agenda, host, &event),
             Event::Query(query) => {
-                self.observer.query(&self.agenda, host, &query);
-                let name = String::from_utf8_lossy(&query.name);
-                let answer = self.scenario.nodes[host.index()].answers.get(&*name);
-                if let Some(answer) = answer.filter(|answer| answer.exit == 0) {
-                    let respond = Command::Respond {
-                        query: query.key,
-                        payload: answer.payload.as_bytes().into(),
-                    };
-                    let after = answer.after.draw(self.hosts.schedule());
-                    let answer = Box::new((format!("answer to {name}"), respond));
-                    self.agenda
-                        .push_for(host, after, ProcessEvent::Answer(answer));
-                }
+                self.observer.on_query(&self.agenda, host, &query);
+                self.start_query_handler(host, &query);
             }
             Event::Shutdown(reason) => {
-                self.observe(|observer, scene| observer.shutdown(scene, host, reason));
+                self.observe(|observer, scene| observer.on_shutdown(scene, host, reason));
                 // Exit code 1 makes a supervisor restart the agent.
-                let revives = self.scenario.has_attacker();
-                self.agenda
-                    .push_for(host, 0, ProcessEvent::Stop { revives });
+                self.exit(host, self.scenario.has_attacker());
             }
         }
+    }
+
+    /// Schedules the response to a query, if the node has a handler for it that succeeds.
+    fn start_query_handler(&mut self, host: HostId, query: &QueryEvent) {
+        let name = String::from_utf8_lossy(&query.name);
+        let Some(answer) = self.scenario.nodes[host.index()].answers.get(&*name) else {
+            return;
+        };
+        if answer.exit != 0 {
+            return;
+        }
+        let respond = Command::Respond {
+            query: query.key,
+            payload: answer.payload.as_bytes().into(),
+        };
+        let respond = Invocation::new(format!("answer to {name}"), respond);
+        let after = answer.after.draw(self.hosts.schedule());
+        self.agenda
+            .push_for(host, after, ProcessEvent::Answer(Box::new(respond)));
+    }
+
+    /// Lets a process exit once its current outputs have been performed.
+    fn exit(&mut self, host: HostId, revives: bool) {
+        self.agenda
+            .push_for(host, Duration::ZERO, ProcessEvent::Stop { revives });
     }
 }

@@ -1,7 +1,15 @@
-//! The event queue: a calendar of days of about 1 ms. Returns events by time, then by insertion
-//! order.
+//! The event queue. It returns events by time, and then in the order of their insertion.
+//!
+//! Nearly all events are due within a second, and a large cluster has many thousands of them. So this
+//! is a calendar queue: time is divided into *days* of about 1 ms, and an event is appended to the
+//! list of its day. Only the current day is ever sorted.
+//!
+//! The next [`DAYS`] days are *open*: they form a ring with a bitmap of those that have events. Days
+//! beyond that wait in a tree, and move into the ring as time advances.
 
 use std::collections::BTreeMap;
+
+use villein_core::Time;
 
 /// Length of a calendar day as a power of two: 2^20 ns, about 1 ms. Most packets travel that long.
 const SHIFT: u32 = 20;
@@ -11,13 +19,13 @@ const WORDS: usize = DAYS / 64;
 
 /// An event with its time.
 pub(crate) struct Scheduled<T> {
-    pub(crate) at: u64,
+    pub(crate) at: Time,
     order: u64,
     pub(crate) what: T,
 }
 
 impl<T> Scheduled<T> {
-    pub(crate) const fn key(&self) -> (u64, u64) {
+    const fn key(&self) -> (Time, u64) {
         (self.at, self.order)
     }
 }
@@ -35,6 +43,7 @@ pub(crate) struct Queue<T> {
     later: BTreeMap<u64, Vec<Scheduled<T>>>,
     /// Empty lists of past days. The last one is used first, because it is still in the cache.
     spare: Vec<Vec<Scheduled<T>>>,
+    /// Number of events that were ever pushed.
     order: u64,
 }
 
@@ -55,14 +64,14 @@ impl<T> Default for Queue<T> {
 
 impl<T> Queue<T> {
     /// Adds an event. It comes after all earlier ones with the same time.
-    pub(crate) fn push(&mut self, at: u64, what: T) {
+    pub(crate) fn push(&mut self, at: Time, what: T) {
         let scheduled = Scheduled {
             at,
             order: self.order,
             what,
         };
         self.order += 1;
-        let day = at >> SHIFT;
+        let day = at.as_nanos() >> SHIFT;
         if day <= self.day {
             let place = self
                 .today
@@ -76,9 +85,9 @@ impl<T> Queue<T> {
     }
 
     /// Removes and returns the next event if it is due by `end`.
-    pub(crate) fn pop_until(&mut self, end: u64) -> Option<Scheduled<T>> {
+    pub(crate) fn pop_until(&mut self, end: Time) -> Option<Scheduled<T>> {
         while self.today.is_empty() {
-            if !self.turn() {
+            if !self.next_day() {
                 return None;
             }
         }
@@ -118,7 +127,7 @@ impl<T> Queue<T> {
     }
 
     /// Advances to the next day that has events. Returns `false` if there is none.
-    fn turn(&mut self) -> bool {
+    fn next_day(&mut self) -> bool {
         match self.next_open() {
             Some(day) => {
                 self.day = day;
@@ -128,11 +137,11 @@ impl<T> Queue<T> {
                 self.spare.push(std::mem::replace(&mut self.today, events));
             }
             None => {
-                let Some((day, things)) = self.later.pop_first() else {
+                let Some((day, events)) = self.later.pop_first() else {
                     return false;
                 };
                 self.day = day;
-                self.today = things;
+                self.today = events;
             }
         }
         self.today
@@ -140,8 +149,8 @@ impl<T> Queue<T> {
         while let Some(entry) = self.later.first_entry()
             && *entry.key() < self.day + DAYS as u64
         {
-            let (day, mut things) = entry.remove_entry();
-            self.open(day).append(&mut things);
+            let (day, mut events) = entry.remove_entry();
+            self.open(day).append(&mut events);
         }
         true
     }
@@ -159,18 +168,21 @@ impl<T> Queue<T> {
     /// Returns the first open day that has events.
     fn next_open(&self) -> Option<u64> {
         let first = place(self.day + 1);
-        let from = |word: usize, mask: u64| {
-            let bits = self.filled[word] & mask;
-            (bits != 0).then(|| word * 64 + bits.trailing_zeros() as usize)
+        let lowest_bit = |word: usize, mask: u64| match self.filled[word] & mask {
+            0 => None,
+            bits => Some(word * 64 + bits.trailing_zeros() as usize),
         };
-        let (word, bit) = (first / 64, first % 64);
-        let found = from(word, u64::MAX << bit)
-            .or_else(|| (1..WORDS).find_map(|step| from((word + step) % WORDS, u64::MAX)))
-            .or_else(|| from(word, (1 << bit) - 1))?;
+        // Once around the ring: the rest of the first word, the other words, and the start of the first.
+        let word = first / 64;
+        let from_first = u64::MAX << (first % 64);
+        let found = lowest_bit(word, from_first)
+            .or_else(|| (1..WORDS).find_map(|step| lowest_bit((word + step) % WORDS, u64::MAX)))
+            .or_else(|| lowest_bit(word, !from_first))?;
         Some(self.day + 1 + ((found + DAYS - first) % DAYS) as u64)
     }
 }
 
+/// Returns the index of an open day in the ring.
 const fn place(day: u64) -> usize {
     (day % DAYS as u64) as usize
 }
@@ -207,7 +219,7 @@ mod tests {
                     let most = [1_000, 2_000_000, 900_000_000, 40_000_000_000][draw.index(4)];
                     let at = now + draw.below(most);
                     plain.0.push((at, queue.order));
-                    queue.push(at, queue.order);
+                    queue.push(Time::from_nanos(at), queue.order);
                 }
                 let end = now + draw.below(3_000_000);
                 if number % 97 == 0 {
@@ -226,9 +238,10 @@ mod tests {
                     );
                 }
                 loop {
-                    let (one, other) = (queue.pop_until(end), plain.pop_until(end));
+                    let one = queue.pop_until(Time::from_nanos(end));
+                    let other = plain.pop_until(end);
                     assert_eq!(
-                        one.as_ref().map(Scheduled::key),
+                        one.as_ref().map(|it| (it.at.as_nanos(), it.order)),
                         other,
                         "seed {seed}, step {number}"
                     );

@@ -1,18 +1,24 @@
-//! Checks that nodes that can reach each other list each other as alive.
+//! Decides whether a fault excuses a failure report, or a member that is missing from a list.
+//!
+//! A node may report a member only if something has gone wrong between the two. So this file finds
+//! out for how long a pair has been *undisturbed*: both run without a pause, stall or backlog, they
+//! understand each other's packets, and the links between them deliver every datagram in good time.
+//! `check/healthy.rs` has the limits for that time.
+//!
+//! Any doubt counts as a fault. That can hide a defect in one run, but never blames a correct core.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::config::Wire;
 use villein_core::event::{MemberInfo, Status};
 use villein_core::scale::suspicion_min;
-use villein_core::time::nanos;
 use villein_core::types::Name;
 
 use crate::check::{Broken, PRESENT_PROBES, Reach};
-use crate::scenario::host_at;
-use crate::scenario::{Block, HostId, Link, NodeSpec, Scenario, Verb};
+use crate::scenario::{Block, HostId, Link, NodeSpec, Route, Scenario, addr, host_at};
 use crate::world::hosts::Host;
 use crate::world::network::CHECKSUM;
 use crate::world::scene::Scene;
@@ -33,6 +39,10 @@ const PROBES_PASS: &[Block] = &[Block::Nothing, Block::Streams];
 /// The link filters that let a restarted member learn of all others, which takes a stream.
 const ALL_PASSES: &[Block] = &[Block::Nothing];
 
+/// For a node and a process that lists it: the true time since which the node has not listed that
+/// process as alive.
+pub(super) type Evictions = BTreeMap<(HostId, HostId), Time>;
+
 impl Scene<'_> {
     /// Returns how long a node and a member have been able to reach each other. Returns `None` if
     /// another process has the member's address.
@@ -41,32 +51,34 @@ impl Scene<'_> {
         if *self.hosts[other].name() != member.name {
             return None;
         }
-        let node = &self.scenario.nodes[host.index()];
-        // A coalesced event can be about something that happened earlier.
-        let since = |time: Option<u64>| {
-            Duration::from_nanos(time.unwrap_or_default()).saturating_sub(coalescing(node))
-        };
-        // A forged report is checked within a second, which is too short to find the only helper
+        let directly = self.undisturbed(host, other, PROBES_PASS);
+        // A forged report is checked within a second, which is too short to find the only relay
         // around a link that has just broken.
-        let is_attacked = self.network.is_attacked(self.agenda.now());
-        let through_others = self.undisturbed_through_others(host, other);
+        let through_others = if self.network.is_attacked(self.agenda.now()) {
+            None
+        } else {
+            self.undisturbed_through_others(host, other)
+        };
+        // A coalesced event can be about something that happened earlier.
+        let delay = coalescing(&self.scenario.nodes[host.index()]);
         Some(Reach {
-            directly: since(self.undisturbed(host, other, PROBES_PASS)),
-            through_others: since(through_others.filter(|_| !is_attacked)),
+            directly: directly.unwrap_or_default().saturating_sub(delay),
+            through_others: through_others.unwrap_or_default().saturating_sub(delay),
         })
     }
 
-    /// Returns the time for which some third member, which both list, has been in touch with both,
-    /// in nanoseconds.
-    fn undisturbed_through_others(&self, host: HostId, other: HostId) -> Option<u64> {
+    /// Returns the time for which some third member, which both list, has been in touch with both.
+    fn undisturbed_through_others(&self, host: HostId, other: HostId) -> Option<Duration> {
         let links = &self.network.links;
-        // Cuts come first, because a look into each member list of a large cluster takes long.
+        // Cuts come first, because a lookup in each member list of a large cluster takes long.
         // Those from one host are next to each other in memory.
         let thirds = self
             .scenario
             .hosts()
             .filter(|&third| third != host && third != other)
-            .filter(|&third| !links.is_cut(host, third) && !links.is_cut(other, third))
+            .filter(|&third| {
+                !links.is_cut(Route::new(host, third)) && !links.is_cut(Route::new(other, third))
+            })
             .filter(|&third| self.lists(host, third) && self.lists(third, other));
         let times = thirds.filter_map(|third| {
             let here = self.undisturbed(host, third, PROBES_PASS)?;
@@ -87,54 +99,53 @@ impl Scene<'_> {
     pub(crate) fn outvoted(
         &self,
         host: HostId,
-        joined: Option<&BTreeMap<Name, u64>>,
+        joined: Option<&BTreeMap<Name, Time>>,
     ) -> Result<(), Broken> {
-        let allowed =
-            nanos(self.scenario.nodes[host.index()].swim.probe_interval * IN_TOUCH_PROBES);
-        let (near, far): (Vec<HostId>, Vec<HostId>) = self.others(host).partition(|&other| {
-            let joined = joined.and_then(|joined| joined.get(self.hosts[other].name()));
-            joined.is_none_or(|joined| self.agenda.now() - joined >= allowed)
+        let needed = self.scenario.nodes[host.index()].swim.probe_interval * IN_TOUCH_PROBES;
+        let is_in_touch = |&other: &HostId| {
+            let joined_at = joined.and_then(|joined| joined.get(self.hosts[other].name()));
+            let is_new = joined_at.is_some_and(|&at| self.agenda.now().since(at) < needed);
+            !is_new
                 && self
                     .undisturbed(host, other, PROBES_PASS)
-                    .is_some_and(|time| time >= allowed)
-        });
-        if near.len() <= far.len() {
+                    .is_some_and(|time| time >= needed)
+        };
+        let all = self.others(host).count();
+        let in_touch = self.others(host).filter(is_in_touch).count();
+        if 2 * in_touch <= all {
             return Ok(());
         }
         Err(Broken {
             rule: "an attacker stops no agent that is in touch with most members",
-            seen: format!(
-                "it was in touch with {} of {} members",
-                near.len(),
-                near.len() + far.len()
-            ),
+            seen: format!("it was in touch with {in_touch} of {all} members"),
         })
     }
 
     /// Checks that a member that has long been reachable, and that lists the node, is listed as
     /// alive. `evicted` keeps since when one is not. Skips clusters with more than
     /// [`PRESENT_HOSTS_MAX`] hosts.
-    pub(crate) fn missing(
-        &self,
-        evicted: &mut BTreeMap<(HostId, HostId), u64>,
-    ) -> Option<(HostId, Broken)> {
+    pub(super) fn missing(&self, evicted: &mut Evictions) -> Option<(HostId, Broken)> {
         if self.hosts.len() > PRESENT_HOSTS_MAX {
             return None;
         }
-        let (now, hosts) = (self.agenda.now(), || self.scenario.hosts());
-        for (host, other) in hosts().flat_map(|host| hosts().map(move |other| (host, other))) {
-            if !self.is_evicted(host, other) || self.is_impersonated(host, other) {
-                evicted.remove(&(host, other));
-                continue;
-            }
-            let since = *evicted.entry((host, other)).or_insert(now);
-            let undisturbed = self.undisturbed(host, other, ALL_PASSES);
-            let allowed = self.may_be_missing(host, other);
-            if undisturbed.unwrap_or_default().min(now - since) >= nanos(allowed) {
-                let name = self.hosts[other].name();
-                let rule = "a healthy, reachable member keeps its place";
-                let seen = format!("{name} has not been alive for {allowed:?}");
-                return Some((host, Broken { rule, seen }));
+        let now = self.agenda.now();
+        for host in self.scenario.hosts() {
+            for other in self.scenario.hosts() {
+                if !self.is_evicted(host, other) || self.is_impersonated(host, other) {
+                    evicted.remove(&(host, other));
+                    continue;
+                }
+                let evicted_for = now.since(*evicted.entry((host, other)).or_insert(now));
+                let undisturbed = self
+                    .undisturbed(host, other, ALL_PASSES)
+                    .unwrap_or_default();
+                let allowed = self.may_be_missing(host, other);
+                if undisturbed.min(evicted_for) >= allowed {
+                    let name = self.hosts[other].name();
+                    let rule = "a healthy, reachable member keeps its place";
+                    let seen = format!("{name} has not been alive for {allowed:?}");
+                    return Some((host, Broken { rule, seen }));
+                }
             }
         }
         None
@@ -144,34 +155,23 @@ impl Scene<'_> {
     /// checked late (U-20), because a leave takes time.
     fn may_be_missing(&self, host: HostId, other: HostId) -> Duration {
         let NodeSpec { swim, serf, .. } = &self.scenario.nodes[host.index()];
+        let mut allowed = swim.probe_interval * PRESENT_PROBES;
         // Members share the work of contacting one that has failed, and one that reaches few others
         // probes slowly.
-        let (near, far): (Vec<HostId>, Vec<HostId>) = self
-            .others(other)
-            .partition(|&third| self.undisturbed(third, other, ALL_PASSES).is_some());
-        let factor = if near.len() < far.len() {
-            FEW_NEIGHBOURS
-        } else {
-            1
-        };
-        let usual = swim.probe_interval * PRESENT_PROBES * factor;
-        let node = self.hosts[host].core();
-        match node.filter(|node| node.status(self.hosts[other].name()) == Status::Leaving) {
-            Some(node) => {
-                let longest = suspicion_min(
-                    swim.suspicion_mult,
-                    node.entries() as u64,
-                    swim.probe_interval,
-                ) * swim.suspicion_max_mult;
-                usual.max(
-                    serf.broadcast_timeout
-                        + serf.leave_propagate_delay
-                        + longest
-                        + swim.probe_interval,
-                )
-            }
-            None => usual,
+        let reaches_it = |&third: &HostId| self.undisturbed(third, other, ALL_PASSES).is_some();
+        if 2 * self.others(other).filter(reaches_it).count() < self.others(other).count() {
+            allowed *= FEW_NEIGHBOURS;
         }
+        if let Some(node) = self.hosts[host].core()
+            && node.status(self.hosts[other].name()) == Status::Leaving
+        {
+            let members = node.entries() as u64;
+            let suspicion = suspicion_min(swim.suspicion_mult, members, swim.probe_interval)
+                * swim.suspicion_max_mult;
+            let leave = serf.broadcast_timeout + serf.leave_propagate_delay;
+            allowed = allowed.max(leave + suspicion + swim.probe_interval);
+        }
+        allowed
     }
 
     /// Returns `true` if a node does not list a process as alive that lists the node. Returns
@@ -194,20 +194,19 @@ impl Scene<'_> {
     /// Returns `true` if a node pings an attacker that responds in the member's name. The node
     /// cannot detect this while the attacker responds.
     fn is_impersonated(&self, host: HostId, other: HostId) -> bool {
-        let node = self.hosts[host].node();
-        let member = node.and_then(|node| node.member(self.hosts[other].name()));
-        member.is_some_and(|member| {
-            let (to, now) = (member.info.addr.socket_addr(), self.agenda.now());
-            self.network.attacker_answers_at(to, now)
+        self.entry(host, other).is_some_and(|member| {
+            self.network
+                .attacker_answers_at(member.addr.socket_addr(), self.agenda.now())
         })
     }
 
-    /// Returns the time for which a node and a member have run without a fault, in nanoseconds.
+    /// Returns the time for which a node and a member have run without a fault.
     /// Only `filters` may be between them. Returns `None` if there is a fault now, or if one of
     /// them is no longer a member.
-    fn undisturbed(&self, host: HostId, other: HostId, filters: &[Block]) -> Option<u64> {
-        let (here, there) = (&self.hosts[host], &self.hosts[other]);
-        if !is_member(here) || !is_member(there) || !self.understand(here, there) {
+    fn undisturbed(&self, host: HostId, other: HostId, filters: &[Block]) -> Option<Duration> {
+        let here = &self.hosts[host];
+        let there = &self.hosts[other];
+        if !is_member(here) || !is_member(there) || !understand_each_other(here, there) {
             return None;
         }
         let links = &self.network.links;
@@ -223,58 +222,41 @@ impl Scene<'_> {
         let since = [
             here.steady_since()?,
             there.steady_since()?,
-            links.good_since(host, other, is_good)?,
-            links.good_since(other, host, is_good)?,
+            links.good_since(Route::new(host, other), is_good)?,
+            links.good_since(Route::new(other, host), is_good)?,
         ];
-        let undisturbed = self.agenda.now() - since.into_iter().max()?;
-        (!self.is_forced_out(there.name())).then_some(undisturbed)
+        if self.is_forced_out(there.name()) {
+            return None;
+        }
+        Some(self.agenda.now().since(since.into_iter().max()?))
     }
 
-    /// Returns `true` if two processes can read each other's packets, which takes matching keys and
-    /// encodings.
-    fn understand(&self, here: &Host, there: &Host) -> bool {
-        let reads = |one: &Host, other: &Host| {
-            let primary = other.node().and_then(|node| node.keys().next());
-            primary.is_none_or(|key| {
-                one.node()
-                    .is_some_and(|node| node.keys().any(|own| own == key))
-            })
-        };
-        let foreign = |one: &Host, other: &Host| {
-            one.wire() == Wire::Native && other.wire() == Wire::Memberlist
-        };
-        let same_wire = !foreign(here, there) && !foreign(there, here);
-        same_wire && reads(here, there) && reads(there, here)
+    /// Returns the entry that a node has for the name of the process on another host.
+    pub(super) fn entry(&self, host: HostId, other: HostId) -> Option<MemberInfo> {
+        let member = self.hosts[host].node()?.member(self.hosts[other].name())?;
+        Some(member.info)
     }
 
     /// Returns `true` if a node lists the process on another host as alive.
     pub(super) fn lists(&self, host: HostId, other: HostId) -> bool {
-        let node = self.hosts[host].node();
-        let member = node.and_then(|node| node.member(self.hosts[other].name()));
-        member.is_some_and(|member| {
-            member.info.status == Status::Alive
-                && member.info.addr.socket_addr() == crate::scenario::addr(other)
+        self.entry(host, other).is_some_and(|member| {
+            member.status == Status::Alive && member.addr.socket_addr() == addr(other)
         })
     }
 
     /// Returns `true` if an operator has forced the member to leave.
     fn is_forced_out(&self, name: &Name) -> bool {
-        let past = self
-            .scenario
-            .steps
-            .iter()
-            .take_while(|step| step.at <= self.agenda.time());
-        past.into_iter().any(|step| {
-            matches!(&step.verb, Verb::Command { command: Command::ForceLeave { node, .. }, .. } if node == name)
-        })
+        let now = self.agenda.scenario_time();
+        let mut past = self.scenario.steps.iter().take_while(|step| step.at <= now);
+        past.any(|step| matches!(step.verb.command(), Some(Command::ForceLeave { node, .. }) if node == name))
     }
 }
 
 /// Returns the time for which the checks of this module look back at earlier states of the links.
-pub(crate) fn memory(scenario: &Scenario) -> u64 {
+pub(crate) fn memory(scenario: &Scenario) -> Duration {
     let memory = scenario.nodes.iter().map(|node| {
         let undisturbed = node.swim.probe_interval.saturating_mul(PRESENT_PROBES);
-        nanos(undisturbed.saturating_add(coalescing(node)))
+        undisturbed.saturating_add(coalescing(node))
     });
     memory.max().unwrap_or_default()
 }
@@ -289,6 +271,25 @@ fn coalescing(node: &NodeSpec) -> Duration {
 fn is_member(host: &Host) -> bool {
     host.node()
         .is_some_and(|node| node.status(host.name()) == Status::Alive)
+}
+
+/// Returns `true` if two processes can read each other's packets, which takes matching keys and
+/// encodings.
+fn understand_each_other(one: &Host, other: &Host) -> bool {
+    let is_mixed = matches!(
+        (one.wire(), other.wire()),
+        (Wire::Native, Wire::Memberlist) | (Wire::Memberlist, Wire::Native)
+    );
+    !is_mixed && can_decrypt(one, other) && can_decrypt(other, one)
+}
+
+fn can_decrypt(receiver: &Host, sender: &Host) -> bool {
+    let Some(primary) = sender.node().and_then(|node| node.keys().next()) else {
+        return true;
+    };
+    receiver
+        .node()
+        .is_some_and(|node| node.keys().any(|key| key == primary))
 }
 
 /// Returns `true` if a link delivers every datagram, and an ack arrives within half of the probe
@@ -313,14 +314,12 @@ fn is_good(link: &Link, node: &NodeSpec) -> bool {
     let held_back = if reorder.is_possible() {
         reorder_delay.longest()
     } else {
-        0
+        Duration::ZERO
     };
-    ![loss, corrupt, truncate]
-        .iter()
-        .any(|fault| fault.is_possible())
-        && clog == 0
-        && mtu.is_none_or(|mtu| mtu as usize >= node.swim.packet_bytes + CHECKSUM)
-        && delay.longest().saturating_add(held_back) <= nanos(node.swim.probe_timeout) / 4
+    let is_reliable = !loss.is_possible() && !corrupt.is_possible() && !truncate.is_possible();
+    let fits_all = mtu.is_none_or(|mtu| mtu as usize >= node.swim.packet_bytes + CHECKSUM);
+    let is_fast = clog.is_zero() && delay.longest() + held_back <= node.swim.probe_timeout / 4;
+    is_reliable && fits_all && is_fast
 }
 
 #[cfg(test)]
@@ -337,8 +336,8 @@ mod tests {
     fn run_for(scenario: &Scenario, seconds: u64) -> World<'_> {
         let mut world = World::new(scenario, 1, Purpose::RestoreFirst, None, None);
         assert!(world.bring_up(), "a cluster forms on a perfect network");
-        world.run_until(world.zero() + seconds * 1_000_000_000);
-        let broken = world.observer.broken();
+        world.run_until(world.zero() + Duration::from_secs(seconds));
+        let broken = world.observer.violation();
         assert!(broken.is_none(), "{broken:?}");
         world
     }
@@ -361,7 +360,7 @@ mod tests {
             status: Status::Failed,
             ..node.member(&there).expect("it is listed").info
         };
-        world.event(
+        world.on_node_event(
             HostId(0),
             Event::Members {
                 kind: MemberEventKind::Failed,
@@ -372,8 +371,8 @@ mod tests {
     }
 
     fn is_broken(world: &World<'_>, rule: &str) -> bool {
-        let broken = world.observer.broken();
-        broken.is_some_and(|(_, _, broken)| broken.rule == rule)
+        let broken = world.observer.violation();
+        broken.is_some_and(|violation| violation.broken.rule == rule)
     }
 
     #[test]
@@ -381,7 +380,7 @@ mod tests {
         let scenario = scenario(r#"["a"]"#, "");
         let mut world = run_for(&scenario, 1);
         let defect = villein_core::Log::Defect("somewhere".into());
-        world.observe(|observer, scene| observer.log(scene, HostId(0), &defect));
+        world.observe(|observer, scene| observer.on_log(scene, HostId(0), &defect));
         assert!(is_broken(&world, "the node's own invariants hold"));
     }
 
@@ -431,7 +430,9 @@ mod tests {
         });
         world.hosts[HostId(0)].replace(node);
         let mut is_broken_after = |seconds: u64| {
-            world.agenda.reach(world.now() + seconds * 1_000_000_000);
+            world
+                .agenda
+                .reach(world.now() + Duration::from_secs(seconds));
             world.observe(Observer::check_present);
             is_broken(&world, "a healthy, reachable member keeps its place")
         };

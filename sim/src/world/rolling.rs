@@ -1,28 +1,35 @@
 //! Rolling restarts: each node's turn comes when the one before is a member again.
+//!
+//! How long a turn takes is not known in advance. So the step stays in the queue: each time it is
+//! due, it advances its [`Phase`] if it can, and schedules itself again.
+
+use std::time::Duration;
 
 use villein_core::event::Status;
 
-use crate::scenario::{HostId, Rolling, Scenario, Verb};
-use crate::units::Seconds;
+use crate::scenario::{HostId, Rolling, Scenario, StepProblem, Turn, Verb, Warning};
 use crate::world::agenda::WorldEvent;
-use crate::world::hosts::Agent;
 use crate::world::scene::Scene;
-use crate::world::{LOOK_EVERY, World};
+use crate::world::{POLL_INTERVAL, World};
 
 /// The state of a rolling restart.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Progress {
+    /// Index of the current turn.
     turn: usize,
     phase: Phase,
 }
 
 #[derive(Clone, Copy, Default)]
 enum Phase {
+    /// The old process is about to be ended.
     #[default]
     End,
     /// The old process is still leaving or stopping.
     Ending,
+    /// The new process is about to be started.
     Start,
+    /// The new process is not yet listed by all others.
     Joining,
 }
 
@@ -30,50 +37,55 @@ impl World<'_> {
     /// Advances a rolling restart, and schedules its step again.
     pub(super) fn roll(&mut self, step: usize) {
         let rolling = rolling_of(self.scenario, step);
-        let Progress { turn, phase } = self.rolling.remove(&step).unwrap_or_default();
-        let [end, start] = &rolling.turns[turn];
-        let (after, turn, phase) = match phase {
+        let mut progress = self.rolling.remove(&step).unwrap_or_default();
+        let Turn { end, start } = &rolling.turns[progress.turn];
+        let wait = match progress.phase {
             Phase::End => {
                 self.act(end);
-                (0, turn, Phase::Ending)
+                progress.phase = Phase::Ending;
+                Duration::ZERO
             }
-            Phase::Ending if self.hosts[end.nodes()[0]].node().is_some() => {
-                (LOOK_EVERY, turn, phase)
+            Phase::Ending if self.hosts[end.nodes()[0]].node().is_some() => POLL_INTERVAL,
+            Phase::Ending => {
+                progress.phase = Phase::Start;
+                rolling.down
             }
-            Phase::Ending => (rolling.down, turn, Phase::Start),
             Phase::Start => {
                 self.act(start);
-                (LOOK_EVERY, turn, Phase::Joining)
+                progress.phase = Phase::Joining;
+                POLL_INTERVAL
             }
-            Phase::Joining if !self.scene().is_accepted(start.nodes()[0]) => {
-                (LOOK_EVERY, turn, phase)
+            Phase::Joining if !self.scene().is_accepted(start.nodes()[0]) => POLL_INTERVAL,
+            Phase::Joining => {
+                progress.turn += 1;
+                progress.phase = Phase::End;
+                rolling.wait
             }
-            Phase::Joining => (rolling.wait, turn + 1, Phase::End),
         };
-        if turn < rolling.turns.len() {
-            self.rolling.insert(step, Progress { turn, phase });
-            self.agenda.push(after, WorldEvent::Step(step));
+        if progress.turn < rolling.turns.len() {
+            self.rolling.insert(step, progress);
+            self.agenda.push(wait, WorldEvent::Step(step));
         }
     }
 
     /// Warns about the rolling restarts that have not ended.
     pub(super) fn warn_about_rolling(&mut self) {
         for (&step, &Progress { turn, phase }) in &self.rolling {
-            let (turns, line) = (
-                &rolling_of(self.scenario, step).turns,
-                self.scenario.steps[step].line,
-            );
-            let name = self.scenario.name(turns[turn][0].nodes()[0]);
-            let state = match phase {
-                Phase::End | Phase::Start => "is not restarted yet",
-                Phase::Ending => "has not ended",
-                Phase::Joining => "has not rejoined yet",
+            let turns = &rolling_of(self.scenario, step).turns;
+            let problem = StepProblem::RollingUnfinished {
+                done: turn,
+                all: turns.len(),
+                node: self.scenario.name(turns[turn].end.nodes()[0]).to_owned(),
+                state: match phase {
+                    Phase::End | Phase::Start => "is not restarted yet",
+                    Phase::Ending => "has not ended",
+                    Phase::Joining => "has not rejoined yet",
+                },
             };
-            let (now, all) = (Seconds(self.agenda.time()), turns.len());
-            let text = format!(
-                "warning: line {line}: at {now} rolling has done {turn} of {all} nodes: {name} {state}"
-            );
-            self.warnings.insert(line, text);
+            let line = self.scenario.steps[step].line;
+            let at = self.agenda.scenario_time();
+            self.warnings
+                .insert(line, Warning::Step { line, at, problem });
         }
     }
 }
@@ -82,24 +94,21 @@ impl Scene<'_> {
     /// Returns `true` if a process is a member: it lists other running processes as alive, unless
     /// there are none, and each of them lists it as alive at its address.
     fn is_accepted(&self, host: HostId) -> bool {
-        let lists = |node: &Agent, other: HostId| {
-            let there = self.scenario.announced(other);
-            let member = node.member(self.hosts[other].name());
-            member.is_some_and(|it| {
-                it.info.status == Status::Alive && it.info.addr.socket_addr() == there
+        if self.hosts[host].node().is_none() {
+            return false;
+        }
+        let lists = |one: HostId, other: HostId| {
+            self.entry(one, other).is_some_and(|member| {
+                member.status == Status::Alive
+                    && member.addr.socket_addr() == self.scenario.announced(other)
             })
         };
-        let Some(own) = self.hosts[host].node() else {
-            return false;
-        };
         let mut peers = self.hosts.started();
-        peers.retain(|&other| other != host && self.hosts[other].runs() && lists(own, other));
-        let accepts = |other: &HostId| {
-            self.hosts[*other]
-                .node()
-                .is_some_and(|node| lists(node, host))
-        };
-        (!peers.is_empty() || self.first_other(host).is_none()) && peers.iter().all(accepts)
+        peers.retain(|&other| other != host && self.hosts[other].runs() && lists(host, other));
+        if peers.is_empty() {
+            return self.first_other(host).is_none();
+        }
+        peers.into_iter().all(|peer| lists(peer, host))
     }
 }
 

@@ -1,9 +1,14 @@
-//! Starts runs and the handlers of their members, and passes both to the checks.
+//! The driver's part of `serf run`.
+//!
+//! The core has no handlers. It offers a run with a `Note`, and the driver answers with a `Request`,
+//! as the daemon does in production. On the asker, the notes are the progress of the run. Both sides
+//! go to [`RunRules`], which compares what the asker reports with what the handlers have done.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use villein_core::limits::RUN_SILENCE_MAX;
-use villein_core::time::nanos;
+use villein_core::time::scaled;
 use villein_core::{
     Note, Request, RequestId, Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate, Time,
 };
@@ -22,6 +27,7 @@ use crate::world::network::Arrival;
 pub(super) struct Runs<'a> {
     scenario: &'a Scenario,
     asked: BTreeMap<(HostId, RequestId), Asked>,
+    /// Number of runs so far, which gives each its request id.
     requests: u64,
     /// All handlers that have started.
     handlers: Vec<Handler>,
@@ -33,10 +39,12 @@ pub(super) struct Runs<'a> {
 /// A run in progress.
 struct Asked {
     run: Run,
+    /// The id that the core has drawn. It is 0 until the members are selected.
     id: RunId,
-    /// The time that it may take, in nanoseconds, and the true time of its start.
-    patience: u64,
-    since: u64,
+    /// The true time of its start.
+    started_at: Time,
+    /// The time that it may take.
+    time_limit: Duration,
 }
 
 impl<'a> Runs<'a> {
@@ -58,7 +66,9 @@ impl<'a> Runs<'a> {
     /// Forgets the runs that a process has asked for. Its handlers continue.
     pub(super) fn on_process_end(&mut self, host: HostId, exit: Exit) {
         self.asked.retain(|(whose, _), _| *whose != host);
-        self.handlers_on(host).for_each(|it| it.on_agent_end(exit));
+        for handler in self.handlers_on(host) {
+            handler.on_agent_end(exit);
+        }
     }
 
     pub(super) fn on_power_loss(&mut self, host: HostId) {
@@ -68,14 +78,19 @@ impl<'a> Runs<'a> {
         }
     }
 
+    /// Forgets the records of a host's handlers, because its disk is erased.
     pub(super) fn erase_records(&mut self, host: HostId) {
-        self.handlers_on(host).for_each(|it| it.is_recorded = false);
+        for handler in self.handlers_on(host) {
+            handler.is_recorded = false;
+        }
     }
 
     /// Lets the next process learn of all handlers, even without a snapshot. The `restart` of a
     /// handler announces no stop, so this is how it counts as orderly.
     pub(super) fn record_all(&mut self, host: HostId) {
-        self.handlers_on(host).for_each(|it| it.is_recorded = true);
+        for handler in self.handlers_on(host) {
+            handler.is_recorded = true;
+        }
     }
 
     /// Lets a new process adopt the recorded handlers. Returns its first inputs.
@@ -90,12 +105,19 @@ impl<'a> Runs<'a> {
             return Vec::new();
         }
         let mut requests = Vec::new();
-        let all = self.handlers.iter_mut().enumerate();
-        for (index, handler) in all.filter(|(_, it)| it.host == host) {
-            handler.is_recorded &= handler.member == *hosts[host].name();
-            requests.extend(handler.on_agent_start().map(from_driver));
+        for (index, handler) in self.handlers.iter_mut().enumerate() {
+            if handler.host != host {
+                continue;
+            }
+            if handler.member != *hosts[host].name() {
+                handler.is_recorded = false;
+            }
+            if let Some(request) = handler.on_agent_start() {
+                requests.push(Inbound::from_driver(request));
+            }
             if handler.state == State::Adopted && handler.times_out_at <= agenda.now() {
-                agenda.push(0, WorldEvent::Handler(index));
+                // Its timeout has passed while no agent was there to enforce it.
+                agenda.push(Duration::ZERO, WorldEvent::Handler(index));
             }
         }
         requests
@@ -108,8 +130,12 @@ impl<'a> Runs<'a> {
         hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) -> Option<Arrival> {
-        let handler = Some(&mut self.handlers[index]).filter(|it| it.is_running())?;
-        let (host, news) = (handler.host, handler.advance(agenda.now()));
+        let handler = &mut self.handlers[index];
+        if !handler.is_running() {
+            return None;
+        }
+        let host = handler.host;
+        let news = handler.advance(agenda.now());
         if !handler.is_running() {
             self.rules.handler_ended(handler.run, &handler.member);
         }
@@ -117,9 +143,22 @@ impl<'a> Runs<'a> {
             && handler.has_succeeded()
             && hosts[host].node().is_some()
         {
-            agenda.push_for(host, 1, ProcessEvent::Restart { down });
+            agenda.push_for(
+                host,
+                Duration::from_nanos(1),
+                ProcessEvent::Restart { down },
+            );
         }
-        Some((host, from_driver(news?)))
+        Some(Arrival {
+            host,
+            input: Inbound::from_driver(news?),
+        })
+    }
+
+    /// Returns the host whose process has asked for a run, unless that process has ended.
+    fn asker_of(&self, id: RunId) -> Option<HostId> {
+        let (&(asker, _), _) = self.asked.iter().find(|(_, asked)| asked.id == id)?;
+        Some(asker)
     }
 
     fn start_handler(
@@ -130,21 +169,24 @@ impl<'a> Runs<'a> {
         hosts: &mut Hosts<'_>,
         agenda: &mut Agenda,
     ) -> Result<(), Broken> {
-        let (now, member) = (agenda.now(), hosts[host].name().clone());
+        let now = agenda.now();
+        let member = hosts[host].name().clone();
         self.rules.started(offer.id, &member)?;
         let allowed = offer.until.since(hosts[host].local(now));
-        let asker = self.asked.iter().find(|(_, it)| it.id == offer.id);
-        if let Some((&(asker, _), _)) = asker.filter(|_| !allowed.is_zero()) {
-            let now = hosts[asker].local(now);
-            self.rules.handler_runs(offer.id, &member, now, allowed)?;
+        if !allowed.is_zero()
+            && let Some(asker) = self.asker_of(offer.id)
+        {
+            let askers_now = hosts[asker].local(now);
+            self.rules
+                .handler_runs(offer.id, &member, askers_now, allowed)?;
         }
         let has_snapshot = self.scenario.nodes[host.index()].serf.snapshot.is_some();
         let handler = Handler {
             host,
             member,
             run: offer.id,
-            ends_at: now.saturating_add(answer.after.draw(hosts.schedule())),
-            times_out_at: now.saturating_add(nanos(allowed)),
+            ends_at: now + answer.after.draw(hosts.schedule()),
+            times_out_at: now + allowed,
             result: result_of(answer),
             restart: answer.restart.map(|down| down.draw(hosts.schedule())),
             is_recorded: has_snapshot && hosts[host].disk_fault() != DiskFault::Full,
@@ -159,14 +201,22 @@ impl<'a> Runs<'a> {
     }
 
     /// Returns a run that has not ended in time, although its asker was not disturbed.
-    pub(super) fn overdue(&self, hosts: &Hosts<'_>, now: u64) -> Option<(HostId, Broken)> {
-        let (&(host, _), late) = self.asked.iter().find(|((host, _), asked)| {
-            let steady = hosts[*host].steady_since();
-            steady
-                .is_some_and(|steady| steady.max(asked.since).saturating_add(asked.patience) <= now)
-        })?;
-        let (rule, seen) = (ONE_RESULT, format!("run {} never ended", late.id));
-        Some((host, Broken { rule, seen }))
+    pub(super) fn overdue(&self, hosts: &Hosts<'_>, now: Time) -> Option<(HostId, Broken)> {
+        for (&(host, _), asked) in &self.asked {
+            if let Some(steady_since) = hosts[host].steady_since()
+                && steady_since.max(asked.started_at) + asked.time_limit <= now
+            {
+                let seen = format!("run {} never ended", asked.id);
+                return Some((
+                    host,
+                    Broken {
+                        rule: ONE_RESULT,
+                        seen,
+                    },
+                ));
+            }
+        }
+        None
     }
 
     /// Returns the request that starts a run, or the reply if the host cannot start one.
@@ -175,7 +225,7 @@ impl<'a> Runs<'a> {
         host: HostId,
         run: &Run,
         hosts: &Hosts<'_>,
-        since: u64,
+        now: Time,
     ) -> Result<Inbound, String> {
         let node = hosts[host]
             .core()
@@ -183,12 +233,15 @@ impl<'a> Runs<'a> {
         // One member after the other may use each of its limits, and then fall silent.
         let limits = (run.timeout + run.wait_for_restart.unwrap_or_default() + run.pause) * 2;
         let each = limits + RUN_SILENCE_MAX + node.config().swim.probe_interval * 20;
-        let rounds = run.batch.map_or(2, |_| self.scenario.nodes.len() as u64);
+        let rounds = match run.batch {
+            Some(_) => self.scenario.nodes.len() as u64,
+            None => 2,
+        };
         let asked = Asked {
             run: run.clone(),
             id: RunId(0),
-            patience: nanos(each).saturating_mul(rounds),
-            since,
+            started_at: now,
+            time_limit: scaled(each, rounds, 1),
         };
         self.requests += 1;
         let id = RequestId(self.requests);
@@ -241,10 +294,11 @@ impl<'a> Runs<'a> {
             | Note::Inherited(..)
             | _ => return Ok(None),
         };
-        agenda.arrive(host, 0, from_driver(request));
+        agenda.arrive(host, Duration::ZERO, Inbound::from_driver(request));
         Ok(None)
     }
 
+    /// Checks the progress that an asker reports. Returns the reply if the run has ended.
     fn on_update(
         &mut self,
         host: HostId,
@@ -264,7 +318,8 @@ impl<'a> Runs<'a> {
                 return Ok(None);
             }
             RunUpdate::Started(name) => {
-                return self.rules.confirmed(*id, &name, now).map(|()| None);
+                self.rules.confirmed(*id, &name, now)?;
+                return Ok(None);
             }
             RunUpdate::Deferred(name) => {
                 self.rules.deferred(*id, &name);
@@ -277,18 +332,11 @@ impl<'a> Runs<'a> {
                     let truth = handler.map(Handler::truth).unwrap_or_default();
                     self.rules.success(*id, &name, truth, now)?;
                 }
-                return self.rules.result(*id, &name, &result, now).map(|()| None);
+                self.rules.result(*id, &name, &result, now)?;
+                return Ok(None);
             }
             RunUpdate::Refused(error) => format!("error: {error}"),
-            RunUpdate::Done => {
-                let groups = self.rules.done(*id)?.into_iter();
-                join(
-                    groups.map(|(status, names)| {
-                        format!("{} {status} ({})", names.len(), words::short(&names))
-                    }),
-                    ", ",
-                )
-            }
+            RunUpdate::Done => summary(&self.rules.done(*id)?),
             RunUpdate::Left(..)
             | RunUpdate::Restarting(..)
             | RunUpdate::AskerIsNext
@@ -297,15 +345,10 @@ impl<'a> Runs<'a> {
             | RunUpdate::Fetching(..)
             | _ => return Ok(None),
         };
-        Ok(self
-            .asked
-            .remove(&(host, request))
-            .map(|asked| reply(&asked.run, &text)))
+        let text = reply(run, &text);
+        self.asked.remove(&(host, request));
+        Ok(Some(text))
     }
-}
-
-fn from_driver(request: Request) -> Inbound {
-    Inbound::Request(RequestId(0), Box::new(request))
 }
 
 fn result_of(handler: &HandlerAnswer) -> RunResult {
@@ -313,8 +356,17 @@ fn result_of(handler: &HandlerAnswer) -> RunResult {
         0 => RunResult::new(RunStatus::Ok, ""),
         code => RunResult::new(RunStatus::Failed, format!("exit {code}")),
     };
-    (result.exit_code, result.stdout) = (Some(handler.exit), handler.payload.clone().into());
+    result.exit_code = Some(handler.exit);
+    result.stdout = handler.payload.clone().into();
     result
+}
+
+/// Lists the members of a run by their status.
+fn summary(members: &BTreeMap<RunStatus, Vec<String>>) -> String {
+    let groups = members
+        .iter()
+        .map(|(status, names)| format!("{} {status} ({})", names.len(), words::short(names)));
+    join(groups, ", ")
 }
 
 fn reply(run: &Run, text: &str) -> String {

@@ -7,9 +7,9 @@ use villein_core::event::Status;
 use villein_core::node::MemberView;
 use villein_core::types::{GossipAddr, Name};
 
-use crate::check::is_invented;
+use crate::check::{Observation, Watcher, is_invented};
 use crate::record::clue::Clue;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{HostId, Route, Scenario};
 use crate::world::agenda::Agenda;
 use crate::world::hosts::{Agent, Hosts};
 use crate::world::network::Network;
@@ -35,14 +35,15 @@ impl Scene<'_> {
     /// Returns `true` if packets pass in both directions between two hosts of one cluster.
     fn can_talk(&self, one: HostId, other: HostId) -> bool {
         self.scenario.is_one_cluster(one, other)
-            && !self.network.links.is_cut(one, other)
-            && !self.network.links.is_cut(other, one)
+            && !self.network.links.is_cut(Route::new(one, other))
+            && !self.network.links.is_cut(Route::new(other, one))
     }
 
     /// Returns the packet and the fault behind a host's suspicion or report of a member.
     pub(crate) fn explain(&self, host: HostId, member: &Name) -> Option<Clue> {
-        let node = (host, self.hosts[host].node()?);
-        self.network.explain(self.agenda.time(), node, member)
+        let node = self.hosts[host].node()?;
+        self.network
+            .explain(self.agenda.scenario_time(), host, node, member)
     }
 
     /// Returns the first other host of the same cluster that runs a process.
@@ -59,86 +60,134 @@ impl Scene<'_> {
     pub(crate) fn is_whole(&self) -> bool {
         let mut running = self.hosts.nodes();
         let count = running.clone().count();
-        running.all(|node| node.counts() == (count, 0))
+        running.all(|node| node.lists_exactly(count))
     }
 
     /// Returns the first disagreement, or `None` if the running nodes agree. Nodes that can reach
     /// each other must list the same members with the same statuses, and each other as alive
     /// (protocol.md 5.5).
-    pub(crate) fn disagreement(&self) -> Option<String> {
-        let mut running = self.hosts.started();
-        running.retain(|host| self.is_member(*host));
-        if running.is_empty() {
-            return Some("no member runs".to_owned());
+    pub(crate) fn disagreement(&self) -> Option<Observation> {
+        let mut members = self.hosts.started();
+        members.retain(|host| self.is_member(*host));
+        if members.is_empty() {
+            return Some(Observation::NoMember);
         }
-        let mut part = vec![usize::MAX; self.hosts.len()];
-        for (number, &host) in running.iter().enumerate() {
-            if part[host.index()] != usize::MAX {
+        let first_of = self.first_of_partition(&members);
+        // The first node of a partition comes before the others, which are compared with it.
+        let mut first_lists: BTreeMap<HostId, MemberList> = BTreeMap::new();
+        for &host in &members {
+            let list = self.member_list(host);
+            let first = first_of[&host];
+            if host == first {
+                first_lists.insert(host, list);
                 continue;
             }
-            let mut reached = vec![host];
-            part[host.index()] = number;
-            while let Some(here) = reached.pop() {
-                for &other in &running {
-                    if part[other.index()] == usize::MAX && self.can_talk(here, other) {
-                        part[other.index()] = number;
-                        reached.push(other);
-                    }
-                }
+            let nodes = [host, first].map(|host| self.scenario.name(host));
+            if let Some(difference) = difference(nodes, &list, &first_lists[&first]) {
+                return Some(difference);
             }
         }
-        // Compares every node of a part of the network with the first node of that part.
-        let mut first: BTreeMap<usize, (&str, Listed)> = BTreeMap::new();
-        for &host in &running {
-            let members = self.hosts[host].node().into_iter().flat_map(Agent::members);
-            // An attacker may show its invented members to some nodes only.
-            let own: Listed = members
-                .filter(|member| !is_invented(&member.info.name))
-                .map(|MemberView { info, .. }| (info.name, (info.status, info.addr)))
-                .collect();
-            let name = self.scenario.name(host);
-            let (other, theirs) = first
-                .entry(part[host.index()])
-                .or_insert_with(|| (name, own.clone()));
-            if let Some(seen) = difference(name, &own, other, theirs) {
-                return Some(seen);
+        for &host in &members {
+            let first = first_of[&host];
+            let member = self.hosts[host].name();
+            let status = status(&first_lists[&first], member);
+            if status != Status::Alive {
+                let watcher = Watcher {
+                    name: self.scenario.name(first).to_owned(),
+                    host: None,
+                };
+                return Some(Observation::Status {
+                    watcher,
+                    member: member.clone(),
+                    status,
+                    wanted: None,
+                });
             }
         }
-        running.iter().find_map(|&host| {
-            let (watcher, listed) = first.get(&part[host.index()])?;
-            let name = self.hosts[host].name();
-            let status = status(listed, name);
-            (status != Status::Alive).then(|| format!("{watcher} sees {name} {status}"))
-        })
+        None
+    }
+
+    /// Returns for each of `members` the first one that it can reach, directly or through others.
+    fn first_of_partition(&self, members: &[HostId]) -> BTreeMap<HostId, HostId> {
+        let mut first_of = BTreeMap::new();
+        let mut unassigned = members.to_vec();
+        while !unassigned.is_empty() {
+            let first = unassigned.remove(0);
+            let mut reached = vec![first];
+            while let Some(host) = reached.pop() {
+                first_of.insert(host, first);
+                reached.extend(unassigned.extract_if(.., |other| self.can_talk(host, *other)));
+            }
+        }
+        first_of
+    }
+
+    /// Returns a node's member list. An attacker may show its invented members to some nodes only, so
+    /// they are left out.
+    fn member_list(&self, host: HostId) -> MemberList {
+        let members = self.hosts[host]
+            .node()
+            .map(Agent::members)
+            .unwrap_or_default();
+        members
+            .into_iter()
+            .filter(|member| !is_invented(&member.info.name))
+            .map(|MemberView { info, .. }| {
+                (
+                    info.name,
+                    Listed {
+                        status: info.status,
+                        addr: info.addr,
+                    },
+                )
+            })
+            .collect()
     }
 }
 
 /// A node's member list.
-type Listed = BTreeMap<Name, (Status, GossipAddr)>;
+type MemberList = BTreeMap<Name, Listed>;
 
-fn status(listed: &Listed, name: &Name) -> Status {
-    listed.get(name).map_or(Status::None, |(status, _)| *status)
+/// The part of a member's entry on which all nodes must agree.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Listed {
+    status: Status,
+    addr: GossipAddr,
 }
 
-/// Returns the first difference between two member lists. A missing member agrees with "left" and
-/// "failed", because a node drops dead messages about names that it does not list.
-fn difference(one: &str, left: &Listed, other: &str, right: &Listed) -> Option<String> {
-    if left == right {
+fn status(list: &MemberList, name: &Name) -> Status {
+    list.get(name).map_or(Status::None, |listed| listed.status)
+}
+
+/// Returns the first difference between the member lists of two nodes.
+fn difference(nodes: [&str; 2], one: &MemberList, other: &MemberList) -> Option<Observation> {
+    if one == other {
         return None;
     }
-    let agree = |here, there| match (here, there) {
-        (Status::None, Status::Left | Status::Failed)
-        | (Status::Left | Status::Failed, Status::None) => true,
-        (here, there) => here == there,
-    };
-    left.keys().chain(right.keys()).find_map(|name| {
-        if let Some((Status::Alive, here)) = left.get(name)
-            && let Some((Status::Alive, there)) = right.get(name)
-        {
-            return (here != there)
-                .then(|| format!("{one} sees {name} at {here}, {other} sees it at {there}"));
+    for member in one.keys().chain(other.keys()) {
+        match [status(one, member), status(other, member)] {
+            [Status::Alive, Status::Alive] => {
+                let addrs = [one[member].addr, other[member].addr];
+                if addrs[0] != addrs[1] {
+                    return Some(Observation::AddressesDiffer {
+                        member: member.clone(),
+                        nodes: nodes.map(str::to_owned),
+                        addrs,
+                    });
+                }
+            }
+            // A node drops dead messages about names that it does not list.
+            [Status::None, Status::Left | Status::Failed]
+            | [Status::Left | Status::Failed, Status::None] => {}
+            [here, there] if here == there => {}
+            statuses => {
+                return Some(Observation::StatusesDiffer {
+                    member: member.clone(),
+                    nodes: nodes.map(str::to_owned),
+                    statuses,
+                });
+            }
         }
-        let (here, there) = (status(left, name), status(right, name));
-        (!agree(here, there)).then(|| format!("{one} sees {name} {here}, {other} sees it {there}"))
-    })
+    }
+    None
 }

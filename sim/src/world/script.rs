@@ -1,34 +1,62 @@
 //! The commands that operators and handlers have given, and the replies that they wait for.
+//!
+//! The timeline shows a command in one line with its reply, so the command is kept until then. Each
+//! also has a generous deadline, by which the end of a run finds replies that the core has lost.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::command::{Command, Reply};
 use villein_core::io::RequestId;
 use villein_core::scale::ceil_log10;
-use villein_core::time::nanos;
+use villein_core::time::scaled;
 
-use crate::check::Broken;
+use crate::check::{Broken, ONE_REPLY};
 use crate::record::words::{self, QueryTally};
 use crate::scenario::{HostId, Scenario};
+use crate::units::SECOND;
 use crate::world::hosts::Hosts;
 
-/// A command without a reply, or a query in progress.
-struct Pending {
+/// A command as an operator or a handler gives it.
+#[derive(Clone)]
+pub(crate) struct Invocation {
+    pub(super) command: Command,
     /// The command as the timeline shows it.
-    text: String,
+    pub(super) text: String,
     /// `true` if the process keeps running after a leave.
-    stay: bool,
-    /// True time by which the reply is due.
-    until: u64,
-    /// True time at which the command was given.
-    since: u64,
-    /// The line of the step that gave it.
-    line: Option<usize>,
-    words: QueryTally,
+    pub(super) stays: bool,
 }
 
-/// The text of a command and its reply, and `true` if the process ends.
-type Answered = (String, bool);
+impl Invocation {
+    pub(crate) fn new(text: impl Into<String>, command: Command) -> Self {
+        Self {
+            command,
+            text: text.into(),
+            stays: false,
+        }
+    }
+}
+
+/// A command without a reply, or a query in progress. Times are true times.
+struct Pending {
+    text: String,
+    stays: bool,
+    given_at: Time,
+    due_at: Time,
+    /// The line of the step that gave it.
+    line: Option<usize>,
+    tally: QueryTally,
+}
+
+/// A command that has its last reply.
+pub(super) struct Answered {
+    /// The command and the reply as the timeline shows them.
+    pub(super) text: String,
+    pub(super) ends_process: bool,
+    /// The line of the step that gave it.
+    pub(super) line: Option<usize>,
+}
 
 /// The commands of a run.
 pub(crate) struct Script<'a> {
@@ -55,67 +83,66 @@ impl<'a> Script<'a> {
         self.line = line;
     }
 
-    /// Returns the line of the step that gave a command which has not ended.
-    pub(crate) fn line(&self, host: HostId, id: RequestId) -> Option<usize> {
-        self.pending.get(&(host, id))?.line
-    }
-
-    /// Records a command, which the timeline shows as `text`. If `stay` is set, the process keeps
-    /// running after a leave. A name has at most this number of `addresses`.
-    pub(crate) fn give(
+    /// Records a command, and returns its id. No name resolves to more than `addresses_max` addresses.
+    pub(super) fn give(
         &mut self,
         host: HostId,
-        (text, stay): (String, bool),
-        command: &Command,
-        since: u64,
-        addresses: usize,
+        invocation: &Invocation,
+        now: Time,
+        addresses_max: usize,
     ) -> RequestId {
-        let until = since.saturating_add(self.patience(host, command, addresses));
+        let pending = Pending {
+            text: invocation.text.clone(),
+            stays: invocation.stays,
+            given_at: now,
+            due_at: now + self.time_limit(host, &invocation.command, addresses_max),
+            line: self.line,
+            tally: QueryTally::default(),
+        };
         let given = self.given.entry(host).or_default();
         let id = RequestId(*given);
         *given += 1;
-        let pending = Pending {
-            text,
-            stay,
-            until,
-            since,
-            line: self.line,
-            words: QueryTally::default(),
-        };
         self.pending.insert((host, id), pending);
         id
     }
 
-    /// Handles a reply. If it is the last one to its command, returns the text of both, and `true`
-    /// if the process ends.
-    pub(crate) fn reply(
+    /// Handles a reply. Returns `None` unless it ends a command that the timeline shows.
+    pub(super) fn on_reply(
         &mut self,
         host: HostId,
         id: RequestId,
-        reply: Reply,
-        now: u64,
+        reply: &Reply,
+        now: Time,
     ) -> Option<Answered> {
-        let tally = &mut self.pending.get_mut(&(host, id))?.words;
-        match &reply {
+        let tally = &mut self.pending.get_mut(&(host, id))?.tally;
+        match reply {
             Reply::QueryStarted => {}
             Reply::QueryAck { from } => tally.acks.push(from.to_string()),
-            Reply::QueryResponse { .. } => tally.answers.push(words::answer(&reply)),
-            _ => return self.end(host, id, reply, now),
+            Reply::QueryResponse { .. } => tally.answers.push(words::answer(reply)),
+            _ => return self.on_last_reply(host, id, reply, now),
         }
         None
     }
 
-    /// Handles the last reply to a command.
-    fn end(&mut self, host: HostId, id: RequestId, last: Reply, now: u64) -> Option<Answered> {
+    fn on_last_reply(
+        &mut self,
+        host: HostId,
+        id: RequestId,
+        reply: &Reply,
+        now: Time,
+    ) -> Option<Answered> {
         let pending = self.pending.remove(&(host, id))?;
-        let answer = match &last {
+        let answer = match reply {
             // The asker's timeline entry shows the response.
             Reply::Responded => return None,
-            Reply::QueryDone => words::words(pending.words, now - pending.since),
+            Reply::QueryDone => words::query_summary(pending.tally, now.since(pending.given_at)),
             other => words::answer(other),
         };
-        let ends = last == Reply::Stopping || last == Reply::Left && !pending.stay;
-        Some((format!("{}: {answer}", pending.text), ends))
+        Some(Answered {
+            text: format!("{}: {answer}", pending.text),
+            ends_process: *reply == Reply::Stopping || (*reply == Reply::Left && !pending.stays),
+            line: pending.line,
+        })
     }
 
     /// Forgets the commands of a process that has ended.
@@ -128,38 +155,35 @@ impl<'a> Script<'a> {
         self.pending.is_empty()
     }
 
-    fn of(&self, host: HostId) -> impl Iterator<Item = &Pending> {
-        let all = (host, RequestId(0))..=(host, RequestId(u64::MAX));
-        self.pending.range(all).map(|(_, pending)| pending)
-    }
-
     /// Returns a command that has no reply in time. Skips nodes that are frozen, stalled or still
     /// reading a backlog.
-    pub(crate) fn overdue(&self, hosts: &Hosts<'_>, now: u64) -> Option<(HostId, Broken)> {
-        let mut pending = self.pending.iter();
-        let ((host, _), late) = pending.find(|((host, _), pending)| {
-            hosts[*host].steady_since().is_some() && pending.until <= now
-        })?;
-        let rule = "each command has one reply";
-        let seen = format!("\"{}\" was never answered", late.text);
-        Some((*host, Broken { rule, seen }))
+    pub(crate) fn overdue(&self, hosts: &Hosts<'_>, now: Time) -> Option<(HostId, Broken)> {
+        for (&(host, _), pending) in &self.pending {
+            if hosts[host].steady_since().is_some() && pending.due_at <= now {
+                let seen = format!("\"{}\" was never answered", pending.text);
+                return Some((
+                    host,
+                    Broken {
+                        rule: ONE_REPLY,
+                        seen,
+                    },
+                ));
+            }
+        }
+        None
     }
 
-    /// Returns the time limit for a reply, in nanoseconds: twice the node's own timeouts plus 1
-    /// second.
-    fn patience(&self, host: HostId, command: &Command, addresses: usize) -> u64 {
+    /// Returns the time limit for a reply: twice the node's own timeouts plus 1 second.
+    fn time_limit(&self, host: HostId, command: &Command, addresses_max: usize) -> Duration {
         let node = &self.scenario.nodes[host.index()];
-        let stream = nanos(node.swim.stream_timeout);
-        let broadcast = nanos(node.serf.broadcast_timeout);
-        let patience = match command {
+        let broadcast = node.serf.broadcast_timeout;
+        let timeouts = match command {
             // Each address takes one exchange.
-            Command::Join { targets, .. } => stream
-                .saturating_mul(2)
-                .saturating_mul(targets.len() as u64)
-                .saturating_mul(addresses.max(1) as u64),
-            Command::Leave => broadcast
-                .saturating_mul(2)
-                .saturating_add(nanos(node.serf.leave_propagate_delay)),
+            Command::Join { targets, .. } => {
+                let exchanges = targets.len() * addresses_max.max(1);
+                scaled(node.swim.stream_timeout * 2, exchanges as u64, 1)
+            }
+            Command::Leave => broadcast * 2 + node.serf.leave_propagate_delay,
             Command::Rejoin
             | Command::ForceLeave { .. }
             | Command::SetTags { .. }
@@ -167,26 +191,29 @@ impl<'a> Script<'a> {
             Command::UserEvent { .. }
             | Command::Respond { .. }
             | Command::EndQuery(_)
-            | Command::Stop => 0,
-            Command::Why(_) => 12_000_000_000,
-            Command::Query(question) => question
-                .timeout
-                .map_or_else(|| self.query_timeout(host), nanos),
+            | Command::Stop => Duration::ZERO,
+            Command::Why(_) => Duration::from_secs(12),
+            Command::Query(question) => {
+                question.timeout.unwrap_or_else(|| self.query_timeout(host))
+            }
             // Key operations run one after another.
             Command::Key(_) => {
-                let before = self.of(host).count() as u64 + 1;
-                self.query_timeout(host).saturating_mul(before)
+                let of_host = (host, RequestId(0))..=(host, RequestId(u64::MAX));
+                let waiting = self.pending.range(of_host).count();
+                scaled(self.query_timeout(host), waiting as u64 + 1, 1)
             }
         };
-        patience.saturating_mul(2).saturating_add(1_000_000_000)
+        timeouts * 2 + SECOND
     }
 
-    /// Returns the default query timeout for a cluster of this size, in nanoseconds (protocol.md
-    /// 2.8).
-    fn query_timeout(&self, host: HostId) -> u64 {
+    /// Returns the default query timeout for a cluster of this size (protocol.md 2.8).
+    fn query_timeout(&self, host: HostId) -> Duration {
         let node = &self.scenario.nodes[host.index()];
         let size = ceil_log10(self.scenario.nodes.len() as u64 + 1).max(1);
-        nanos(node.swim.gossip_interval)
-            .saturating_mul(u64::from(node.serf.query_timeout_mult * size))
+        scaled(
+            node.swim.gossip_interval,
+            u64::from(node.serf.query_timeout_mult * size),
+            1,
+        )
     }
 }

@@ -1,6 +1,7 @@
 //! Starts the processes, and forms the cluster if the scenario starts with a joined one.
 
-use villein_core::Stimulus;
+use std::time::Duration;
+
 use villein_core::config::Wire;
 use villein_core::io::StreamEvent;
 use villein_core::keyring::Keyring;
@@ -8,10 +9,12 @@ use villein_core::lamport::LamportTime;
 use villein_core::wire::{
     Encoding, Envelope, NodeState, PushPull, SerfState, StreamMessage, SwimState, seal_stream,
 };
+use villein_core::{Stimulus, Time};
 
 use crate::check::Broken;
 use crate::faults::Faults;
 use crate::scenario::{HostId, Scenario, Start};
+use crate::units::SECOND;
 use crate::world::World;
 use crate::world::agenda::WorldEvent;
 use crate::world::hosts::{Agent, Hosts};
@@ -19,7 +22,7 @@ use crate::world::observer::Observer;
 use crate::world::reach::memory;
 
 /// Time limit for the members to agree about a new cluster, in seconds.
-const FORMING_MAX: u64 = 120;
+const FORMING_SECONDS_MAX: u64 = 120;
 
 impl World<'_> {
     /// Starts the processes, forms the cluster if the scenario asks for it, and then starts the
@@ -27,7 +30,7 @@ impl World<'_> {
     pub(crate) fn bring_up(&mut self) -> bool {
         let hosts = self.scenario.hosts();
         for host in hosts.filter(|host| !self.scenario.nodes[host.index()].down) {
-            self.agenda.push(0, WorldEvent::Start(host));
+            self.agenda.push(Duration::ZERO, WorldEvent::Start(host));
         }
         let formed = self.scenario.start != Start::Joined || self.form();
         if formed {
@@ -40,10 +43,12 @@ impl World<'_> {
     /// one.
     pub(super) fn start_first(&mut self, host: HostId) {
         self.start(host);
-        let alone = self.scenario.nodes[host.index()].serf.retry_join.is_some()
-            || self.scene().first_other(host).is_none();
-        if !alone && self.scenario.start == Start::Join {
-            let after = self.hosts.schedule().below(1_000_000_000);
+        let joins_by_itself = self.scenario.nodes[host.index()].serf.retry_join.is_some();
+        if self.scenario.start == Start::Join
+            && !joins_by_itself
+            && self.scene().first_other(host).is_some()
+        {
+            let after = self.hosts.schedule().duration_below(SECOND);
             self.agenda.push(after, WorldEvent::FirstJoin(host));
         }
     }
@@ -58,42 +63,48 @@ impl World<'_> {
             .links
             .remember(self.agenda.now(), memory(self.scenario));
         self.network.begin();
+        let agenda = &mut self.agenda;
         // Scheduled before the steps, so that a verdict comes before a step of the same time.
-        for (expect, what) in self.scenario.expects.iter().enumerate() {
-            for (at, verdict) in [(what.from, false), (what.by, true)] {
-                self.agenda.push(at, WorldEvent::Judge { expect, verdict });
-            }
+        for (index, expect) in self.scenario.expects.iter().enumerate() {
+            agenda.push_at(
+                agenda.true_time(expect.from),
+                WorldEvent::WindowOpens(index),
+            );
+            agenda.push_at(agenda.true_time(expect.by), WorldEvent::Verdict(index));
         }
         for (index, step) in self.scenario.steps.iter().enumerate() {
-            self.agenda.push(step.at, WorldEvent::Step(index));
+            agenda.push_at(agenda.true_time(step.at), WorldEvent::Step(index));
         }
     }
 
     /// Introduces all processes to each other over a perfect network. Returns `false` if they do
     /// not agree in time.
     fn form(&mut self) -> bool {
-        self.run_until(0);
-        self.acquaint();
-        for second in 1..=FORMING_MAX {
-            self.run_until(second * 1_000_000_000);
-            if self.observer.broken().is_some() {
+        self.run_until(Time::ZERO);
+        self.introduce_all();
+        for second in 1..=FORMING_SECONDS_MAX {
+            self.run_until(Time::ZERO + Duration::from_secs(second));
+            if self.observer.violation().is_some() {
                 return false;
             }
             if self.scene().is_whole() && self.script.is_answered() {
                 return true;
             }
         }
-        let seen = self.scene().disagreement();
+        let seen = match self.scene().disagreement() {
+            Some(disagreement) => disagreement.to_string(),
+            None => "not every node knows all others".to_owned(),
+        };
         let broken = Broken {
             rule: "the cluster forms before the scenario begins",
-            seen: seen.unwrap_or_else(|| "not every node knows all others".to_owned()),
+            seen,
         };
         self.observer.fail(&self.agenda, None, broken);
         false
     }
 
     /// Introduces each process to all nodes. To the node it is an ordinary stream from a peer.
-    fn acquaint(&mut self) {
+    fn introduce_all(&mut self) {
         let [native, memberlist] = introduction(self.scenario, &self.hosts);
         for host in self.scenario.hosts() {
             let bytes = match self.hosts[host].wire() {

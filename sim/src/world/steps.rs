@@ -8,11 +8,11 @@ use villein_core::{Status, Stimulus};
 use crate::record::timeline::Entry;
 use crate::record::words;
 use crate::scenario::{HostId, KeyOperation, Start, Verb, across, addr, one_way};
-use crate::world::World;
 use crate::world::agenda::ProcessEvent;
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
 use crate::world::reach::memory;
+use crate::world::{Invocation, World};
 
 impl World<'_> {
     /// Performs one step.
@@ -21,7 +21,7 @@ impl World<'_> {
         if self.rolling.contains_key(&index) {
             return self.roll(index);
         }
-        if let Some(warning) = self.scene().warning(step) {
+        if let Some(warning) = self.scene().useless_step(step) {
             self.warnings.entry(step.line).or_insert(warning);
         }
         self.script.set_line(Some(step.line));
@@ -32,65 +32,63 @@ impl World<'_> {
         }
     }
 
-    /// Performs the verb of a step.
+    /// Shows the verb of a step in the timeline, and performs it.
     pub(super) fn act(&mut self, verb: &Verb) {
-        let scenario = self.scenario;
         self.observer.note_change();
         // The timeline shows the replies to commands instead.
         if !matches!(
             verb,
             Verb::Command { .. } | Verb::Leave { .. } | Verb::Key { .. }
         ) {
-            let text = words::verb(scenario, verb);
+            let text = words::verb(self.scenario, verb);
             self.observer.record(&self.agenda, Entry::Step { text });
         }
         if verb.changes_links() {
             self.network
                 .links
-                .remember(self.agenda.now(), memory(scenario));
+                .remember(self.agenda.now(), memory(self.scenario));
         }
+        self.perform_verb(verb);
+    }
+
+    fn perform_verb(&mut self, verb: &Verb) {
+        let now = self.agenda.now();
         match verb {
-            Verb::Cut { groups, reset } => self.part(groups, *reset),
+            Verb::Cut { groups, reset } => self.partition(groups, *reset),
             Verb::CutOneWay { from, to } => {
-                self.network.cut(one_way(from, to), false, &mut self.agenda);
+                self.network.cut(one_way(from, to), false, &mut self.agenda)
             }
             Verb::Heal(None) => self.network.links.heal_all(),
-            Verb::Heal(Some(groups)) => {
-                across(groups).for_each(|(from, to)| self.network.links.heal(from, to))
+            Verb::Heal(Some(groups)) => self.network.links.heal(across(groups)),
+            Verb::Link(rule) => self.network.links.add_rule(rule),
+            Verb::Dns(answers) => self.network.set_names(answers),
+            Verb::Unplug(nodes) => {
+                self.hosts.disturb(nodes, now);
+                self.network.unplug(nodes, &mut self.agenda);
             }
-            Verb::Crash { nodes, power } => self.crash(nodes, *power),
-            Verb::Restart {
-                nodes,
-                disk,
-                join,
-                name,
-                wire,
-                like,
-            } => {
-                for &host in nodes {
-                    let name = name.as_deref().unwrap_or_else(|| scenario.name(host));
-                    self.stop(host, Down::Process);
-                    self.hosts.rename(host, Name::from(name));
-                    self.hosts[host].install(*like, *wire);
-                    self.restart(host, *disk, join.as_deref());
-                }
+            Verb::Plug(nodes) => {
+                self.hosts.disturb(nodes, now);
+                self.network.links.set_unplugged(nodes, false);
             }
+            Verb::Crash { nodes, power } => {
+                self.crash(nodes, if *power { Down::Power } else { Down::Process })
+            }
+            // `roll` performs its parts.
             Verb::Rolling(_) => {}
-            Verb::Cpu { nodes, by } => nodes
-                .iter()
-                .for_each(|&host| self.hosts.set_cpu(host, *by, self.agenda.now())),
-            Verb::WallClock { nodes, by } => nodes
-                .iter()
-                .for_each(|&host| self.hosts.set_time_of_day(host, *by)),
             Verb::Pause(nodes) => self.pause(nodes),
             Verb::Resume(nodes) => self.resume(nodes),
+            Verb::Stall { nodes, activities } => self.set_gates(nodes, activities, Gate::Closed),
+            Verb::Unstall { nodes, activities } => self.set_gates(nodes, activities, Gate::Open),
             Verb::Command { nodes, command } => {
-                self.commands(nodes, &words::command(scenario, command), command)
+                let text = words::command(self.scenario, command);
+                self.command_all(nodes, &Invocation::new(text, command.clone()));
             }
             Verb::Leave { nodes, stay } => {
-                nodes.iter().for_each(|&host| {
-                    self.command(host, "leave".to_owned(), *stay, Command::Leave)
-                });
+                let leave = Invocation {
+                    stays: *stay,
+                    ..Invocation::new("leave", Command::Leave)
+                };
+                self.command_all(nodes, &leave);
             }
             Verb::Event {
                 nodes,
@@ -100,78 +98,90 @@ impl World<'_> {
                 numbers,
             } => {
                 for number in numbers.clone() {
-                    let numbered = |text: &str| text.replace("{}", &number.to_string());
-                    let (name, payload) = (numbered(name), numbered(payload));
-                    let text = format!("event {name}");
-                    let command = Command::UserEvent {
-                        name: name.into_bytes().into(),
-                        payload: payload.into_bytes().into(),
-                        coalesce: *coalesce,
-                    };
-                    self.commands(nodes, &text, &command);
+                    self.command_all(nodes, &numbered_event(name, payload, *coalesce, number));
                 }
             }
-            Verb::Run { nodes, run } => {
+            Verb::Key { nodes, operation } => self.command_all(nodes, &self.key_command(operation)),
+            Verb::Restart { nodes, .. }
+            | Verb::Cpu { nodes, .. }
+            | Verb::WallClock { nodes, .. }
+            | Verb::Clock { nodes, .. }
+            | Verb::Disk { nodes, .. }
+            | Verb::Run { nodes, .. }
+            | Verb::Forge { nodes, .. } => {
                 for &host in nodes {
-                    match self.runs.start(host, run, &self.hosts, self.agenda.now()) {
-                        Ok(request) => self.arrive((host, request)),
-                        Err(text) => self.observer.answered(&self.agenda, host, text, true),
-                    }
+                    self.perform_on(host, verb);
                 }
             }
-            Verb::Key { nodes, operation } => {
-                let bytes = |word: &str| self.hosts.key(word).as_bytes().into();
-                let request = match operation {
-                    KeyOperation::Install(word) => KeyRequest::Install(bytes(word)),
-                    KeyOperation::Use(word) => KeyRequest::Use(bytes(word)),
-                    KeyOperation::Remove(word) => KeyRequest::Remove(bytes(word)),
-                    KeyOperation::List => KeyRequest::List,
-                };
-                self.commands(nodes, &words::keys(operation), &Command::Key(request));
-            }
-            Verb::Unplug(nodes) => {
-                self.hosts.disturb(nodes, self.agenda.now());
-                self.network.unplug(nodes, &mut self.agenda);
-            }
-            Verb::Plug(nodes) => {
-                self.hosts.disturb(nodes, self.agenda.now());
-                self.network.links.set_unplugged(nodes, false);
-            }
-            Verb::Disk { nodes, disk } => nodes
-                .iter()
-                .for_each(|&host| self.hosts[host].set_disk_fault(*disk)),
-            Verb::Clock { nodes, forward } => nodes
-                .iter()
-                .for_each(|&host| self.hosts.set_forward(host, *forward, &mut self.agenda)),
-            Verb::Forge { nodes, count, key } => {
-                for &host in nodes {
-                    let (hosts, agenda) = (&self.hosts, &mut self.agenda);
-                    self.network.forge(host, (*count, *key), hosts, agenda);
-                }
-            }
-            Verb::Link(rule) => self.network.links.add_rule(rule),
-            Verb::Dns(answers) => self.network.set_names(answers),
-            Verb::Stall { nodes, activities } => self.gates(nodes, activities, Gate::Closed),
-            Verb::Unstall { nodes, activities } => self.gates(nodes, activities, Gate::Open),
         }
+    }
+
+    /// Performs a verb that acts on each of its nodes separately.
+    fn perform_on(&mut self, host: HostId, verb: &Verb) {
+        let now = self.agenda.now();
+        match verb {
+            Verb::Restart {
+                disk,
+                join,
+                name,
+                wire,
+                like,
+                ..
+            } => {
+                let name = name.as_deref().unwrap_or_else(|| self.scenario.name(host));
+                self.stop(host, Down::Process);
+                self.hosts.rename(host, Name::from(name));
+                self.hosts[host].install(*like, *wire);
+                if !disk {
+                    self.erase_disk(host);
+                }
+                self.restart(host, join.as_deref());
+            }
+            Verb::Cpu { by, .. } => self.hosts.set_cpu(host, *by, now),
+            Verb::WallClock { by, .. } => self.hosts.set_time_of_day(host, *by),
+            Verb::Clock { forward, .. } => self.hosts.set_forward(host, *forward, &mut self.agenda),
+            Verb::Disk { disk, .. } => self.hosts[host].set_disk_fault(*disk),
+            Verb::Run { run, .. } => match self.runs.start(host, run, &self.hosts, now) {
+                Ok(request) => self.arrive(host, request),
+                Err(text) => self.observer.on_reply_line(&self.agenda, host, text),
+            },
+            Verb::Forge {
+                count, key: true, ..
+            } => self
+                .network
+                .forge(host, *count, &self.hosts, &mut self.agenda),
+            Verb::Forge { count, .. } => self.network.replay(host, *count, &mut self.agenda),
+            _ => unreachable!("`perform_verb` handles all other verbs"),
+        }
+    }
+
+    fn key_command(&self, operation: &KeyOperation) -> Invocation {
+        let bytes = |word: &str| self.hosts.key(word).as_bytes().into();
+        let request = match operation {
+            KeyOperation::Install(word) => KeyRequest::Install(bytes(word)),
+            KeyOperation::Use(word) => KeyRequest::Use(bytes(word)),
+            KeyOperation::Remove(word) => KeyRequest::Remove(bytes(word)),
+            KeyOperation::List => KeyRequest::List,
+        };
+        Invocation::new(words::keys(operation), Command::Key(request))
     }
 
     /// Cuts the links between the groups. Streams across the cut are reset if `reset` is set, and
     /// time out otherwise.
-    pub(crate) fn part(&mut self, groups: &[Vec<HostId>], reset: bool) {
+    pub(crate) fn partition(&mut self, groups: &[Vec<HostId>], reset: bool) {
         self.network.cut(across(groups), reset, &mut self.agenda);
     }
 
     /// Starts a process on a host.
     pub(super) fn start(&mut self, host: HostId) {
         self.hosts.start(host, &mut self.agenda);
-        self.observe(|observer, scene| observer.started(scene, host));
+        self.observe(|observer, scene| observer.on_start(scene, host));
         self.input_now(host, Stimulus::Tick);
         for request in self
             .runs
             .on_process_start(host, &self.hosts, &mut self.agenda)
         {
-            self.arrive((host, request));
+            self.arrive(host, request);
         }
     }
 
@@ -188,41 +198,44 @@ impl World<'_> {
         }
     }
 
+    /// Ends the process of a host, if there is one, with its streams, writes and commands.
     pub(super) fn end_process(&mut self, host: HostId, down: Down, exit: Exit) {
-        if self.hosts[host].node().is_some() {
-            let agenda = &mut self.agenda;
-            self.network
-                .close_streams(host, down == Down::Power, agenda);
-            if exit == Exit::Orderly {
-                self.hosts.finish_writes(host, agenda);
+        if self.hosts[host].node().is_none() {
+            if down == Down::Power {
+                self.hosts[host].power_off();
             }
-            self.hosts.stop(host, down, agenda);
-            self.script.forget(host);
-            self.runs.on_process_end(host, exit);
-            self.observe(|observer, scene| observer.stopped(scene, host, exit));
-        } else if down == Down::Power {
-            self.hosts[host].power_off();
+            return;
         }
+        self.network.close_streams(host, down, &mut self.agenda);
+        if exit == Exit::Orderly {
+            self.hosts.finish_writes(host, &mut self.agenda);
+        }
+        self.hosts.stop(host, down, &mut self.agenda);
+        self.script.forget(host);
+        self.runs.on_process_end(host, exit);
+        self.observe(|observer, scene| observer.on_stop(scene, host, exit));
     }
 
-    fn crash(&mut self, nodes: &[HostId], power: bool) {
+    fn crash(&mut self, nodes: &[HostId], down: Down) {
         for &host in nodes {
             self.faults.crashes += u64::from(self.hosts[host].node().is_some());
-            self.stop(host, if power { Down::Power } else { Down::Process });
+            self.stop(host, down);
             // A process that has exited is not restarted any more.
             self.agenda
                 .take(host, |what| matches!(what, ProcessEvent::Revive));
         }
     }
 
+    /// Erases the disk of a host on which no process runs.
+    pub(crate) fn erase_disk(&mut self, host: HostId) {
+        self.hosts[host].erase_disk();
+        self.runs.erase_records(host);
+    }
+
     /// Starts a new process on a host. `join` has its targets. `None` joins as at the start of the
     /// scenario.
-    pub(crate) fn restart(&mut self, host: HostId, disk: bool, join: Option<&[JoinTarget]>) {
+    pub(crate) fn restart(&mut self, host: HostId, join: Option<&[JoinTarget]>) {
         self.stop(host, Down::Process);
-        if !disk {
-            self.hosts[host].erase_disk();
-            self.runs.erase_records(host);
-        }
         self.faults.restarts += 1;
         self.start(host);
         match join {
@@ -239,7 +252,7 @@ impl World<'_> {
         for &host in nodes {
             if self.hosts[host].pause() {
                 self.faults.pauses += 1;
-                self.observe(|observer, scene| observer.process(scene, host));
+                self.observe(|observer, scene| observer.record_process(scene, host));
             }
         }
     }
@@ -248,14 +261,14 @@ impl World<'_> {
     pub(crate) fn resume(&mut self, nodes: &[HostId]) {
         for &host in nodes {
             if self.hosts[host].resume() {
-                self.observe(|observer, scene| observer.process(scene, host));
+                self.observe(|observer, scene| observer.record_process(scene, host));
                 self.drain(host);
             }
         }
     }
 
     /// Sets the gates of some activities. A gate that is closed already keeps its state.
-    pub(crate) fn gates(&mut self, nodes: &[HostId], activities: &[Activity], gate: Gate) {
+    pub(crate) fn set_gates(&mut self, nodes: &[HostId], activities: &[Activity], gate: Gate) {
         for &host in nodes {
             if self.hosts[host].node().is_none() {
                 continue;
@@ -276,11 +289,11 @@ impl World<'_> {
 
     /// Opens a gate, sends the output that it held back, and resumes the activity.
     fn open_gate(&mut self, host: HostId, activity: Activity) {
-        let (parked, stalled) = self.hosts[host].open_gate(activity, self.agenda.now());
-        for output in parked {
+        let opened = self.hosts[host].open_gate(activity, self.agenda.now());
+        for output in opened.held_back {
             self.perform(host, output);
         }
-        if stalled {
+        if opened.was_stalled {
             self.input_now(host, Stimulus::Resumed { activity });
         }
     }
@@ -297,28 +310,44 @@ impl World<'_> {
     pub(crate) fn join(&mut self, host: HostId, targets: Vec<JoinTarget>) {
         let replay = self.scenario.nodes[host.index()].options.replay;
         let command = Command::Join { targets, replay };
-        self.commands(&[host], &words::command(self.scenario, &command), &command);
+        let text = words::command(self.scenario, &command);
+        self.command(host, Invocation::new(text, command));
     }
 
-    fn commands(&mut self, nodes: &[HostId], text: &str, command: &Command) {
-        nodes
-            .iter()
-            .for_each(|&host| self.command(host, text.to_owned(), false, command.clone()));
-    }
-
-    /// Gives a command to a process. The timeline shows it as `text`. If `stay` is set, the process
-    /// keeps running after a leave.
-    pub(crate) fn command(&mut self, host: HostId, text: String, stay: bool, command: Command) {
-        if self.hosts[host].node().is_none() {
-            let text = format!("{text}: no process runs");
-            let entry = Entry::Reply { host, text };
-            return self.observer.record(&self.agenda, entry);
+    fn command_all(&mut self, nodes: &[HostId], invocation: &Invocation) {
+        for &host in nodes {
+            self.command(host, invocation.clone());
         }
-        let (now, addresses) = (self.agenda.now(), self.network.addresses_max());
-        let id = self
-            .script
-            .give(host, (text, stay), &command, now, addresses);
-        let command = Inbound::other(Stimulus::Command { id, command });
-        self.arrive((host, command));
     }
+
+    /// Gives a command to a process.
+    pub(crate) fn command(&mut self, host: HostId, invocation: Invocation) {
+        if self.hosts[host].node().is_none() {
+            let text = format!("{}: no process runs", invocation.text);
+            return self
+                .observer
+                .record(&self.agenda, Entry::Reply { host, text });
+        }
+        let id = self.script.give(
+            host,
+            &invocation,
+            self.agenda.now(),
+            self.network.addresses_max(),
+        );
+        let command = invocation.command;
+        self.arrive(host, Inbound::other(Stimulus::Command { id, command }));
+    }
+}
+
+/// Returns the command that sends a user event, with its number in the place of each `{}`.
+fn numbered_event(name: &str, payload: &str, coalesce: bool, number: u64) -> Invocation {
+    let numbered = |text: &str| text.replace("{}", &number.to_string());
+    let name = numbered(name);
+    let text = format!("event {name}");
+    let command = Command::UserEvent {
+        name: name.into_bytes().into(),
+        payload: numbered(payload).into_bytes().into(),
+        coalesce,
+    };
+    Invocation::new(text, command)
 }

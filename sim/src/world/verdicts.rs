@@ -1,25 +1,29 @@
-//! The verdict on each expectation, with its text.
+//! The verdict on an expectation: compares the nodes at this moment, or what was counted in its
+//! window, with what it asks for.
+//!
+//! An expectation that cannot fail is not met either. "No failure is reported" says nothing if no
+//! process ran, and would hide a mistake in the scenario.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use villein_core::event::MemberInfo;
 use villein_core::keyring::Key;
-use villein_core::types::Name;
+use villein_core::types::{Name, Tags};
 
-use crate::check::expectations::{Judge, Unmet, Watch};
-use crate::record::expected::{LISTED_MAX, expected, shown};
+use crate::check::expectations::{ClosestReply, Judge, Unmet, Watch};
+use crate::check::{Observation, Watcher};
+use crate::record::expected::{LISTED_MAX, expected};
 use crate::scenario::{
     Counted, Expect, Expectation, HostId, KeyOperation, Standing, Verb, addr, host_at,
 };
-use crate::units::join;
 use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
 use crate::world::scene::Scene;
 
-/// The basis of a verdict: the nodes at this moment, and the counts so far.
+/// One expectation, with all that its verdict depends on.
 pub(crate) struct Verdict<'w> {
     scene: Scene<'w>,
+    index: usize,
     expect: &'w Expect,
     watch: &'w Watch<'w>,
     /// The names of the members that an expectation means, whichever hosts they run on.
@@ -27,13 +31,23 @@ pub(crate) struct Verdict<'w> {
     deliveries: &'w Deliveries,
 }
 
-/// The observations of a run so far.
-type Seen<'w> = (&'w Judge<'w>, &'w Deliveries);
+/// How a run differs from an expectation.
+struct Difference {
+    seen: Observation,
+    /// `true` if something expected did not happen, `false` if something forbidden did.
+    is_missing: bool,
+}
 
 impl<'w> Verdict<'w> {
-    fn new(scene: Scene<'w>, (judge, deliveries): Seen<'w>, index: usize) -> Self {
+    pub(crate) fn new(
+        scene: Scene<'w>,
+        judge: &'w Judge<'w>,
+        deliveries: &'w Deliveries,
+        index: usize,
+    ) -> Self {
         Self {
             scene,
+            index,
             expect: &scene.scenario.expects[index],
             watch: &judge.watches[index],
             members: &judge.names,
@@ -41,55 +55,287 @@ impl<'w> Verdict<'w> {
         }
     }
 
-    /// Returns `true` if what an expectation waits for is the case now.
-    pub(crate) fn has_happened(scene: Scene<'w>, seen: Seen<'w>, index: usize) -> bool {
-        let verdict = Self::new(scene, seen, index);
-        match &verdict.expect.what {
-            Expectation::Count { min, .. } => verdict.miscounted(*min, u64::MAX).is_none(),
-            Expectation::Shutdown(nodes) => nodes
-                .iter()
-                .all(|host| verdict.watch.counts[host.index()] > 0),
-            _ => verdict.compare().is_none(),
+    /// Returns `true` if what the expectation waits for is the case now.
+    pub(crate) fn has_happened(&self) -> bool {
+        match &self.expect.what {
+            Expectation::Count { min, .. } => self.wrong_counts(*min, u64::MAX).is_none(),
+            Expectation::Shutdown(nodes) => nodes.iter().all(|&host| self.count(host) > 0),
+            _ => self.difference().is_none(),
         }
     }
 
-    /// Judges an expectation. Returns `None` if it is met.
-    pub(crate) fn on(scene: Scene<'w>, seen: Seen<'w>, index: usize) -> Option<Unmet> {
-        let verdict = Self::new(scene, seen, index);
-        // If something forbidden happened, the verdict has its time.
-        let (at, (seen, missing)) = match verdict.watch.spoiled.clone() {
-            Some((at, seen)) => (at, (seen, false)),
-            None => (scene.agenda.time(), verdict.compare()?),
+    /// Judges the expectation. Returns `None` if it is met.
+    pub(crate) fn unmet(&self) -> Option<Unmet> {
+        let Watch {
+            forbidden, excess, ..
+        } = self.watch;
+        let difference = match forbidden {
+            Some(breach) => Difference {
+                seen: breach.seen.clone(),
+                is_missing: false,
+            },
+            None => self.difference()?,
         };
-        let (since, mistake) = verdict.watch.exceeded.clone().unzip();
+        // If something has happened that must not, the failure has its time.
+        let at = match excess.as_ref().or(forbidden.as_ref()) {
+            Some(breach) => breach.at,
+            None => self.scene.agenda.scenario_time(),
+        };
         Some(Unmet {
-            index,
-            line: verdict.expect.line,
-            at: since.unwrap_or(at),
-            missing: missing && mistake.is_none(),
-            mistake,
-            expected: expected(scene.scenario, verdict.expect),
-            seen,
-            closest_reply: verdict.closest_reply(),
+            index: self.index,
+            line: self.expect.line,
+            at,
+            expected: expected(self.scene.scenario, self.expect),
+            missing: difference.is_missing && excess.is_none(),
+            seen: difference.seen,
+            excess: excess.as_ref().map(|breach| breach.seen.clone()),
+            closest_reply: self.closest_reply(),
         })
     }
 
-    /// Describes the closest reply at the first node with too few of the expected ones, if it has none.
-    fn closest_reply(&self) -> Option<(u64, String)> {
+    fn difference(&self) -> Option<Difference> {
+        let seen = match &self.expect.what {
+            Expectation::Sees(sees) => self.wrong_status(sees),
+            Expectation::Addresses(members) => self.wrong_address(members),
+            Expectation::Tags(members) => self.wrong_tags(members),
+            Expectation::Keys(words) => self.wrong_keys(words),
+            Expectation::Converged => self.scene.disagreement(),
+            Expectation::Delivered => self.deliveries.problem(self.scene),
+            Expectation::NeverSees(_) | Expectation::Ordered => self.vacuous(),
+            Expectation::Count { min, max, .. } => {
+                if let Some(seen) = self.wrong_counts(*min, *max) {
+                    let has_excess = self.wrong_counts(0, *max).is_some();
+                    return Some(Difference {
+                        seen,
+                        is_missing: !has_excess,
+                    });
+                }
+                self.vacuous()
+            }
+            Expectation::Shutdown(nodes) => {
+                if let Some(seen) = self.wrong_shutdown(nodes) {
+                    return Some(Difference {
+                        seen,
+                        is_missing: !nodes.is_empty(),
+                    });
+                }
+                self.vacuous()
+            }
+        };
+        Some(Difference {
+            seen: seen?,
+            is_missing: true,
+        })
+    }
+
+    /// Returns the closest reply at the first node with too few of the expected ones, if it has none.
+    fn closest_reply(&self) -> Option<ClosestReply> {
         let Expectation::Count { min, .. } = self.expect.what else {
             return None;
         };
-        let count = |host: &HostId| self.watch.counts[host.index()];
         let host = self
             .counted_hosts()
             .into_iter()
-            .find(|host| count(host) < min)?;
-        let (at, line) = self
-            .watch
-            .replies
-            .get(&host)
-            .filter(|_| count(&host) == 0)?;
-        Some((*at, format!("{} got \"{line}\"", self.name(host))))
+            .find(|&host| self.count(host) < min)?;
+        if self.count(host) > 0 {
+            return None;
+        }
+        self.watch.closest_replies.get(&host).cloned()
+    }
+
+    /// Returns the reason why an expectation about a window could not fail, if there is one.
+    /// Nothing that it counts was possible at a node that it names, or at any node if it names
+    /// none.
+    fn vacuous(&self) -> Option<Observation> {
+        let was_possible = &self.watch.was_possible;
+        let idle_host = match &self.expect.at {
+            Some(hosts) => Some(self.name(*hosts.iter().find(|host| !was_possible[host.index()])?)),
+            None if was_possible.contains(&true) => return None,
+            None => None,
+        };
+        Some(match &self.expect.what {
+            Expectation::Ordered => Observation::TooFewEvents(idle_host),
+            what if what.reply().is_some() => Observation::NoReply(idle_host),
+            _ => Observation::NoProcess(idle_host),
+        })
+    }
+
+    /// Returns the first problem that `check` finds at one of the nodes of the expectation. By
+    /// default these are the running ones.
+    fn check_nodes(
+        &self,
+        check: impl Fn(&Watcher, &Agent) -> Option<Observation>,
+    ) -> Option<Observation> {
+        let hosts = self.scene.hosts;
+        let checked = self.expect.at.clone().unwrap_or_else(|| hosts.started());
+        if checked.is_empty() {
+            return Some(Observation::NoProcess(None));
+        }
+        checked.into_iter().find_map(|host| {
+            let host_name = self.name(host);
+            let Some(node) = hosts[host].node() else {
+                return Some(Observation::NoProcess(Some(host_name)));
+            };
+            let name = hosts[host].name().to_string();
+            let host = if name == host_name {
+                None
+            } else {
+                Some(host_name)
+            };
+            check(&Watcher { name, host }, node)
+        })
+    }
+
+    /// Returns the first member that a node does not list, or in whose entry `check` finds a problem.
+    fn check_entries<T>(
+        &self,
+        wanted: &[(HostId, T)],
+        check: impl Fn(&Watcher, &T, MemberInfo) -> Option<Observation>,
+    ) -> Option<Observation> {
+        self.check_nodes(|watcher, node| {
+            wanted.iter().find_map(|(member, wanted)| {
+                let member = &self.members[member.index()];
+                match node.member(member) {
+                    Some(view) => check(watcher, wanted, view.info),
+                    None => Some(Observation::NotListed {
+                        watcher: watcher.clone(),
+                        member: member.clone(),
+                    }),
+                }
+            })
+        })
+    }
+
+    fn wrong_status(&self, sees: &[(HostId, Standing)]) -> Option<Observation> {
+        self.check_nodes(|watcher, node| {
+            for &(member, wanted) in sees {
+                let member = &self.members[member.index()];
+                if !wanted.fits(node.member(member).as_ref()) {
+                    return Some(Observation::Status {
+                        watcher: watcher.clone(),
+                        member: member.clone(),
+                        status: node.status(member),
+                        wanted: if sees.len() > LISTED_MAX {
+                            Some(wanted)
+                        } else {
+                            None
+                        },
+                    });
+                }
+            }
+            None
+        })
+    }
+
+    fn wrong_address(&self, members: &[(HostId, HostId)]) -> Option<Observation> {
+        self.check_entries(members, |watcher, &wanted, member| {
+            let seen = member.addr.socket_addr();
+            if seen == addr(wanted) {
+                return None;
+            }
+            Some(Observation::Address {
+                watcher: watcher.clone(),
+                member: member.name,
+                addr: seen,
+                host: host_at(seen, self.members.len()).map(|host| self.name(host)),
+            })
+        })
+    }
+
+    fn wrong_tags(&self, members: &[(HostId, Tags)]) -> Option<Observation> {
+        self.check_entries(members, |watcher, wanted, member| {
+            let tags = member.tags();
+            if tags == *wanted {
+                return None;
+            }
+            Some(Observation::Tags {
+                watcher: watcher.clone(),
+                member: member.name,
+                tags,
+            })
+        })
+    }
+
+    fn wrong_keys(&self, wanted: &[String]) -> Option<Observation> {
+        let named = self.named_keys(wanted);
+        let name_of = |key: &Key| match named
+            .iter()
+            .find(|(_, named)| named.as_bytes() == key.as_bytes())
+        {
+            Some((&name, _)) => name.to_owned(),
+            None => "an unnamed key".to_owned(),
+        };
+        self.check_nodes(|watcher, node| {
+            let keys = Vec::from_iter(node.keys().map(name_of));
+            let has_all =
+                keys.len() == wanted.len() && wanted.iter().all(|name| keys.contains(name));
+            if has_all && keys.first() == wanted.first() {
+                return None;
+            }
+            Some(Observation::Keys {
+                watcher: watcher.clone(),
+                keys,
+            })
+        })
+    }
+
+    /// Returns the keys that a node starts with, that a step installs, or that are `wanted`.
+    fn named_keys<'k>(&'k self, wanted: &'k [String]) -> BTreeMap<&'k str, Key> {
+        let scenario = self.scene.scenario;
+        let mut names = BTreeSet::from_iter(wanted);
+        names.extend(scenario.nodes.iter().filter_map(|node| node.key.as_ref()));
+        for step in &scenario.steps {
+            if let Verb::Key {
+                operation: KeyOperation::Install(name),
+                ..
+            } = &step.verb
+            {
+                names.insert(name);
+            }
+        }
+        names
+            .into_iter()
+            .map(|name| (name.as_str(), self.scene.hosts.key(name)))
+            .collect()
+    }
+
+    /// Returns the first host whose count is out of range, or all that missed an event or a query.
+    fn wrong_counts(&self, min: u64, max: u64) -> Option<Observation> {
+        let names_all = matches!(
+            self.expect.what,
+            Expectation::Count {
+                what: Counted::Received { .. },
+                ..
+            }
+        );
+        let mut by_count: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+        for host in self.counted_hosts() {
+            let count = self.count(host);
+            if !(min..=max).contains(&count) {
+                by_count.entry(count).or_default().push(self.name(host));
+                if !names_all {
+                    break;
+                }
+            }
+        }
+        if by_count.is_empty() {
+            None
+        } else {
+            Some(Observation::Counts(by_count))
+        }
+    }
+
+    fn wrong_shutdown(&self, wanted: &[HostId]) -> Option<Observation> {
+        for host in self.scene.scenario.hosts() {
+            let has_shut_down = self.count(host) > 0;
+            if has_shut_down && !wanted.contains(&host) {
+                return Some(Observation::ShutDown(self.name(host)));
+            }
+            if !has_shut_down && wanted.contains(&host) {
+                return Some(Observation::KeptRunning(self.name(host)));
+            }
+        }
+        None
     }
 
     fn counted_hosts(&self) -> Vec<HostId> {
@@ -97,177 +343,11 @@ impl<'w> Verdict<'w> {
         self.expect.at.clone().unwrap_or_else(all)
     }
 
-    /// Returns how the run differs from the expectation, if it does, and `true` if the expectation
-    /// got too little of what it waits for.
-    fn compare(&self) -> Option<(String, bool)> {
-        let missing = match &self.expect.what {
-            Expectation::Sees(sees) => self.unseen(sees),
-            Expectation::Addresses(members) => self.wrong_entry(members, |host, member| {
-                let seen = member.addr.socket_addr();
-                (seen != addr(*host)).then(|| match host_at(seen, self.members.len()) {
-                    Some(host) => format!(" at {} (host {})", seen.ip(), self.name(host)),
-                    None => format!(" at {seen}"),
-                })
-            }),
-            Expectation::Tags(members) => self.wrong_entry(members, |tags, member| {
-                let seen = member.tags();
-                (seen != *tags).then(|| match seen.is_empty() {
-                    true => " without tags".to_owned(),
-                    false => format!(":{}", shown(&seen)),
-                })
-            }),
-            Expectation::Keys(words) => self.wrong_keys(words),
-            Expectation::Converged => self.scene.disagreement(),
-            Expectation::Delivered => self.deliveries.problem(self.scene),
-            Expectation::NeverSees(_) | Expectation::Ordered => self.impossible(),
-            Expectation::Count { min, max, .. } => match self.miscounted(*min, *max) {
-                Some(seen) => return Some((seen, self.miscounted(0, *max).is_none())),
-                None => self.impossible(),
-            },
-            Expectation::Shutdown(nodes) => match self.wrong_shutdown(nodes) {
-                Some(seen) => return Some((seen, !nodes.is_empty())),
-                None => self.impossible(),
-            },
-        };
-        missing.map(|seen| (seen, true))
+    fn count(&self, host: HostId) -> u64 {
+        self.watch.counts[host.index()]
     }
 
-    /// Returns the reason why an expectation about a window could not fail, if there is one.
-    /// Nothing that it counts was possible at a node that it names, or at any node if it names
-    /// none.
-    fn impossible(&self) -> Option<String> {
-        let possible = &self.watch.possible;
-        let idle = match &self.expect.at {
-            Some(at) => Some(self.name(*at.iter().find(|host| !possible[host.index()])?)),
-            None if possible.contains(&true) => return None,
-            None => None,
-        };
-        let on = idle.map_or_else(String::new, |name| format!(" on {name}"));
-        let who = idle.unwrap_or("every node");
-        Some(match &self.expect.what {
-            Expectation::Ordered => format!("{who} gets fewer than two user events"),
-            what if what.reply().is_some() => format!("no command is answered{on}"),
-            _ => format!("no process runs{on}"),
-        })
-    }
-
-    /// Returns the first problem at one of the nodes to check. By default these are the running
-    /// ones. `look` receives the name of the process and its node.
-    fn wrong_at(&self, look: impl Fn(&str, &Agent) -> Option<String>) -> Option<String> {
-        let hosts = self.scene.hosts;
-        let watchers = self.expect.at.clone().unwrap_or_else(|| hosts.started());
-        if watchers.is_empty() {
-            return Some("no process runs".to_owned());
-        }
-        watchers.iter().find_map(|&host| match hosts[host].node() {
-            Some(node) => match (self.name(host), hosts[host].name().to_string()) {
-                (own, name) if own == name => look(own, node),
-                (own, name) => look(&format!("{name} (on {own})"), node),
-            },
-            None => Some(format!("no process runs on {}", self.name(host))),
-        })
-    }
-
-    /// Returns the first member that a node does not list, or whose entry `differs`.
-    fn wrong_entry<T>(
-        &self,
-        wanted: &[(HostId, T)],
-        differs: impl Fn(&T, &MemberInfo) -> Option<String>,
-    ) -> Option<String> {
-        self.wrong_at(|name, node| {
-            wanted.iter().find_map(|(member, wanted)| {
-                let member = &self.members[member.index()];
-                Some(match node.member(member) {
-                    Some(view) => format!("{name} sees {member}{}", differs(wanted, &view.info)?),
-                    None => format!("{name} does not list {member}"),
-                })
-            })
-        })
-    }
-
-    fn wrong_keys(&self, words: &[String]) -> Option<String> {
-        let scenario = &self.scene.scenario;
-        let installed = scenario.steps.iter().filter_map(|step| match &step.verb {
-            Verb::Key {
-                operation: KeyOperation::Install(word),
-                ..
-            } => Some(word),
-            _ => None,
-        });
-        let initial = scenario.nodes.iter().filter_map(|node| node.key.as_ref());
-        let named = BTreeSet::from_iter(initial.chain(installed).chain(words));
-        let named = Vec::from_iter(
-            named
-                .into_iter()
-                .map(|word| (self.scene.hosts.key(word), word)),
-        );
-        self.wrong_at(|name, node| {
-            let word = |key: &Key| {
-                let found = named.iter().find(|(it, _)| it.as_bytes() == key.as_bytes());
-                found.map_or("an unnamed key", |(_, word)| word.as_str())
-            };
-            let ring: Vec<&str> = node.keys().map(word).collect();
-            let has_all =
-                ring.len() == words.len() && words.iter().all(|word| ring.contains(&word.as_str()));
-            let fits = has_all && ring.first().copied() == words.first().map(String::as_str);
-            let shown = if ring.is_empty() { vec!["none"] } else { ring };
-            (!fits).then(|| format!("{name} has {}", shown.join(", ")))
-        })
-    }
-
-    fn name(&self, host: HostId) -> &str {
-        self.scene.scenario.name(host)
-    }
-
-    fn unseen(&self, sees: &[(HostId, Standing)]) -> Option<String> {
-        self.wrong_at(|name, node| {
-            sees.iter().find_map(|(member, wanted)| {
-                let member = &self.members[member.index()];
-                let (entry, status) = (node.member(member), node.status(member));
-                (!wanted.fits(entry.as_ref())).then(|| match sees.len() > LISTED_MAX {
-                    true => format!("{name} sees {member} {status}, not {wanted}"),
-                    false => format!("{name} sees {member} {status}"),
-                })
-            })
-        })
-    }
-
-    fn miscounted(&self, min: u64, max: u64) -> Option<String> {
-        let hosts = self.counted_hosts();
-        let count = |host: HostId| self.watch.counts[host.index()];
-        let wrong = hosts
-            .into_iter()
-            .filter(|&host| !(min..=max).contains(&count(host)));
-        // All members that missed an event are named.
-        let most = match self.expect.what {
-            Expectation::Count {
-                what: Counted::Received { .. },
-                ..
-            } => usize::MAX,
-            _ => 1,
-        };
-        let mut by_count: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-        for host in wrong.take(most) {
-            by_count
-                .entry(count(host))
-                .or_default()
-                .push(self.name(host));
-        }
-        let texts = by_count
-            .iter()
-            .map(|(count, names)| format!("{count} at {}", names.join(", ")));
-        Some(join(texts, "; ")).filter(|text| !text.is_empty())
-    }
-
-    fn wrong_shutdown(&self, wanted: &[HostId]) -> Option<String> {
-        self.scene.scenario.hosts().find_map(|host| {
-            let asked = self.watch.counts[host.index()] > 0;
-            let what = if asked {
-                "shut down"
-            } else {
-                "did not shut down"
-            };
-            (asked != wanted.contains(&host)).then(|| format!("{} {what}", self.name(host)))
-        })
+    fn name(&self, host: HostId) -> String {
+        self.scene.scenario.name(host).to_owned()
     }
 }

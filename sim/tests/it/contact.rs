@@ -19,7 +19,9 @@ fn numbered(count: usize, until: &str, more: &str) -> Scenario {
 
 fn first(outcome: &Outcome, is_wanted: impl Fn(&Entry) -> bool) -> Option<u64> {
     let mut entries = outcome.timeline.entries().iter();
-    entries.find(|(_, it)| is_wanted(it)).map(|(at, _)| *at)
+    entries
+        .find(|(_, it)| is_wanted(it))
+        .map(|(at, _)| at.as_nanos())
 }
 
 fn cut_off_at(outcome: &Outcome) -> Option<u64> {

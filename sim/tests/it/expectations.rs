@@ -32,12 +32,12 @@ fn moved(expect: &str) -> Outcome {
 
 /// Checks the report of the only unmet expectation.
 fn unmet(outcome: &Outcome, expected: &str, seen: &str) {
-    let unmet: Vec<(&str, &str)> = outcome
+    let unmet: Vec<(&str, String)> = outcome
         .unmet
         .iter()
-        .map(|unmet| (unmet.expected.as_str(), unmet.seen.as_str()))
+        .map(|unmet| (unmet.expected.as_str(), unmet.seen()))
         .collect();
-    assert_eq!(unmet, [(expected, seen)], "{:?}", outcome.broken);
+    assert_eq!(unmet, [(expected, seen.to_owned())], "{:?}", outcome.broken);
 }
 
 #[test]
@@ -132,11 +132,7 @@ fn what_is_expected_of_nobody_is_not_met() {
         "from = \"16s\"\nshutdown = []",
     ] {
         let outcome = vacuous(what);
-        let seen: Vec<&str> = outcome
-            .unmet
-            .iter()
-            .map(|unmet| unmet.seen.as_str())
-            .collect();
+        let seen: Vec<String> = outcome.unmet.iter().map(|unmet| unmet.seen()).collect();
         assert_eq!(
             seen,
             [if what.starts_with("converged") {
@@ -180,11 +176,7 @@ fn what_cannot_happen_at_a_node_is_not_expected_there() {
         ("in_order = true", "z", "z gets fewer than two user events"),
     ] {
         let outcome = vacuous(&format!("by = \"4s\"\nat = [\"{at}\"]\n{what}"));
-        let unmet: Vec<&str> = outcome
-            .unmet
-            .iter()
-            .map(|unmet| unmet.seen.as_str())
-            .collect();
+        let unmet: Vec<String> = outcome.unmet.iter().map(|unmet| unmet.seen()).collect();
         assert_eq!(unmet, [seen], "{what}");
         met(&vacuous(&format!("by = \"4s\"\nat = [\"b\"]\n{what}")));
     }
@@ -217,7 +209,7 @@ fn what_must_never_be_seen_is_noticed_in_a_large_cluster_too() {
     let at: Vec<u64> = outcome
         .unmet
         .iter()
-        .map(|unmet| unmet.at / 1_000_000_000)
+        .map(|unmet| unmet.at.as_nanos() / 1_000_000_000)
         .collect();
     assert_eq!(at.len(), 1, "{:?}", outcome.timeline);
     assert!((6..18).contains(&at[0]), "{:?}", outcome.unmet);

@@ -38,7 +38,7 @@ fn check<const N: usize>(link: &str, more: &str, counts: fn(&Faults) -> [u64; N]
         "{link}{more}: it never happened: {:?}",
         outcome.faults
     );
-    assert_eq!(outcome.warnings, [""; 0], "{link}{more}");
+    assert_eq!(super::warnings(&outcome), [""; 0], "{link}{more}");
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn a_fault_that_never_fires_is_warned_of() {
         )]),
     );
     assert_eq!(
-        outcome.warnings,
+        super::warnings(&outcome),
         ["warning: the scenario asks for reset, but it never happened"]
     );
 }

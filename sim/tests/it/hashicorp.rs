@@ -6,7 +6,10 @@ use std::sync::atomic::AtomicBool;
 
 use villein_sim::record::expected::expected;
 use villein_sim::scenario::Scenario;
-use villein_sim::search::trials::{NEVER, Score, trials};
+use villein_sim::search::trials::{Score, trials};
+
+/// The milliseconds of something that did not happen.
+const NEVER: u64 = u64::MAX;
 
 use super::{expects, joined, met, play, play_with, steps};
 
@@ -30,8 +33,9 @@ fn times(scenario: &Scenario, index: usize, score: &Score) -> Vec<u64> {
     } else {
         &score.failed
     };
-    let in_time = samples.iter().filter(|(at, _)| *at <= expect.by);
-    let mut times = Vec::from_iter(in_time.map(|(at, _)| at.saturating_sub(step.at) / 1_000_000));
+    let in_time = samples.iter().filter(|sample| sample.at <= expect.by);
+    let mut times =
+        Vec::from_iter(in_time.map(|sample| sample.at.since(step.at).as_millis() as u64));
     times.resize(SEEDS as usize, NEVER);
     times
 }
@@ -68,8 +72,7 @@ fn slow_the_median_of_the_model_and_that_of_ten_real_runs_lie_within_each_others
     let (mut table, mut outside) = (String::new(), Vec::new());
     for (file, rows) in real {
         let scenario = [Scenario::load(&directory.join(&file)).expect("a scenario")];
-        let [trial] = &trials(&scenario, 0..SEEDS, (2, &AtomicBool::new(false)), &|_| {})[..]
-        else {
+        let [trial] = &trials(&scenario, 0..SEEDS, 2, &AtomicBool::new(false), &|_| {})[..] else {
             panic!("one scenario has one result");
         };
         assert_eq!(
@@ -207,7 +210,7 @@ fn the_model_coalesces_events_if_it_is_told_to() {
             "events = { kind = \"user\", payload = \"5\" }",
         ]);
     met(&play_with(&text, &["coalesce=true"]));
-    assert_eq!(play_with(&text, &[]).unmet[0].seen, "5 at a, b");
+    assert_eq!(play_with(&text, &[]).unmet[0].seen(), "5 at a, b");
 }
 
 #[test]
@@ -221,7 +224,7 @@ fn a_setting_or_command_that_only_villein_has_is_not_lost_in_silence() {
     let outcome = play(&text);
     met(&outcome);
     assert_eq!(
-        outcome.warnings,
+        super::warnings(&outcome),
         ["warning: refused_grace has no effect on nodes like serf-0.9"]
     );
 }

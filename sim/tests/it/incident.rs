@@ -278,7 +278,9 @@ fn a_drifting_clock_and_a_replay_that_ends_early_invent_no_fault() {
 #[test]
 fn a_wrong_clock_is_corrected_and_named() {
     let mut tapes = Tapes::default();
-    tapes.ahead.insert(HostId(2), 95_000_000_000);
+    tapes
+        .ahead
+        .insert(HostId(2), std::time::Duration::from_secs(95));
     let (_, wrong) = sim(&record(&NIGHT, "abc", tapes), "replay a b c");
     assert!(
         wrong.contains("\nnote      The clock of c was 9") && wrong.contains(" s ahead."),

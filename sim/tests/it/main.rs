@@ -90,6 +90,11 @@ fn met(outcome: &Outcome) {
     );
 }
 
+/// Returns the texts of the warnings of a run.
+fn warnings(outcome: &Outcome) -> Vec<String> {
+    outcome.warnings.iter().map(ToString::to_string).collect()
+}
+
 /// Replaces the system's path separator after each `directory` in a text with a slash.
 fn with_slash(text: &str, directory: &str) -> String {
     let native = format!("{directory}{}", std::path::MAIN_SEPARATOR);

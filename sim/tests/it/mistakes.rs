@@ -12,7 +12,7 @@ fn ranges_work_in_nodes_join_targets_and_query_filters() {
         expect = [{ sees = { b = 'alive' } }, { at = 'a2', events = { kind = 'query' } }]",
     );
     met(&outcome);
-    assert_eq!(outcome.warnings, [""; 0]);
+    assert_eq!(super::warnings(&outcome), [""; 0]);
     let (code, text) = sim(&joined("n1..n4000000000", "1s", ""), "run x.toml");
     assert!(code == 2 && text.contains("at most 20000 nodes"), "{text}");
 }

@@ -86,7 +86,8 @@ fn the_seed_to_look_at_fails_alone_at_the_time_that_the_table_has() {
     );
     let repeat = lines[2]["repeat"].as_str().expect("a command");
     let (code, text) = sim(&example(), repeat.trim_start_matches("sim "));
-    let worst = villein_sim::Seconds(lines[0]["true_worst_ns"].as_u64().expect("a time"));
+    let worst = lines[0]["true_worst_ns"].as_u64().expect("a time");
+    let worst = villein_sim::Seconds(std::time::Duration::from_nanos(worst));
     assert!(
         code == 1 && text.contains(&format!("met late, at {worst}")),
         "{text}"
@@ -358,14 +359,14 @@ fn a_setting_that_the_model_ignores_gets_a_warning_unless_its_nodes_become_ville
         ("persist", "persist=false"),
     ] {
         assert_eq!(
-            play_with(&stays, &[setting]).warnings,
+            super::warnings(&play_with(&stays, &[setting])),
             [format!(
                 "warning: {key} has no effect on nodes like serf-0.9"
             )]
         );
     }
     assert_eq!(
-        play_with(&migrates, &["refused_grace=3s"]).warnings,
+        super::warnings(&play_with(&migrates, &["refused_grace=3s"])),
         [""; 0]
     );
 }
@@ -383,14 +384,14 @@ fn a_step_that_a_node_refuses_gets_a_warning_unless_the_refusal_is_expected() {
             "the step had no effect at a (keys install second: ",
         ),
     ] {
-        let warnings = play_with(&file(verb), &[]).warnings;
+        let warnings = super::warnings(&play_with(&file(verb), &[]));
         assert!(
             matches!(&warnings[..], [one] if one.contains(part)),
             "{warnings:?}"
         );
     }
     let expected = file("rejoin = \"a\"") + &expects(&["at = \"a\"\nreplies = \"not supported\""]);
-    assert_eq!(play_with(&expected, &[]).warnings, [""; 0]);
+    assert_eq!(super::warnings(&play_with(&expected, &[])), [""; 0]);
 }
 
 #[test]
@@ -400,7 +401,7 @@ fn a_host_can_lose_its_power_after_its_process_has_ended() {
         + &steps(&[("1s", "crash = \"c\""), ("1001ms", off), ("2s", off)]);
     let outcome = play_with(&file, &[]);
     assert_eq!(outcome.faults.refused, 0);
-    let warnings = outcome.warnings;
+    let warnings = super::warnings(&outcome);
     assert!(
         matches!(&warnings[..], [one] if one.contains("at 2.00s")),
         "{warnings:?}"

@@ -223,7 +223,7 @@ fn a_life_is_lived_again_over_the_borders_of_segments() {
     );
     let other = lives(
         &Plan {
-            until: Some(2_500_000_000),
+            until: Some(Duration::from_millis(2_500)),
             ..Plan::default()
         },
         &paths,

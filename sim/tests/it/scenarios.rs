@@ -26,7 +26,8 @@ const LARGE: [(&str, [(&str, &str); 3]); 2] = [
 fn every_shipped_scenario_ends_as_expected() {
     play_all("", "digests", |name, outcome, text| {
         assert_eq!(
-            outcome.warnings, [""; 0],
+            super::warnings(outcome),
+            [""; 0],
             "{name}: a configured fault never fired"
         );
         assert!(

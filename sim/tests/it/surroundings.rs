@@ -12,7 +12,7 @@ const BOTH: [&str; 2] = ["like=villein", "like=serf-0.9"];
 fn performed(outcome: &Outcome) -> Vec<(u64, &str)> {
     let entries = outcome.timeline.entries().iter();
     let steps = entries.filter_map(|(at, entry)| match entry {
-        Entry::Step { text } => Some((at / 1_000_000, text.as_str())),
+        Entry::Step { text } => Some((at.as_nanos() / 1_000_000, text.as_str())),
         _ => None,
     });
     steps.collect()
@@ -59,7 +59,7 @@ fn a_stateful_firewall_lets_only_answers_in() {
 
 #[test]
 fn a_memory_without_a_filter_gives_a_warning() {
-    let warnings = play(&joined("a b", "2s", "[link]\nstateful = true")).warnings;
+    let warnings = super::warnings(&play(&joined("a b", "2s", "[link]\nstateful = true")));
     assert_eq!(warnings, ["warning: stateful has no effect without block"]);
 }
 
@@ -67,7 +67,7 @@ fn a_memory_without_a_filter_gives_a_warning() {
 fn waiting_for_a_host_that_never_runs_under_its_name_gives_a_warning() {
     let text = joined("a b spare", "9s", "[[node]]\nname = \"spare\"\ndown = true")
         + &expects(&["sees = { \"*\" = \"alive\" }"]);
-    let warnings = |step| play(&(text.clone() + &steps(&[("1s", step)]))).warnings;
+    let warnings = |step| super::warnings(&play(&(text.clone() + &steps(&[("1s", step)]))));
     let moved = warnings("restart = { nodes = \"spare\", as = \"b\" }");
     let ending = "no process is ever named spare; leave it out, or add spare = \"none\"";
     assert!(moved.iter().any(|it| it.ends_with(ending)), "{moved:?}");
@@ -112,7 +112,11 @@ fn a_setting_with_its_section_keeps_the_other_keys_there() {
 fn loss_gives_no_warning_if_it_is_switched_off_or_hits_only_streams() {
     let text = "[run]\nuntil = \"9s\"\n[cluster]\ncount = 2\n[link]\nloss = \"30%\"";
     for setting in ["loss=0%", "loss=100%"] {
-        assert_eq!(play_with(text, &[setting]).warnings, [""; 0], "{setting}");
+        assert_eq!(
+            super::warnings(&play_with(text, &[setting])),
+            [""; 0],
+            "{setting}"
+        );
     }
 }
 
@@ -123,7 +127,7 @@ fn forbidding_something_about_a_member_that_never_exists_gives_a_warning() {
         "events = { kind = \"member-failed\", of = \"spare\", count = 0 }",
     ] {
         let text = joined("a b spare", "2s", "[[node]]\nname = \"spare\"\ndown = true");
-        let warnings = play(&(text + &expects(&[what]))).warnings.concat();
+        let warnings = super::warnings(&play(&(text + &expects(&[what])))).concat();
         assert!(
             warnings.contains("no process is ever named spare"),
             "{what}"
@@ -215,7 +219,7 @@ fn a_disk_follows_the_name_to_another_host_if_the_cluster_says_so() {
     for like in BOTH {
         met(&play_with(&text, &[like, "disk_follows=name"]));
         assert_eq!(
-            play_with(&text, &[like]).unmet[0].seen,
+            play_with(&text, &[like]).unmet[0].seen(),
             "a sees b: volume=c"
         );
     }
@@ -292,7 +296,11 @@ fn a_rolling_restart_waits_until_each_node_is_a_member() {
     );
     let stuck = play(&text.replace("\nplug = \"b\"", "\npause = \"a\""));
     let warning = "at 60.00s rolling has done 0 of 2 nodes: b has not rejoined yet";
-    assert!(stuck.warnings[0].ends_with(warning), "{:?}", stuck.warnings);
+    assert!(
+        super::warnings(&stuck)[0].ends_with(warning),
+        "{:?}",
+        super::warnings(&stuck)
+    );
 }
 
 #[test]
@@ -327,7 +335,8 @@ fn a_suspect_is_alive_too_and_is_seen_at_once() {
             panic!("{like}: {:?}", outcome.unmet);
         };
         assert!(
-            unmet.seen.ends_with("sees c suspect") && (2 * SECOND..4 * SECOND).contains(&unmet.at),
+            unmet.seen().ends_with("sees c suspect")
+                && (2 * SECOND..4 * SECOND).contains(&unmet.at.as_nanos()),
             "{unmet:?}"
         );
     }
@@ -397,8 +406,9 @@ fn a_step_gives_a_warning_if_and_only_if_it_has_no_effect() {
             None,
         ),
     ] {
-        let warnings =
-            play(&(joined("a b c", "12s", "") + &steps(&[("1s", first), ("6s", second)]))).warnings;
+        let warnings = super::warnings(&play(
+            &(joined("a b c", "12s", "") + &steps(&[("1s", first), ("6s", second)])),
+        ));
         let reasons = Vec::from_iter(warnings.iter().map(|text| text.rsplit(": ").next()));
         assert_eq!(
             reasons,

@@ -4,9 +4,9 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use villein_sim::search::sweep::{Plan, sweep};
+use villein_sim::search::sweep::{Plan, Shard, sweep};
 
-fn plan(seeds: std::ops::Range<u64>, shard: (u64, u64)) -> Plan {
+fn plan(seeds: std::ops::Range<u64>, shard: Shard) -> Plan {
     let out = std::env::temp_dir().join(format!("villein-sweep-{}", std::process::id()));
     Plan {
         seeds,
@@ -19,8 +19,12 @@ fn plan(seeds: std::ops::Range<u64>, shard: (u64, u64)) -> Plan {
 #[test]
 fn no_seed_fails_and_every_fault_fires() {
     // CI plays hundreds of seeds with a release build. These few contain every fault.
-    let tally = sweep(&plan(228..292, (0, 1)), &AtomicBool::new(false), &|_, _| {})
-        .expect("nothing is written");
+    let tally = sweep(
+        &plan(228..292, Shard::WHOLE),
+        &AtomicBool::new(false),
+        &|_, _| {},
+    )
+    .expect("nothing is written");
     assert_eq!((tally.played, tally.failed), (64, vec![]));
     // Some faults are rare in a sweep and have their own tests. A small cluster does not fill the 2
     // MiB buffer of a frozen process. Few seeds lose power during a write to disk. Sweeps draw
@@ -103,7 +107,7 @@ fn slow_seeds_that_once_failed_stay_green() {
     ] {
         for &seed in seeds {
             let tally = sweep(
-                &plan(seed..seed + 1, (0, 1)),
+                &plan(seed..seed + 1, Shard::WHOLE),
                 &AtomicBool::new(false),
                 &|_, _| {},
             )
@@ -118,7 +122,13 @@ fn parts_are_the_whole_and_do_not_overlap() {
     let seen = Mutex::new(Vec::new());
     for part in 0..3 {
         let tally = sweep(
-            &plan(33..39, (part, 3)),
+            &plan(
+                33..39,
+                Shard {
+                    index: part,
+                    count: 3,
+                },
+            ),
             &AtomicBool::new(false),
             &|played, _| {
                 seen.lock().expect("no panic").push(played.seed);
@@ -134,7 +144,7 @@ fn parts_are_the_whole_and_do_not_overlap() {
 #[test]
 fn a_sweep_that_is_stopped_says_where_to_go_on() {
     let stop = AtomicBool::new(false);
-    let mut plan = plan(49..1_000, (0, 1));
+    let mut plan = plan(49..1_000, Shard::WHOLE);
     plan.jobs = 1;
     let tally = sweep(&plan, &stop, &|_, known| {
         if known.played == 3 {

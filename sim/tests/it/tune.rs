@@ -43,7 +43,10 @@ fn what_was_not_measured_is_not_made_up() {
     wrong.loss = "much".to_owned();
     let error = tune(&wrong, 1, &AtomicBool::new(false), &|_| {}).expect_err("no loss");
     assert!(
-        error.problem.contains("invalid probability \"much\""),
+        error
+            .problem
+            .to_string()
+            .contains("invalid probability \"much\""),
         "{error}"
     );
 }

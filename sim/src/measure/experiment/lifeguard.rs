@@ -1,21 +1,23 @@
 //! Plays one run: the cluster forms and settles for 15 s, then an anomaly blocks some members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::event::MemberEventKind;
 
 use super::{Job, Model, NODES, Sample};
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{ACTIVITIES, HostId, Scenario};
-use crate::units::SECOND;
+use crate::units::{SECOND, millis};
 use crate::world::World;
 use crate::world::hosts::Gate;
 
 /// Time between the forming of the cluster and the first anomaly.
-const QUIET: u64 = 15 * SECOND;
+const QUIET: Duration = Duration::from_secs(15);
 /// Length of a run. An interval run continues to the end of the current anomaly; a threshold run
 /// ends earlier if the cluster has recovered.
-const LENGTH: u64 = 120 * SECOND;
+const LENGTH: Duration = Duration::from_secs(120);
 
 /// Returns the cluster of the paper: 128 agents on one machine, and one probe per second with a
 /// timeout of 0.5 s. It uses memberlist's encoding, so that messages are as large as there.
@@ -40,23 +42,27 @@ fn scenario(job: &Job) -> Scenario {
 
 /// Plays one run.
 pub(super) fn play(job: &Job) -> Sample {
-    let (scenario, seed) = (scenario(job), job.seed());
+    let scenario = scenario(job);
+    let seed = job.seed();
     let mut world = World::measured(&scenario, seed);
     assert!(
         world.bring_up(),
         "a cluster of {NODES} nodes forms on a perfect network"
     );
     let hit = chosen(seed, job.concurrent);
-    let (begin, hold) = (world.zero() + QUIET, job.duration_ms * 1_000_000);
+    let begin = world.zero() + QUIET;
+    let hold = Duration::from_millis(job.duration_ms);
     let mut at = begin;
     loop {
         world.run_until(at);
         world.hold_up(&hit, job.model, true);
         world.run_until(at + hold);
         world.hold_up(&hit, job.model, false);
-        at += hold;
+        at = at + hold;
         match job.interval_ms {
-            Some(interval) if at < world.zero() + LENGTH => at += interval * 1_000_000,
+            Some(interval) if at < world.zero() + LENGTH => {
+                at = at + Duration::from_millis(interval)
+            }
             Some(_) => break,
             None => {
                 settle(&mut world);
@@ -80,14 +86,14 @@ fn chosen(seed: u64, count: u32) -> BTreeSet<HostId> {
 /// Runs until all members list each other as alive again, but no longer than [`LENGTH`].
 fn settle(world: &mut World<'_>) {
     while world.now() < world.zero() + LENGTH {
-        world.run_until(world.now() + SECOND);
+        world.run_for(SECOND);
         if world.scene().is_whole() {
             return;
         }
     }
 }
 
-fn sample(world: &World<'_>, hit: &BTreeSet<HostId>, begin: u64) -> Sample {
+fn sample(world: &World<'_>, hit: &BTreeSet<HostId>, begin: Time) -> Sample {
     let meter = world.observer.meter();
     let place = world.scene().scenario.places();
     let mut sample = Sample {
@@ -97,16 +103,18 @@ fn sample(world: &World<'_>, hit: &BTreeSet<HostId>, begin: u64) -> Sample {
     };
     // For each blocked member: the first report of every other member.
     let mut reports: BTreeMap<HostId, BTreeMap<HostId, u64>> = BTreeMap::new();
-    for (at, host, name) in meter.reports(MemberEventKind::Failed) {
-        let Some(&member) = place.get(name) else {
+    for report in meter.reports(MemberEventKind::Failed) {
+        let host = report.by;
+        let Some(&member) = place.get(&report.member) else {
             continue;
         };
         if !hit.contains(&member) {
             sample.false_positives += 1;
             sample.at_healthy += u64::from(!hit.contains(&host));
-        } else if host != member && at >= begin {
+        } else if host != member && report.at >= begin {
             let seen = reports.entry(member).or_default();
-            seen.entry(host).or_insert((at - begin) / 1_000_000);
+            seen.entry(host)
+                .or_insert_with(|| millis(report.at.since(begin)));
         }
     }
     let healthy = NODES as usize - hit.len();
@@ -126,9 +134,9 @@ impl World<'_> {
         let hit: Vec<HostId> = hit.iter().copied().collect();
         let all = ACTIVITIES.map(|(_, activity)| activity);
         match (model, begins) {
-            (Model::ActorGate, true) => self.gates(&hit, &all, Gate::Closed),
-            (Model::IoGate, true) => self.gates(&hit, &all, Gate::Buffered),
-            (Model::ActorGate | Model::IoGate, false) => self.gates(&hit, &all, Gate::Open),
+            (Model::ActorGate, true) => self.set_gates(&hit, &all, Gate::Closed),
+            (Model::IoGate, true) => self.set_gates(&hit, &all, Gate::Buffered),
+            (Model::ActorGate | Model::IoGate, false) => self.set_gates(&hit, &all, Gate::Open),
             (Model::ProcessFreeze, true) => self.pause(&hit),
             (Model::ProcessFreeze, false) => self.resume(&hit),
         }

@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use villein_core::event::MemberEventKind;
 use villein_core::scale::suspicion_min;
@@ -20,15 +21,15 @@ use villein_core::types::JoinTarget;
 use super::figures::Times;
 use super::tables::{Table, hundredths, or_dash};
 use crate::scenario::{HostId, Scenario};
-use crate::units::SECOND;
+use crate::units::{SECOND, millis};
 use crate::workers::results;
 use crate::world::World;
 use crate::world::hosts::Down;
 
 /// The protocol period.
-const PERIOD: u64 = 2 * SECOND;
+const PERIOD: Duration = Duration::from_secs(2);
 /// Time between the forming of the cluster and the measurement.
-const SETTLE: u64 = 60 * SECOND;
+const SETTLE: Duration = Duration::from_secs(60);
 /// Suspicion timeout in periods, as a multiple of log10 N: 7 log10 N is about 3 ln N. Updates are
 /// retransmitted about as often.
 const SUSPICION_MULT: u32 = 7;
@@ -95,15 +96,30 @@ enum Point {
     Joins,
 }
 
+/// One cluster to simulate.
+struct Job {
+    seed: u64,
+    point: Point,
+}
+
 impl SwimPlan {
-    fn points(self) -> Vec<(u64, Point)> {
+    fn points(self) -> Vec<Job> {
         // One crash gives a sample for both.
         let sizes = BTreeSet::from_iter(DETECTION.iter().chain(&INFECTION).map(|(size, _)| *size));
         let mut points = Vec::new();
         for seed in 1..=self.repetitions {
-            points.extend(LOAD.map(|(size, _)| (seed, Point::Load(size))));
-            points.extend(sizes.iter().map(|&size| (seed, Point::Crash(size))));
-            points.push((seed, Point::Joins));
+            points.extend(LOAD.map(|(size, _)| Job {
+                seed,
+                point: Point::Load(size),
+            }));
+            points.extend(sizes.iter().map(|&size| Job {
+                seed,
+                point: Point::Crash(size),
+            }));
+            points.push(Job {
+                seed,
+                point: Point::Joins,
+            });
         }
         points
     }
@@ -142,7 +158,7 @@ fn scenario(nodes: u32, start: &str, loss: &str) -> Scenario {
     Scenario::generated(&text)
 }
 
-fn measure((seed, point): (u64, Point)) -> SwimFigures {
+fn measure(Job { seed, point }: Job) -> SwimFigures {
     match point {
         Point::Load(nodes) => load(seed, nodes),
         Point::Crash(nodes) => crash(seed, nodes),
@@ -153,9 +169,10 @@ fn measure((seed, point): (u64, Point)) -> SwimFigures {
 fn load(seed: u64, nodes: u32) -> SwimFigures {
     let scenario = scenario(nodes, "joined", "0%");
     let mut world = World::settled(&scenario, seed, SETTLE);
-    let (before, periods) = (world.network.faults().packets, 100);
-    world.run_until(world.now() + periods * PERIOD);
-    let sent = (world.network.faults().packets - before) * 100 / (periods * u64::from(nodes));
+    let before = world.network.faults().packets;
+    let periods = 100;
+    world.run_for(periods * PERIOD);
+    let sent = (world.network.faults().packets - before) * 100 / u64::from(periods * nodes);
     SwimFigures {
         load: vec![(nodes, sent)],
         ..SwimFigures::default()
@@ -168,15 +185,15 @@ fn crash(seed: u64, nodes: u32) -> SwimFigures {
     let scenario = scenario(nodes, "joined", "0%");
     let mut world = World::settled(&scenario, seed, SETTLE);
     // Crashes must not always hit the same point of the period.
-    world.run_until(world.now() + seed * 617_000_000 % PERIOD);
+    world.run_for(Duration::from_millis(seed * 617 % millis(PERIOD)));
     let begun = world.now();
     world.stop(HostId(nodes - 1), Down::Power);
     world.run_until(begun + 120 * SECOND);
     let failed = world.observer.meter().reports(MemberEventKind::Failed);
-    let reports = Times::new(failed.map(|(at, ..)| at - begun).collect());
-    let period = std::time::Duration::from_nanos(PERIOD);
-    let suspicion = nanos(suspicion_min(SUSPICION_MULT, nodes.into(), period));
-    let sample = |time| vec![(nodes, time * 100 / PERIOD)];
+    let reports = Times::new(failed.map(|report| nanos(report.at.since(begun))).collect());
+
+    let suspicion = nanos(suspicion_min(SUSPICION_MULT, nodes.into(), PERIOD));
+    let sample = |time| vec![(nodes, time * 100 / nanos(PERIOD))];
     let mut found = SwimFigures::default();
     if let (Some(first), Some(median)) = (reports.at(0), reports.at(500)) {
         found.detection = sample(first.saturating_sub(suspicion));
@@ -193,7 +210,7 @@ fn joins(seed: u64) -> SwimFigures {
     world.bring_up();
     let target = JoinTarget::from(crate::scenario::addr(HostId(0)).to_string().as_str());
     for host in 1..JOINS.0 {
-        world.run_until(world.zero() + u64::from(host) * 10 * SECOND);
+        world.run_until(world.zero() + host * 10 * SECOND);
         world.join(HostId(host), vec![target.clone()]);
     }
     world.run_until(world.zero() + 175 * SECOND);

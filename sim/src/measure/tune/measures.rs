@@ -1,36 +1,37 @@
 //! The measurements of `sim tune`, each on a cluster of its own.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use villein_core::command::Command;
 use villein_core::event::{MemberEventKind, Status};
 use villein_core::scale::push_pull_interval;
-use villein_core::time::nanos;
+use villein_core::time::scaled;
 
 use super::{Detection, Findings, Plan};
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{HostId, Scenario};
+use crate::units::{SECOND, millis};
 use crate::world::hosts::Down;
-use crate::world::{Meter, World};
+use crate::world::{Invocation, Meter, World};
 
-const SECOND: u64 = 1_000_000_000;
 /// Time between the forming of the cluster and the measurement.
-const QUIET: u64 = 10 * SECOND;
+const QUIET: Duration = Duration::from_secs(10);
 /// Crashes in each cluster. Smaller clusters have one for every three members, and at least one.
 const CRASHES: u32 = 8;
 /// Maximum time for the detection of a crash.
-const NOTICED_BY: u64 = 600 * SECOND;
+const NOTICED_BY: Duration = Duration::from_secs(600);
 /// Time for which an idle cluster is observed.
-const WATCHED: u64 = 3_600 * SECOND;
+const WATCHED: Duration = Duration::from_secs(3_600);
 /// Length of a partition. The next constant is the maximum time for it to heal.
-const PARTED: u64 = 60 * SECOND;
-const HEALED_BY: u64 = 1_200 * SECOND;
+const PARTED: Duration = Duration::from_secs(60);
+const HEALED_BY: Duration = Duration::from_secs(1_200);
 /// Number of single events whose spread is measured.
 const SINGLE: u64 = 20;
 /// Time between two single events.
-const APART: u64 = 10 * SECOND;
+const APART: Duration = Duration::from_secs(10);
 /// Time for which events are sent at one rate.
-const SENDING: u64 = 10 * SECOND;
+const SENDING: Duration = Duration::from_secs(10);
 /// Maximum event rate that is tried, per second.
 pub(super) const RATE_MAX: u64 = 4_096;
 
@@ -56,34 +57,32 @@ fn losses(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
 
 /// Measures detection times: members crash one after the other.
 fn crashes(plan: &Plan, scenario: &Scenario, seed: u64, down: Down) -> Detection {
-    let (mut world, mut draw) = (
-        World::settled(scenario, seed, QUIET),
-        Draw::new(seed, Purpose::RandomScenario),
-    );
+    let mut world = World::settled(scenario, seed, QUIET);
+    let mut draw = Draw::new(seed, Purpose::RandomScenario);
     let mut found = Detection::default();
     for _ in 0..(plan.nodes / 3).clamp(1, CRASHES) {
-        let running: Vec<HostId> = scenario
-            .hosts()
-            .filter(|host| world.hosts[*host].node().is_some())
-            .collect();
-        let (victim, begun) = (running[draw.index(running.len())], world.now());
+        let running = world.hosts.started();
+        let victim = draw.one_of(&running);
+        let begun = world.now();
         let name = world.hosts[victim].name().clone();
         // A member that already lists the victim as failed does not report it again.
-        let believes = |host: &HostId| {
+        let lists_it = |host: &HostId| {
             let member = world.hosts[*host]
                 .node()
                 .and_then(|node| node.member(&name));
             *host != victim && member.is_some_and(|member| member.info.status == Status::Alive)
         };
-        let wanted = running.iter().filter(|host| believes(host)).count();
+        let wanted = running.iter().filter(|host| lists_it(host)).count();
         world.observer.measure(Meter::default());
         world.stop(victim, down);
         let mut reports: BTreeMap<HostId, u64> = BTreeMap::new();
         while reports.len() < wanted && world.now() < begun + NOTICED_BY {
-            world.run_until(world.now() + SECOND);
-            for (at, host, kind, about) in world.observer.measure(Meter::default()).events {
-                if kind == MemberEventKind::Failed && about == name {
-                    reports.entry(host).or_insert((at - begun) / 1_000_000);
+            world.run_for(SECOND);
+            for report in world.observer.measure(Meter::default()).member_events {
+                if report.kind == MemberEventKind::Failed && report.member == name {
+                    reports
+                        .entry(report.by)
+                        .or_insert_with(|| millis(report.at.since(begun)));
                 }
             }
         }
@@ -101,10 +100,10 @@ fn crashes(plan: &Plan, scenario: &Scenario, seed: u64, down: Down) -> Detection
 fn quiet(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
     let mut world = World::settled(scenario, seed, QUIET);
     let packets = world.network.faults().packets;
-    world.run_until(world.now() + WATCHED);
+    world.run_for(WATCHED);
     let meter = world.observer.meter();
     Findings {
-        node_seconds: WATCHED / SECOND * u64::from(plan.nodes),
+        node_seconds: WATCHED.as_secs() * u64::from(plan.nodes),
         false_failures: meter.reports(MemberEventKind::Failed).count() as u64,
         packets: world.network.faults().packets - packets + meter.frames,
         bytes: meter.bytes,
@@ -121,17 +120,16 @@ fn spread(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
         world.observer.measure(Meter::default());
         send_event(&mut world, HostId(0), number);
         world.run_until(begun + APART);
-        let heard = world.observer.measure(Meter::default()).heard;
+        let deliveries = world.observer.measure(Meter::default()).deliveries;
         // The sender delivers its event at once. Deliveries with another Lamport time belong to an
         // earlier event.
-        let own = heard
+        let own = deliveries
             .iter()
-            .find(|(_, host, _)| *host == HostId(0))
-            .map(|(.., ltime)| *ltime);
-        let times: Vec<u64> = heard
+            .find(|delivery| delivery.host == HostId(0));
+        let times: Vec<u64> = deliveries
             .iter()
-            .filter(|(.., ltime)| Some(*ltime) == own)
-            .map(|(at, ..)| (at - begun) / 1_000_000)
+            .filter(|delivery| own.is_some_and(|own| own.ltime == delivery.ltime))
+            .map(|delivery| millis(delivery.at.since(begun)))
             .collect();
         if times.len() == scenario.nodes.len() {
             found.spread_ms.extend(times.iter().max());
@@ -145,9 +143,11 @@ fn spread(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
 /// Finds the highest rate at which one node's events all reach every node: doubles the rate until
 /// one is lost, then bisects.
 fn capacity(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
-    let (mut good, mut bad, mut rate) = (0, None, 4);
+    let mut good = 0;
+    let mut bad = None;
+    let mut rate = 4;
     loop {
-        if bears(scenario, seed, rate) {
+        if sustains(scenario, seed, rate) {
             good = rate;
         } else {
             bad = Some(rate);
@@ -167,22 +167,20 @@ fn capacity(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
 }
 
 /// Returns `true` if all events of one node at this rate reach every node.
-fn bears(scenario: &Scenario, seed: u64, rate: u64) -> bool {
+fn sustains(scenario: &Scenario, seed: u64, rate: u64) -> bool {
     let mut world = World::settled(scenario, seed, QUIET);
-    let (begun, count) = (world.now(), rate * SENDING / SECOND);
+    let begun = world.now();
+    let count = rate * SENDING.as_secs();
     for number in 0..count {
-        world.run_until(begun + number * SECOND / rate);
+        world.run_until(begun + scaled(SECOND, number, rate));
         send_event(&mut world, HostId(0), number);
     }
     // Events that gossip has missed arrive with the next push/pull (protocol.md 5.3).
     let swim = &scenario.nodes[0].swim;
-    let exchange = nanos(push_pull_interval(
-        swim.push_pull_interval,
-        scenario.nodes.len() as u64,
-    ));
+    let exchange = push_pull_interval(swim.push_pull_interval, scenario.nodes.len() as u64);
     world.run_until(begun + SENDING + 2 * exchange);
     let wanted = count * scenario.nodes.len() as u64;
-    world.observer.meter().heard.len() as u64 == wanted
+    world.observer.meter().deliveries.len() as u64 == wanted
 }
 
 /// Measures how long the cluster takes to heal after a partition into halves.
@@ -190,15 +188,15 @@ fn partition(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
     let mut world = World::settled(scenario, seed, QUIET);
     let hosts: Vec<HostId> = scenario.hosts().collect();
     let (one, other) = hosts.split_at(hosts.len() / 2);
-    world.part(&[one.to_vec(), other.to_vec()], false);
-    world.run_until(world.now() + PARTED);
+    world.partition(&[one.to_vec(), other.to_vec()], false);
+    world.run_for(PARTED);
     world.network.links.heal_all();
     let begun = world.now();
     while world.now() < begun + HEALED_BY {
-        world.run_until(world.now() + SECOND / 10);
+        world.run_for(SECOND / 10);
         if world.scene().is_whole() {
             return Findings {
-                heal_ms: vec![(world.now() - begun) / 1_000_000],
+                heal_ms: vec![millis(world.now().since(begun))],
                 ..Findings::default()
             };
         }
@@ -216,7 +214,7 @@ fn send_event(world: &mut World<'_>, host: HostId, number: u64) {
         payload: b"payload".as_slice().into(),
         coalesce: false,
     };
-    world.command(host, String::new(), false, command);
+    world.command(host, Invocation::new("", command));
 }
 
 #[cfg(test)]

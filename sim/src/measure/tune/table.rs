@@ -45,18 +45,9 @@ pub fn text(all: &[(&Plan, &Findings)]) -> String {
 
 /// Returns the name and the text of each figure.
 fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
-    let but = |times: String, count: u64, limit: &str| match count {
-        0 => times,
-        count if times.starts_with("no ") => format!("all {count} took over {limit}"),
-        count => format!("{times}; {count} more took over {limit}"),
-    };
     let first = |found: &Detection| times(&found.first_ms, "crashes");
     let last = |found: &Detection| {
-        but(
-            times(&found.last_ms, "crashes"),
-            found.unnoticed,
-            "ten minutes",
-        )
+        times_and_late(&found.last_ms, "crashes", found.unnoticed, "ten minutes")
     };
     let (bytes, packets) = (per_second(found, found.bytes), packets(found));
     [
@@ -74,13 +65,14 @@ fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
         ),
         (
             "event delivered to all members",
-            but(times(&found.spread_ms, "events"), found.late, "ten seconds"),
+            times_and_late(&found.spread_ms, "events", found.late, "ten seconds"),
         ),
         ("maximum event rate per sender", capacity(&found.capacity)),
         (
             "recovery from a 60 s partition",
-            but(
-                times(&found.heal_ms, "partitions"),
+            times_and_late(
+                &found.heal_ms,
+                "partitions",
                 found.unhealed,
                 "twenty minutes",
             ),
@@ -115,6 +107,17 @@ pub fn json(plan: &Plan, found: &Findings) -> Value {
         "heal": at(&found.heal_ms),
         "unhealed": found.unhealed,
     })
+}
+
+/// Describes the measured times, and the number of cases that exceeded the time `limit`.
+fn times_and_late(measured: &[u64], what: &str, late: u64, limit: &str) -> String {
+    if late == 0 {
+        times(measured, what)
+    } else if measured.is_empty() {
+        format!("all {late} took over {limit}")
+    } else {
+        format!("{}; {late} more took over {limit}", times(measured, what))
+    }
 }
 
 fn times(times: &[u64], what: &str) -> String {

@@ -1,19 +1,23 @@
 //! Dates and times of day in UTC, as operators type and read them.
 
 use std::ops::Range;
+use std::time::Duration;
+
+use villein_core::Time;
+use villein_core::time::nanos;
 
 use tz::UtcDateTime;
 
-use crate::units::SECOND;
+use crate::units::{SECOND, TimeExt};
 
-pub(super) const DAY: u64 = 86_400 * SECOND;
+pub(super) const DAY: Duration = Duration::from_secs(86_400);
 
 /// A time of day in UTC, with or without its date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// Nanoseconds of Unix time at midnight, and since then.
-    midnight: Option<u64>,
-    time: u64,
+    /// The Unix time at which its day began.
+    midnight: Option<Time>,
+    since_midnight: Duration,
 }
 
 impl Moment {
@@ -22,71 +26,76 @@ impl Moment {
     /// # Errors
     /// Returns a message with valid examples.
     pub fn read(text: &str) -> Result<Self, String> {
-        let bare = text.trim().trim_end_matches(['Z', 'z']);
-        let (date, time) = bare.split_once([' ', 'T', 't']).unwrap_or(("", bare));
-        let numbers = |text: &str, signs: &[char]| {
-            let numbers = text
-                .trim()
-                .split(signs)
-                .map(|number| number.parse::<u16>().ok());
-            numbers.collect::<Option<Vec<u16>>>()
-        };
-        let parsed = || {
-            let (hour, minute, second) = match numbers(time, &[':', '.'])?[..] {
-                [hour @ ..24, minute @ ..60] => (hour, minute, 0),
-                [hour @ ..24, minute @ ..60, second @ ..60]
-                | [hour @ ..24, minute @ ..60, second @ ..60, _] => (hour, minute, second),
-                _ => return None,
-            };
-            let time = (u64::from(hour * 60 + minute) * 60 + u64::from(second)) * SECOND;
-            if date.is_empty() {
-                return Some(Self {
-                    midnight: None,
-                    time,
-                });
-            }
-            let [year, month, day] = numbers(date, &['-', '/'])?[..] else {
-                return None;
-            };
-            let day = UtcDateTime::new(
-                year.into(),
-                month.try_into().ok()?,
-                day.try_into().ok()?,
-                0,
-                0,
-                0,
-                0,
-            );
-            let midnight = u64::try_from(day.ok()?.unix_time())
-                .ok()?
-                .checked_mul(SECOND)?;
-            Some(Self {
-                midnight: Some(midnight),
-                time,
-            })
-        };
-        parsed().ok_or_else(|| {
+        Self::parse(text).ok_or_else(|| {
             "expected a time in UTC, such as 05:58, 05:58:03 or \"2026-11-23 05:58:03\"".to_owned()
         })
     }
 
-    /// Returns the nanoseconds of Unix time. Without a date it is the last such time in `span`, or the
-    /// nearest one outside.
-    pub(super) fn near(self, span: &Range<u64>) -> u64 {
+    fn parse(text: &str) -> Option<Self> {
+        let bare = text.trim().trim_end_matches(['Z', 'z']);
+        let (date, time) = bare.split_once([' ', 'T', 't']).unwrap_or(("", bare));
+        Some(Self {
+            midnight: if date.is_empty() {
+                None
+            } else {
+                Some(parse_date(date)?)
+            },
+            since_midnight: parse_time_of_day(time)?,
+        })
+    }
+
+    /// Returns the Unix time. Without a date it is the last such time in `span`, or the nearest one
+    /// outside.
+    pub(super) fn near(self, span: &Range<Time>) -> Time {
         if let Some(midnight) = self.midnight {
-            return midnight.saturating_add(self.time);
+            return midnight + self.since_midnight;
         }
-        let today = span.end / DAY * DAY + self.time;
-        let days = [today.saturating_add(DAY), today, today.saturating_sub(DAY)];
-        let distance = |at: &u64| span.start.saturating_sub(*at) + at.saturating_sub(span.end);
+        let last_midnight = Time::from_nanos(span.end.as_nanos() / nanos(DAY) * nanos(DAY));
+        let today = last_midnight + self.since_midnight;
+        let days = [today + DAY, today, today.earlier_by(DAY)];
+        let distance = |at: &Time| span.start.since(*at) + at.since(span.end);
         days.into_iter().min_by_key(distance).unwrap_or(today)
     }
 }
 
+/// Parses `05:58` or `05:58:03`. A fraction of a second is ignored.
+fn parse_time_of_day(text: &str) -> Option<Duration> {
+    let (hour, minute, second) = match numbers(text, [':', '.'])?[..] {
+        [hour, minute] => (hour, minute, 0),
+        [hour, minute, second] | [hour, minute, second, _] => (hour, minute, second),
+        _ => return None,
+    };
+    if hour >= 24 || minute >= 60 || second >= 60 {
+        return None;
+    }
+    Some(Duration::from_secs(
+        u64::from(hour * 60 + minute) * 60 + u64::from(second),
+    ))
+}
+
+/// Parses `2026-11-23`, and returns the Unix time of its beginning.
+fn parse_date(text: &str) -> Option<Time> {
+    let [year, month, day] = numbers(text, ['-', '/'])?[..] else {
+        return None;
+    };
+    let month = month.try_into().ok()?;
+    let day = day.try_into().ok()?;
+    let midnight = UtcDateTime::new(year.into(), month, day, 0, 0, 0, 0).ok()?;
+    let seconds = u64::try_from(midnight.unix_time()).ok()?;
+    seconds.checked_mul(nanos(SECOND)).map(Time::from_nanos)
+}
+
+fn numbers(text: &str, separators: [char; 2]) -> Option<Vec<u16>> {
+    text.trim()
+        .split(separators)
+        .map(|number| number.parse().ok())
+        .collect()
+}
+
 /// Returns a text such as `2026-11-23 05:58:03 to 06:01:10 UTC`.
-pub(super) fn period(span: &Range<u64>) -> String {
+pub(super) fn period(span: &Range<Time>) -> String {
     let [(first, from), (last, until)] = [span.start, span.end].map(|at| {
-        let time = UtcDateTime::from_timespec((at / SECOND).cast_signed(), 0);
+        let time = UtcDateTime::from_timespec(at.since_start().as_secs().cast_signed(), 0);
         let time = time.unwrap_or(UtcDateTime::UNIX_EPOCH);
         (
             format!(
@@ -113,7 +122,11 @@ mod tests {
 
     #[test]
     fn a_time_without_a_date_is_that_of_the_recordings() {
-        let at = |text| Moment::read(text).expect(text).near(&(0..0));
+        let at = |text| {
+            Moment::read(text)
+                .expect(text)
+                .near(&(Time::ZERO..Time::ZERO))
+        };
         let night = at("2026-11-22 23:50")..at("2026/11/23T00:20:00Z");
         assert_eq!(
             period(&night),

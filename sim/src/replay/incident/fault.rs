@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::faults::rounded;
 use villein_core::time::About;
 
@@ -11,7 +12,7 @@ use super::merge::Merged;
 use crate::scenario::HostId;
 
 /// The end of a fault that lasts until the recordings end.
-pub(super) const OPEN: u64 = u64::MAX;
+pub(super) const OPEN: Time = Time::MAX;
 
 /// A fault of hosts, or of the links from some hosts to others.
 #[derive(Clone, Debug)]
@@ -24,9 +25,9 @@ pub(super) struct Fault {
     /// `true` if the links have the fault in the other direction too, or if that is not known.
     pub(super) both: bool,
     /// A process can freeze several times in a row. All other faults have one time.
-    pub(super) times: Vec<Range<u64>>,
+    pub(super) times: Vec<Range<Time>>,
     /// Time of the last packet that shows a fault of links. A cut ends between this and its end.
-    pub(super) last_seen: u64,
+    pub(super) last_seen: Time,
     /// Number of packets and connections of other hosts that show the fault, and of all packets on
     /// its links in its time.
     pub(super) bad: u64,
@@ -36,7 +37,7 @@ pub(super) struct Fault {
 }
 
 /// The faults of each host, for a search by time: each of their times with the fault's place.
-pub(super) struct Outages(BTreeMap<HostId, Vec<(Range<u64>, usize)>>);
+pub(super) struct Outages(BTreeMap<HostId, Vec<(Range<Time>, usize)>>);
 
 impl Outages {
     pub(super) fn new(faults: &[Fault]) -> Self {
@@ -58,12 +59,12 @@ impl Outages {
     }
 
     /// Returns the times of a host's faults.
-    pub(super) fn of(&self, host: HostId) -> &[(Range<u64>, usize)] {
+    pub(super) fn of(&self, host: HostId) -> &[(Range<Time>, usize)] {
         self.0.get(&host).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the place of the fault that a host has at a time.
-    pub(super) fn at(&self, host: HostId, at: u64) -> Option<usize> {
+    pub(super) fn at(&self, host: HostId, at: Time) -> Option<usize> {
         let times = self.of(host);
         let (time, place) = times[..times.partition_point(|(time, _)| time.start <= at)].last()?;
         (at <= time.end).then_some(*place)
@@ -91,8 +92,8 @@ pub(super) enum FaultKind {
     Mtu(u64),
     /// This percentage of the packets is lost.
     Loss(u64),
-    /// A round trip takes this number of nanoseconds.
-    Slow(u64),
+    /// A round trip takes this long.
+    Slow(Duration),
 }
 
 impl FaultKind {
@@ -117,7 +118,7 @@ impl FaultKind {
 }
 
 impl Fault {
-    pub(super) fn of_host(kind: FaultKind, host: HostId, time: Range<u64>) -> Self {
+    pub(super) fn of_host(kind: FaultKind, host: HostId, time: Range<Time>) -> Self {
         Self {
             kind,
             from: vec![host],
@@ -132,12 +133,12 @@ impl Fault {
     }
 
     /// Returns the time from its first beginning to its last end.
-    pub(super) fn span(&self) -> Range<u64> {
+    pub(super) fn span(&self) -> Range<Time> {
         self.times[0].start..self.times[self.times.len() - 1].end
     }
 
     /// Returns `true` if it affects a link between two hosts at that time, in any direction.
-    pub(super) fn parts(&self, (one, other): (HostId, HostId), at: u64) -> bool {
+    pub(super) fn separates(&self, one: HostId, other: HostId, at: Time) -> bool {
         let leads = |from, to| self.from.contains(&from) && self.to.contains(&to);
         (leads(one, other) || leads(other, one)) && self.span().start <= at && at <= self.span().end
     }
@@ -174,7 +175,7 @@ impl Fault {
                 "about {} % of the packets {route} were lost",
                 rounded(percent)
             ),
-            FaultKind::Slow(time) => format!("round trips {route} took {}", about(time)),
+            FaultKind::Slow(time) => format!("round trips {route} took {}", About(time)),
         }
     }
 
@@ -192,15 +193,15 @@ impl Fault {
         let lengths = self
             .times
             .iter()
-            .map(|time| time.end.min(merged.span.end) - time.start);
+            .map(|time| time.end.min(merged.span.end).since(time.start));
         let length = match (self.times.len(), has_ended, end) {
             (1, true, OPEN) => ", and did not return".to_owned(),
-            (1, true, _) => format!(", and returned after {}", about(end - start)),
+            (1, true, _) => format!(", and returned after {}", About(end.since(start))),
             (1, false, OPEN) => ", until the recordings end".to_owned(),
-            (1, false, _) => format!(", for {}", about(end - start)),
+            (1, false, _) => format!(", for {}", About(end.since(start))),
             (count, ..) => format!(
                 ", {count} times for up to {}",
-                about(lengths.max().unwrap_or(0))
+                About(lengths.max().unwrap_or_default())
             ),
         };
         let (bad, all) = (self.bad, self.all);
@@ -228,8 +229,4 @@ impl Fault {
         };
         format!("{}{length} ({evidence})", self.headline(merged))
     }
-}
-
-pub(super) const fn about(nanos: u64) -> About {
-    About(Duration::from_nanos(nanos))
 }

@@ -4,6 +4,10 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::ops::Range;
+use std::time::Duration;
+
+use villein_core::Time;
+use villein_core::time::nanos;
 
 use super::fault::{Fault, FaultKind, OPEN, Outages};
 use super::merge::{Arrival, Merged, Packet, median, within};
@@ -14,11 +18,11 @@ use crate::units::SECOND;
 /// Lowest number of lost packets or late answers that is a fault.
 const BAD_MIN: usize = 3;
 /// Lost packets with more time between them belong to different faults.
-const APART: u64 = villein_core::faults::TOGETHER.as_nanos() as u64;
+const APART: Duration = villein_core::faults::TOGETHER;
 /// Time without a lost packet before the end of the recordings, after which loss is over.
-const QUIET: u64 = 20 * SECOND;
+const QUIET: Duration = Duration::from_secs(20);
 /// Faults whose beginnings and ends differ by less can be the same one.
-const NEAR: u64 = 10 * SECOND;
+const NEAR: Duration = Duration::from_secs(10);
 /// Losses in a row are a cut if chance explains them in less than one of this many cases.
 const ODDS: u64 = 10_000;
 const BILLION: u64 = 1_000_000_000;
@@ -29,38 +33,55 @@ const MTU_MIN: usize = 300;
 
 type Link = (HostId, HostId);
 
+/// A ping that was answered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct RoundTrip {
+    sent: Time,
+    took: Duration,
+}
+
 /// Returns the times in which all answers on a link were late by about the same time.
 pub(super) fn slow(merged: &Merged<'_>) -> Vec<Fault> {
     let mut faults = Vec::new();
-    for (&link, packets) in &merged.packets {
-        let ends = merged.runs(link.0).chain(merged.runs(link.1));
-        let trips = packets
-            .iter()
-            .filter_map(|ping| Some((ping.at, ping.answered?)));
-        let trips = trips.filter(|&(_, at)| ends.clone().all(|run| run.pause_at(at).is_none()));
-        let trips = Vec::from_iter(trips.map(|(sent, at)| (sent, at.saturating_sub(sent))));
-        let is_alike = |&(_, one): &(u64, u64), &(_, other): &(u64, u64)| {
-            one.min(other) >= PAUSE_MIN && 4 * one.abs_diff(other) <= one
+    for (&(from, to), packets) in &merged.packets {
+        let runs = merged.runs(from).chain(merged.runs(to));
+        let mut trips = Vec::new();
+        for ping in packets {
+            if let Some(answered) = ping.answered
+                && runs.clone().all(|run| run.pause_at(answered).is_none())
+            {
+                trips.push(RoundTrip {
+                    sent: ping.at,
+                    took: answered.since(ping.at),
+                });
+            }
+        }
+        let is_alike = |one: &RoundTrip, next: &RoundTrip| {
+            one.took.min(next.took) >= PAUSE_MIN && 4 * one.took.abs_diff(next.took) <= one.took
         };
-        for run in trips.chunk_by(is_alike).filter(|run| run.len() > BAD_MIN) {
-            let (first, last) = (run[0].0, run[run.len() - 1].0);
+        for series in trips
+            .chunk_by(is_alike)
+            .filter(|series| series.len() > BAD_MIN)
+        {
+            let first = series[0];
+            let last = series[series.len() - 1];
             // A process that continues answers all pings at once.
-            if last + run[run.len() - 1].1 < first + run[0].1 + SECOND {
+            if last.sent + last.took < first.sent + first.took + SECOND {
                 continue;
             }
-            let time = median(run.iter().map(|&(_, time)| time).collect()).unwrap_or(0);
-            let end = if trips.last() == run.last() {
+            let usual = median(series.iter().map(|trip| trip.took).collect()).unwrap_or_default();
+            let end = if trips.last() == Some(&last) {
                 OPEN
             } else {
-                last
+                last.sent
             };
-            let count = run.len() as u64;
+            let count = series.len() as u64;
             faults.push(Fault {
-                to: vec![link.1],
+                to: vec![to],
                 both: true,
                 bad: count,
                 all: count,
-                ..Fault::of_host(FaultKind::Slow(time), link.0, first..end)
+                ..Fault::of_host(FaultKind::Slow(usual), from, first.sent..end)
             });
         }
     }
@@ -91,8 +112,9 @@ pub(super) fn faults(merged: &Merged<'_>, hosts: &Outages) -> Vec<Fault> {
             packets: &packets,
         };
         let lost = Vec::from_iter((0..packets.len()).filter(|&place| is_lost(&packets[place])));
-        let bursts = lost
-            .chunk_by(|&one, &next| next == one + 1 || packets[next].at - packets[one].at <= APART);
+        let bursts = lost.chunk_by(|&one, &next| {
+            next == one + 1 || packets[next].at.since(packets[one].at) <= APART
+        });
         let mut pending =
             Vec::from_iter(bursts.map(|burst| &packets[burst[0]..=burst[burst.len() - 1]]));
         while let Some(burst) = pending.pop() {
@@ -150,7 +172,7 @@ impl Series<'_> {
     }
 
     /// Returns the connections that were opened within a time.
-    fn all_dials(&self, time: &Range<u64>) -> &[(u64, Dial)] {
+    fn all_dials(&self, time: &Range<Time>) -> &[(Time, Dial)] {
         let dials = self
             .merged
             .dials
@@ -160,7 +182,7 @@ impl Series<'_> {
     }
 
     /// Returns the number of those with one result.
-    fn dials(&self, time: &Range<u64>, result: Dial) -> usize {
+    fn dials(&self, time: &Range<Time>, result: Dial) -> usize {
         self.all_dials(time)
             .iter()
             .filter(|(_, dial)| *dial == result)
@@ -193,7 +215,7 @@ impl Series<'_> {
         let (first, last) = (packets[0].at, packets[packets.len() - 1].at);
         let bad = packets.iter().filter(|packet| is_lost(packet)).count() as u64;
         let all = packets.len() as u64;
-        let later = within(self.packets, &(last + 1..OPEN), |packet| packet.at);
+        let later = within(self.packets, &(last.next()..OPEN), |packet| packet.at);
         let end = match later.first() {
             // Few packets go to a failed member, and many once it is back.
             Some(next) if bad == all => next.at,
@@ -255,7 +277,7 @@ fn is_round_trip(packets: &[Packet]) -> bool {
 
 /// Joins the faults of single links: the two directions of a link, then links with a common end.
 /// Hosts that became unreachable together are joined, too.
-pub(super) fn join(faults: Vec<Fault>, end: u64) -> Vec<Fault> {
+pub(super) fn join(faults: Vec<Fault>, end: Time) -> Vec<Fault> {
     let is_joinable = |fault: &Fault| !fault.to.is_empty() || fault.kind == FaultKind::Unreachable;
     let (links, mut all): (Vec<Fault>, Vec<Fault>) = faults.into_iter().partition(is_joinable);
     all.extend(join_by(join_by(links, end, opposite), end, adjacent));
@@ -263,13 +285,17 @@ pub(super) fn join(faults: Vec<Fault>, end: u64) -> Vec<Fault> {
     all
 }
 
-/// The senders, the receivers and the flag `both` of a fault.
-type Links = (Vec<HostId>, Vec<HostId>, bool);
+/// The links of a fault, as in the fields of [`Fault`].
+struct Links {
+    from: Vec<HostId>,
+    to: Vec<HostId>,
+    both: bool,
+}
 
 /// Joins the faults that are alike and for which `links` returns their common links.
 fn join_by(
     mut faults: Vec<Fault>,
-    end: u64,
+    end: Time,
     links: fn(&Fault, &Fault) -> Option<Links>,
 ) -> Vec<Fault> {
     faults.sort_by_key(|fault| fault.span().start);
@@ -277,12 +303,12 @@ fn join_by(
     for mut fault in faults {
         over.extend(lasting.extract_if(.., |earlier| earlier.span().end < fault.span().start));
         // A fault that has grown may fit another earlier one.
-        while let Some((place, links)) = lasting.iter().enumerate().find_map(|(place, earlier)| {
-            Some((
-                place,
-                is_alike(earlier, &fault, end).then(|| links(earlier, &fault))??,
-            ))
-        }) {
+        while let Some((place, links)) = lasting
+            .iter()
+            .enumerate()
+            .filter(|(_, earlier)| is_alike(earlier, &fault, end))
+            .find_map(|(place, earlier)| Some((place, links(earlier, &fault)?)))
+        {
             fault = absorb(lasting.remove(place), &fault, links);
         }
         lasting.push(fault);
@@ -292,16 +318,15 @@ fn join_by(
 }
 
 /// Returns `true` if two faults are of one kind and have about the same time. Nothing lasts beyond `end`.
-fn is_alike(one: &Fault, other: &Fault, end: u64) -> bool {
+fn is_alike(one: &Fault, other: &Fault, end: Time) -> bool {
     let [this, that] = [one, other].map(|fault| fault.span().start..fault.span().end.min(end));
-    let (begins, ends) = (this.start.abs_diff(that.start), this.end.abs_diff(that.end));
-    let common = this
-        .end
-        .min(that.end)
-        .saturating_sub(this.start.max(that.start));
-    let is_near = begins.max(ends) <= NEAR && common > 0;
+    let distance = |one: Time, other: Time| one.max(other).since(one.min(other));
+    let begins = distance(this.start, that.start);
+    let ends = distance(this.end, that.end);
+    let common = this.end.min(that.end).since(this.start.max(that.start));
+    let is_near = begins.max(ends) <= NEAR && !common.is_zero();
     // Few packets show only a part of the time in which a link loses some.
-    let is_near = is_near || (matches!(one.kind, FaultKind::Loss(_)) && common > 0);
+    let is_near = is_near || (matches!(one.kind, FaultKind::Loss(_)) && !common.is_zero());
     let outlasts =
         is_cut(one) && one.last_seen.max(other.last_seen) > this.end.min(that.end) + NEAR;
     discriminant(&one.kind) == discriminant(&other.kind)
@@ -321,10 +346,19 @@ const fn is_undirected(fault: &Fault) -> bool {
     matches!(fault.kind, FaultKind::Loss(_)) && fault.both && fault.round_trips == fault.all
 }
 
+/// Returns the common links of two faults on the same links in opposite directions.
 fn opposite(one: &Fault, other: &Fault) -> Option<Links> {
-    (one.from == other.to && one.to == other.from).then(|| (one.from.clone(), one.to.clone(), true))
+    if one.from != other.to || one.to != other.from {
+        return None;
+    }
+    Some(Links {
+        from: one.from.clone(),
+        to: one.to.clone(),
+        both: true,
+    })
 }
 
+/// Returns the common links of two faults with the same senders or the same receivers.
 fn adjacent(one: &Fault, other: &Fault) -> Option<Links> {
     // Pings do not show in which direction they were lost, so they follow packets that do.
     let (one, other) = if is_undirected(one) {
@@ -341,19 +375,30 @@ fn adjacent(one: &Fault, other: &Fault) -> Option<Links> {
     let union = |one: &[HostId], other| Vec::from_iter(BTreeSet::from_iter([one, other].concat()));
     let is_adjacent =
         (one.both == other.both || is_undirected(other)) && (one.from == *from || one.to == *to);
-    is_adjacent.then(|| (union(&one.from, from), union(&one.to, to), one.both))
+    if !is_adjacent {
+        return None;
+    }
+    Some(Links {
+        from: union(&one.from, from),
+        to: union(&one.to, to),
+        both: one.both,
+    })
 }
 
 /// Returns one fault on these links for two.
 fn absorb(mut fault: Fault, other: &Fault, links: Links) -> Fault {
-    (fault.from, fault.to, fault.both) = links;
+    fault.from = links.from;
+    fault.to = links.to;
+    fault.both = links.both;
     let mean = |one: u64, its: u64| (one * fault.all + its * other.all) / (fault.all + other.all);
     fault.kind = match (fault.kind, other.kind) {
         (FaultKind::Loss(_), _) if !fault.both => {
             FaultKind::Loss(100 * (fault.bad + other.bad) / (fault.all + other.all))
         }
         (FaultKind::Loss(one), FaultKind::Loss(its)) => FaultKind::Loss(mean(one, its)),
-        (FaultKind::Slow(one), FaultKind::Slow(its)) => FaultKind::Slow(mean(one, its)),
+        (FaultKind::Slow(one), FaultKind::Slow(its)) => {
+            FaultKind::Slow(Duration::from_nanos(mean(nanos(one), nanos(its))))
+        }
         (FaultKind::Mtu(one), FaultKind::Mtu(its)) => FaultKind::Mtu(one.min(its)),
         (kind, _) => kind,
     };

@@ -1,46 +1,47 @@
 //! Joins the notes of several runs: one list of hosts, one clock, and the fate of each packet. Times
-//! are in nanoseconds of Unix time.
+//! are in Unix time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::time::Duration;
 
-use villein_core::Name;
+use villein_core::{Name, Time};
 
 use crate::record::words;
-use crate::replay::Replayed;
 use crate::replay::notes::{Dial, Note, PacketKind};
+use crate::replay::{InputSpan, Replayed};
 use crate::scenario::HostId;
-use crate::units::{MILLISECOND, SECOND};
+use crate::units::{SECOND, TimeExt};
 
 /// Longest time between the sending and the reading of a packet, if its receiver runs.
-const TRAVEL_MAX: u64 = 5 * SECOND;
+const TRAVEL_MAX: Duration = Duration::from_secs(5);
 /// Time at both ends of a recording in which missing packets prove nothing.
-pub(super) const MARGIN: u64 = SECOND;
+pub(super) const MARGIN: Duration = SECOND;
 /// Time after a pause in which a process still reads what has waited.
-const BACKLOG: u64 = 50 * MILLISECOND;
+const BACKLOG: Duration = Duration::from_millis(50);
 /// A clock before this time, in 2001, has probably never been set. It follows the others.
-const CLOCK_SET: u64 = 1_000_000_000 * SECOND;
+const CLOCK_SET: Time = Time::from_millis(1_000_000_000_000);
 
 /// A run with its host, on the common clock.
 pub(super) struct Witness<'a> {
     pub(super) run: &'a Replayed,
     pub(super) host: HostId,
     /// The time at which the run's own clock showed zero.
-    origin: u64,
+    origin: Time,
     /// The first and the last input.
-    pub(super) span: Range<u64>,
-    pub(super) pauses: Vec<Range<u64>>,
+    pub(super) span: Range<Time>,
+    pub(super) pauses: Vec<Range<Time>>,
 }
 
 /// A datagram that a recorded agent has sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Packet {
-    pub(super) at: u64,
+    pub(super) at: Time,
     pub(super) bytes: usize,
     pub(super) kind: PacketKind,
     /// Time at which the ack of a ping was read.
-    pub(super) answered: Option<u64>,
+    pub(super) answered: Option<Time>,
     pub(super) arrival: Arrival,
 }
 
@@ -60,17 +61,17 @@ pub(super) struct Merged<'a> {
     pub(super) names: Vec<String>,
     places: BTreeMap<Name, HostId>,
     pub(super) witnesses: Vec<Witness<'a>>,
-    pub(super) span: Range<u64>,
+    pub(super) span: Range<Time>,
     /// Nanoseconds by which the clocks of hosts were ahead.
     pub(super) skews: Vec<(HostId, i64)>,
     /// Pairs of hosts of which the second has answered pings that its recording does not have.
     pub(super) strangers: BTreeSet<(HostId, HostId)>,
     /// By sender and receiver.
     pub(super) packets: BTreeMap<(HostId, HostId), Vec<Packet>>,
-    pub(super) dials: BTreeMap<(HostId, HostId), Vec<(u64, Dial)>>,
+    pub(super) dials: BTreeMap<(HostId, HostId), Vec<(Time, Dial)>>,
     /// The times at which packets were read without a wait, by sender and receiver.
-    pub(super) heard: BTreeMap<(HostId, HostId), Vec<u64>>,
-    pub(super) notes: Vec<(u64, HostId, &'a Note)>,
+    pub(super) heard: BTreeMap<(HostId, HostId), Vec<Time>>,
+    pub(super) notes: Vec<(Time, HostId, &'a Note)>,
 }
 
 impl<'a> Merged<'a> {
@@ -86,16 +87,16 @@ impl<'a> Merged<'a> {
         let skews = skews(&runs);
         let (names, places, hosts) = hosts(&runs);
         let witness = |((run, host), skew): ((&&'a Replayed, HostId), &i64)| {
-            let origin = run.started.saturating_add_signed(-skew);
-            let range = |(from, until): (u64, u64)| {
-                origin.saturating_add(from)..origin.saturating_add(until)
+            let origin = Time::from_nanos(run.started.as_nanos().saturating_add_signed(-skew));
+            let on_common_clock = |pause: &Range<Time>| {
+                origin + pause.start.since_start()..origin + pause.end.since_start()
             };
             Witness {
                 run,
                 host,
                 origin,
-                span: range(span(run)),
-                pauses: run.notes.pauses.iter().copied().map(range).collect(),
+                span: span(run, origin),
+                pauses: run.notes.pauses.iter().map(on_common_clock).collect(),
             }
         };
         let witnesses: Vec<Witness<'a>> = runs.iter().zip(hosts).zip(&skews).map(witness).collect();
@@ -145,7 +146,7 @@ impl<'a> Merged<'a> {
     }
 
     /// Returns the hosts with a recording within `window`.
-    pub(super) fn recorded(&self, window: &Range<u64>) -> Vec<HostId> {
+    pub(super) fn recorded(&self, window: &Range<Time>) -> Vec<HostId> {
         let overlaps = |witness: &Witness<'_>| {
             witness.span.start <= window.end && window.start <= witness.span.end
         };
@@ -155,7 +156,7 @@ impl<'a> Merged<'a> {
     }
 
     /// Returns the host of a peer. The address tells two agents of one name apart.
-    fn peer(&self, (name, addr): &(Name, SocketAddr)) -> Option<HostId> {
+    fn peer(&self, name: &Name, addr: &SocketAddr) -> Option<HostId> {
         let is_it = |witness: &&Witness<'_>| {
             let config = witness.run.node.config();
             config.advertise.socket_addr() == *addr
@@ -169,7 +170,14 @@ impl<'a> Merged<'a> {
 
     fn collect(&mut self) {
         let peers = |witness: &Witness<'_>| {
-            Vec::from_iter(witness.run.notes.peers.iter().map(|peer| self.peer(peer)))
+            Vec::from_iter(
+                witness
+                    .run
+                    .notes
+                    .peers
+                    .iter()
+                    .map(|(name, addr)| self.peer(name, addr)),
+            )
         };
         let peers: Vec<Vec<Option<HostId>>> = self.witnesses.iter().map(peers).collect();
         let mut reads = Reads::default();
@@ -218,7 +226,7 @@ impl<'a> Merged<'a> {
                 };
                 let receiver = self.runs(to).find(is_covered);
                 let arrival = receiver.map_or(Arrival::Unknown, |receiver| {
-                    reads.arrival((witness.host, receiver), at, sent.hash)
+                    reads.arrival(witness.host, receiver, at, sent.hash)
                 });
                 if sent.answered.is_some() && arrival != Arrival::Unknown {
                     *misfits.entry((witness.host, to)).or_default() +=
@@ -276,27 +284,32 @@ impl<'a> Merged<'a> {
 #[derive(Default)]
 struct Reads {
     /// The receiver, the hash and the time.
-    decoded: Vec<(HostId, u64, u64)>,
+    decoded: Vec<(HostId, u64, Time)>,
     /// The receiver, the sender and the time.
-    undecoded: Vec<(HostId, HostId, u64)>,
+    undecoded: Vec<(HostId, HostId, Time)>,
     /// The hashes.
     sent: Vec<u64>,
 }
 
 impl Reads {
-    fn arrival(&self, (from, receiver): (HostId, &Witness<'_>), at: u64, hash: u64) -> Arrival {
+    fn arrival(&self, from: HostId, receiver: &Witness<'_>, at: Time, hash: u64) -> Arrival {
         fn has<T: Ord + Copy>(sorted: &[T], range: Range<T>) -> bool {
             let next = sorted.get(sorted.partition_point(|item| *item < range.start));
             next.is_some_and(|item| *item < range.end)
         }
-        let (to, first) = (receiver.host, at - MARGIN);
+        let to = receiver.host;
+        let first = at.earlier_by(MARGIN);
         let last = receiver.pause_at(at).map_or(at, |pause| pause.end) + TRAVEL_MAX;
         // Bytes that were sent only once count at any time, because the clocks may have drifted.
         let is_unique = self
             .sent
             .get(self.sent.partition_point(|&other| other < hash) + 1)
             != Some(&hash);
-        let times = if is_unique { 0..u64::MAX } else { first..last };
+        let times = if is_unique {
+            Time::ZERO..Time::MAX
+        } else {
+            first..last
+        };
         if has(
             &self.decoded,
             (to, hash, times.start)..(to, hash, times.end),
@@ -312,12 +325,12 @@ impl Reads {
 
 impl Witness<'_> {
     /// Converts a time of the run's own clock.
-    const fn time(&self, at: u64) -> u64 {
-        self.origin.saturating_add(at)
+    fn time(&self, at: Time) -> Time {
+        self.origin + at.since_start()
     }
 
     /// Returns the pause in which a time lies, or whose backlog is read then.
-    pub(super) fn pause_at(&self, at: u64) -> Option<&Range<u64>> {
+    pub(super) fn pause_at(&self, at: Time) -> Option<&Range<Time>> {
         let place = self
             .pauses
             .partition_point(|pause| pause.end + BACKLOG < at);
@@ -328,8 +341,8 @@ impl Witness<'_> {
 /// Returns the items of a sorted list whose time is in a range.
 pub(super) fn within<'t, T>(
     items: &'t [T],
-    range: &Range<u64>,
-    time: impl Fn(&T) -> u64,
+    range: &Range<Time>,
+    time: impl Fn(&T) -> Time,
 ) -> &'t [T] {
     let later = &items[items.partition_point(|item| time(item) < range.start)..];
     &later[..later.partition_point(|item| time(item) < range.end)]
@@ -341,9 +354,10 @@ pub(super) fn median<T: Ord + Copy>(mut values: Vec<T>) -> Option<T> {
     values.get(values.len() / 2).copied()
 }
 
-fn span(run: &Replayed) -> (u64, u64) {
-    run.span
-        .map_or((0, 0), |(first, last)| (first.as_nanos(), last.as_nanos()))
+/// Returns the Unix times of the first and the last input of a run whose clock showed zero at `origin`.
+fn span(run: &Replayed, origin: Time) -> Range<Time> {
+    let InputSpan { first, last } = run.span.unwrap_or_default();
+    origin + first.since_start()..origin + last.since_start()
 }
 
 /// Returns the names of all members, the host of each name, and the host of each run. An agent that
@@ -372,8 +386,7 @@ fn hosts(runs: &[&Replayed]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId
         let (name, addr) = (&run.node.config().name, run.node.config().advertise);
         let is_rival = |earlier: &&Replayed| {
             let config = earlier.node.config();
-            let is_beside = earlier.started.saturating_add(span(earlier).1)
-                > run.started.saturating_add(span(run).0);
+            let is_beside = span(earlier, earlier.started).end > span(run, run.started).start;
             config.name == *name
                 && config.advertise.socket_addr() != addr.socket_addr()
                 && is_beside
@@ -392,7 +405,8 @@ fn hosts(runs: &[&Replayed]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId
 /// Returns the nanoseconds by which the clock of each run is ahead of the median one. Pings and acks
 /// seem to take longer towards a clock that is ahead, and shorter from it.
 fn skews(runs: &[&Replayed]) -> Vec<i64> {
-    let time = |run: &Replayed, at: u64| run.started.saturating_add(at).cast_signed();
+    // Signed nanoseconds, because a packet can seem to arrive before it was sent.
+    let time = |run: &Replayed, at: Time| (run.started + at.since_start()).as_nanos().cast_signed();
     let mut senders = BTreeMap::new();
     for (place, run) in runs.iter().enumerate() {
         for sent in run
@@ -447,7 +461,7 @@ fn skews(runs: &[&Replayed]) -> Vec<i64> {
             )
         };
         let usual = median(skews_from(CLOCK_SET))
-            .or_else(|| median(skews_from(0)))
+            .or_else(|| median(skews_from(Time::ZERO)))
             .unwrap_or(0);
         group
             .into_iter()

@@ -1,11 +1,13 @@
 //! A real incident, from the recordings of one or more agents: its faults, and the lost packet behind
-//! each report. Times are in nanoseconds of Unix time, except in timelines.
+//! each report. Times are in Unix time, except in timelines.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use villein_core::{Command, MemberEventKind};
+use villein_core::time::About;
+use villein_core::{Command, MemberEventKind, Time};
 
 mod page;
 
@@ -31,25 +33,26 @@ use crate::record::timeline::{Entry, Timeline};
 use crate::record::words::{self, counted};
 use crate::report::entry_json;
 use crate::scenario::HostId;
-use crate::units::{Clock, MILLISECOND, SECOND, join};
-use fault::{Fault, FaultKind, OPEN, Outages, about};
+use crate::units::{Clock, SECOND, TimeExt, join};
+use fault::{Fault, FaultKind, OPEN, Outages};
 use merge::{Arrival, Merged, Packet, within};
 
 /// Time that is shown before the first fault, and after the last change.
-const LEAD: u64 = 30 * SECOND;
-const TAIL: u64 = 60 * SECOND;
+const LEAD: Duration = Duration::from_secs(30);
+const TAIL: Duration = Duration::from_secs(60);
 /// Longest time between a ping and a report that it explains, and the shortest.
-const CLUE_AGES: Range<u64> = 100 * MILLISECOND..60 * SECOND;
+const CLUE_AGE_MAX: Duration = Duration::from_secs(60);
+const CLUE_AGE_MIN: Duration = Duration::from_millis(100);
 /// Shortest time without a recording at an end of the incident that is mentioned.
-const UNCOVERED: u64 = 10 * SECOND;
+const UNCOVERED: Duration = Duration::from_secs(10);
 /// Smallest difference between clocks that is mentioned.
-const SKEW_SHOWN: u64 = 500 * MILLISECOND;
+const SKEW_SHOWN: Duration = Duration::from_millis(500);
 
 /// The faults and reports within a time.
 pub struct Incident<'a> {
     merged: Merged<'a>,
     /// The time that is shown. It begins with a whole second.
-    window: Range<u64>,
+    window: Range<Time>,
     /// All faults of the recordings, in the order of their beginnings.
     faults: Vec<Fault>,
     outages: Outages,
@@ -58,11 +61,11 @@ pub struct Incident<'a> {
 
 /// A recorded agent has marked a member as failed.
 struct Report {
-    at: u64,
+    at: Time,
     by: HostId,
     of: HostId,
     /// The time and the text of the last ping that was not answered.
-    packet: Option<(u64, String)>,
+    packet: Option<(Time, String)>,
     /// The place of the fault that explains it.
     fault: Option<usize>,
 }
@@ -92,7 +95,7 @@ impl<'a> Incident<'a> {
             reports: Vec::new(),
             merged,
         };
-        let report = |&(at, by, note): &(u64, HostId, &Note)| match note {
+        let report = |&(at, by, note): &(Time, HostId, &Note)| match note {
             Note::Member(MemberEventKind::Failed, name, _) => {
                 Some(incident.report(at, by, incident.merged.host(name)?))
             }
@@ -106,12 +109,9 @@ impl<'a> Incident<'a> {
     fn narrow(&mut self, from: Option<Moment>, to: Option<Moment>) -> Result<(), String> {
         let all = &self.merged.span;
         let from = from.map(|from| from.near(all));
-        let day = from.map_or_else(
-            || all.clone(),
-            |from| from..from.saturating_add(day::DAY - 1),
-        );
+        let day = from.map_or_else(|| all.clone(), |from| from..(from + day::DAY).previous());
         let to = to.map(|to| to.near(&day));
-        self.window = from.unwrap_or(0).max(all.start)..to.unwrap_or(OPEN).min(all.end);
+        self.window = from.unwrap_or(Time::ZERO).max(all.start)..to.unwrap_or(OPEN).min(all.end);
         if self.window.start > self.window.end {
             return Err(format!(
                 "nothing was recorded between --from and --to: the recordings cover {}",
@@ -129,23 +129,21 @@ impl<'a> Incident<'a> {
         let start = times
             .iter()
             .min()
-            .map_or(start, |first| start.max(first.saturating_sub(LEAD)));
-        let end = times
-            .iter()
-            .max()
-            .map_or(end, |last| end.min(last.saturating_add(TAIL)));
-        self.window = start / SECOND * SECOND..end.max(start);
+            .map_or(start, |first| start.max(first.earlier_by(LEAD)));
+        let end = times.iter().max().map_or(end, |&last| end.min(last + TAIL));
+        let whole_second = Time::ZERO + Duration::from_secs(start.since_start().as_secs());
+        self.window = whole_second..end.max(start);
         Ok(())
     }
 
     /// Finds the packet and the fault behind a report.
-    fn report(&self, at: u64, by: HostId, of: HostId) -> Report {
+    fn report(&self, at: Time, by: HostId, of: HostId) -> Report {
         let packets = self
             .merged
             .packets
             .get(&(by, of))
             .map_or(&[][..], Vec::as_slice);
-        let ages = at.saturating_sub(CLUE_AGES.end)..at.saturating_sub(CLUE_AGES.start);
+        let ages = at.earlier_by(CLUE_AGE_MAX)..at.earlier_by(CLUE_AGE_MIN);
         let is_missed = |ping: &&Packet| {
             ping.kind == PacketKind::Ping && ping.answered.is_none_or(|ack| ack > at)
         };
@@ -153,7 +151,7 @@ impl<'a> Incident<'a> {
             .iter()
             .rfind(is_missed);
         // The member may have restarted just before the report.
-        let lately = [at, at.saturating_sub(SECOND)]
+        let lately = [at, at.earlier_by(SECOND)]
             .into_iter()
             .find_map(|at| self.outages.at(of, at));
         let ping = ping
@@ -164,7 +162,7 @@ impl<'a> Incident<'a> {
             .or_else(|| {
                 self.faults
                     .iter()
-                    .position(|fault| fault.parts((by, of), then))
+                    .position(|fault| fault.separates(by, of, then))
             })
             .or_else(|| self.outages.at(by, then));
         let is_frozen = fault.is_some_and(|fault| self.faults[fault].kind == FaultKind::Frozen);
@@ -199,7 +197,7 @@ impl<'a> Incident<'a> {
     fn reports(&self) -> &[Report] {
         within(
             &self.reports,
-            &(self.window.start..self.window.end.saturating_add(1)),
+            &(self.window.start..self.window.end.next()),
             |report| report.at,
         )
     }
@@ -210,8 +208,8 @@ impl<'a> Incident<'a> {
     }
 
     /// Returns a time since the start of the window, and not after its end.
-    fn relative(&self, at: u64) -> u64 {
-        at.min(self.window.end).saturating_sub(self.window.start)
+    fn relative(&self, at: Time) -> Time {
+        Time::ZERO + at.min(self.window.end).since(self.window.start)
     }
 
     const fn clock(&self) -> Clock {
@@ -240,13 +238,17 @@ impl<'a> Incident<'a> {
                     true => (list(&by), list(&of)),
                     false => (list(&by), "members of the other side".to_owned()),
                 };
-                let after = about(first.at.saturating_sub(fault.span().start));
+                let after = About(first.at.since(fault.span().start));
                 format!("{by} reported {of} as failed, first after {after}.")
             },
         );
         let start = fault.span().start;
-        let began = (start < self.window.start)
-            .then(|| format!(" It began earlier, at {}.", Clock::Wall(0).show(start)));
+        let began = (start < self.window.start).then(|| {
+            format!(
+                " It began earlier, at {}.",
+                Clock::Wall(Time::ZERO).show(start)
+            )
+        });
         format!(
             "{}.{} {effect}",
             fault.text(&self.merged),
@@ -275,7 +277,7 @@ impl<'a> Incident<'a> {
     }
 
     /// Returns the timeline: the faults and their ends, and what the recorded agents logged and did.
-    fn entries(&self) -> Vec<(u64, Entry)> {
+    fn entries(&self) -> Vec<(Time, Entry)> {
         let mut entries = Vec::new();
         for fault in self.faults() {
             let Range { start, end } = fault.span();
@@ -361,7 +363,7 @@ impl<'a> Incident<'a> {
     }
 
     /// Returns the packets that a recorded agent has sent and another one has not received.
-    fn lost(&self) -> Vec<(u64, (HostId, HostId), String)> {
+    fn lost(&self) -> Vec<(Time, (HostId, HostId), String)> {
         let mut lost = Vec::new();
         for (&link, packets) in &self.merged.packets {
             let packets = within(packets, &self.window, |packet| packet.at).iter();
@@ -415,40 +417,43 @@ impl<'a> Incident<'a> {
             let names = self.merged.list(&others);
             format!("There is no recording of {names}. Faults there show only in the pings and connections of the others.")
         }));
-        for &(host, skew) in self
-            .merged
-            .skews
-            .iter()
-            .filter(|(_, skew)| skew.unsigned_abs() >= SKEW_SHOWN)
-        {
+        for &(host, skew) in &self.merged.skews {
+            let size = Duration::from_nanos(skew.unsigned_abs());
+            if size < SKEW_SHOWN {
+                continue;
+            }
             let (name, way) = (
                 self.merged.name(host),
                 if skew > 0 { "ahead" } else { "behind" },
             );
             notes.push(format!(
                 "The clock of {name} was {} {way}. Its times are corrected.",
-                about(skew.unsigned_abs())
+                About(size)
             ));
         }
         for &host in &recorded {
             let spans = self.merged.runs(host).map(|run| &run.span);
-            let first = spans.clone().map(|span| span.start).min().unwrap_or(0);
+            let first = spans
+                .clone()
+                .map(|span| span.start)
+                .min()
+                .unwrap_or_default();
             let last = spans.map(|span| span.end).max().unwrap_or(OPEN);
             let is_late = first > self.window.start + UNCOVERED;
-            let is_early = last.saturating_add(UNCOVERED) < self.window.end
+            let is_early = last + UNCOVERED < self.window.end
                 && self.outages.at(host, last + SECOND).is_none();
-            for (at, edge) in [
-                is_late.then_some((first, "begins")),
-                is_early.then_some((last, "ends")),
-            ]
-            .into_iter()
-            .flatten()
-            {
+            let mut note = |edge, at| {
+                let at = Clock::Wall(Time::ZERO).show(at);
                 notes.push(format!(
-                    "The recording of {} {edge} at {}.",
-                    self.merged.name(host),
-                    Clock::Wall(0).show(at)
+                    "The recording of {} {edge} at {at}.",
+                    self.merged.name(host)
                 ));
+            };
+            if is_late {
+                note("begins", first);
+            }
+            if is_early {
+                note("ends", last);
             }
         }
         if let Some(&(from, to)) = self.merged.strangers.first() {
@@ -482,7 +487,7 @@ impl<'a> Incident<'a> {
     /// queries.
     pub fn text(&self) -> String {
         let mut timeline = Timeline::new();
-        let is_before = |(_, entry): &(u64, Entry)| {
+        let is_before = |(_, entry): &(Time, Entry)| {
             !matches!(
                 entry,
                 Entry::Step { .. } | Entry::Member { clue: Some(_), .. }
@@ -515,13 +520,15 @@ impl<'a> Incident<'a> {
         let names =
             |hosts: &[HostId]| Value::from_iter(hosts.iter().map(|&host| self.merged.name(host)));
         let mut lines = vec![json!({
-            "kind": "incident", "unix_ns": self.window.start, "span_ns": self.relative(OPEN), "members": self.merged.names,
+            "kind": "incident", "unix_ns": self.window.start.as_nanos(),
+            "span_ns": self.relative(OPEN).as_nanos(), "members": self.merged.names,
             "recorded": names(&self.merged.recorded(&self.window)), "notes": self.notes(),
         })];
         lines.extend(self.faults().map(|fault| {
             let Range { start, end } = fault.span();
             json!({
-                "kind": "fault", "t_ns": self.relative(start), "until_ns": (end <= self.window.end).then(|| self.relative(end)),
+                "kind": "fault", "t_ns": self.relative(start).as_nanos(),
+                "until_ns": (end <= self.window.end).then(|| self.relative(end).as_nanos()),
                 "cause": fault.cause(), "members": names(&fault.from), "with": names(&fault.to), "text": self.sentence(fault),
             })
         }));
@@ -533,7 +540,7 @@ impl<'a> Incident<'a> {
             entries.map(|(at, entry)| entry_json(|host| self.merged.name(host), at, &entry)),
         );
         lines.extend(self.lost().into_iter().map(|(at, (from, to), text)| {
-            json!({ "kind": "lost", "t_ns": at, "node": self.merged.name(from), "to": self.merged.name(to), "text": text })
+            json!({ "kind": "lost", "t_ns": at.as_nanos(), "node": self.merged.name(from), "to": self.merged.name(to), "text": text })
         }));
         lines.iter().map(|line| format!("{line}\n")).collect()
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use villein_core::Name;
+use villein_core::{Name, Time};
 use villein_page::{Bar, NODES_MAX, Page, Process, Source};
 
 use super::Incident;
@@ -13,7 +13,7 @@ use crate::record::words::counted;
 use crate::replay::notes::Note;
 use crate::report::html::render;
 use crate::scenario::HostId;
-use crate::units::MILLISECOND;
+use crate::units::TimeExt;
 
 /// Maximum number of lost packets in the timeline, and of bars.
 const LOST_MAX: usize = 20_000;
@@ -29,7 +29,7 @@ impl Incident<'_> {
             let count = self.merged.names.len();
             format!("--report shows up to {NODES_MAX} members; the recordings have {count}")
         })?;
-        let millis = |at| self.relative(at) / MILLISECOND;
+        let millis = |at| self.relative(at).whole_millis();
         let mut findings = Vec::from_iter(
             self.faults()
                 .map(|fault| (millis(fault.span().start), self.sentence(fault))),
@@ -81,7 +81,7 @@ impl Incident<'_> {
         );
         let lost = lost
             .into_iter()
-            .map(|(at, (from, to), text)| (at / MILLISECOND, from, to, text));
+            .map(|(at, (from, to), text)| (at.whole_millis(), from, to, text));
         let [(_, period), recorded] = self.facts();
         let page = Page {
             source: Source::Recordings,
@@ -94,7 +94,7 @@ impl Incident<'_> {
                 ("reports of failures", self.reports().len().to_string()),
             ],
             repeat,
-            wall: Some(self.window.start / MILLISECOND),
+            wall: Some(self.window.start.whole_millis()),
             nodes: self.merged.names.iter().map(String::as_str).collect(),
             findings,
             notes,
@@ -113,14 +113,14 @@ impl Incident<'_> {
         let merged = &self.merged;
         let name = |host| Name::from(merged.name(host));
         let places = merged.hosts().map(|host| (name(host), host)).collect();
-        let mut history = History::of(places, self.relative(u64::MAX))?;
+        let mut history = History::of(places, self.relative(Time::MAX))?;
         // Without a note, the state of the host's process may change. That comes first.
         let edges = |host| {
             let faults = self.outages.of(host).iter().map(|(time, _)| time);
             let times = faults.chain(merged.runs(host).map(|run| &run.span));
             let edges = times
-                .flat_map(|time| [time.start, time.end.saturating_add(1)])
-                .chain([0]);
+                .flat_map(|time| [time.start, time.end.next()])
+                .chain([Time::ZERO]);
             edges.map(move |at| (at, host, None))
         };
         let notes = merged
@@ -129,13 +129,13 @@ impl Incident<'_> {
             .map(|&(at, host, note)| (at, host, Some(note)));
         let mut all = Vec::from_iter(merged.hosts().flat_map(edges).chain(notes));
         all.sort_by_key(|&(at, ..)| at);
-        for &(at, host, note) in within(&all, &(0..self.window.end), |&(at, ..)| at) {
+        for &(at, host, note) in within(&all, &(Time::ZERO..self.window.end), |&(at, ..)| at) {
             let (now, is_shown) = (self.relative(at), at >= self.window.start);
             match note {
                 None => history.process(now, host, &name(host), self.process(host, at)),
-                Some(Note::Belief(of, belief, incarnation)) => {
+                Some(Note::Belief(of, state)) => {
                     if let Some(of) = merged.host(of) {
-                        history.believe(now, host, of.0, (*belief, *incarnation));
+                        history.believe(now, host, of.0, *state);
                     }
                 }
                 Some(Note::Health(score)) => history.health(now, host, *score),
@@ -152,12 +152,12 @@ impl Incident<'_> {
         self.entries()
             .into_iter()
             .for_each(|(at, entry)| history.record(at, entry));
-        history.reach(self.relative(u64::MAX));
+        history.reach(self.relative(Time::MAX));
         Some(history)
     }
 
-    fn process(&self, host: HostId, at: u64) -> Process {
-        let covers = |span: &Range<u64>| span.start <= at && at <= span.end;
+    fn process(&self, host: HostId, at: Time) -> Process {
+        let covers = |span: &Range<Time>| span.start <= at && at <= span.end;
         let is_recorded = self.merged.runs(host).any(|run| covers(&run.span));
         match self
             .outages

@@ -2,26 +2,27 @@
 //! the gaps between a member's signs of life, and in what its address did with pings and connections.
 
 use std::ops::Range;
+use std::time::Duration;
 
-use villein_core::{Command, MemberEventKind, Reason};
+use villein_core::{Command, MemberEventKind, Reason, Time};
 use villein_page::Belief;
 
 use super::fault::{Fault, FaultKind, OPEN};
 use super::merge::{MARGIN, Merged, Packet, within};
 use crate::replay::notes::{Dial, Note, PAUSE_MIN, PacketKind};
 use crate::scenario::HostId;
-use crate::units::SECOND;
+use crate::units::TimeExt;
 
 /// Number of unanswered pings, and the time from the first to the last, that show a lost host. A lossy
 /// link has shorter gaps.
 const SILENT_PINGS: usize = 6;
-const SILENT_TIME: u64 = 4 * SECOND;
+const SILENT_TIME: Duration = Duration::from_secs(4);
 /// Longest time from a leave or a stop until the process ends.
-const ENDING: u64 = 10 * SECOND;
+const ENDING: Duration = Duration::from_secs(10);
 /// Number of unanswered pings in a row that show a filter in front of a member that sends.
 const DEAF_PINGS: usize = 4;
 /// Pauses with less time between them are one fault.
-const PAUSES_APART: u64 = 10 * SECOND;
+const PAUSES_APART: Duration = Duration::from_secs(10);
 
 /// Returns the faults of all hosts. Late answers on the `slow` links are no pauses.
 pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
@@ -35,7 +36,7 @@ pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
         faults.extend(signs.gaps().filter_map(|gap| signs.explain(gap)));
         faults.sort_by_key(|fault| fault.span().start);
         faults.dedup_by(|later, earlier| {
-            let is_close = later.span().start <= earlier.span().end.saturating_add(PAUSES_APART);
+            let is_close = later.span().start <= earlier.span().end + PAUSES_APART;
             let is_one = is_close && [later.kind, earlier.kind] == [FaultKind::Frozen; 2];
             if is_one {
                 earlier.times.append(&mut later.times);
@@ -52,28 +53,28 @@ struct Signs<'m> {
     merged: &'m Merged<'m>,
     host: HostId,
     /// The times at which it ran: its recordings, its packets and its answers over TCP.
-    life: Vec<Range<u64>>,
+    life: Vec<Range<Time>>,
     pings: Vec<Packet>,
-    dials: Vec<(u64, Dial)>,
+    dials: Vec<(Time, Dial)>,
     /// Its announcements of a leave or a stop.
-    endings: Vec<(u64, FaultKind)>,
+    endings: Vec<(Time, FaultKind)>,
     /// `true` if the first recording lists it as a member that runs.
     was_alive: bool,
 }
 
 impl<'m> Signs<'m> {
     fn new(merged: &'m Merged<'m>, slow: &[Fault], host: HostId) -> Self {
-        let (mut pings, mut dials, mut life) = (Vec::new(), Vec::new(), Vec::<Range<u64>>::new());
+        let (mut pings, mut dials, mut life) = (Vec::new(), Vec::new(), Vec::<Range<Time>>::new());
         for other in merged.recorded(&merged.span) {
             let slow = Vec::from_iter(
                 slow.iter()
-                    .filter(|fault| fault.parts((other, host), fault.span().start)),
+                    .filter(|fault| fault.separates(other, host, fault.span().start)),
             );
             let is_telling = |packet: &&Packet| {
                 let waited = |at| merged.runs(other).any(|run| run.pause_at(at).is_some());
                 let is_slow = slow
                     .iter()
-                    .any(|fault| fault.parts((other, host), packet.at));
+                    .any(|fault| fault.separates(other, host, packet.at));
                 packet.kind == PacketKind::Ping && !is_slow && !packet.answered.is_some_and(waited)
             };
             pings.extend(
@@ -96,21 +97,19 @@ impl<'m> Signs<'m> {
         }
         let answered = dials.iter().filter(|(_, dial)| *dial == Dial::Answered);
         // A frozen process answers a connection later, so only one without pings nearby counts.
-        let is_prompt = |at: u64, pings: &[Packet]| {
-            within(pings, &(at.saturating_sub(ENDING)..at + ENDING), |ping| {
-                ping.at
-            })
-            .iter()
-            .all(|ping| !is_late(ping))
+        let is_prompt = |at: Time, pings: &[Packet]| {
+            within(pings, &(at.earlier_by(ENDING)..at + ENDING), |ping| ping.at)
+                .iter()
+                .all(|ping| !is_late(ping))
         };
         pings.sort_by_key(|ping: &Packet| ping.at);
         life.extend(
             answered
                 .filter(|(at, _)| is_prompt(*at, &pings))
-                .map(|&(at, _): &(u64, Dial)| at..at),
+                .map(|&(at, _): &(Time, Dial)| at..at),
         );
         // The last packets of a process arrive after its recording has ended.
-        let is_echo = |at: u64| {
+        let is_echo = |at: Time| {
             merged
                 .runs(host)
                 .any(|run| run.span.start < at + MARGIN && at < run.span.end + MARGIN)
@@ -137,7 +136,9 @@ impl<'m> Signs<'m> {
                 Note::Member(_, name, Some(Reason::Refused)) if is_it(name) => {
                     dials.push((at, Dial::Refused))
                 }
-                Note::Belief(name, Belief::Alive | Belief::Suspect, _) if is_it(name) => {
+                Note::Belief(name, state)
+                    if matches!(state.belief, Belief::Alive | Belief::Suspect) && is_it(name) =>
+                {
                     was_alive |= at < merged.span.start + ENDING;
                 }
                 _ => {}
@@ -155,9 +156,9 @@ impl<'m> Signs<'m> {
         }
     }
 
-    /// Returns the times without a sign of life. The first one begins at 0.
-    fn gaps(&self) -> impl Iterator<Item = Range<u64>> {
-        let mut last = 0;
+    /// Returns the times without a sign of life. The first one begins at time zero.
+    fn gaps(&self) -> impl Iterator<Item = Range<Time>> {
+        let mut last = Time::ZERO;
         let life = self.life.iter().cloned().chain(std::iter::once(OPEN..OPEN));
         life.filter_map(move |time| {
             let gap = last..time.start;
@@ -168,7 +169,7 @@ impl<'m> Signs<'m> {
 
     /// Returns `true` if the member sends right after a gap, or right before a short one, but answers
     /// no pings then. So its process runs, and a filter keeps packets from it.
-    fn is_filtered(&self, gap: &Range<u64>) -> bool {
+    fn is_filtered(&self, gap: &Range<Time>) -> bool {
         let place = |at| self.pings.partition_point(|ping| ping.at < at);
         let is_deaf = |pings: Option<&[Packet; DEAF_PINGS]>| {
             pings.is_some_and(|pings| pings.iter().all(|ping| ping.answered.is_none()))
@@ -178,18 +179,18 @@ impl<'m> Signs<'m> {
             &self.pings[place(gap.end)..],
         );
         is_deaf(after.first_chunk())
-            || (gap.end - gap.start < ENDING && is_deaf(before.last_chunk()))
+            || (gap.end.since(gap.start) < ENDING && is_deaf(before.last_chunk()))
     }
 
     /// Returns the fault in a gap. Most gaps have none: nobody had a reason to talk.
-    fn explain(&self, gap: Range<u64>) -> Option<Fault> {
+    fn explain(&self, gap: Range<Time>) -> Option<Fault> {
         let fault = |kind, from| Fault::of_host(kind, self.host, from..gap.end);
         let runs = self.merged.runs(self.host);
         let is_started = runs
             .clone()
             .any(|run| run.span.start == gap.end && run.run.is_from_start);
-        if gap.start == 0 && (is_started || !self.was_alive) {
-            return Some(fault(FaultKind::Absent, 0));
+        if gap.start == Time::ZERO && (is_started || !self.was_alive) {
+            return Some(fault(FaultKind::Absent, Time::ZERO));
         }
         // A replay that was ended early shows nothing about the end of the process.
         let ended = runs
@@ -218,10 +219,10 @@ impl<'m> Signs<'m> {
                 .clone()
                 .next_back()
                 .is_some_and(|last| last.at >= from + SILENT_TIME);
-        let recent = gap.start.saturating_sub(ENDING)..gap.end;
+        let recent = gap.start.earlier_by(ENDING)..gap.end;
         let ending = within(&self.endings, &recent, |&(at, _)| at).first();
         // A process still talks for a while after it has announced its end.
-        let is_over = gap.end - gap.start > ENDING || is_restarted || refused > 0;
+        let is_over = gap.end.since(gap.start) > ENDING || is_restarted || refused > 0;
         // The strongest evidence comes first: an announcement, a refusal, a late answer, then silence.
         let kind = match ending {
             Some(&(at, kind)) if is_over => {

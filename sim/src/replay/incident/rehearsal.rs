@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
 
 use villein_core::faults::rounded;
 use villein_core::settings::{Tunable, Value};
-use villein_core::{Command, Config, Profile, Wire};
+use villein_core::{Command, Config, Profile, Time, Wire};
 
 use super::fault::{Fault, FaultKind};
 use super::merge::{median, within};
@@ -13,13 +14,13 @@ use super::{Incident, Report, day};
 use crate::play::{Verdict, play_caught};
 use crate::replay::notes::Note;
 use crate::scenario::{HostId, Scenario};
-use crate::units::{Length, MILLISECOND, SECOND, join};
+use crate::units::{Length, MILLISECOND, SECOND, Seconds, TimeExt, join};
 
 /// Time by which a simulated report may come before and after the real ones.
-const EARLY: u64 = 15 * SECOND;
-const LATE: u64 = 20 * SECOND;
+const EARLY: Duration = Duration::from_secs(15);
+const LATE: Duration = Duration::from_secs(20);
 /// Members that start within this time of the beginning are part of the cluster from the beginning.
-const FORMING: u64 = 5 * SECOND;
+const FORMING: Duration = Duration::from_secs(5);
 /// Maximum number of seeds that are tried, and of simulated node-seconds for all of them.
 const SEEDS_MAX: u64 = 20;
 const NODE_SECONDS_MAX: u64 = 2_000_000;
@@ -42,7 +43,7 @@ impl Incident<'_> {
     /// The simulator does not accept the cluster.
     pub fn rehearsal(&self) -> Result<Rehearsal, String> {
         let (expectations, last) = self.expectations();
-        let until = self.relative(u64::MAX).max(last).max(SECOND);
+        let until = self.relative(Time::MAX).max(last).max(Time::ZERO + SECOND);
         let body = [self.cluster(), self.steps(), expectations].concat();
         let text = |seed| {
             let title = quoted(&format!("the incident of {}", day::period(&self.window)));
@@ -55,8 +56,9 @@ impl Incident<'_> {
         };
         let scenario =
             Scenario::parse("the scenario", &text(1)).map_err(|error| error.to_string())?;
-        let tried =
-            (NODE_SECONDS_MAX / (scenario.nodes.len() as u64 * (until / SECOND))).min(SEEDS_MAX);
+        let tried = (NODE_SECONDS_MAX
+            / (scenario.nodes.len() as u64 * until.since_start().as_secs()))
+        .min(SEEDS_MAX);
         let repeats = |&seed: &u64| {
             play_caught(&scenario, seed, false)
                 .is_some_and(|outcome| outcome.verdict == Verdict::AsExpected)
@@ -80,7 +82,7 @@ impl Incident<'_> {
     }
 
     /// Returns the time from which a member runs if it does not at the beginning, which may be never.
-    fn start(&self, host: HostId) -> Option<u64> {
+    fn start(&self, host: HostId) -> Option<Time> {
         let fault = &self.faults[self.outages.at(host, self.window.start)?];
         let is_up = matches!(fault.kind, FaultKind::Frozen | FaultKind::Unreachable);
         Some(fault.span().end).filter(|&end| !is_up && end > self.window.start + FORMING)
@@ -146,12 +148,12 @@ impl Incident<'_> {
     /// Returns half of the median round trip.
     fn delay(&self) -> Length {
         let packets = self.merged.packets.values().flatten();
-        let trips = packets.filter_map(|ping| Some(ping.answered?.saturating_sub(ping.at)));
-        Length((median(trips.collect()).unwrap_or(0) / 2).max(MILLISECOND / 10))
+        let trips = packets.filter_map(|ping| Some(ping.answered?.since(ping.at)));
+        Length((median(trips.collect()).unwrap_or_default() / 2).max(MILLISECOND / 10))
     }
 
     fn steps(&self) -> String {
-        let mut steps: Vec<(u64, String, String)> = Vec::new();
+        let mut steps: Vec<(Time, String, String)> = Vec::new();
         for host in self.merged.hosts() {
             let text = format!("{} started", self.merged.name(host));
             steps.extend(
@@ -185,7 +187,7 @@ impl Incident<'_> {
         }
         steps.retain(|&(at, ..)| at < self.window.end);
         steps.sort_by_key(|&(at, ..)| at);
-        let step = |(at, comment, verb): (u64, String, String)| {
+        let step = |(at, comment, verb): (Time, String, String)| {
             let at = self.relative(at);
             format!(
                 "\n# {}: {comment}\n[[step]]\nat = {}\n{verb}\n",
@@ -272,8 +274,8 @@ impl Incident<'_> {
     }
 
     /// Returns the expectations, and the time of the last one.
-    fn expectations(&self) -> (String, u64) {
-        let (mut text, mut last, mut spared) = (String::new(), 0, Vec::new());
+    fn expectations(&self) -> (String, Time) {
+        let (mut text, mut last, mut spared) = (String::new(), Time::ZERO, Vec::new());
         for member in self.merged.hosts() {
             let reports =
                 Vec::from_iter(self.reports().iter().filter(|report| report.of == member));
@@ -284,7 +286,7 @@ impl Incident<'_> {
             let is_listed =
                 |report: &&&Report| self.start(member).is_none_or(|start| start < report.at);
             let reports = Vec::from_iter(reports.iter().filter(is_listed));
-            for burst in reports.chunk_by(|one, next| next.at - one.at <= EARLY + LATE) {
+            for burst in reports.chunk_by(|one, next| next.at.since(one.at) <= EARLY + LATE) {
                 let (from, by) = (
                     self.relative(burst[0].at),
                     self.relative(burst[burst.len() - 1].at) + LATE,
@@ -296,15 +298,15 @@ impl Incident<'_> {
                     "\n# {}: {} failed\n[[expect]]\nfrom = {}\nby = {}\nat = {}\nevents = {{ kind = \"member-failed\", of = {} }}\n",
                     self.clock().show(from),
                     self.merged.name(member),
-                    time(from.saturating_sub(EARLY)),
+                    time(from.earlier_by(EARLY)),
                     time(by),
                     self.nodes(&reporters),
                     self.nodes(&[member]),
                 );
             }
         }
-        let (recorded, by) = (self.merged.recorded(&self.window), self.relative(u64::MAX));
-        if !spared.is_empty() && !recorded.is_empty() && by >= SECOND {
+        let (recorded, by) = (self.merged.recorded(&self.window), self.relative(Time::MAX));
+        if !spared.is_empty() && !recorded.is_empty() && by.since_start() >= SECOND {
             text += &format!(
                 "\n# No other member was reported.\n[[expect]]\nby = {}\nat = {}\nevents = {{ kind = \"member-failed\", of = {}, count = 0 }}\n",
                 time(by),
@@ -322,7 +324,7 @@ fn changes(config: &Config, usual: impl Fn(&Tunable) -> Value) -> Vec<String> {
         let value = match Some(row.value(&config.swim, &config.serf))
             .filter(|&value| value != usual(row))?
         {
-            Value::Time(length) => format!("\"{}\"", Length(villein_core::time::nanos(length))),
+            Value::Time(length) => format!("\"{}\"", Length(length)),
             Value::Unset => return None,
             value => value.to_string(),
         };
@@ -343,6 +345,6 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-fn time(nanos: u64) -> String {
-    format!("\"{}\"", crate::units::Seconds(nanos))
+fn time(at: Time) -> String {
+    format!("\"{}\"", Seconds::at(at))
 }

@@ -8,20 +8,67 @@ use villein_core::command::Command;
 use villein_page::Bar;
 
 use crate::record::words;
-use crate::scenario::{HostId, LinkRule, Scenario, Verb, across, one_way};
+use crate::scenario::{
+    HostFault, HostId, Lasting, LinkProperty, LinkRule, Route, Scenario, Verb, across, one_way,
+};
+use crate::units::TimeExt;
 
 /// Maximum number of bars and marks.
 const BARS_MAX: usize = 4_000;
+
+/// A row of the time axis.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Host(HostFault),
+    Stall,
+    Cut,
+    Link,
+    Clock,
+    Forged,
+    Dns,
+    Asked,
+    Settings,
+    Members,
+}
+
+impl Lane {
+    /// Returns the name that `charts.js` knows.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Host(HostFault::Down) => "crash",
+            Self::Host(HostFault::Paused) => "pause",
+            Self::Host(HostFault::Unplugged) => "unplug",
+            Self::Host(HostFault::SlowCpu) => "cpu",
+            Self::Host(HostFault::Disk) => "disk",
+            Self::Stall => "stall",
+            Self::Cut => "cut",
+            Self::Link => "link",
+            Self::Clock => "clock",
+            Self::Forged => "forged",
+            Self::Dns => "dns",
+            Self::Asked => "asked",
+            Self::Settings => "settings",
+            Self::Members => "members",
+        }
+    }
+}
+
+/// A fault in progress.
+struct OpenBar {
+    lane: Lane,
+    from: u64,
+    text: String,
+    /// The parts that have not ended.
+    parts: BTreeSet<Part>,
+}
 
 /// A part of a fault that can end separately.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     /// A node, and the index of its activity if that is stalled.
     Node(HostId, Option<usize>),
-    /// The link from one host to another.
-    Link(HostId, HostId),
-    /// A property of the link from one host to another.
-    Property(&'static str, HostId, HostId),
+    Link(Route),
+    Property(LinkProperty, Route),
 }
 
 impl Part {
@@ -50,10 +97,10 @@ pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
     for rule in scenario.link.faulty_rule().iter().chain(&scenario.rules) {
         let text = words::verb(scenario, &Verb::Link(rule.clone()));
         let parts = drawn.parts(rule);
-        drawn.open("link", text, parts);
+        drawn.open(Lane::Link, text, parts);
     }
     for step in &scenario.steps {
-        drawn.now = step.at / 1_000_000;
+        drawn.now = step.at.whole_millis();
         if drawn.now <= end {
             drawn.step(&step.verb);
         }
@@ -73,33 +120,27 @@ struct Drawn<'a> {
     /// Time of the current step, in milliseconds.
     now: u64,
     bars: Vec<Bar>,
-    /// The faults in progress, each with the parts that have not ended.
-    open: Vec<(Bar, BTreeSet<Part>)>,
+    open: Vec<OpenBar>,
 }
 
 impl Drawn<'_> {
     fn step(&mut self, verb: &Verb) {
         let text = words::verb(self.scenario, verb);
-        if let Some((lane, nodes, begins)) = verb.lasting() {
-            // The end of a process also ends what happened to it, and one disk fault the other.
-            self.close(|open, part| {
-                let ends = lane == open && (matches!(lane, "disk" | "cpu") || begins.is_none())
-                    || lane == "crash" && matches!(open, "pause" | "stall");
-                ends && part.is_on(nodes)
-            });
-            if let Some(text) = begins {
-                self.open(lane, text, nodes.iter().map(|&host| Part::Node(host, None)));
-            }
+        if let Some(lasting) = verb.lasting() {
+            self.host_fault(lasting);
         }
-        let link = |(from, to)| Part::Link(from, to);
         match verb {
-            Verb::Cut { groups, .. } => self.open("cut", text, across(groups).map(link)),
-            Verb::CutOneWay { from, to } => self.open("cut", text, one_way(from, to).map(link)),
-            Verb::Heal(None) => self.close(|lane, _| lane == "cut"),
-            Verb::Heal(Some(groups)) => self.end(across(groups).map(link)),
+            Verb::Cut { groups, .. } => self.open(Lane::Cut, text, across(groups).map(Part::Link)),
+            Verb::CutOneWay { from, to } => {
+                self.open(Lane::Cut, text, one_way(from, to).map(Part::Link))
+            }
+            Verb::Heal(None) => self.close(|lane, _| lane == Lane::Cut),
+            Verb::Heal(Some(groups)) => self.end(across(groups).map(Part::Link)),
             Verb::Restart { nodes, disk, .. } => {
-                self.close(|lane, part| lane == "disk" && !disk && part.is_on(nodes));
-                self.mark("crash", text);
+                self.close(|lane, part| {
+                    lane == Lane::Host(HostFault::Disk) && !disk && part.is_on(nodes)
+                });
+                self.mark(Lane::Host(HostFault::Down), text);
             }
             Verb::Crash { .. }
             | Verb::Pause(_)
@@ -108,25 +149,49 @@ impl Drawn<'_> {
             | Verb::Plug(_)
             | Verb::Cpu { .. }
             | Verb::Disk { .. } => {}
-            Verb::Clock { .. } | Verb::WallClock { .. } => self.mark("clock", text),
-            Verb::Forge { .. } => self.mark("forged", text),
+            Verb::Clock { .. } | Verb::WallClock { .. } => self.mark(Lane::Clock, text),
+            Verb::Forge { .. } => self.mark(Lane::Forged, text),
             Verb::Stall { nodes, activities } => {
                 let text = format!("stall ({})", words::activity_names(activities));
-                self.open("stall", text, stalls(nodes, activities));
+                self.open(Lane::Stall, text, stalls(nodes, activities));
             }
             Verb::Unstall { nodes, activities } => self.end(stalls(nodes, activities)),
             Verb::Link(rule) => self.link(rule, text),
-            Verb::Rolling(_) => self.mark("crash", text),
-            Verb::Dns(_) => self.mark("dns", text),
-            Verb::Event { .. } | Verb::Run { .. } => self.mark("asked", text),
-            Verb::Key { .. } => self.mark("settings", text),
-            Verb::Leave { .. } => self.mark("members", text),
+            Verb::Rolling(_) => self.mark(Lane::Host(HostFault::Down), text),
+            Verb::Dns(_) => self.mark(Lane::Dns, text),
+            Verb::Event { .. } | Verb::Run { .. } => self.mark(Lane::Asked, text),
+            Verb::Key { .. } => self.mark(Lane::Settings, text),
+            Verb::Leave { .. } => self.mark(Lane::Members, text),
             Verb::Command { command, .. } => match command {
                 Command::Stop => {}
-                Command::Query(_) => self.mark("asked", text),
-                Command::SetTags { .. } => self.mark("settings", text),
-                _ => self.mark("members", text),
+                Command::Query(_) => self.mark(Lane::Asked, text),
+                Command::SetTags { .. } => self.mark(Lane::Settings, text),
+                _ => self.mark(Lane::Members, text),
             },
+        }
+    }
+
+    /// Draws the beginning or the end of a fault of hosts.
+    fn host_fault(
+        &mut self,
+        Lasting {
+            fault,
+            nodes,
+            begins,
+        }: Lasting<'_>,
+    ) {
+        // A new fault of a disk or a processor replaces the old one.
+        let ends_own = begins.is_none() || matches!(fault, HostFault::Disk | HostFault::SlowCpu);
+        let ends = |lane| match lane {
+            Lane::Host(open) if open == fault => ends_own,
+            // The end of a process also ends what happened to it.
+            Lane::Host(HostFault::Paused) | Lane::Stall => fault == HostFault::Down,
+            _ => false,
+        };
+        self.close(|lane, part| ends(lane) && part.is_on(nodes));
+        if let Some(text) = begins {
+            let parts = nodes.iter().map(|&host| Part::Node(host, None));
+            self.open(Lane::Host(fault), text, parts);
         }
     }
 
@@ -134,53 +199,53 @@ impl Drawn<'_> {
     /// its links. A rule that only restores the links of the start is a mark.
     fn link(&mut self, rule: &LinkRule, text: String) {
         self.end(self.parts(rule));
-        let differs = |(from, to): (HostId, HostId)| {
+        let differs = |route| {
             let mut first = self.scenario.link;
-            let rules = self.scenario.rules.iter();
-            rules
-                .filter(|rule| rule.covers(from, to))
-                .for_each(|rule| rule.apply(&mut first));
+            for rule in &self.scenario.rules {
+                if rule.covers(route) {
+                    rule.apply(&mut first);
+                }
+            }
             let mut now = first;
             rule.apply(&mut now);
             now != first
         };
         if self.links(rule).any(differs) {
-            self.open("link", text, self.parts(rule));
+            self.open(Lane::Link, text, self.parts(rule));
         } else {
-            self.mark("link", text);
+            self.mark(Lane::Link, text);
         }
     }
 
-    fn links(&self, rule: &LinkRule) -> impl Iterator<Item = (HostId, HostId)> {
-        one_way(&self.samples, &self.samples).filter(|&(from, to)| rule.covers(from, to))
+    fn links(&self, rule: &LinkRule) -> impl Iterator<Item = Route> {
+        one_way(&self.samples, &self.samples).filter(|&route| rule.covers(route))
     }
 
     /// Returns each property that a rule sets, on each of its links.
     fn parts(&self, rule: &LinkRule) -> Vec<Part> {
-        let parts = |(from, to)| {
+        let parts = |route| {
             rule.properties()
-                .map(move |name| Part::Property(name, from, to))
+                .map(move |property| Part::Property(property, route))
         };
         self.links(rule).flat_map(parts).collect()
     }
 
-    /// Returns a bar that begins now and has no end.
-    const fn bar(&self, lane: &'static str, text: String) -> Bar {
-        Bar {
-            lane,
+    fn mark(&mut self, lane: Lane, text: String) {
+        self.bars.push(Bar {
+            lane: lane.name(),
             from: self.now,
             until: None,
             text,
-        }
+        });
     }
 
-    fn mark(&mut self, lane: &'static str, text: String) {
-        self.bars.push(self.bar(lane, text));
-    }
-
-    fn open(&mut self, lane: &'static str, text: String, all: impl IntoIterator<Item = Part>) {
-        let parts = BTreeSet::from_iter(all);
-        self.open.push((self.bar(lane, text), parts));
+    fn open(&mut self, lane: Lane, text: String, parts: impl IntoIterator<Item = Part>) {
+        self.open.push(OpenBar {
+            lane,
+            from: self.now,
+            text,
+            parts: BTreeSet::from_iter(parts),
+        });
     }
 
     /// Ends exactly these parts.
@@ -191,23 +256,27 @@ impl Drawn<'_> {
 
     /// Ends the parts that match, given their lane. Nodes that end now get a bar of their own,
     /// which names them. Any other bar is drawn when no part is left.
-    fn close(&mut self, ends: impl Fn(&str, Part) -> bool) {
-        for (bar, parts) in &mut self.open {
-            let ended: Vec<_> = parts.extract_if(.., |part| ends(bar.lane, *part)).collect();
+    fn close(&mut self, ends: impl Fn(Lane, Part) -> bool) {
+        for bar in &mut self.open {
+            let ended: Vec<_> = bar
+                .parts
+                .extract_if(.., |part| ends(bar.lane, *part))
+                .collect();
             let mut hosts: Vec<HostId> = ended.iter().filter_map(|part| part.node()).collect();
             hosts.dedup();
             let text = match hosts[..] {
-                [] if ended.is_empty() || !parts.is_empty() => continue,
+                [] if ended.is_empty() || !bar.parts.is_empty() => continue,
                 [] => bar.text.clone(),
                 _ => format!("{} {}", bar.text, words::hosts(self.scenario, &hosts)),
             };
             self.bars.push(Bar {
+                lane: bar.lane.name(),
+                from: bar.from,
                 until: Some(self.now),
                 text,
-                ..*bar
             });
         }
-        self.open.retain(|(_, parts)| !parts.is_empty());
+        self.open.retain(|bar| !bar.parts.is_empty());
     }
 }
 

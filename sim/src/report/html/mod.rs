@@ -1,9 +1,11 @@
 //! Fills the page of `villein-page` with a run. Its bytes depend only on the scenario and the seed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use villein_core::Command;
+use villein_core::time::nanos;
+use villein_core::{Command, Time};
 use villein_page::Page;
 
 use crate::play::{Outcome, Verdict};
@@ -11,8 +13,8 @@ use crate::record::history::History;
 use crate::record::timeline::{Entry, What};
 use crate::record::words;
 use crate::report;
-use crate::scenario::{Counted, Expectation, HostId, Scenario, Verb};
-use crate::units::{MILLISECOND, Seconds};
+use crate::scenario::{Counted, Expectation, HostId, Scenario, Verb, Warning};
+use crate::units::{MILLISECOND, Seconds, TimeExt};
 
 mod bars;
 
@@ -34,14 +36,14 @@ pub fn page(scenario: &Scenario, seed: u64, history: &History, ending: Ending<'_
 pub(crate) fn render<'a>(mut page: Page<'a, HostId>, history: &'a History) -> String {
     page.notes.extend(notes(history));
     for (at, host, of, clue) in &history.clues {
-        let fault = (clue.since / MILLISECOND, clue.fault.as_str());
+        let fault = (clue.since.whole_millis(), clue.fault.as_str());
         let place = page.blamed.iter().rposition(|known| *known == fault);
         let place = place.unwrap_or_else(|| {
             page.blamed.push(fault);
             page.blamed.len() - 1
         });
         page.clues
-            .push((*at, *host, *of, clue.at / MILLISECOND, &clue.packet, place));
+            .push((*at, *host, *of, clue.at.whole_millis(), &clue.packet, place));
     }
     let page = Page {
         entries: entries(&page.nodes, history),
@@ -56,20 +58,29 @@ pub(crate) fn render<'a>(mut page: Page<'a, HostId>, history: &'a History) -> St
     page.html()
 }
 
+/// Returns the parts of the page that do not come from the history. `end` is in milliseconds, as all
+/// times of a page are.
 fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -> Page<'a, HostId> {
     let (bars, left_out) = bars::bars(scenario, end);
-    let mut notes =
-        Vec::from_iter((left_out > 0).then(|| format!("{left_out} steps are not shown")));
-    let (outcome, mut findings) = match ending {
-        Ending::Played(outcome) => (Some(outcome), report::findings(scenario, outcome)),
-        Ending::Panicked(words) => {
-            let finding = format!("the core panicked: {words}");
-            (None, vec![(end * MILLISECOND, finding)])
+    let mut notes = Vec::new();
+    if left_out > 0 {
+        notes.push(format!("{left_out} steps are not shown"));
+    }
+    let mut findings = Vec::new();
+    let outcome = match ending {
+        Ending::Played(outcome) => {
+            for finding in report::findings(scenario, outcome) {
+                findings.push((finding.at.whole_millis(), finding.text));
+            }
+            notes.extend(outcome.warnings.iter().map(Warning::to_string));
+            Some(outcome)
+        }
+        Ending::Panicked(message) => {
+            findings.push((end, format!("the core panicked: {message}")));
+            None
         }
     };
-    findings.iter_mut().for_each(|(at, _)| *at /= MILLISECOND);
     findings.sort_by_key(|(at, _)| *at);
-    notes.extend(outcome.iter().flat_map(|outcome| outcome.warnings.clone()));
     let ok = outcome.is_some_and(|outcome| outcome.verdict == Verdict::AsExpected);
     let verdict = outcome.map_or_else(|| "the core panicked".to_owned(), report::reason);
     let digest = outcome.map_or_else(|| "none".to_owned(), |outcome| outcome.digest.to_string());
@@ -85,7 +96,7 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
             ("verdict", verdict),
             ("seed", seed.to_string()),
             ("run", report::options(scenario)),
-            ("simulated", Seconds(end * MILLISECOND).to_string()),
+            ("simulated", Seconds(Duration::from_millis(end)).to_string()),
             ("digest", digest),
         ],
         repeat: report::repeat(scenario, seed),
@@ -95,7 +106,7 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
         counters,
         opens_at: outcome
             .and_then(|outcome| opening(scenario, outcome))
-            .map(|at| at.div_ceil(MILLISECOND)),
+            .map(|at| at.as_nanos().div_ceil(nanos(MILLISECOND))),
         bars,
         ..Page::default()
     }
@@ -103,7 +114,7 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
 
 /// Returns the time to show first if the first failure is a missing reply, response or event: that of
 /// the closest reply, or of the last event or query. By the deadline, the cluster has often recovered.
-fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<u64> {
+fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<Time> {
     let unmet = outcome.unmet.first().filter(|unmet| unmet.missing)?;
     let Expectation::Count { what, .. } = &scenario.expects[unmet.index].what else {
         return None;
@@ -119,7 +130,7 @@ fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<u64> {
         .steps
         .iter()
         .rfind(|step| step.at < unmet.at && sends(&step.verb));
-    let replied = unmet.closest_reply.as_ref().map(|(at, _)| *at);
+    let replied = unmet.closest_reply.as_ref().map(|reply| reply.at);
     replied.or_else(|| Some(sent?.at))
 }
 
@@ -165,8 +176,8 @@ fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<Hos
             members.insert(place.label.as_str(), name.as_str());
         }
     }
-    let entries = history.timeline.told().map(|told| {
-        let (kind, what) = match told.what {
+    let entries = history.timeline.groups().map(|group| {
+        let (kind, what) = match group.what {
             What::Single(kind, text) => (kind, text.into()),
             What::Shared(None, texts) => ("heard", texts.join(", ").into()),
             What::Shared(Some(kind), labels) => {
@@ -182,7 +193,7 @@ fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<Hos
                 }
             }
         };
-        (told.until / 1_000_000, kind, told.hosts, what)
+        (group.until.whole_millis(), kind, group.hosts, what)
     });
     entries.collect()
 }
@@ -200,7 +211,7 @@ mod tests {
     fn the_page_of_a_panic_has_what_is_known() {
         let scenario = scenario();
         let mut history = History::new(&scenario).expect("few nodes");
-        history.reach(4_000_000_000);
+        history.reach(Time::from_millis(4_000));
         let page = page(
             &scenario,
             7,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use toml::de::DeTable;
+use villein_core::Time;
 use villein_core::config::{Profile, RetryJoin, SerfConfig, SnapshotConfig, SwimConfig, Wire};
 use villein_core::log::Level;
 use villein_core::types::Tags;
@@ -19,7 +20,7 @@ use crate::scenario::{
     HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Start, Stateful, addr,
     host_at,
 };
-use crate::units::{Delay, SECOND, nanos};
+use crate::units::{Delay, SECOND, time};
 
 /// The gossip encodings by name.
 pub(super) const WIRES: [(&str, Wire); 3] = [
@@ -47,7 +48,7 @@ pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Sc
         && !settings.is_empty()
         && scenario(file, text, &[]).is_ok()
     {
-        error.problem += &format!(" (with {})", settings.join(" "));
+        error.problem = format!("{} (with {})", error.problem, settings.join(" ")).into();
     }
     parsed
 }
@@ -91,7 +92,7 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
         title: run.text("title")?.unwrap_or_default(),
         seed: run.number("seed", 0, i64::MAX)?.unwrap_or(1),
         plays: run.number("plays", 1, 2)?.unwrap_or(2),
-        until: run.need("until")?.parsed(nanos)?,
+        until: run.need("until")?.parsed(time)?,
         logs: run.read("logs", |value| logs(&value))?.flatten(),
         shown: None,
         flags: Vec::new(),
@@ -297,7 +298,7 @@ fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
     let usual = Nat {
         gateway,
         forward: false,
-        timeout: Stateful::USUAL.0,
+        timeout: Stateful::USUAL_TIMEOUT,
     };
     if !value.is_table() {
         return Ok(value.flag()?.then_some(usual));
@@ -306,7 +307,7 @@ fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
         Ok(Some(Nat {
             gateway,
             forward: table.flag("forward", usual.forward)?,
-            timeout: table.time("timeout")?.unwrap_or(usual.timeout),
+            timeout: table.duration("timeout")?.unwrap_or(usual.timeout),
         }))
     })
 }
@@ -315,7 +316,7 @@ fn retry_join(value: &Value<'_>, names: &Names<'_>) -> Parsed<RetryJoin> {
     value.whole(|table| {
         Ok(RetryJoin {
             targets: names.targets(&table.need("targets")?)?,
-            interval: Duration::from_nanos(table.time("interval")?.unwrap_or(30 * SECOND)),
+            interval: table.duration("interval")?.unwrap_or(30 * SECOND),
             max: table.number("max", 0, u32::MAX.into())?.unwrap_or(0),
             replay: table.flag("replay", false)?,
         })
@@ -339,23 +340,23 @@ fn files(table: &Table<'_>, serf: &mut SerfConfig) -> Parsed<()> {
 
 /// Parses the answer to a query: a payload, or a table with the payload and the handler's delay.
 fn answer(value: &Value<'_>) -> Parsed<HandlerAnswer> {
-    let (after, payload, exit, restart) = match value.text() {
-        Ok(payload) => (None, payload, None, None),
-        Err(_) => value.whole(|table| {
-            let after = table.read("after", |value| value.parsed(Delay::read))?;
-            Ok((
-                after,
-                table.need("payload")?.text()?,
-                table.number("exit", 0, 255)?,
-                table.read("restart", |value| value.parsed(Delay::read))?,
-            ))
-        })?,
-    };
-    Ok(HandlerAnswer {
-        payload: payload.to_owned(),
-        exit: exit.unwrap_or(0),
-        restart,
-        after: after.unwrap_or(Delay::Uniform(1_000_000, 5_000_000)),
+    let usual_delay = Delay::Uniform(Duration::from_millis(1), Duration::from_millis(5));
+    if let Ok(payload) = value.text() {
+        return Ok(HandlerAnswer {
+            payload: payload.to_owned(),
+            after: usual_delay,
+            exit: 0,
+            restart: None,
+        });
+    }
+    value.whole(|table| {
+        let delay = |key| table.read(key, |value| value.parsed(Delay::read));
+        Ok(HandlerAnswer {
+            after: delay("after")?.unwrap_or(usual_delay),
+            payload: table.need("payload")?.text()?.to_owned(),
+            exit: table.number("exit", 0, 255)?.unwrap_or(0),
+            restart: delay("restart")?,
+        })
     })
 }
 
@@ -369,7 +370,7 @@ pub(super) fn tags(value: &Value<'_>) -> Parsed<Tags> {
 
 /// Validates each node's configuration with the core before anything runs.
 fn check(cluster: &Table<'_>, scenario: &Scenario) -> Parsed<()> {
-    if scenario.until == 0 {
+    if scenario.until == Time::ZERO {
         return Err(cluster.error("[run] until must be later than 0s"));
     }
     for host in scenario.hosts() {

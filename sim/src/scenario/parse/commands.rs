@@ -1,7 +1,5 @@
 //! Parses steps that run operator commands: user events, queries, runs, tags, keys and force-leave.
 
-use std::time::Duration;
-
 use villein_core::command::{Command, Question};
 use villein_core::types::Name;
 use villein_core::wire::Filter;
@@ -56,7 +54,7 @@ pub(super) fn query(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
             pattern: pattern.into(),
         }));
     }
-    let timeout = table.time("timeout")?;
+    let timeout = table.duration("timeout")?;
     let relay_factor = table.number("relay_factor", 0, 255)?.unwrap_or(0);
     let question = Question {
         name: table.need("name")?.text()?.as_bytes().into(),
@@ -64,7 +62,7 @@ pub(super) fn query(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
         filters,
         ack: table.flag("ack", true)?,
         relay_factor,
-        timeout: timeout.map(Duration::from_nanos),
+        timeout,
     };
     let command = Command::Query(Box::new(question));
     Ok(Verb::order(names.nodes(table)?, command))
@@ -94,11 +92,9 @@ pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     );
     run.batch = table.read("batch", amount)?;
     run.max_errors = table.read("max_errors", amount)?.unwrap_or(run.max_errors);
-    run.timeout = table
-        .time("timeout")?
-        .map_or(run.timeout, Duration::from_nanos);
-    run.pause = Duration::from_nanos(table.time("pause")?.unwrap_or(0));
-    run.wait_for_restart = table.time("wait_for_restart")?.map(Duration::from_nanos);
+    run.timeout = table.duration("timeout")?.unwrap_or(run.timeout);
+    run.pause = table.duration("pause")?.unwrap_or_default();
+    run.wait_for_restart = table.duration("wait_for_restart")?;
     run.check()
         .map_err(|error| table.error(format!("run: {error}")))?;
     let (nodes, run) = (names.nodes(table)?, Box::new(run));

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::event::{MemberEventKind, Status};
 
 use super::Names;
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value, hint};
-use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, Step, Verb};
-use crate::units::{Seconds, nanos};
+use crate::scenario::{
+    Counted, Expect, Expectation, FORGED_NAME, HostId, Scenario, Standing, Step, Verb,
+};
+use crate::units::{Seconds, TimeExt, duration};
 
 const KINDS: [&str; 14] = [
     "sees",
@@ -65,14 +67,15 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
         let table = item.table()?.named("[[expect]]");
         let by = table.time("by")?.unwrap_or(until);
         let begin = table.time("from")?;
-        let from = begin.unwrap_or(0);
+        let from = begin.unwrap_or(Time::ZERO);
         for (key, time, limit, end) in [
             ("by", by, "until", until),
             ("from", from, "until", until),
             ("from", from, "by", by),
         ] {
             if time > end {
-                let (time, end) = (Duration::from_nanos(time), Duration::from_nanos(end));
+                let time = time.since_start();
+                let end = end.since_start();
                 return Err(table.error(format!(
                     "{key} = \"{time:?}\" is later than {limit} = \"{end:?}\""
                 )));
@@ -95,7 +98,7 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
             )));
         }
         if !AT_ONCE.contains(&kind) && from == by {
-            let at = Seconds(by);
+            let at = Seconds::at(by);
             return Err(value.error(format!("the window from {at} to {at} is empty")));
         }
         if ["converged", "shutdown", "delivered"].contains(&kind) && at.is_some() {
@@ -131,7 +134,7 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
 /// Parses `at`, which is easily confused with the time of a step.
 fn checked_nodes(value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<HostId>> {
     names.list(value, "at").map_err(|error| match value.text() {
-        Ok(time) if nanos(time).is_ok() => value.error(format!(
+        Ok(time) if duration(time).is_ok() => value.error(format!(
             "in [[expect]], \"at\" selects nodes; for a time, write by = \"{time}\""
         )),
         _ => error,
@@ -153,7 +156,7 @@ fn can_be_sent(query: bool, excluded: &str, value: &Value<'_>, steps: &[Step]) -
                 }
                 known.insert(name.clone());
             }
-            Verb::Forge { .. } => _ = known.insert("forged".to_owned()),
+            Verb::Forge { .. } => _ = known.insert(FORGED_NAME.to_owned()),
             _ => {}
         }
     }

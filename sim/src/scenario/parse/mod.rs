@@ -19,7 +19,7 @@ mod steps;
 mod tunables;
 
 pub(super) use cluster::scenario;
-pub use read::ScenarioError;
+pub use read::{Problem, ScenarioError};
 pub use settings::effective;
 pub(crate) use settings::{key_and_value, settings};
 pub(crate) use steps::ACTIVITIES;
@@ -43,27 +43,26 @@ pub(super) fn selected(
         .map(|word| Names(nodes).some(word, &value, "--node"));
     let hosts: Vec<_> = hosts
         .collect::<Parsed<_>>()
-        .map_err(|error| error.problem)?;
+        .map_err(|error| error.problem.to_string())?;
     Ok((!hosts.is_empty()).then(|| hosts.concat()))
 }
 
-/// Returns `true` if a word is a numbered range, such as `web1..web3`, `web1..3` or `web[1-3]`.
-fn is_range(word: &str) -> bool {
+/// Returns the names of a numbered range, such as `web1..web3`, `web1..3` or `web[1-3]`. Returns
+/// `None` for any other word.
+fn numbered_range(word: &str) -> Result<Option<Vec<String>>, String> {
     match ranges::expand(word.as_bytes(), NODES_MAX as usize) {
-        Ok(names) => names != [word.as_bytes()] && !word.contains('\\'),
-        Err(error) => error == RangeError::TooMany,
+        Ok(names) if names != [word.as_bytes()] && !word.contains('\\') => {
+            let text = |name: &Vec<u8>| String::from_utf8_lossy(name).into_owned();
+            Ok(Some(names.iter().map(text).collect()))
+        }
+        Err(RangeError::TooMany) => Err(format!("a cluster can have at most {NODES_MAX} nodes")),
+        Ok(_) | Err(_) => Ok(None),
     }
 }
 
 /// Returns the names of a numbered range. Any other word is one name.
 pub(crate) fn expand(word: &str) -> Result<Vec<String>, String> {
-    if !is_range(word) {
-        return Ok(vec![word.to_owned()]);
-    }
-    let names = ranges::expand(word.as_bytes(), NODES_MAX as usize)
-        .map_err(|_| format!("a cluster can have at most {NODES_MAX} nodes"))?;
-    let text = |name: &Vec<u8>| String::from_utf8_lossy(name).into_owned();
-    Ok(names.iter().map(text).collect())
+    Ok(numbered_range(word)?.unwrap_or_else(|| vec![word.to_owned()]))
 }
 
 /// The nodes of the cluster, for looking up names.
@@ -97,12 +96,14 @@ impl Names<'_> {
         }
         let ends = word.split_once("..");
         let are_nodes = |(first, last)| self.find(first).is_some() && self.find(last).is_some();
-        if !ends.is_some_and(are_nodes) && is_range(word) {
-            let names = expand(word).map_err(|problem| value.error(problem))?;
+        if !ends.is_some_and(are_nodes)
+            && let Some(names) = numbered_range(word).map_err(|problem| value.error(problem))?
+        {
             return names.iter().map(|name| one(name)).collect();
         }
         let (first, last) = ends.unwrap_or((word, word));
-        let (first, last) = (one(first)?, one(last)?);
+        let first = one(first)?;
+        let last = one(last)?;
         if first > last {
             return Err(value.error(format!(
                 "invalid range \"{word}\" in {place}: the first node comes after the last one"
@@ -138,7 +139,7 @@ impl Names<'_> {
     fn targets(&self, value: &Value<'_>) -> Parsed<Vec<JoinTarget>> {
         let targets = value.texts(|text, item| {
             let hosts = match self.some(text, item, "targets") {
-                Err(_) if text.contains(['.', ':']) && !is_range(text) => {
+                Err(_) if text.contains(['.', ':']) && numbered_range(text) == Ok(None) => {
                     return Ok(vec![JoinTarget::from(text)]);
                 }
                 hosts => hosts?,

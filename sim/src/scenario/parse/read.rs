@@ -5,11 +5,13 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
+use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
+use villein_core::Time;
 
 use crate::scenario::line_at;
-use crate::units::nanos;
+use crate::units;
 
 /// A part of a scenario, or the reason why it is invalid.
 pub(crate) type Parsed<T> = Result<T, ScenarioError>;
@@ -22,7 +24,40 @@ pub struct ScenarioError {
     /// Line number, starting with 1. 0 if the file could not be read.
     pub line: usize,
     /// The problem and what would be valid.
-    pub problem: String,
+    pub problem: Problem,
+}
+
+/// The problem of a [`ScenarioError`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Problem {
+    /// A table has a key that it does not take.
+    UnknownKey {
+        /// The key.
+        key: String,
+        /// The table, as errors call it.
+        table: String,
+        /// What may have been meant, beginning with its punctuation.
+        hint: String,
+    },
+    /// Any other problem. These are only printed.
+    Other(String),
+}
+
+impl<T: Into<String>> From<T> for Problem {
+    fn from(text: T) -> Self {
+        Self::Other(text.into())
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UnknownKey { key, table, hint } => {
+                write!(f, "unknown key \"{key}\" in {table}{hint}")
+            }
+            Self::Other(text) => f.write_str(text),
+        }
+    }
 }
 
 impl fmt::Display for ScenarioError {
@@ -45,7 +80,7 @@ impl Source<'_> {
         line_at(self.text.as_bytes(), span.start)
     }
 
-    pub(crate) fn error(&self, span: &Range<usize>, problem: impl Into<String>) -> ScenarioError {
+    pub(crate) fn error(&self, span: &Range<usize>, problem: impl Into<Problem>) -> ScenarioError {
         ScenarioError {
             file: self.file.to_owned(),
             line: self.line(span),
@@ -128,9 +163,14 @@ impl<'a> Table<'a> {
         self.read(key, |value| value.text().map(str::to_owned))
     }
 
-    /// Returns the time of `key` in nanoseconds, if there is one.
-    pub(crate) fn time(&self, key: &'static str) -> Parsed<Option<u64>> {
-        self.read(key, |value| value.parsed(nanos))
+    /// Returns the time of `key`, if there is one.
+    pub(crate) fn time(&self, key: &'static str) -> Parsed<Option<Time>> {
+        self.read(key, |value| value.parsed(units::time))
+    }
+
+    /// Returns the duration of `key`, if there is one.
+    pub(crate) fn duration(&self, key: &'static str) -> Parsed<Option<Duration>> {
+        self.read(key, |value| value.parsed(units::duration))
     }
 
     /// Returns the number of `key`, if there is one.
@@ -167,10 +207,11 @@ impl<'a> Table<'a> {
         self.take(key).ok_or_else(|| {
             let mut entries = self.entries().into_iter();
             match entries.find(|(name, _)| name.eq_ignore_ascii_case(key)) {
-                Some((name, value)) => value.error(format!(
-                    "unknown key \"{name}\" in {}; did you mean \"{key}\"?",
-                    self.what
-                )),
+                Some((name, value)) => value.error(Problem::UnknownKey {
+                    key: name,
+                    table: self.what.clone(),
+                    hint: format!("; did you mean \"{key}\"?"),
+                }),
                 None => self.error(format!("{} needs the key \"{key}\"", self.what)),
             }
         })
@@ -184,7 +225,7 @@ impl<'a> Table<'a> {
         entries
     }
 
-    pub(crate) fn error(&self, problem: impl Into<String>) -> ScenarioError {
+    pub(crate) fn error(&self, problem: impl Into<Problem>) -> ScenarioError {
         self.source.error(&self.span, problem)
     }
 
@@ -193,8 +234,11 @@ impl<'a> Table<'a> {
         let asked = self.asked.borrow();
         for (name, value) in self.entries() {
             if !asked.contains(name.as_str()) {
-                let (table, hint) = (&self.what, hint(&name, asked.iter().copied()));
-                return Err(value.error(format!("unknown key \"{name}\" in {table}{hint}")));
+                return Err(value.error(Problem::UnknownKey {
+                    hint: hint(&name, asked.iter().copied()),
+                    key: name,
+                    table: self.what.clone(),
+                }));
             }
         }
         Ok(())
@@ -213,7 +257,7 @@ impl<'a> Table<'a> {
 }
 
 impl<'a> Value<'a> {
-    pub(crate) fn error(&self, problem: impl Into<String>) -> ScenarioError {
+    pub(crate) fn error(&self, problem: impl Into<Problem>) -> ScenarioError {
         self.source.error(&self.span, problem)
     }
 

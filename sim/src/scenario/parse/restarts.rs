@@ -4,7 +4,7 @@ use villein_core::command::Command;
 
 use super::read::{Parsed, Table};
 use super::{Names, cluster};
-use crate::scenario::{HostId, Like, Rolling, Verb};
+use crate::scenario::{HostId, Like, Rolling, Turn, Verb};
 use crate::units::SECOND;
 
 /// Makes the step that ends the processes of some nodes.
@@ -55,12 +55,15 @@ pub(super) fn rolling(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) 
     })?;
     let turn = |(&old, &new): (&HostId, &HostId)| {
         let start = start(vec![new], (new != old).then_some(old), table, names)?;
-        Ok([end(vec![old]), start])
+        Ok(Turn {
+            end: end(vec![old]),
+            start,
+        })
     };
     let turns = nodes.iter().zip(onto.as_ref().unwrap_or(&nodes)).map(turn);
     Ok(Verb::Rolling(Box::new(Rolling {
         turns: turns.collect::<Parsed<_>>()?,
-        down: table.time("down")?.unwrap_or(SECOND),
-        wait: table.time("wait")?.unwrap_or(0),
+        down: table.duration("down")?.unwrap_or(SECOND),
+        wait: table.duration("wait")?.unwrap_or_default(),
     })))
 }

@@ -3,7 +3,7 @@
 use toml::de::DeTable;
 use villein_core::config::{SerfConfig, SwimConfig};
 
-use super::read::{Parsed, ScenarioError, Source, Table};
+use super::read::{Parsed, Problem, ScenarioError, Source, Table};
 use super::tunables;
 
 /// The file in errors about a setting, until [`with_table`] puts the setting there.
@@ -40,37 +40,38 @@ pub(super) fn with_table<T>(
     settings: &[String],
     read: impl FnOnce(&Table<'_>) -> Parsed<T>,
 ) -> Parsed<T> {
-    let about = |setting: &str, problem| ScenarioError {
+    let about = |setting: &str, problem: Problem| ScenarioError {
         file: format!("setting {}", setting.escape_debug()),
         line: 0,
         problem,
     };
-    let (settings, mut lines) = (effective(settings), Vec::new());
+    let settings = effective(settings);
+    let mut lines = Vec::new();
     for setting in &settings {
         let Some((key, value)) = key_and_value(setting) else {
             let form = "expected key=value, for example like=serf-0.9 or probe_interval=2s";
-            return Err(about(setting, form.to_owned()));
+            return Err(about(setting, form.into()));
         };
         if ["from", "to", "both"].contains(&key) {
             let remedy =
                 "a setting applies to all links; to change only some, add a [[link]] to the file";
-            return Err(about(setting, remedy.to_owned()));
+            return Err(about(setting, remedy.into()));
         }
         // These two would replace a whole table of the file.
         if key == "config" {
             let remedy = "give each key of config as a setting of its own";
-            return Err(about(setting, remedy.to_owned()));
+            return Err(about(setting, remedy.into()));
         }
         if let Some((table, _)) = key.split_once('.') {
             let remedy =
                 format!("give the whole value, as in {table}={{…}}, or a key without a dot");
-            return Err(about(setting, remedy));
+            return Err(about(setting, remedy.into()));
         }
         if OF_SINGLE_NODES.contains(&key) {
             let remedy = format!(
                 "{key} describes single nodes: write it in a [[node]] of a copy of the scenario"
             );
-            return Err(about(setting, remedy));
+            return Err(about(setting, remedy.into()));
         }
         // A shell has removed the quotes of a text.
         let line = format!("{key} = {value}");

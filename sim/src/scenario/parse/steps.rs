@@ -1,13 +1,16 @@
 //! Parses `[[step]]`: a verb and its time.
 
+use std::time::Duration;
+
 use villein_core::command::Command;
 use villein_core::io::Activity;
+use villein_core::time::scaled;
 
 use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
 use super::{Names, commands, restarts};
 use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Scenario, Step, Verb, addr};
-use crate::units::{Delay, Seconds, join, nanos, signed_nanos};
+use crate::units::{Delay, Seconds, duration, join, signed_nanos, time};
 
 /// The form of a verb's value, with the function that makes a step of it.
 #[derive(Clone, Copy)]
@@ -86,7 +89,7 @@ pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> 
     for item in root.items("step")? {
         let table = item.table()?.named("[[step]]");
         let at_value = table.need("at")?;
-        let at = at_value.parsed(nanos).map_err(|error| {
+        let at = at_value.parsed(time).map_err(|error| {
             match Names(&scenario.nodes).list(&at_value, "at") {
                 Ok(_) => at_value.error(
                     "in [[step]], \"at\" is a time such as \"5s\"; name the nodes in the action",
@@ -100,9 +103,9 @@ pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> 
         let verb = form.read(&value, &Names(&scenario.nodes))?;
         table.finish()?;
         for round in 0..times {
-            let at = at.saturating_add(every.saturating_mul(round));
+            let at = at + scaled(every, round, 1);
             if at > scenario.until {
-                let at = Seconds(at);
+                let at = Seconds::at(at);
                 return Err(at_value.error(format!("at: {at} is after the end of the run")));
             }
             let mut verb = verb.clone();
@@ -118,11 +121,12 @@ pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> 
     Ok(steps)
 }
 
-fn repeats(table: &Table<'_>) -> Parsed<(u64, u64)> {
+/// Parses `every` and `times`.
+fn repeats(table: &Table<'_>) -> Parsed<(Duration, u64)> {
     match (table.take("every"), table.take("times")) {
-        (None, None) => Ok((0, 1)),
+        (None, None) => Ok((Duration::ZERO, 1)),
         (Some(every), Some(times)) => Ok((
-            every.parsed(nanos)?,
+            every.parsed(duration)?,
             times.number(1, TIMES_MAX)?.unsigned_abs(),
         )),
         (Some(_), None) => Err(table.error("\"every\" needs \"times\"")),
@@ -213,7 +217,10 @@ fn disk_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 }
 
 fn clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
-    let (nodes, forward) = (names.nodes(table)?, table.need("forward")?.parsed(nanos)?);
+    let (nodes, forward) = (
+        names.nodes(table)?,
+        table.need("forward")?.parsed(duration)?,
+    );
     Ok(Verb::Clock { nodes, forward })
 }
 

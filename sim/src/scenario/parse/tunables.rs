@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
 use villein_core::settings::{self, Range, Tunable};
+use villein_core::time::nanos;
 
 use super::read::{ScenarioError, Table, Value};
-use crate::units::nanos;
+use crate::units::duration;
 
 /// The two values of `lifeguard`.
 #[derive(Clone, Copy)]
@@ -57,7 +58,7 @@ pub(super) fn apply_singles(
     for tunable in Tunable::all() {
         if let Some(value) = table.take(tunable.name) {
             let number = match (tunable.lan_default(), tunable.range) {
-                (settings::Value::Time(_), _) => value.parsed(time)?,
+                (settings::Value::Time(_), _) => nanos(value.parsed(time)?),
                 (settings::Value::Flag(_), _) => value.flag()?.into(),
                 (_, Range::Within(min, max)) => {
                     value.number(min as i64, max as i64)?.unsigned_abs()
@@ -75,12 +76,14 @@ pub(super) fn apply_singles(
 }
 
 /// Parses a time. As in an agent's file, a negative one is zero. So is `off`, as tables show it.
-fn time(text: &str) -> Result<u64, String> {
+fn time(text: &str) -> Result<Duration, String> {
     if text == "off" {
-        return Ok(0);
+        return Ok(Duration::ZERO);
     }
-    text.strip_prefix('-')
-        .map_or_else(|| nanos(text), |rest| nanos(rest).map(|_| 0))
+    match text.strip_prefix('-') {
+        Some(magnitude) => duration(magnitude).map(|_| Duration::ZERO),
+        None => duration(text),
+    }
 }
 
 fn nack_timing(table: &Table<'_>, swim: &mut SwimConfig) -> Result<(), ScenarioError> {
@@ -120,7 +123,7 @@ fn coalesce(value: &Value<'_>) -> Result<Option<Coalesce>, ScenarioError> {
         return Ok(value.flag()?.then_some(Coalesce::AGENT));
     }
     value.whole(|table| {
-        let time = |key| table.need(key)?.parsed(nanos).map(Duration::from_nanos);
+        let time = |key| table.need(key)?.parsed(duration);
         Ok(Some(Coalesce {
             period: time("period")?,
             quiet: time("quiet")?,

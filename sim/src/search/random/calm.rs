@@ -15,7 +15,7 @@ impl RandomScenario {
         if !self.slandered {
             self.script.expect_by(converged, "converged = true");
         }
-        if profile.name != "wan" {
+        if profile.name != villein_core::Profile::Wan {
             self.disturb(converged, profile);
         }
         let quiet = at + profile.calm / 2;

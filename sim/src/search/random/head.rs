@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use villein_core::Wire;
+
 use super::traffic::BALANCER;
 use super::{BEGIN, PROFILES, Profile, RandomScenario, SEEDS, SPARE, Start};
 
@@ -13,13 +15,14 @@ impl RandomScenario {
             12..19 => PROFILES[1],
             _ => PROFILES[2],
         };
-        let wire = match self.draw.below(8) {
-            0..3 => "native",
-            3..5 => "auto",
-            5 => "memberlist",
-            _ => "mixed",
+        // In a mixed cluster, some nodes have only memberlist's encoding.
+        let (wire, is_mixed) = match self.draw.below(8) {
+            0..3 => (Wire::Native, false),
+            3..5 => (Wire::Auto, false),
+            5 => (Wire::Memberlist, false),
+            _ => (Wire::Auto, true),
         };
-        self.native = wire == "native";
+        self.native = wire == Wire::Native;
         self.encrypted = self.draw.chance(30);
         self.start = match self.draw.below(20) {
             0..13 => Start::Joined,
@@ -39,7 +42,7 @@ impl RandomScenario {
                 Start::Join => "join",
                 Start::Islands => "apart",
             },
-            if wire == "mixed" { "auto" } else { wire },
+            wire,
         );
         text += "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
         self.snapshot = self.draw.chance(30);
@@ -111,7 +114,7 @@ impl RandomScenario {
             let some = &self.names[..self.names.len().div_ceil(parts)];
             let _ = write!(text, "\n[[node]]\nname = {some:?}\nany_address = true\n");
         }
-        if wire == "mixed" {
+        if is_mixed {
             let some = self.some();
             text += &format!("\n[[node]]\nname = {some:?}\nwire = \"memberlist\"\n");
         }

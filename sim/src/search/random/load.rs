@@ -16,24 +16,40 @@ const LASTS: u64 = 10_000;
 /// Time for the members to catch up, in milliseconds.
 const SETTLES: u64 = 50_000;
 
-/// Adds a stream or a burst of about `most` events with this name at most. Returns their number.
-pub(super) fn stream(
-    (draw, script): (&mut Draw, &mut Script),
-    (at, sender): (u64, &str),
-    (name, coalesce): (&str, bool),
-    (most, bytes): (u64, usize),
-) -> u64 {
-    let times = draw.one_of(&[1, 1, 10, 100, 300]).min(most);
-    let count = 1 + draw.below(most / times);
-    let every = 1 + draw.below(LASTS / times);
-    let payload = format!("{{}} {}", "x".repeat(bytes));
-    let keys = format!("name = {name:?}, count = {count}, coalesce = {coalesce}");
-    let event = format!("event = {{ nodes = [{sender:?}], {keys}, payload = {payload:?} }}");
-    script.step(
-        at,
-        &format!("every = \"{every}ms\"\ntimes = {times}\n{event}"),
-    );
-    times * count
+/// A stream or a burst of events from one sender.
+pub(super) struct Stream<'a> {
+    /// Time of the first event, in milliseconds.
+    pub(super) at: u64,
+    pub(super) sender: &'a str,
+    pub(super) name: &'a str,
+    pub(super) coalesce: bool,
+    pub(super) events_max: u64,
+    pub(super) payload_bytes: usize,
+}
+
+impl Stream<'_> {
+    /// Draws the number and the rate of the events, and adds their step. Returns their number.
+    pub(super) fn add_to(&self, script: &mut Script, draw: &mut Draw) -> u64 {
+        let Self {
+            at,
+            sender,
+            name,
+            coalesce,
+            events_max,
+            payload_bytes,
+        } = *self;
+        let times = draw.one_of(&[1, 1, 10, 100, 300]).min(events_max);
+        let count = 1 + draw.below(events_max / times);
+        let every = 1 + draw.below(LASTS / times);
+        let payload = format!("{{}} {}", "x".repeat(payload_bytes));
+        let keys = format!("name = {name:?}, count = {count}, coalesce = {coalesce}");
+        let event = format!("event = {{ nodes = [{sender:?}], {keys}, payload = {payload:?} }}");
+        script.step(
+            at,
+            &format!("every = \"{every}ms\"\ntimes = {times}\n{event}"),
+        );
+        times * count
+    }
 }
 
 /// A scenario with load while it is being drawn.
@@ -93,17 +109,26 @@ impl Load {
 
     /// Adds a stream whose events take at most a quarter of the members' memory.
     fn send(&mut self, at: u64, sender: &str, coalesce: bool) {
-        let size = self
-            .draw
-            .one_of(&[(1_500, 10), (1_500, 100), (800, 400), (40, 3_000)]);
+        let (events_max, payload_bytes) =
+            self.draw
+                .one_of(&[(1_500, 10), (1_500, 100), (800, 400), (40, 3_000)]);
         let name = format!(
             "{}{}",
             if coalesce { "state" } else { "load" },
             self.streams.len()
         );
-        let ways = (&mut self.draw, &mut self.script);
-        let count = stream(ways, (at, sender), (&name, coalesce), size);
-        self.streams.extend((!coalesce).then_some((name, count)));
+        let stream = Stream {
+            at,
+            sender,
+            name: &name,
+            coalesce,
+            events_max,
+            payload_bytes,
+        };
+        let count = stream.add_to(&mut self.script, &mut self.draw);
+        if !coalesce {
+            self.streams.push((name, count));
+        }
     }
 
     /// Adds one to three streams from these members.

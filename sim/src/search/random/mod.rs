@@ -54,7 +54,7 @@ const SEEDS: &str = "seeds.example";
 /// A timing profile and the length of its calm phase.
 #[derive(Clone, Copy)]
 struct Profile {
-    name: &'static str,
+    name: villein_core::Profile,
     /// Time within which all members must see another one at its new address, in milliseconds. With
     /// the profile local each member gossips a message only twice, so one of them may learn it by
     /// its next push/pull.
@@ -68,19 +68,19 @@ struct Profile {
 
 const PROFILES: [Profile; 3] = [
     Profile {
-        name: "lan",
+        name: villein_core::Profile::Lan,
         moves: 3_000,
         converges: 32_000,
         calm: 120_000,
     },
     Profile {
-        name: "local",
+        name: villein_core::Profile::Local,
         moves: 12_000,
         converges: 30_000,
         calm: 90_000,
     },
     Profile {
-        name: "wan",
+        name: villein_core::Profile::Wan,
         moves: 15_000,
         converges: 120_000,
         calm: 600_000,
@@ -264,8 +264,10 @@ fn others(all: &[String], some: &[String]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::scenario::{Block, Link, Scenario, Verb};
+    use crate::scenario::{Block, HostFault, Lasting, Link, Scenario, Verb};
     use crate::units::{Chance, Delay};
 
     #[test]
@@ -285,17 +287,17 @@ mod tests {
     fn the_calm_phase_ends_all_faults_of_links() {
         let chance = Chance(1);
         let worst = Link {
-            delay: Delay::Fixed(0),
+            delay: Delay::Fixed(Duration::ZERO),
             loss: chance,
             duplicate: chance,
             reorder: chance,
-            reorder_delay: Delay::Fixed(0),
+            reorder_delay: Delay::Fixed(Duration::ZERO),
             corrupt: chance,
             truncate: chance,
             mtu: Some(1),
-            clog: 1,
+            clog: Duration::from_nanos(1),
             block: Block::Streams,
-            stateful: crate::scenario::Stateful(0),
+            stateful: crate::scenario::Stateful::No,
             refuse: chance,
             reset: chance,
         };
@@ -313,7 +315,7 @@ mod tests {
             .expect("the calm phase changes the links")
             .apply(&mut link);
         assert_eq!(
-            (worst.faults().count(), link.faults().count()),
+            (worst.faults().len(), link.faults().len()),
             (10, 0),
             "{link:?}"
         );
@@ -324,7 +326,12 @@ mod tests {
         for seed in (0..400).step_by(2) {
             let read = Scenario::parse("random.toml", &scenario(seed)).expect("it can be played");
             let mut open = std::collections::BTreeSet::new();
-            for (fault, nodes, begins) in read.steps.iter().filter_map(|step| step.verb.lasting()) {
+            for Lasting {
+                fault,
+                nodes,
+                begins,
+            } in read.steps.iter().filter_map(|step| step.verb.lasting())
+            {
                 let faults = nodes.iter().map(|node| (fault, *node));
                 if begins.is_some() {
                     open.extend(faults);
@@ -333,7 +340,7 @@ mod tests {
                 }
             }
             // A host stays down if another one runs its member.
-            open.retain(|(fault, _)| *fault != "crash");
+            open.retain(|(fault, _)| *fault != HostFault::Down);
             assert!(open.is_empty(), "seed {seed}: {open:?}");
         }
     }

@@ -22,10 +22,18 @@ impl RandomScenario {
     /// Starts a stream or a burst of events just before the fault with this number.
     pub(super) fn load_around(&mut self, at: u64, fault: usize) {
         let sender = self.traffic.one_of(&self.names);
-        let from = (at - self.traffic.below(2_000), sender.as_str());
-        let kind = (&*format!("load{fault}"), self.traffic.chance(15));
-        let size = self.traffic.one_of(&[(1_200, 10), (600, 300)]);
-        load::stream((&mut self.traffic, &mut self.script), from, kind, size);
+        let at = at - self.traffic.below(2_000);
+        let coalesce = self.traffic.chance(15);
+        let (events_max, payload_bytes) = self.traffic.one_of(&[(1_200, 10), (600, 300)]);
+        let stream = load::Stream {
+            at,
+            sender: &sender,
+            name: &format!("load{fault}"),
+            coalesce,
+            events_max,
+            payload_bytes,
+        };
+        stream.add_to(&mut self.script, &mut self.traffic);
     }
 
     /// Sends events, queries and runs around the fault with this number. Some come from a host whose

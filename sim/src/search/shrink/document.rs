@@ -3,8 +3,9 @@
 use std::fmt;
 
 use toml_edit::{Array, Decor, DocumentMut, Item, Key, RawString, TableLike, Value};
+use villein_core::Time;
 
-use crate::units::nanos;
+use crate::units;
 
 /// The start of the comment that a result begins with.
 const HEADER: &str = "# Shrunk by `sim shrink` from ";
@@ -97,9 +98,9 @@ impl Document {
         })
     }
 
-    /// Returns the time at a path, in nanoseconds.
-    pub(super) fn time(&self, path: &[&str]) -> Option<u64> {
-        nanos(self.get(path)?.as_str()?).ok()
+    /// Returns the time at a path.
+    pub(super) fn time(&self, path: &[&str]) -> Option<Time> {
+        units::time(self.get(path)?.as_str()?).ok()
     }
 
     /// Returns the keys of the table at a path, or the indices of the list.

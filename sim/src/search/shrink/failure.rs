@@ -1,16 +1,22 @@
 //! The way in which a scenario fails, in a form that a smaller scenario can have too.
 
 use std::collections::BTreeSet;
+use std::mem::discriminant;
 
+use villein_core::{Status, Time};
+
+use crate::check::Observation;
 use crate::check::expectations::Unmet;
+use crate::check::observation::EventLabel;
 use crate::play::{self, play_caught};
+use crate::record::expected::shown;
 use crate::scenario::Scenario;
 
 /// The first failure of a play.
 #[derive(Clone, Debug)]
 pub(super) enum Failure {
-    /// This protocol rule is broken at this time, in nanoseconds.
-    Broken(&'static str, u64),
+    /// This protocol rule is broken at this time.
+    Broken(&'static str, Time),
     /// These expectations are not met. There is at least one.
     Unmet(Vec<Unmet>),
     Differs,
@@ -26,7 +32,7 @@ impl Failure {
         let first = outcome.failure()?;
         let failure = match first {
             play::Failure::Differs(_) => Self::Differs,
-            play::Failure::Broken(at, broken) => Self::Broken(broken.rule, at),
+            play::Failure::Broken(violation) => Self::Broken(violation.broken.rule, violation.at),
             play::Failure::Unmet(_) => Self::Unmet(outcome.unmet.clone()),
         };
         Some((failure, first.to_string()))
@@ -52,8 +58,12 @@ impl Failure {
             (Self::Broken(one, _), Self::Broken(other, _)) => one == other,
             (Self::Unmet(one), Self::Unmet(other)) => {
                 let names = scenario.names().flat_map(words).collect();
-                let kind = |unmet| kind(unmet, &names);
-                one.iter().map(kind).eq(other.iter().map(kind))
+                let is_same = |(one, other): (&Unmet, &Unmet)| {
+                    one.index == other.index
+                        && one.missing == other.missing
+                        && is_alike(one.evidence(), other.evidence(), &names)
+                };
+                one.len() == other.len() && one.iter().zip(other).all(is_same)
             }
             (Self::Differs, Self::Differs) | (Self::Panicked, Self::Panicked) => true,
             _ => false,
@@ -61,21 +71,139 @@ impl Failure {
     }
 }
 
-/// Returns the expectation and the kind of its observation, without the nodes and the numbers.
-/// "a sees b left" is thus like "c sees a left", and unlike "a sees b failed".
-fn kind<'a>(unmet: &'a Unmet, names: &BTreeSet<&str>) -> (usize, bool, BTreeSet<&'a str>) {
-    let seen = unmet.mistake.as_ref().unwrap_or(&unmet.seen);
-    // Only large clusters have ", not alive" or ", c sees it alive" after the observation.
-    let seen = seen.split_once(", not ").map_or(&**seen, |(seen, _)| seen);
-    let counts = |word: &&str| {
-        !names.contains(word)
-            && !["", "it", "alive"].contains(word)
-            && !word.contains(|char: char| char.is_ascii_digit())
+/// Returns `true` if two observations are the same apart from their nodes and numbers. "a sees b
+/// left" is thus like "c sees a left", and unlike "a sees b failed". `names` has the words of which
+/// the names of nodes consist.
+fn is_alike(one: &Observation, other: &Observation, names: &BTreeSet<&str>) -> bool {
+    use Observation as O;
+    let same_words = |a: &str, b: &str| plain_words(a, names) == plain_words(b, names);
+    let same_event = |a: &EventLabel, b: &EventLabel| {
+        same_words(&a.name, &b.name) && same_words(&a.payload, &b.payload)
     };
-    let words = words(seen).filter(counts).collect();
-    (unmet.index, unmet.missing, words)
+    if is_seen_by_guest(one) != is_seen_by_guest(other) {
+        return false;
+    }
+    if let (Some(one), Some(other)) = (wrong_statuses(one), wrong_statuses(other)) {
+        return one == other;
+    }
+    match (one, other) {
+        (O::NoProcess(a), O::NoProcess(b))
+        | (O::NoReply(a), O::NoReply(b))
+        | (O::TooFewEvents(a), O::TooFewEvents(b))
+        | (O::Address { host: a, .. }, O::Address { host: b, .. }) => a.is_some() == b.is_some(),
+        (
+            O::ForbiddenStatus {
+                standing: a,
+                is_from_start: a_from_start,
+                ..
+            },
+            O::ForbiddenStatus {
+                standing: b,
+                is_from_start: b_from_start,
+                ..
+            },
+        ) => a == b && a_from_start == b_from_start,
+        (O::Tags { tags: a, .. }, O::Tags { tags: b, .. }) => {
+            a.is_empty() == b.is_empty() && same_words(&shown(a), &shown(b))
+        }
+        (O::Keys { keys: a, .. }, O::Keys { keys: b, .. }) => {
+            a.is_empty() == b.is_empty() && same_words(&a.join(" "), &b.join(" "))
+        }
+        (O::Received { name: a, .. }, O::Received { name: b, .. })
+        | (O::Reply { line: a, .. }, O::Reply { line: b, .. })
+        | (O::Logged { line: a, .. }, O::Logged { line: b, .. })
+        | (O::IncompleteQuery { query: a, .. }, O::IncompleteQuery { query: b, .. }) => {
+            same_words(a, b)
+        }
+        (O::MissedEvent { event: a, .. }, O::MissedEvent { event: b, .. }) => same_event(a, b),
+        (
+            O::WrongDelivery {
+                event: a,
+                reason: a_reason,
+                ..
+            },
+            O::WrongDelivery {
+                event: b,
+                reason: b_reason,
+                ..
+            },
+        ) => a_reason == b_reason && same_event(a, b),
+        (O::WrongReport { reason: a, .. }, O::WrongReport { reason: b, .. }) => a == b,
+        // All others have only nodes, numbers, and what their expectation has fixed.
+        _ => discriminant(one) == discriminant(other),
+    }
+}
+
+/// Returns the statuses other than alive in an observation about statuses. Where a small cluster
+/// shows "a sees b left", a large one shows "a sees b left, c sees it alive".
+fn wrong_statuses(observation: &Observation) -> Option<BTreeSet<Status>> {
+    let mut statuses = match observation {
+        Observation::Status { status, .. } => BTreeSet::from([*status]),
+        Observation::StatusesDiffer { statuses, .. } => BTreeSet::from(*statuses),
+        _ => return None,
+    };
+    statuses.remove(&Status::Alive);
+    Some(statuses)
+}
+
+/// Returns `true` if the observation is about a process that has another name than its host.
+const fn is_seen_by_guest(observation: &Observation) -> bool {
+    match observation {
+        Observation::NotListed { watcher, .. }
+        | Observation::Status { watcher, .. }
+        | Observation::Address { watcher, .. }
+        | Observation::Tags { watcher, .. }
+        | Observation::Keys { watcher, .. } => watcher.host.is_some(),
+        _ => false,
+    }
+}
+
+/// Returns the words of a quoted text, such as a payload or a log line, without names and numbers.
+fn plain_words<'a>(text: &'a str, names: &BTreeSet<&str>) -> BTreeSet<&'a str> {
+    let has_digit = |word: &str| word.contains(|char: char| char.is_ascii_digit());
+    words(text)
+        .filter(|word| !word.is_empty() && !has_digit(word) && !names.contains(word))
+        .collect()
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|char: char| !char.is_alphanumeric())
+}
+
+#[cfg(test)]
+mod tests {
+    use villein_core::Name;
+
+    use super::*;
+    use crate::check::Watcher;
+
+    #[test]
+    fn observations_are_alike_apart_from_nodes_and_numbers() {
+        let is_alike = |one, other| is_alike(&one, &other, &BTreeSet::from(["a", "b", "c"]));
+        let sees = |node: &str, member: &str, status| Observation::Status {
+            watcher: Watcher {
+                name: node.to_owned(),
+                host: None,
+            },
+            member: Name::from(member),
+            status,
+            wanted: None,
+        };
+        let left = || sees("a", "b", Status::Left);
+        assert!(is_alike(left(), sees("c", "a", Status::Left)));
+        assert!(!is_alike(left(), sees("a", "b", Status::Failed)));
+        assert!(!is_alike(left(), Observation::NoMember));
+        let differ = Observation::StatusesDiffer {
+            member: Name::from("b"),
+            nodes: ["c", "a"].map(str::to_owned),
+            statuses: [Status::Alive, Status::Left],
+        };
+        assert!(is_alike(left(), differ));
+        let logged = |line: &str| Observation::Logged {
+            node: Name::from("a"),
+            line: line.to_owned(),
+        };
+        assert!(is_alike(logged("b is 5s late"), logged("c is 12s late")));
+        assert!(!is_alike(logged("b is 5s late"), logged("b is 5s early")));
+    }
 }

@@ -13,10 +13,15 @@ mod settings;
 mod story;
 mod witness;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
+
+use villein_core::Time;
+use villein_core::time::nanos;
 
 use crate::scenario::{Counted, Expectation, Scenario, ScenarioError};
-use crate::units::SECOND;
+use crate::units::{SECOND, TimeExt};
 use baseline::Baseline;
 use document::Document;
 use failure::Failure;
@@ -36,9 +41,9 @@ pub enum ShrinkError {
 /// Maximum number of candidates that are played. The smallest scenario found by then is the result.
 const PLAYS_MAX: u64 = 4_000;
 
-/// Time for which a run goes on after its failure until nothing else can be removed, in nanoseconds.
+/// Time for which a run goes on after its failure until nothing else can be removed.
 /// A smaller scenario often fails a little later.
-const SLACK: u64 = 60 * SECOND;
+const SLACK: Duration = Duration::from_secs(60);
 
 /// Keys that define the nodes of an incident and how they find each other. Without one, it would be
 /// another incident.
@@ -92,7 +97,7 @@ pub fn shrink(
     };
     shrinker.one_expectation();
     shrinker.work(SLACK);
-    shrinker.work(0);
+    shrinker.work(Duration::ZERO);
     Ok(shrinker.document.result(&shrinker.summary))
 }
 
@@ -114,7 +119,7 @@ struct Shrinker<'a> {
 impl Shrinker<'_> {
     /// Repeats all passes until none finds a smaller scenario. A round depends only on the scenario
     /// that it starts with, so shrinking the result again changes nothing.
-    fn work(&mut self, slack: u64) {
+    fn work(&mut self, slack: Duration) {
         while self.plays < PLAYS_MAX {
             let before = self.document.to_string();
             let find = |unmet| Witness::find(&before, &self.scenario, unmet);
@@ -207,8 +212,10 @@ impl Shrinker<'_> {
             return false;
         }
         (self.progress)(self.plays, scenario.steps.len(), scenario.nodes.len());
-        (self.document, self.scenario) = (document, scenario);
-        (self.failure, self.summary) = (failure, summary);
+        self.document = document;
+        self.scenario = scenario;
+        self.failure = failure;
+        self.summary = summary;
         true
     }
 
@@ -228,7 +235,8 @@ impl Shrinker<'_> {
             if let Some((document, scenario)) = smaller
                 && let Failure::Unmet(all) = &mut self.failure
             {
-                (self.document, self.scenario) = (document, scenario);
+                self.document = document;
+                self.scenario = scenario;
                 let gone = tables.partition_point(|it| *it < table)
                     ..tables.partition_point(|it| *it <= table);
                 all.retain(|unmet| !gone.contains(&unmet.index));
@@ -239,31 +247,36 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Ends the run as early as possible, but at least `slack` nanoseconds after the failure.
-    fn end_early(&mut self, slack: u64) {
+    /// Ends the run as early as possible, but at least `slack` after the failure.
+    fn end_early(&mut self, slack: Duration) {
         let Some(last) = self.failure.unmet().iter().map(|unmet| unmet.at).max() else {
             if let Failure::Broken(_, at) = self.failure {
-                self.end_at((at + slack).div_ceil(SECOND));
+                self.end_at(seconds_rounded_up(at + slack));
             }
-            while self.scenario.until > 2 * slack && self.end_at(self.scenario.until / SECOND / 2) {
+            // A panic has no time, so the run is halved while it still fails.
+            loop {
+                let length = self.scenario.until.since_start();
+                if length <= 2 * slack || !self.end_at(length.as_secs() / 2) {
+                    return;
+                }
             }
-            return;
         };
+        let mut times = vec![last, last + SLACK];
         // The witness may need later steps, such as the end of a short fault.
-        let steps = self.scenario.steps.iter().map(|step| step.at + 1);
-        let deadlines = self.scenario.expects.iter().map(|expect| expect.by);
-        let times = steps.chain(deadlines).chain([last, last + SLACK]);
-        let times = times.filter(|time| *time >= last + slack);
-        let mut ends = Vec::from_iter(times.map(|time| time.div_ceil(SECOND)));
-        ends.sort_unstable();
-        ends.dedup();
-        ends.into_iter().any(|end| self.end_at(end));
+        times.extend(self.scenario.steps.iter().map(|step| step.at.next()));
+        times.extend(self.scenario.expects.iter().map(|expect| expect.by));
+        times.retain(|&time| time >= last + slack);
+        for seconds in BTreeSet::from_iter(times.into_iter().map(seconds_rounded_up)) {
+            if self.end_at(seconds) {
+                return;
+            }
+        }
     }
 
     /// Tries a shorter run of `seconds`, without the steps that come later. Later expectations go
     /// too, unless the failure is about them.
     fn end_at(&mut self, seconds: u64) -> bool {
-        let end = seconds.saturating_mul(SECOND);
+        let end = Time::ZERO + Duration::from_secs(seconds);
         let lists: &[&str] = match self.is_incident() {
             true => &["step"],
             false => &["step", "expect"],
@@ -365,20 +378,28 @@ impl Shrinker<'_> {
 
     /// Rounds the times of steps down to 10 s, 1 s or 0.1 s, if they have fractions of a second.
     fn simpler_times(&mut self) {
+        let is_incident = self.is_incident();
+        let units_ms: &[u64] = if is_incident {
+            &[1_000, 100]
+        } else {
+            &[10_000, 1_000, 100]
+        };
         for index in &self.document.parts(&["step"]) {
-            let at = self.document.time(&["step", index, "at"]);
-            let Some(at) = at.filter(|at| at % SECOND != 0) else {
+            let Some(at) = self.document.time(&["step", index, "at"]) else {
                 continue;
             };
-            let is_incident = self.is_incident();
-            let units = [10 * SECOND, SECOND, SECOND / 10].into_iter();
-            for simple in units.skip(is_incident.into()).map(|unit| at / unit * unit) {
+            if at.since_start().subsec_nanos() == 0 {
+                continue;
+            }
+            for unit_ms in units_ms {
+                let simple_ms = at.whole_millis() / unit_ms * unit_ms;
+                let simple = Time::from_millis(simple_ms);
                 // A window would miss the event of a step that moves across its start.
-                let mut windows = self.scenario.expects.iter().flat_map(|it| [it.from, it.by]);
-                let leaves_window = is_incident && windows.any(|it| simple < it && it <= at);
-                let text = match simple % SECOND {
-                    0 => format!("{}s", simple / SECOND),
-                    _ => format!("{}ms", simple / 1_000_000),
+                let mut edges = self.scenario.expects.iter().flat_map(|it| [it.from, it.by]);
+                let leaves_window = is_incident && edges.any(|edge| simple < edge && edge <= at);
+                let text = match simple_ms % 1_000 {
+                    0 => format!("{}s", simple_ms / 1_000),
+                    _ => format!("{simple_ms}ms"),
                 };
                 if simple < at
                     && !leaves_window
@@ -389,4 +410,8 @@ impl Shrinker<'_> {
             }
         }
     }
+}
+
+fn seconds_rounded_up(time: Time) -> u64 {
+    time.as_nanos().div_ceil(nanos(SECOND))
 }

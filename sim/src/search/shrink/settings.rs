@@ -3,23 +3,22 @@
 use toml_edit::{ArrayOfTables, InlineTable, Item, Table, Value};
 
 use super::document::{Document, replace};
-use crate::scenario::{Scenario, key_and_value};
+use crate::scenario::{Problem, Scenario, key_and_value};
 
 /// Writes settings that the scenario parser has accepted. `wanted` is the scenario that they give.
 pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scenario) {
-    let (mut node, mut config, mut link) = (Table::new(), InlineTable::new(), Table::new());
+    // The keys for a last entry for all nodes, and for a first entry for all links.
+    let mut node = Table::new();
+    let mut config = InlineTable::new();
+    let mut link = Table::new();
     for (key, value) in settings.iter().filter_map(|setting| key_and_value(setting)) {
         // A shell has removed the quotes of a text.
         let value: Value = value.parse().unwrap_or_else(|_| value.into());
-        if has_key(
-            "[run]\nuntil = \"1s\"\nKEY\n[cluster]\ncount = 1",
-            key,
-            &value,
-        ) {
+        if Section::Run.has_key(key, &value) {
             document.set(&["run"], key, value);
-        } else if has_key(&format!("{SMALLEST}[[link]]\nKEY"), key, &value) {
+        } else if Section::Link.has_key(key, &value) {
             link.insert(key, value.into());
-        } else if has_key(&format!("{SMALLEST}config = {{ KEY }}"), key, &value) {
+        } else if Section::Config.has_key(key, &value) {
             if document.get(&["cluster", "config"]).is_none() {
                 document.set(&["cluster"], "config", InlineTable::new());
             }
@@ -32,11 +31,7 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
             }
         } else {
             document.set(&["cluster"], key, value.clone());
-            if has_key(
-                &format!("{SMALLEST}[[node]]\nname = \"*\"\nKEY"),
-                key,
-                &value,
-            ) {
+            if Section::Node.has_key(key, &value) {
                 node.insert(key, value.into());
             }
         }
@@ -86,13 +81,31 @@ fn write_link(document: &mut Document, setting: Table) {
     links.insert(0, setting);
 }
 
-/// A scenario that ends in `[cluster]`.
-const SMALLEST: &str = "[run]\nuntil = \"1s\"\n[cluster]\ncount = 1\n";
+/// A table of a scenario, other than `[cluster]`, in which a setting can belong.
+#[derive(Clone, Copy)]
+enum Section {
+    Run,
+    Link,
+    Config,
+    Node,
+}
 
-/// Returns `true` if the parser takes a key in the place of `KEY`, whatever it makes of the value.
-fn has_key(scenario: &str, key: &str, value: &Value) -> bool {
-    let text = scenario.replace("KEY", &format!("{key} = {value}"));
-    !Scenario::parse("", &text).is_err_and(|error| error.problem.starts_with("unknown key"))
+impl Section {
+    /// Returns `true` if the parser takes a key in this section, whatever it makes of the value.
+    /// Asking the parser avoids a second list of all keys.
+    fn has_key(self, key: &str, value: &Value) -> bool {
+        let run = "[run]\nuntil = \"1s\"";
+        let cluster = "[cluster]\ncount = 1";
+        let line = format!("{key} = {value}");
+        let text = match self {
+            Self::Run => format!("{run}\n{line}\n{cluster}"),
+            Self::Link => format!("{run}\n{cluster}\n[[link]]\n{line}"),
+            Self::Config => format!("{run}\n{cluster}\nconfig = {{ {line} }}"),
+            Self::Node => format!("{run}\n{cluster}\n[[node]]\nname = \"*\"\n{line}"),
+        };
+        !Scenario::parse("", &text)
+            .is_err_and(|error| matches!(error.problem, Problem::UnknownKey { .. }))
+    }
 }
 
 /// Returns a list of sections. A single section becomes its first entry.

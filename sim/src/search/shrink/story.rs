@@ -1,4 +1,8 @@
 //! Rules that keep a smaller scenario the same incident, if an expectation is not met.
+//!
+//! Many scenarios fail an expectation for trivial reasons: without its `heal`, no partition ends, and
+//! without its `event`, no event arrives. So a smaller scenario may have no fault left at the end that
+//! the larger one has not, and must keep the steps that could meet the expectation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,82 +11,124 @@ use villein_core::event::Status;
 
 use crate::check::expectations::Unmet;
 use crate::scenario::{
-    Block, Counted, Expectation, HostId, Link, Scenario, Standing, Verb, across, one_way,
+    Block, Counted, Expectation, HostFault, HostId, Lasting, Link, Route, Scenario, Standing, Verb,
+    across, one_way,
 };
 use crate::world::network::Links;
-
-/// The state of a host that has had no process yet. It is no fault, because the host is no member.
-const SPARE: &str = "spare";
 
 /// A scenario at the time of its failure. It has names instead of indices, so that it can be
 /// compared with a smaller one.
 pub(super) struct Story {
     /// `true` if something expected did not happen, `false` if something forbidden did.
     is_missing: bool,
-    /// Faults in effect, each with its node and the other end of its link.
-    faults: BTreeSet<(&'static str, String, String)>,
+    faults: BTreeSet<Fault>,
     /// For each node, a number that it shares with all that it reaches, directly or through others.
-    parts: BTreeMap<String, usize>,
-    /// The number of steps of each kind that could meet the expectation, by the member that they are
-    /// about. The member is empty if a step is about all.
-    actions: BTreeMap<(String, &'static str), usize>,
-    /// The members that are expected to be other than alive, with a step that can cause that. The
-    /// member is empty if only the network changes.
-    causes: BTreeSet<String>,
+    partitions: BTreeMap<String, usize>,
+    /// The number of steps of each kind that could meet the expectation.
+    actions: BTreeMap<Action, usize>,
+    /// The members that are expected to be other than alive, with a step that can cause that. `None`
+    /// if only the network changes.
+    causes: BTreeSet<Option<String>>,
+}
+
+/// A fault that is in effect.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Node(String, Condition),
+    Cut {
+        from: String,
+        to: String,
+    },
+    Link {
+        from: String,
+        to: String,
+        name: &'static str,
+    },
+}
+
+/// A lasting state of a node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Condition {
+    Faulty(HostFault),
+    Stalled,
+    Left,
+    /// The host has had no process yet. That is no fault, because the host is no member.
+    Spare,
+}
+
+/// A way in which a step could meet an expectation.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Action {
+    /// The member that the step is about. `None` if it is about all.
+    member: Option<String>,
+    kind: ActionKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ActionKind {
+    Restart,
+    RestartAs,
+    Leave,
+    ForceLeave,
+    Join,
+    Dns,
+    Event,
+    Query,
+    Run,
+    Key,
+    Tags,
+    OtherCommand,
+    Network,
+    HostFault,
+}
+
+/// The state of the hosts and links after some steps.
+struct State {
+    conditions: BTreeSet<(HostId, Condition)>,
+    links: Links,
 }
 
 impl Story {
     pub(super) fn of(scenario: &Scenario, unmet: &Unmet) -> Self {
         // A deadline is checked before the steps of its time.
-        let end = unmet.at.saturating_add((!unmet.missing).into());
-        let steps = scenario.steps.iter().filter(|step| step.at < end);
-        let verbs = steps.flat_map(|step| step.verb.with_parts());
-        let mut actions = BTreeMap::new();
-        for verb in verbs.clone() {
-            for action in self::actions(scenario, verb, unmet) {
-                *actions.entry(action).or_default() += 1;
-            }
-        }
-        let (of_nodes, links) = faults(scenario, verbs);
-        let name = |host| scenario.name(host).to_owned();
-        let named = |&(fault, host)| (fault, name(host), String::new());
-        let lasting = of_nodes.iter().filter(|(fault, _)| *fault != SPARE);
-        let mut faults = BTreeSet::from_iter(lasting.map(named));
-        let is_up = |host| {
-            [SPARE, "crash", "unplug"]
-                .iter()
-                .all(|it| !of_nodes.contains(&(it, host)))
+        let end = if unmet.missing {
+            unmet.at
+        } else {
+            unmet.at.next()
         };
-        let is_open =
-            |from, to| !links.is_cut(from, to) && links.link(from, to).block != Block::All;
-        let hosts = Vec::from_iter(scenario.hosts());
-        let mut parts = Vec::from_iter(0..hosts.len());
-        for (from, to) in one_way(&hosts, &hosts) {
-            let link = links.link(from, to);
-            let wrong = link.faults().map(|(fault, _)| fault);
-            let wrong = wrong.chain(links.is_cut(from, to).then_some("cut"));
-            faults.extend(wrong.map(|fault| (fault, name(from), name(to))));
-            let (one, other) = (parts[from.index()], parts[to.index()]);
-            if one != other && is_up(from) && is_up(to) && is_open(from, to) && is_open(to, from) {
-                let merged = parts.iter_mut().filter(|part| **part == other);
-                merged.for_each(|part| *part = one);
+        let mut state = State::new(scenario);
+        let mut actions = BTreeMap::new();
+        for step in scenario.steps.iter().filter(|step| step.at < end) {
+            for verb in step.verb.with_parts() {
+                state.apply(verb);
+                for action in self::actions(scenario, verb, unmet) {
+                    *actions.entry(action).or_default() += 1;
+                }
             }
         }
         let mut causes = BTreeSet::new();
         if let Expectation::Sees(sees) = &scenario.expects[unmet.index].what {
-            let alive = Standing::Status(Status::Alive);
-            for (member, _) in sees.iter().filter(|(_, standing)| *standing != alive) {
-                let own = actions.keys().find(|(it, _)| it == scenario.name(*member));
-                let cause = own.or_else(|| actions.keys().find(|(_, kind)| *kind == "network"));
-                causes.extend(cause.map(|(member, _)| member.clone()));
+            let has_network = actions
+                .keys()
+                .any(|action| action.kind == ActionKind::Network);
+            for &(member, standing) in sees {
+                if standing == Standing::Status(Status::Alive) {
+                    continue;
+                }
+                let member = Some(scenario.name(member).to_owned());
+                if actions.keys().any(|action| action.member == member) {
+                    causes.insert(member);
+                } else if has_network {
+                    causes.insert(None);
+                }
             }
         }
         Self {
-            causes,
             is_missing: unmet.missing,
-            faults,
-            parts: scenario.hosts().map(name).zip(parts).collect(),
+            faults: state.faults(scenario),
+            partitions: state.partitions(scenario),
             actions,
+            causes,
         }
     }
 
@@ -99,30 +145,33 @@ impl Story {
     /// Returns `true` if the remaining nodes that reached each other still do.
     fn has_paths_in(&self, smaller: &Self) -> bool {
         let mut now = BTreeMap::new();
-        let mut parts = smaller.parts.iter();
-        parts.all(|(name, part)| *now.entry(self.parts.get(name)).or_insert(part) == part)
+        let mut parts = smaller.partitions.iter();
+        parts.all(|(name, part)| *now.entry(self.partitions.get(name)).or_insert(part) == part)
     }
 
     /// Returns `true` if the remaining members still have a cause for their expected status.
     fn has_causes_in(&self, smaller: &Self) -> bool {
         let mut lost = self.causes.difference(&smaller.causes);
-        lost.all(|member| self.is_gone(member, smaller))
+        lost.all(|member| self.is_gone(member.as_deref(), smaller))
     }
 
-    fn is_gone(&self, member: &str, smaller: &Self) -> bool {
-        self.parts.contains_key(member) && !smaller.parts.contains_key(member)
+    fn is_gone(&self, member: Option<&str>, smaller: &Self) -> bool {
+        member.is_some_and(|name| {
+            self.partitions.contains_key(name) && !smaller.partitions.contains_key(name)
+        })
     }
 
     /// Returns `true` if the actions about the remaining members are still there.
     fn has_actions_in(&self, smaller: &Self) -> bool {
-        self.actions.iter().all(|(action @ (member, _), count)| {
-            self.is_gone(member, smaller) || smaller.actions.get(action) >= Some(count)
+        self.actions.iter().all(|(action, count)| {
+            self.is_gone(action.member.as_deref(), smaller)
+                || smaller.actions.get(action) >= Some(count)
         })
     }
 }
 
-/// Returns the ways in which a step could meet an expectation, each with the member that it is about.
-fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<(String, &'static str)> {
+/// Returns the ways in which a step could meet an expectation.
+fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<Action> {
     let expected = &scenario.expects[unmet.index].what;
     let counted = match expected {
         Expectation::Count { what, .. } => Some(what),
@@ -144,82 +193,165 @@ fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<(String, &'st
             _ => false,
         };
     let is_text = matches!(counted, Some(Counted::Replies(_) | Counted::Logs(_)));
+    let about = |member: &str, kind| Action {
+        member: Some(member.to_owned()),
+        kind,
+    };
     let each = |kind| {
         Vec::from_iter(
             verb.nodes()
                 .iter()
-                .map(|&it| (scenario.name(it).into(), kind)),
+                .map(|&host| about(scenario.name(host), kind)),
         )
     };
-    let all = |kind, counts: bool| Vec::from_iter(counts.then(|| (String::new(), kind)));
+    let all = |kind| vec![Action { member: None, kind }];
     match verb {
         Verb::Restart {
             name: Some(name), ..
-        } => vec![(name.clone(), "restart as")],
-        Verb::Restart { .. } => each("restart"),
-        Verb::Leave { .. } => each("leave"),
-        Verb::Dns(_) => all("dns", true),
-        Verb::Event { name, .. } => all("event", is_text || is_received(false, Some(name))),
-        Verb::Run { .. } => all("run", is_text),
-        Verb::Key { .. } => all("key", is_text || matches!(expected, Expectation::Keys(_))),
+        } => vec![about(name, ActionKind::RestartAs)],
+        Verb::Restart { .. } => each(ActionKind::Restart),
+        Verb::Leave { .. } => each(ActionKind::Leave),
+        Verb::Dns(_) => all(ActionKind::Dns),
+        Verb::Event { name, .. } if is_text || is_received(false, Some(name)) => {
+            all(ActionKind::Event)
+        }
+        Verb::Run { .. } if is_text => all(ActionKind::Run),
+        Verb::Key { .. } if is_text || matches!(expected, Expectation::Keys(_)) => {
+            all(ActionKind::Key)
+        }
+        Verb::Event { .. } | Verb::Run { .. } | Verb::Key { .. } => Vec::new(),
         Verb::Command { command, .. } => match command {
-            Command::ForceLeave { node, .. } => vec![(node.to_string(), "force_leave")],
-            Command::Join { .. } | Command::Rejoin => each("join"),
-            Command::Query(_) => all("query", is_text || is_received(true, None)),
-            Command::SetTags { .. } if matches!(expected, Expectation::Tags(_)) => each("tags"),
-            _ if needs_any => each("command"),
+            Command::ForceLeave { node, .. } => {
+                vec![about(&node.to_string(), ActionKind::ForceLeave)]
+            }
+            Command::Join { .. } | Command::Rejoin => each(ActionKind::Join),
+            Command::Query(_) if is_text || is_received(true, None) => all(ActionKind::Query),
+            Command::Query(_) => Vec::new(),
+            Command::SetTags { .. } if matches!(expected, Expectation::Tags(_)) => {
+                each(ActionKind::Tags)
+            }
+            _ if needs_any => each(ActionKind::OtherCommand),
             _ => Vec::new(),
         },
-        _ if verb.nodes().is_empty() => all("network", needs_any),
-        _ if needs_any => each("fault"),
+        _ if needs_any && verb.nodes().is_empty() => all(ActionKind::Network),
+        _ if needs_any => each(ActionKind::HostFault),
         _ => Vec::new(),
     }
 }
 
 /// Returns the faults of nodes and the links after some steps.
-fn faults<'a>(
-    scenario: &Scenario,
-    verbs: impl Iterator<Item = &'a Verb>,
-) -> (BTreeSet<(&'static str, HostId)>, Links) {
-    let mut faults = BTreeSet::new();
-    let mut links = Links::new(scenario.seed, scenario.nodes.len(), Link::PERFECT);
-    links.begin(scenario.link, &scenario.rules);
-    let mut mark = |nodes: &[HostId], fault, begins: bool| {
-        for &node in nodes {
-            match begins {
-                true => faults.insert((fault, node)),
-                false => faults.remove(&(fault, node)),
-            };
+impl State {
+    fn new(scenario: &Scenario) -> Self {
+        let mut links = Links::new(scenario.seed, scenario.nodes.len(), Link::PERFECT);
+        links.begin(scenario.link, &scenario.rules);
+        let spares = scenario
+            .hosts()
+            .filter(|host| scenario.nodes[host.index()].down);
+        Self {
+            conditions: spares.map(|host| (host, Condition::Spare)).collect(),
+            links,
         }
-    };
-    for (host, node) in scenario.hosts().zip(&scenario.nodes) {
-        mark(&[host], SPARE, node.down);
     }
-    for verb in verbs {
-        if let Some((fault, nodes, begins)) = verb.lasting() {
-            mark(nodes, fault, begins.is_some());
+
+    fn apply(&mut self, verb: &Verb) {
+        if let Some(Lasting {
+            fault,
+            nodes,
+            begins,
+        }) = verb.lasting()
+        {
+            match begins {
+                Some(_) => self.begin(nodes, Condition::Faulty(fault)),
+                None => self.end(nodes, Condition::Faulty(fault)),
+            }
         }
         match verb {
-            Verb::Cut { groups, .. } => across(groups).for_each(|(from, to)| links.cut(from, to)),
-            Verb::CutOneWay { from, to } => {
-                one_way(from, to).for_each(|(from, to)| links.cut(from, to))
-            }
-            Verb::Heal(None) => links.heal_all(),
-            Verb::Heal(Some(groups)) => across(groups).for_each(|(from, to)| links.heal(from, to)),
-            Verb::Leave { nodes, .. } => mark(nodes, "out", true),
+            Verb::Cut { groups, .. } => self.links.cut(across(groups)),
+            Verb::CutOneWay { from, to } => self.links.cut(one_way(from, to)),
+            Verb::Heal(None) => self.links.heal_all(),
+            Verb::Heal(Some(groups)) => self.links.heal(across(groups)),
+            Verb::Link(rule) => self.links.add_rule(rule),
+            Verb::Leave { nodes, .. } => self.begin(nodes, Condition::Left),
             Verb::Restart { nodes, .. } => {
-                mark(nodes, "out", false);
-                mark(nodes, SPARE, false);
+                self.end(nodes, Condition::Left);
+                self.end(nodes, Condition::Spare);
             }
             Verb::Command {
                 nodes,
                 command: Command::Rejoin,
-            } => mark(nodes, "out", false),
-            Verb::Stall { nodes, .. } => mark(nodes, "stalled", true),
-            Verb::Unstall { nodes, .. } => mark(nodes, "stalled", false),
-            Verb::Link(rule) => links.add_rule(rule),
+            } => self.end(nodes, Condition::Left),
+            Verb::Stall { nodes, .. } => self.begin(nodes, Condition::Stalled),
+            Verb::Unstall { nodes, .. } => self.end(nodes, Condition::Stalled),
             _ => {}
         }
     }
-    (faults, links)
+
+    fn begin(&mut self, nodes: &[HostId], condition: Condition) {
+        self.conditions
+            .extend(nodes.iter().map(|&node| (node, condition)));
+    }
+
+    fn end(&mut self, nodes: &[HostId], condition: Condition) {
+        for &node in nodes {
+            self.conditions.remove(&(node, condition));
+        }
+    }
+
+    fn faults(&self, scenario: &Scenario) -> BTreeSet<Fault> {
+        let name = |host| scenario.name(host).to_owned();
+        let mut faults = BTreeSet::new();
+        for &(host, condition) in &self.conditions {
+            if condition != Condition::Spare {
+                faults.insert(Fault::Node(name(host), condition));
+            }
+        }
+        let hosts = Vec::from_iter(scenario.hosts());
+        for route @ Route { from, to } in one_way(&hosts, &hosts) {
+            if self.links.is_cut(route) {
+                faults.insert(Fault::Cut {
+                    from: name(from),
+                    to: name(to),
+                });
+            }
+            for fault in self.links.link(route).faults() {
+                faults.insert(Fault::Link {
+                    from: name(from),
+                    to: name(to),
+                    name: fault.name,
+                });
+            }
+        }
+        faults
+    }
+
+    /// Returns for each node a number that it shares with all that it reaches.
+    fn partitions(&self, scenario: &Scenario) -> BTreeMap<String, usize> {
+        let absences = [
+            Condition::Spare,
+            Condition::Faulty(HostFault::Down),
+            Condition::Faulty(HostFault::Unplugged),
+        ];
+        let is_up = |host| {
+            absences
+                .iter()
+                .all(|&absence| !self.conditions.contains(&(host, absence)))
+        };
+        let is_open = |route: Route| {
+            is_up(route.from)
+                && !self.links.is_cut(route)
+                && self.links.link(route).block != Block::All
+        };
+        let hosts = Vec::from_iter(scenario.hosts());
+        let mut numbers = Vec::from_iter(0..hosts.len());
+        for route in one_way(&hosts, &hosts) {
+            let kept = numbers[route.from.index()];
+            let merged = numbers[route.to.index()];
+            if kept != merged && is_open(route) && is_open(route.reversed()) {
+                for number in numbers.iter_mut().filter(|number| **number == merged) {
+                    *number = kept;
+                }
+            }
+        }
+        scenario.names().map(str::to_owned).zip(numbers).collect()
+    }
 }

@@ -2,14 +2,15 @@
 //!
 //! A scenario without its `heal` still fails, but for another reason. Its variant then fails too.
 
+use std::time::Duration;
+
 use crate::check::expectations::Unmet;
 use crate::play::{Outcome, play_caught, play_timed};
 use crate::scenario::{Like, Scenario};
-use crate::units::SECOND;
 
-/// Time by which a variant runs longer, in nanoseconds. Without it, a program that makes the same
+/// Time by which a variant runs longer. Without it, a program that makes the same
 /// mistake a second later would count as a witness.
-const LONGER: u64 = 180 * SECOND;
+const LONGER: Duration = Duration::from_secs(180);
 
 /// Number of other seeds that are tried.
 const SEEDS: u64 = 4;
@@ -38,7 +39,7 @@ impl Witness {
 
     /// Returns `true` if the expectation is met in this variant of `scenario`.
     pub(super) fn passes(self, text: &str, scenario: &Scenario, unmet: &Unmet) -> bool {
-        let mut settings = vec![format!("until={}ns", scenario.until.saturating_add(LONGER))];
+        let mut settings = vec![format!("until={}ns", (scenario.until + LONGER).as_nanos())];
         if let Self::Program(like) = self {
             settings.push(format!("like={}", like.name()));
         }

@@ -6,21 +6,40 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
+use villein_core::Time;
+
 use crate::play::{Outcome, play_timed};
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Warning};
 use crate::workers::work;
 
 pub use table::{json, text};
 
-/// A time in nanoseconds, and the seed that had it.
-pub type Sample = (u64, u64);
+/// A time, and the seed that had it. Samples sort by their times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sample {
+    /// The time in the scenario.
+    pub at: Time,
+    /// The seed.
+    pub seed: u64,
+}
+
+/// A warning that several seeds have in common, apart from its numbers.
+#[derive(Clone, Debug)]
+pub struct CommonWarning {
+    /// The lowest of these seeds.
+    pub seed: u64,
+    /// The warning of that seed.
+    pub warning: Warning,
+    /// The number of these seeds.
+    pub seeds: u64,
+}
 
 /// The results of one expectation.
 #[derive(Clone, Debug, Default)]
 pub struct Score {
     /// Number of seeds whose runs got as far as its verdict.
     pub judged: u64,
-    /// The seeds that did not meet it, sorted by the time of the mistake or of the verdict.
+    /// The seeds that did not meet it, sorted by the time of the failure or of the verdict.
     pub failed: Vec<Sample>,
     /// The earliest of these failures, as text.
     pub example: Option<String>,
@@ -29,7 +48,7 @@ pub struct Score {
 }
 
 /// The time of something that did not happen before the end of its run.
-pub const NEVER: u64 = u64::MAX;
+pub const NEVER: Time = Time::MAX;
 
 /// The results of one configuration.
 #[derive(Clone, Debug)]
@@ -46,9 +65,8 @@ pub struct Trial<'a> {
     pub scores: Vec<Score>,
     /// The seeds in which a safety rule was broken or the core panicked, by the rule.
     pub broken: BTreeMap<&'static str, Vec<u64>>,
-    /// The warnings, by their text without digits. Each has the text of its first seed, that seed,
-    /// and the number of seeds.
-    pub warnings: BTreeMap<String, (u64, String, u64)>,
+    /// The warnings, by their group.
+    pub warnings: BTreeMap<String, CommonWarning>,
 }
 
 /// Plays each scenario once with each seed, on `threads` threads, until all are played or `stop` is
@@ -56,7 +74,8 @@ pub struct Trial<'a> {
 pub fn trials<'a>(
     scenarios: &'a [Scenario],
     seeds: Range<u64>,
-    (threads, stop): (usize, &AtomicBool),
+    threads: usize,
+    stop: &AtomicBool,
     each: &(dyn Fn(u64) + Sync),
 ) -> Vec<Trial<'a>> {
     let mut trials = Vec::from_iter(scenarios.iter().map(Trial::new));
@@ -100,79 +119,84 @@ impl<'a> Trial<'a> {
             return;
         };
         self.digests = self.digests.wrapping_add(outcome.digest.0);
-        let mut end = u64::MAX;
-        if let Some((at, _, broken)) = &outcome.broken {
-            insert(self.broken.entry(broken.rule).or_default(), seed);
-            end = *at;
+        let mut end = Time::MAX;
+        if let Some(violation) = &outcome.broken {
+            insert(self.broken.entry(violation.broken.rule).or_default(), seed);
+            end = violation.at;
         }
         for (index, expect) in self.scenario.expects.iter().enumerate() {
-            let score = &mut self.scores[index];
-            score.judged += u64::from(expect.by <= end);
-            if let Some(reached) = outcome
-                .reached
-                .get(index)
-                .filter(|_| expect.by <= end && expect.what.waits())
-            {
-                insert(&mut score.reached, (reached.unwrap_or(NEVER), seed));
+            // A broken rule has ended the run before this verdict.
+            if expect.by > end {
+                continue;
             }
-        }
-        for unmet in outcome
-            .unmet
-            .iter()
-            .filter(|unmet| self.scenario.expects[unmet.index].by <= end)
-        {
-            let score = &mut self.scores[unmet.index];
-            if insert(&mut score.failed, (unmet.at, seed)) == 0 {
-                score.example = Some(unmet.mistake.as_ref().unwrap_or(&unmet.seen).clone());
+            let score = &mut self.scores[index];
+            score.judged += 1;
+            if expect.what.waits()
+                && let Some(reached) = outcome.reached.get(index)
+            {
+                insert(
+                    &mut score.reached,
+                    Sample {
+                        at: reached.unwrap_or(NEVER),
+                        seed,
+                    },
+                );
+            }
+            if let Some(unmet) = outcome.unmet.iter().find(|unmet| unmet.index == index) {
+                let is_earliest = insert(&mut score.failed, Sample { at: unmet.at, seed }) == 0;
+                if is_earliest {
+                    score.example = Some(unmet.evidence().to_string());
+                }
             }
         }
         for warning in &outcome.warnings {
-            // Times differ from seed to seed, but the line that a warning begins with does not.
-            let (line, rest) = warning.split_once(": at ").unwrap_or((warning, ""));
-            let key = format!(
-                "{line} {}",
-                rest.replace(|char: char| char.is_ascii_digit(), "")
-            );
-            let (first, text, count) =
-                self.warnings
-                    .entry(key)
-                    .or_insert((u64::MAX, String::new(), 0));
-            *count += 1;
-            if seed < *first {
-                (*first, *text) = (seed, warning.clone());
-            }
+            self.add_warning(seed, warning);
+        }
+    }
+
+    fn add_warning(&mut self, seed: u64, warning: &Warning) {
+        let first = || CommonWarning {
+            seed,
+            warning: warning.clone(),
+            seeds: 0,
+        };
+        let common = self.warnings.entry(warning.group()).or_insert_with(first);
+        common.seeds += 1;
+        if seed < common.seed {
+            common.seed = seed;
+            common.warning = warning.clone();
         }
     }
 }
 
 impl Score {
-    /// Returns the times at which it came true, and the number of seeds in which it did not.
-    pub fn times(&self) -> (&[Sample], usize) {
-        let count = self.reached.partition_point(|(time, _)| *time < NEVER);
-        (&self.reached[..count], self.reached.len() - count)
+    /// Returns the samples in which it came true.
+    pub fn came_true(&self) -> &[Sample] {
+        &self.reached[..self.reached.partition_point(|sample| sample.at < NEVER)]
+    }
+
+    /// Returns the number of seeds in which it never came true.
+    pub fn never_true(&self) -> usize {
+        self.reached.len() - self.came_true().len()
     }
 
     /// Returns the most telling seed: the slowest if the expectation waits for something, and
     /// otherwise the one that fails first.
     pub fn worst_seed(&self) -> Option<u64> {
-        let has_failed = |seed| self.failed.iter().any(|(_, failed)| *failed == seed);
-        let longest = self.reached.last().map(|(time, _)| *time);
+        let has_failed = |seed| self.failed.iter().any(|failed| failed.seed == seed);
+        let latest = self.reached.last().map(|sample| sample.at);
         let mut slowest = self
             .reached
             .iter()
-            .filter(|(time, _)| Some(*time) == longest);
-        slowest
-            .find(|(_, seed)| self.failed.is_empty() || has_failed(*seed))
-            .or_else(|| self.failed.first())
-            .map(|(_, seed)| *seed)
+            .filter(|sample| Some(sample.at) == latest);
+        let slowest = slowest.find(|sample| self.failed.is_empty() || has_failed(sample.seed));
+        Some(slowest.or_else(|| self.failed.first())?.seed)
     }
 }
 
 /// Returns the median time of sorted samples.
-pub fn median(samples: &[Sample]) -> Option<u64> {
-    samples
-        .get(samples.len().checked_sub(1)? / 2)
-        .map(|(time, _)| *time)
+pub fn median(samples: &[Sample]) -> Option<Time> {
+    Some(samples[samples.len().checked_sub(1)? / 2].at)
 }
 
 /// Inserts an item into a sorted list, and returns its index.
@@ -188,9 +212,13 @@ mod tests {
 
     #[test]
     fn the_worst_seed_is_one_that_fails_even_if_another_is_as_slow() {
+        let sample = |at, seed| Sample {
+            at: Time::from_nanos(at),
+            seed,
+        };
         let score = Score {
-            failed: vec![(9, 2)],
-            reached: vec![(5, 1), (5, 2)],
+            failed: vec![sample(9, 2)],
+            reached: vec![sample(5, 1), sample(5, 2)],
             ..Score::default()
         };
         assert_eq!(score.worst_seed(), Some(2));

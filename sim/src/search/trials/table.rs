@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use serde_json::{Value, json as object};
-use villein_core::Command;
+use villein_core::{Command, Time};
 
-use super::{Trial, median};
+use super::{CommonWarning, Trial, median};
 use crate::record::expected::expected;
 use crate::record::words;
 use crate::report::{options, repeat};
@@ -15,56 +15,19 @@ use crate::units::{Span, join};
 /// Formats the results as text. The configurations are called A and B if there are two.
 pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
     let scenario = trials[0].scenario;
-    let labelled = || {
-        let labels = if trials.len() > 1 {
-            ["A  ", "B  "]
-        } else {
-            ["", ""]
-        };
-        labels.into_iter().zip(trials)
-    };
     let mut lines = vec![
         format!("scenario  {}", scenario.heading()),
         format!("seeds     {seeds:?}"),
     ];
-    for (label, trial) in labelled() {
+    for (label, trial) in labelled(trials) {
         let name = if label.is_empty() { "options" } else { label };
-        let flags = trial.scenario.flags.iter().filter(|word| *word != "--set");
-        let flags: String = flags.map(|setting| format!("{setting}: ")).collect();
-        lines.push(format!("{name:10}{flags}{}", options(trial.scenario)));
+        let settings: String = settings(trial)
+            .map(|setting| format!("{setting}: "))
+            .collect();
+        lines.push(format!("{name:10}{settings}{}", options(trial.scenario)));
     }
-    for (index, expect) in scenario.expects.iter().enumerate() {
-        lines.push(format!(
-            "\nline {}: {}",
-            expect.line,
-            expected(scenario, expect)
-        ));
-        let anchor = anchor(&trials[0], index);
-        let zero = anchor.map_or(0, |step| step.at);
-        if expect.what.waits() {
-            let since = anchor.map_or_else(
-                || "the start".to_owned(),
-                |step| {
-                    format!(
-                        "\"{}\" at {}",
-                        words::verb(scenario, &step.verb),
-                        Span(zero)
-                    )
-                },
-            );
-            lines.push(format!(
-                "  due {} after {since}",
-                Span(expect.by.saturating_sub(zero))
-            ));
-        }
-        for (label, trial) in labelled() {
-            let Some(own) = trial.scenario.expects.get(index) else {
-                continue;
-            };
-            let by = (own.by != expect.by).then(|| format!("(by {}) ", Span(own.by)));
-            let (by, row) = (by.unwrap_or_default(), row(trial, index, zero));
-            lines.push(format!("  {label}{by}{row}"));
-        }
+    for index in 0..scenario.expects.len() {
+        lines.extend(expectation_lines(trials, index));
     }
     lines.push(String::new());
     if matches!(trials, [one, other] if one.digests == other.digests && one.played > 0) {
@@ -73,46 +36,112 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
                 .to_owned(),
         );
     }
-    for (label, trial) in labelled() {
-        for (seed, warning, count) in trial.warnings.values() {
+    for (label, trial) in labelled(trials) {
+        let played = trial.played;
+        for CommonWarning {
+            seed,
+            warning,
+            seeds,
+        } in trial.warnings.values()
+        {
             lines.push(format!(
-                "{label}{warning} ({count} of {} seeds, such as {seed})",
-                trial.played
+                "{label}{warning} ({seeds} of {played} seeds, such as {seed})"
             ));
         }
         for (rule, seeds) in &trial.broken {
             lines.push(format!(
-                "{label}invariant violated: {rule} ({} of {} seeds, such as {})",
+                "{label}invariant violated: {rule} ({} of {played} seeds, such as {})",
                 seeds.len(),
-                trial.played,
                 seeds[0]
             ));
         }
     }
-    for (label, trial) in labelled() {
-        lines.push(match seed_to_look_at(trial) {
-            None => format!(
-                "{label}ok        all {} seeds meet every expectation",
-                trial.played
-            ),
-            Some(seed) => format!(
-                "{label}FAILED    in {} of {} seeds ({}); to inspect one:\n{}",
-                trial.failed.len(),
-                trial.played,
-                words::first_few(&trial.failed),
-                repeat(trial.scenario, seed)
-            ),
-        });
+    for (label, trial) in labelled(trials) {
+        lines.push(format!("{label}{}", verdict(trial)));
     }
     lines.join("\n") + "\n"
+}
+
+/// Returns each configuration with the beginning of its lines.
+fn labelled<'t, 'a>(
+    trials: &'t [Trial<'a>],
+) -> impl Iterator<Item = (&'static str, &'t Trial<'a>)> {
+    let labels = if trials.len() > 1 {
+        ["A  ", "B  "]
+    } else {
+        ["", ""]
+    };
+    labels.into_iter().zip(trials)
+}
+
+/// Returns the settings of a configuration. With many seeds, it has no other flags.
+fn settings<'a>(trial: &Trial<'a>) -> impl Iterator<Item = &'a str> {
+    trial.scenario.flags.iter().map(|flag| flag.value.as_str())
+}
+
+/// Describes one expectation, and its results in each configuration.
+fn expectation_lines(trials: &[Trial<'_>], index: usize) -> Vec<String> {
+    let scenario = trials[0].scenario;
+    let expect = &scenario.expects[index];
+    let mut lines = vec![format!(
+        "\nline {}: {}",
+        expect.line,
+        expected(scenario, expect)
+    )];
+    let anchor = anchor(&trials[0], index);
+    let zero = anchor.map_or(Time::ZERO, |step| step.at);
+    if expect.what.waits() {
+        let since = match anchor {
+            Some(step) => format!(
+                "\"{}\" at {}",
+                words::verb(scenario, &step.verb),
+                Span::at(zero)
+            ),
+            None => "the start".to_owned(),
+        };
+        lines.push(format!(
+            "  due {} after {since}",
+            Span(expect.by.since(zero))
+        ));
+    }
+    for (label, trial) in labelled(trials) {
+        let Some(own) = trial.scenario.expects.get(index) else {
+            continue;
+        };
+        let mut line = format!("  {label}");
+        if own.by != expect.by {
+            line += &format!("(by {}) ", Span::at(own.by));
+        }
+        lines.push(line + &row(trial, index, zero));
+    }
+    lines
+}
+
+fn verdict(trial: &Trial<'_>) -> String {
+    match seed_to_inspect(trial) {
+        None => format!(
+            "ok        all {} seeds meet every expectation",
+            trial.played
+        ),
+        Some(seed) => format!(
+            "FAILED    in {} of {} seeds ({}); to inspect one:\n{}",
+            trial.failed.len(),
+            trial.played,
+            words::first_few(&trial.failed),
+            repeat(trial.scenario, seed)
+        ),
+    }
 }
 
 /// Returns the step from which the times of an expectation count: the last one that concerns it before it usually
 /// comes true, or before its verdict. Only A decides that, so that a comparison does not change its times.
 fn anchor<'a>(trial: &Trial<'a>, index: usize) -> Option<&'a Step> {
     let scenario = trial.scenario;
-    let before_verdict = scenario.expects[index].by.checked_sub(1)?;
-    let usual = median(&trial.scores.get(index)?.reached)?.min(before_verdict);
+    let by = scenario.expects[index].by;
+    if by == Time::ZERO {
+        return None;
+    }
+    let usual = median(&trial.scores.get(index)?.reached)?.min(by.previous());
     let what = &scenario.expects[index].what;
     scenario
         .steps
@@ -170,9 +199,11 @@ fn concerns(verb: &Verb, what: &Expectation) -> bool {
 }
 
 /// Describes the results of one expectation. Awaited times count from `zero`.
-fn row(trial: &Trial<'_>, index: usize, zero: u64) -> String {
-    let (expect, score) = (&trial.scenario.expects[index], &trial.scores[index]);
-    let (played, end) = (trial.played, Span(trial.scenario.until));
+fn row(trial: &Trial<'_>, index: usize, zero: Time) -> String {
+    let expect = &trial.scenario.expects[index];
+    let score = &trial.scores[index];
+    let played = trial.played;
+    let end = Span::at(trial.scenario.until);
     let mut parts = vec![match score.failed.len() {
         0 if score.judged == 0 => "not checked".to_owned(),
         0 => format!("met in all {} runs", score.judged),
@@ -184,42 +215,46 @@ fn row(trial: &Trial<'_>, index: usize, zero: u64) -> String {
             played - score.judged
         );
     }
-    if let (Some(usual), Some((first, _))) = (median(&score.failed), score.failed.first())
-        && (score.reached.is_empty() || *first < expect.by)
+    if let Some(usual) = median(&score.failed)
+        && let Some(first) = score.failed.first()
+        && (score.reached.is_empty() || first.at < expect.by)
     {
         parts.push(format!(
             "at {} (median), {} (earliest)",
-            Span(usual),
-            Span(*first)
+            Span::at(usual),
+            Span::at(first.at)
         ));
     }
-    let (times, never) = score.times();
-    if let (Some(usual), Some(&(worst, _))) = (median(times), times.last()) {
-        if worst <= zero && score.failed.is_empty() {
+    let times = score.came_true();
+    let never = score.never_true();
+    if let Some(usual) = median(times)
+        && let Some(worst) = times.last()
+    {
+        if worst.at <= zero && score.failed.is_empty() {
             return join(parts, "") + "; met immediately";
         }
-        let [usual, worst] = [usual, worst].map(|time| Span(time.saturating_sub(zero)));
+        let [usual, worst] = [usual, worst.at].map(|time| Span(time.since(zero)));
         parts.push(format!("took {usual} (median), {worst} (worst)"));
-        parts.extend(
-            (never > 0)
-                .then(|| format!("excluding {never} in which it was still not met at {end}")),
-        );
+        if never > 0 {
+            parts.push(format!(
+                "excluding {never} in which it was still not met at {end}"
+            ));
+        }
     } else if never > 0 {
         parts.push(format!("still not met when the run ends at {end}"));
     }
-    let seed = score.worst_seed();
-    let is_example = seed == score.failed.first().map(|(_, seed)| *seed);
-    parts.extend(
-        seed.map(|seed| match score.example.as_ref().filter(|_| is_example) {
-            Some(example) => format!("seed {seed}: {example}"),
-            None => format!("seed {seed}"),
-        }),
-    );
+    if let Some(seed) = score.worst_seed() {
+        let fails_first = score.failed.first().is_some_and(|first| first.seed == seed);
+        parts.push(match &score.example {
+            Some(example) if fails_first => format!("seed {seed}: {example}"),
+            Some(_) | None => format!("seed {seed}"),
+        });
+    }
     join(parts, "; ")
 }
 
 /// Returns a seed that fails: one that breaks a rule, or the worst of the expectation that fails most.
-fn seed_to_look_at(trial: &Trial<'_>) -> Option<u64> {
+fn seed_to_inspect(trial: &Trial<'_>) -> Option<u64> {
     let scores = trial.scores.iter().filter(|score| !score.failed.is_empty());
     let most = scores.rev().max_by_key(|score| score.failed.len());
     let broken = trial.broken.values().map(|seeds| seeds[0]).min();
@@ -233,14 +268,16 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
     for (label, trial) in ["A", "B"].into_iter().zip(trials) {
         let scenario = trial.scenario;
         for (index, (expect, score)) in scenario.expects.iter().zip(&trial.scores).enumerate() {
-            let (times, never) = score.times();
+            let times = score.came_true();
+            let never = score.never_true();
             lines.push(object!({
                 "kind": "expectation", "configuration": label, "line": expect.line,
                 "expected": expected(scenario, expect), "judged": score.judged, "failed": score.failed.len(),
-                "failed_median_ns": median(&score.failed),
-                "failed_earliest_ns": score.failed.first().map(|(time, _)| time),
-                "step_ns": anchor(&trials[0], index).map(|step| step.at), "true_median_ns": median(times),
-                "true_worst_ns": times.last().map(|(time, _)| time),
+                "failed_median_ns": median(&score.failed).map(Time::as_nanos),
+                "failed_earliest_ns": score.failed.first().map(|sample| sample.at.as_nanos()),
+                "step_ns": anchor(&trials[0], index).map(|step| step.at.as_nanos()),
+                "true_median_ns": median(times).map(Time::as_nanos),
+                "true_worst_ns": times.last().map(|sample| sample.at.as_nanos()),
                 "never_true": never,
                 "seed": score.worst_seed(),
             }));
@@ -248,13 +285,13 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
         let warnings = trial
             .warnings
             .values()
-            .map(|(_, text, count)| object!({ "text": text, "seeds": count }));
+            .map(|common| object!({ "text": common.warning.to_string(), "seeds": common.seeds }));
         lines.push(object!({
             "kind": "seeds", "configuration": label, "scenario": scenario.file, "options": options(scenario),
-            "settings": Value::from_iter(scenario.flags.iter().filter(|word| *word != "--set").cloned()),
+            "settings": Value::from_iter(settings(trial)),
             "range": [seeds.start, seeds.end], "played": trial.played, "failed": trial.failed,
             "broken": trial.broken, "warnings": Value::from_iter(warnings),
-            "repeat": seed_to_look_at(trial).map(|seed| repeat(scenario, seed)),
+            "repeat": seed_to_inspect(trial).map(|seed| repeat(scenario, seed)),
         }));
     }
     lines

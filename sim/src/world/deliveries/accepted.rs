@@ -7,9 +7,9 @@ use std::ops::RangeInclusive;
 use villein_core::limits::{
     EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX, EVENTS_KEPT_FOR, SEEN_TIMES,
 };
-use villein_core::time::nanos;
-use villein_core::{Command, Output, Reply, RequestId, UserEvent};
+use villein_core::{Command, Output, Reply, RequestId, Time, UserEvent};
 
+use crate::check::observation::EventLabel;
 use crate::scenario::{HostId, Scenario, Verb};
 use crate::world::scene::Scene;
 
@@ -30,28 +30,39 @@ impl EventId {
         }
     }
 
-    pub(super) fn describe(&self) -> String {
-        let [name, payload] =
-            [&self.name, &self.payload].map(|it| String::from_utf8_lossy(&it[..it.len().min(40)]));
-        let event = crate::record::words::event(&name, &payload);
-        format!("the {event} (time {})", self.ltime)
+    pub(super) fn label(&self) -> EventLabel {
+        let beginning =
+            |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(40)]).into_owned();
+        EventLabel {
+            name: beginning(&self.name),
+            payload: beginning(&self.payload),
+            ltime: self.ltime,
+        }
     }
 }
 
 /// When and where an event was accepted.
 pub(super) struct Acceptance {
-    pub(super) at: u64,
+    pub(super) at: Time,
     pub(super) sender: HostId,
     pub(super) coalesce: bool,
     /// Set if the sender is the model of HashiCorp's agent.
     pub(super) is_from_serf: bool,
 }
 
+/// A user event whose command has no reply yet, so that it has no Lamport time.
+struct Offered {
+    name: Box<[u8]>,
+    payload: Box<[u8]>,
+    coalesce: bool,
+}
+
+/// All user events of a run.
 #[derive(Default)]
 pub(super) struct Accepted {
     pub(super) events: BTreeMap<EventId, Acceptance>,
-    /// The commands that wait for their reply, each with its coalesce flag.
-    commands: BTreeMap<(HostId, RequestId), (EventId, bool)>,
+    /// The commands that wait for their reply.
+    commands: BTreeMap<(HostId, RequestId), Offered>,
     /// Set if a clock jumps, which makes its member forget events early.
     pub(super) has_jumps: bool,
 }
@@ -71,12 +82,12 @@ impl Accepted {
             coalesce,
         } = command
         {
-            let event = EventId {
-                ltime: 0,
+            let offered = Offered {
                 name: name.clone(),
                 payload: payload.clone(),
+                coalesce: *coalesce,
             };
-            self.commands.insert((host, id), (event, *coalesce));
+            self.commands.insert((host, id), offered);
         }
     }
 
@@ -100,16 +111,28 @@ impl Accepted {
             return Vec::new();
         }
         // A reply does not give the Lamport time. Each event has taken the next one of the clock.
-        let core = scene.hosts[sender].core();
+        let is_from_serf = scene.hosts[sender].core().is_none();
         let clock = scene.hosts[sender].node().map_or(0, |it| it.event_clock());
         let mut accepted = Vec::new();
-        for ((mut event, coalesce), ltime) in commands.into_iter().rev().zip((0..clock).rev()) {
-            event.ltime = ltime;
+        for (
+            Offered {
+                name,
+                payload,
+                coalesce,
+            },
+            ltime,
+        ) in commands.into_iter().rev().zip((0..clock).rev())
+        {
+            let event = EventId {
+                ltime,
+                name,
+                payload,
+            };
             let acceptance = Acceptance {
                 at: scene.agenda.now(),
                 sender,
                 coalesce,
-                is_from_serf: core.is_none(),
+                is_from_serf,
             };
             self.events.entry(event.clone()).or_insert(acceptance);
             accepted.push(event);
@@ -118,7 +141,7 @@ impl Accepted {
     }
 
     /// Returns the events with these Lamport times.
-    pub(super) fn at(
+    pub(super) fn with_times(
         &self,
         times: RangeInclusive<u64>,
     ) -> impl Iterator<Item = (&EventId, &Acceptance)> {
@@ -131,15 +154,17 @@ impl Accepted {
     }
 
     /// Returns the Lamport time from which the members must still remember all events.
-    pub(super) fn kept_since(&self, now: u64) -> u64 {
+    pub(super) fn kept_since(&self, now: Time) -> u64 {
         let newest = self.events.keys().next_back().map_or(0, |id| id.ltime);
         let mut bytes = 0;
-        let beyond = self.events.iter().rev().find(|(id, acceptance)| {
+        for (id, acceptance) in self.events.iter().rev() {
             bytes += id.name.len() + id.payload.len() + EVENT_OVERHEAD_BYTES;
-            let is_old = self.has_jumps || now - acceptance.at >= nanos(EVENTS_KEPT_FOR);
-            bytes > EVENTS_KEPT_BYTES_MAX
-                || (is_old && id.ltime.saturating_add(SEEN_TIMES) <= newest)
-        });
-        beyond.map_or(0, |(id, _)| id.ltime.saturating_add(1))
+            let is_old = self.has_jumps || now.since(acceptance.at) >= EVENTS_KEPT_FOR;
+            let is_outside_window = id.ltime.saturating_add(SEEN_TIMES) <= newest;
+            if bytes > EVENTS_KEPT_BYTES_MAX || (is_old && is_outside_window) {
+                return id.ltime.saturating_add(1);
+            }
+        }
+        0
     }
 }

@@ -11,23 +11,33 @@ mod queries;
 mod receiver;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use villein_core::{Event, MemberEventKind, Node, Note, Output, Stimulus, StreamEvent, snapshot};
+use villein_core::{
+    Event, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Stimulus, StreamEvent, Time,
+    snapshot,
+};
 
+use crate::check::Observation;
 use crate::scenario::{Expectation, HostId, Scenario, Verb};
-use crate::units::Seconds;
+use crate::units::TimeExt;
 use crate::world::handlers::Exit;
+use crate::world::hosts::Agent;
 use crate::world::scene::Scene;
 
 use self::accepted::{Accepted, EventId};
 pub use self::owed::Owed;
 use self::queries::Queries;
-use self::receiver::{Direction, Receiver};
+use self::receiver::{Direction, Handled, Receiver};
+
+/// A crash may repeat the events of this last stretch of time.
+const REPEATED_AFTER_CRASH: Duration = Duration::from_secs(1);
 
 /// The deliveries of a run.
 #[derive(Default)]
 pub(crate) struct Deliveries {
-    is_on: bool,
+    /// `false` if the scenario has no such expectation. Nothing is recorded then.
+    is_expected: bool,
     has_keyed_attacker: bool,
     accepted: Accepted,
     /// The hosts on which a process has run.
@@ -36,7 +46,7 @@ pub(crate) struct Deliveries {
     /// Set if the current input has bytes of a stream.
     stream: Option<Direction>,
     /// The first wrong delivery, wrong report or incomplete query.
-    mistake: Option<String>,
+    mistake: Option<Observation>,
 }
 
 impl Deliveries {
@@ -44,7 +54,7 @@ impl Deliveries {
         let mut expects = scenario.expects.iter();
         let is_keyed = |verb: &Verb| matches!(verb, Verb::Forge { key: true, .. });
         Self {
-            is_on: expects.any(|expect| matches!(expect.what, Expectation::Delivered)),
+            is_expected: expects.any(|expect| matches!(expect.what, Expectation::Delivered)),
             has_keyed_attacker: scenario.verbs().any(is_keyed),
             accepted: Accepted::new(scenario),
             ..Self::default()
@@ -52,14 +62,22 @@ impl Deliveries {
     }
 
     /// Returns the first mistake, or else the first event that hosts have missed.
-    pub(crate) fn problem(&self, scene: Scene<'_>) -> Option<String> {
-        let mistake = self.mistake.clone().filter(|_| !self.has_keyed_attacker);
-        mistake.or_else(|| self.owed(scene).1)
+    pub(crate) fn problem(&self, scene: Scene<'_>) -> Option<Observation> {
+        // An attacker with the key sends events that nobody has accepted, and forges clocks.
+        if self.mistake.is_some() && !self.has_keyed_attacker {
+            return self.mistake.clone();
+        }
+        self.audit(scene).first_missed
+    }
+
+    /// Records a mistake, unless there is an earlier one.
+    fn note(&mut self, mistake: Observation) {
+        self.mistake.get_or_insert(mistake);
     }
 
     /// Records that a process starts.
-    pub(crate) fn started(&mut self, scene: Scene<'_>, host: HostId) {
-        if !self.is_on {
+    pub(crate) fn on_start(&mut self, scene: Scene<'_>, host: HostId) {
+        if !self.is_expected {
             return;
         }
         self.queries.on_start(scene, host);
@@ -67,49 +85,37 @@ impl Deliveries {
         let Some(node) = state.node() else { return };
         let file = state.disk().snapshot();
         let has_members = node.config().serf.snapshot.is_some_and(|config| {
-            let book = snapshot::parse(file, config.rejoin_after_leave).book;
-            let mut members = book.alive().chain(book.failed());
+            let saved = snapshot::parse(file, config.rejoin_after_leave).book;
+            let mut members = saved.alive().chain(saved.failed());
             members.any(|(name, _)| name != state.name())
         });
         // This process knows nobody yet, and may become the first contact of others.
         for other in self.receivers.values_mut() {
             other.process.was_known = false;
         }
-        let others = self.receivers.keys().filter(|&&other| other != host);
-        let mut others = others.filter_map(|&other| scene.hosts[other].core());
-        let was_known = others.all(|it| it.member(state.name()).is_some());
+        let was_known = self
+            .receivers
+            .keys()
+            .filter(|&&other| other != host)
+            .filter_map(|&other| scene.hosts[other].core())
+            .all(|other| other.member(state.name()).is_some());
         let receiver = self.receivers.entry(host).or_default();
         receiver.start(scene.agenda.now(), node.event_clock(), has_members, file);
         receiver.process.was_known = was_known;
     }
 
     /// Records that a process has ended.
-    pub(crate) fn stopped(&mut self, scene: Scene<'_>, host: HostId, exit: Exit) {
-        let Some(receiver) = self.receivers.get_mut(&host) else {
-            return;
-        };
-        let is_hit = |is_fault: fn(&Verb) -> bool| {
-            let mut verbs = scene.scenario.verbs();
-            verbs.any(|verb| is_fault(verb) && verb.nodes().contains(&host))
-        };
-        let is_late =
-            |verb: &Verb| matches!(verb, Verb::Pause(_) | Verb::Cpu { .. } | Verb::Stall { .. });
-        let now = scene.agenda.now();
-        // These faults can keep a process from writing its snapshot for any time.
-        let saved_at = if is_hit(|verb| matches!(verb, Verb::Disk { .. })) {
-            0
-        } else if exit == Exit::Orderly {
-            now
-        } else if is_hit(is_late) {
-            0
-        } else {
-            Receiver::saved_before_crash(now)
-        };
-        receiver.end(scene.hosts[host].disk().snapshot(), saved_at);
+    pub(crate) fn on_stop(&mut self, scene: Scene<'_>, host: HostId, exit: Exit) {
+        if let Some(receiver) = self.receivers.get_mut(&host) {
+            receiver.end(
+                scene.hosts[host].disk().snapshot(),
+                saved_until(scene, host, exit),
+            );
+        }
     }
 
     /// Records an input before the node handles it.
-    pub(crate) fn input(&mut self, host: HostId, stimulus: &Stimulus<'_>) {
+    pub(crate) fn on_input(&mut self, host: HostId, stimulus: &Stimulus<'_>) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
@@ -118,11 +124,13 @@ impl Deliveries {
             Stimulus::Stream {
                 id,
                 event: StreamEvent::Bytes(_),
-            } if id.is_ours() => self.stream = Some(Direction::Outbound),
-            Stimulus::Stream {
-                event: StreamEvent::Bytes(_),
-                ..
-            } => self.stream = Some(Direction::Inbound),
+            } => {
+                self.stream = Some(if id.is_ours() {
+                    Direction::Outbound
+                } else {
+                    Direction::Inbound
+                });
+            }
             Stimulus::Command { id, command } => {
                 self.accepted.on_command(host, *id, command);
                 self.queries.on_command(host, *id, command);
@@ -133,7 +141,7 @@ impl Deliveries {
     }
 
     /// Records the outputs of that input.
-    pub(crate) fn outputs(&mut self, scene: Scene<'_>, host: HostId, outputs: &[Output]) {
+    pub(crate) fn on_outputs(&mut self, scene: Scene<'_>, host: HostId, outputs: &[Output]) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
@@ -145,101 +153,133 @@ impl Deliveries {
                 if let Output::Event(event) = output
                     && let Event::User(event) = &**event
                 {
-                    receiver.handled.insert(EventId::of(event), None);
+                    receiver
+                        .handled
+                        .insert(EventId::of(event), Handled::MayRepeat);
                 }
             }
             return;
         };
-        if let Some(side) = self.stream {
-            self.after_stream(scene, host, node, side);
+        if let Some(direction) = self.stream {
+            self.after_stream(scene, host, node, direction);
         }
         for output in outputs {
-            let mistake = self.on_output(scene, host, node, output);
-            self.mistake = self.mistake.take().or(mistake);
+            self.on_output(scene, host, node, output);
         }
         for note in node.notes() {
-            let mistake = self.on_note(scene, host, note);
-            self.mistake = self.mistake.take().or(mistake);
+            if let Note::Missed(missed) = note {
+                self.on_missed(scene, host, missed);
+            }
         }
         if let Some(receiver) = self.receivers.get_mut(&host) {
             receiver.process.clock = node.stats().event_time.0;
         }
     }
 
-    fn after_stream(&mut self, scene: Scene<'_>, host: HostId, node: &Node, side: Direction) {
+    /// Handles bytes of a stream, which may have ended a push/pull.
+    fn after_stream(&mut self, scene: Scene<'_>, host: HostId, node: &Node, direction: Direction) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
         let replay = scene.scenario.nodes[host.index()].options.replay;
         let is_first_contact = node.has_contact() && !receiver.process.has_contact;
-        receiver.after_stream(scene.agenda.now(), node, replay, side);
+        receiver.after_stream(scene.agenda.now(), node, replay, direction);
         if is_first_contact && !receiver.process.has_history {
-            let clock = scene.hosts.nodes().map(|it| it.event_clock()).max();
-            // A clock that jumps makes later events look older than this contact.
-            let clock = clock.filter(|_| !self.accepted.has_jumps);
-            receiver.past = clock.unwrap_or(u64::MAX);
+            receiver.cluster_clock = if self.accepted.has_jumps {
+                // A clock that jumps makes later events look older than this contact.
+                u64::MAX
+            } else {
+                scene
+                    .hosts
+                    .nodes()
+                    .map(Agent::event_clock)
+                    .max()
+                    .unwrap_or(u64::MAX)
+            };
         }
-        let is_joining = side == Direction::Outbound && !receiver.process.joins.is_empty();
+        let is_joining = direction == Direction::Outbound && !receiver.process.joins.is_empty();
         if is_first_contact || is_joining {
             self.queries.on_join(host, node);
         }
     }
 
-    fn on_output(
-        &mut self,
-        scene: Scene<'_>,
-        host: HostId,
-        node: &Node,
-        output: &Output,
-    ) -> Option<String> {
-        let receiver = self.receivers.get_mut(&host)?;
+    fn on_output(&mut self, scene: Scene<'_>, host: HostId, node: &Node, output: &Output) {
+        let Some(receiver) = self.receivers.get_mut(&host) else {
+            return;
+        };
         match output {
-            Output::Event(event) => return self.on_event(scene, host, node, event),
+            Output::Event(event) => match &**event {
+                Event::User(event) => {
+                    if let Err(reason) = receiver.on_event(scene.agenda.now(), event, node) {
+                        self.note(Observation::WrongDelivery {
+                            at: scene.agenda.scenario_time(),
+                            host: scene.scenario.name(host).to_owned(),
+                            event: EventId::of(event).label(),
+                            reason,
+                        });
+                    }
+                }
+                Event::Members {
+                    kind: MemberEventKind::Reap,
+                    members,
+                } => self.on_forgotten(scene, members),
+                _ => {}
+            },
             Output::Reply { id, reply } => {
                 receiver.process.joins.remove(id);
-                return self.queries.on_reply(scene, host, *id, reply);
+                if let Some(incomplete) = self.queries.on_reply(scene, host, *id, reply) {
+                    self.note(incomplete);
+                }
             }
             Output::Log(log) => receiver.on_log(log),
             _ => {}
         }
-        None
     }
 
-    fn on_event(
-        &mut self,
-        scene: Scene<'_>,
-        host: HostId,
-        node: &Node,
-        event: &Event,
-    ) -> Option<String> {
-        if let Event::Members {
-            kind: MemberEventKind::Reap,
-            members,
-        } = event
-        {
-            for (&other, receiver) in &mut self.receivers {
-                let name = scene.hosts[other].name();
-                receiver.process.was_known &= members.iter().all(|it| it.name != *name);
+    /// Records that a node has forgotten these members.
+    fn on_forgotten(&mut self, scene: Scene<'_>, members: &[MemberInfo]) {
+        for (&host, receiver) in &mut self.receivers {
+            if members
+                .iter()
+                .any(|member| member.name == *scene.hosts[host].name())
+            {
+                receiver.process.was_known = false;
             }
         }
-        let (receiver, Event::User(event)) = (self.receivers.get_mut(&host)?, event) else {
-            return None;
-        };
-        let wrong = receiver.on_event(scene.agenda.now(), event, node)?;
-        let (name, at) = (scene.scenario.name(host), Seconds(scene.agenda.time()));
-        let event = EventId::of(event).describe();
-        Some(format!("at {at} {name} handled {event}, {wrong}"))
     }
 
-    fn on_note(&mut self, scene: Scene<'_>, host: HostId, note: &Note) -> Option<String> {
-        let (receiver, Note::Missed(missed)) = (self.receivers.get_mut(&host)?, note) else {
-            return None;
+    /// Checks a report of missed events.
+    fn on_missed(&mut self, scene: Scene<'_>, host: HostId, missed: &Missed) {
+        let Some(receiver) = self.receivers.get_mut(&host) else {
+            return;
         };
-        let wrong = receiver.on_report(scene.agenda.now(), missed, &self.accepted)?;
-        let (name, at) = (scene.scenario.name(host), Seconds(scene.agenda.time()));
-        let (first, last) = (missed.first, missed.last);
-        Some(format!(
-            "at {at} {name} reported the events {first} to {last} as missed, {wrong}"
-        ))
+        if let Err(reason) = receiver.on_report(scene.agenda.now(), missed, &self.accepted) {
+            self.note(Observation::WrongReport {
+                at: scene.agenda.scenario_time(),
+                host: scene.scenario.name(host).to_owned(),
+                first: missed.first,
+                last: missed.last,
+                reason,
+            });
+        }
+    }
+}
+
+/// Returns the true time until which the snapshot of a process that ends now must have all events
+/// that it has handled.
+fn saved_until(scene: Scene<'_>, host: HostId, exit: Exit) -> Time {
+    // These faults can keep a process from writing its snapshot for any time.
+    let prevents_writes = |verb: &Verb| match verb {
+        Verb::Disk { .. } => true,
+        Verb::Pause(_) | Verb::Cpu { .. } | Verb::Stall { .. } => exit != Exit::Orderly,
+        _ => false,
+    };
+    let mut verbs = scene.scenario.verbs();
+    if verbs.any(|verb| prevents_writes(verb) && verb.nodes().contains(&host)) {
+        Time::ZERO
+    } else if exit == Exit::Orderly {
+        scene.agenda.now()
+    } else {
+        scene.agenda.now().earlier_by(REPEATED_AFTER_CRASH)
     }
 }

@@ -4,10 +4,12 @@
 //! excuses too much is noticed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use villein_core::Status;
 
+use crate::check::Observation;
 use crate::scenario::HostId;
 use crate::units::join;
 use crate::world::deliveries::Deliveries;
@@ -15,8 +17,8 @@ use crate::world::deliveries::accepted::{Acceptance, EventId};
 use crate::world::deliveries::receiver::{Receiver, Skipped};
 use crate::world::scene::Scene;
 
-/// For this long an event may still be in flight or in a coalescing window, in nanoseconds.
-const IN_FLIGHT: u64 = 5_000_000_000;
+/// For this long an event may still be in flight or in a coalescing window.
+const IN_FLIGHT: Duration = Duration::from_secs(5);
 
 /// Why a host need not have handled an event.
 #[derive(Clone, Copy)]
@@ -94,41 +96,59 @@ impl Owed {
     }
 }
 
+/// The state of the deliveries at one moment.
+pub(crate) struct Audit {
+    pub(crate) owed: Owed,
+    /// The first event that hosts still owe, with all of these hosts.
+    pub(crate) first_missed: Option<Observation>,
+}
+
 impl Deliveries {
-    /// Counts the deliveries. Also returns the first event that hosts still owe, with all of them.
-    pub(crate) fn owed(&self, scene: Scene<'_>) -> (Owed, Option<String>) {
+    /// Compares each accepted event with what each host has handled.
+    pub(crate) fn audit(&self, scene: Scene<'_>) -> Audit {
         let events = &self.accepted.events;
+        // Ids sort in Lamport order, so the last one of each name stays.
         let newest = BTreeMap::from_iter(events.keys().map(|id| (&id.name, id.ltime)));
         let kept_since = self.accepted.kept_since(scene.agenda.now());
-        let (mut owed, mut problem) = (Owed::default(), None);
+        let mut owed = Owed::default();
+        let mut first_missed = None;
         for (id, acceptance) in events {
             let is_replaced = acceptance.coalesce && newest[&id.name] > id.ltime;
-            let mut missing = Vec::new();
+            let mut hosts = Vec::new();
             for (&host, receiver) in &self.receivers {
-                let coalesces = scene.scenario.nodes[host.index()].serf.coalesce.is_some();
-                let is_skipped = is_replaced && coalesces;
                 if receiver.handled.contains_key(id) {
                     owed.count += 1;
-                } else if !is_skipped && !self.is_in_flight(scene, id, acceptance) {
-                    owed.count += 1;
-                    match self.exemption(scene, host, id, acceptance, kept_since) {
-                        Some(it) => *owed.excused.entry(it.name().to_owned()).or_default() += 1,
-                        None => missing.push(scene.scenario.name(host)),
+                    continue;
+                }
+                let coalesces = scene.scenario.nodes[host.index()].serf.coalesce.is_some();
+                if (is_replaced && coalesces) || self.is_in_flight(scene, id, acceptance) {
+                    continue;
+                }
+                owed.count += 1;
+                match self.exemption(scene, host, id, acceptance, kept_since) {
+                    Some(exemption) => {
+                        *owed.excused.entry(exemption.name().to_owned()).or_default() += 1
                     }
+                    None => hosts.push(scene.scenario.name(host).to_owned()),
                 }
             }
-            if problem.is_none() && !missing.is_empty() {
-                problem = Some(format!("{} missed {}", missing.join(", "), id.describe()));
+            if first_missed.is_none() && !hosts.is_empty() {
+                first_missed = Some(Observation::MissedEvent {
+                    hosts,
+                    event: id.label(),
+                });
             }
         }
-        (owed, problem)
+        Audit { owed, first_missed }
     }
 
+    /// Returns `true` if a recent event has reached no other host yet, or may wait in a coalescing
+    /// window.
     fn is_in_flight(&self, scene: Scene<'_>, id: &EventId, acceptance: &Acceptance) -> bool {
         let has_arrived = |(&host, it): (&HostId, &Receiver)| {
             host != acceptance.sender && it.handled.contains_key(id)
         };
-        scene.agenda.now() - acceptance.at < IN_FLIGHT
+        scene.agenda.now().since(acceptance.at) < IN_FLIGHT
             && (acceptance.coalesce || !self.receivers.iter().any(has_arrived))
     }
 
@@ -159,11 +179,7 @@ impl Deliveries {
         if id.ltime < kept_since && receiver.has_reported(id.ltime) {
             return Some(Exemption::ForgottenReported);
         }
-        let holders = self
-            .receivers
-            .iter()
-            .filter(|&(&holder, it)| is_member(scene, holder) && it.process.held.contains(id));
-        let holders = Vec::from_iter(holders);
+        let holders = self.holders(scene, id);
         if holders.is_empty() && acceptance.is_from_serf {
             return Some(Exemption::OlderAgent);
         }
@@ -174,20 +190,40 @@ impl Deliveries {
         let fills_time = |(other, it): (&EventId, &Acceptance)| {
             other != id && (it.coalesce || receiver.handled.contains_key(other))
         };
-        if id.ltime < kept_since && self.accepted.at(id.ltime..=id.ltime).any(fills_time) {
+        if id.ltime < kept_since
+            && self
+                .accepted
+                .with_times(id.ltime..=id.ltime)
+                .any(fills_time)
+        {
             return Some(Exemption::ForgottenUnreported);
         }
-        let mut in_touch = holders
-            .iter()
-            .filter(|&&(&holder, _)| scene.lists(host, holder) && scene.lists(holder, host))
-            .peekable();
-        if in_touch.peek().is_none() {
+        let mut in_touch = holders;
+        in_touch.retain(|&holder| scene.lists(host, holder) && scene.lists(holder, host));
+        if in_touch.is_empty() {
             return Some(Exemption::Unreachable);
         }
         // A holder that skips the event as a past one leaves it out of its summaries and fetches.
-        in_touch
-            .all(|(_, it)| it.skips(id.ltime, acceptance.at).is_some())
-            .then_some(Exemption::Past)
+        let skips_it = |holder| {
+            self.receivers[holder]
+                .skips(id.ltime, acceptance.at)
+                .is_some()
+        };
+        if in_touch.iter().all(skips_it) {
+            return Some(Exemption::Past);
+        }
+        None
+    }
+
+    /// Returns the members whose current process can pass an event on.
+    fn holders(&self, scene: Scene<'_>, id: &EventId) -> Vec<HostId> {
+        let mut holders = Vec::new();
+        for (&host, receiver) in &self.receivers {
+            if is_member(scene, host) && receiver.process.held.contains(id) {
+                holders.push(host);
+            }
+        }
+        holders
     }
 }
 

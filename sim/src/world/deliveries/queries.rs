@@ -1,26 +1,31 @@
 //! The responses that a query to all members must get.
+//!
+//! When a query starts, each member that the asker lists is expected to respond. A response or an
+//! excuse takes a member off that list. At the end, those that remain are a mistake, but only if
+//! nothing can have kept them from responding in time.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Wire};
+use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Time, Wire};
 
+use crate::check::Observation;
 use crate::scenario::HostId;
-use crate::units::{Seconds, join};
 use crate::world::scene::Scene;
 
+/// The queries of a run. Times are true times.
 #[derive(Default)]
 pub(super) struct Queries {
     /// When the last Villein process of each host has started.
-    started: BTreeMap<HostId, u64>,
+    started: BTreeMap<HostId, Time>,
     /// The running queries without a filter.
     asked: BTreeMap<(HostId, RequestId), Asked>,
 }
 
+/// A running query.
 #[derive(Default)]
 struct Asked {
     name: String,
-    started: u64,
+    started: Time,
     /// The asker's query clock just after the start.
     clock: u64,
     /// The members that can be expected to respond and have not.
@@ -61,22 +66,23 @@ impl Queries {
         host: HostId,
         id: RequestId,
         reply: &Reply,
-    ) -> Option<String> {
-        // A process that is paused while it reads a query takes it for an older one.
-        if *reply == Reply::Failed(CommandError::PastDeadline) {
-            self.excuse(host, |_| true);
-        }
-        let expected = (*reply == Reply::QueryStarted).then(|| self.responders(scene, host));
-        let asked = self.asked.get_mut(&(host, id))?;
+    ) -> Option<Observation> {
         match reply {
+            // A process that is paused while it reads a query takes it for an older one.
+            Reply::Failed(CommandError::PastDeadline) => self.excuse(host, |_| true),
             Reply::QueryStarted => {
-                (asked.started, asked.missing) = (scene.agenda.now(), expected?);
+                let responders = self.responders(scene, host);
+                let asked = self.asked.get_mut(&(host, id))?;
+                asked.started = scene.agenda.now();
+                asked.missing = responders;
                 asked.clock = scene.hosts[host].core()?.stats().query_time.0;
             }
-            Reply::QueryResponse { from, .. } => _ = asked.missing.remove(from),
+            Reply::QueryResponse { from, .. } => {
+                self.asked.get_mut(&(host, id))?.missing.remove(from);
+            }
             Reply::QueryDone => {
                 let asked = self.asked.remove(&(host, id))?;
-                return self.incomplete(scene, host, &asked);
+                return self.incomplete(scene, host, asked);
             }
             _ => {}
         }
@@ -106,33 +112,50 @@ impl Queries {
             .collect()
     }
 
-    /// Names the members that did not respond to a query, although their process is well older than
-    /// it and the asker could reach them during its second half.
-    fn incomplete(&self, scene: Scene<'_>, asker: HostId, asked: &Asked) -> Option<String> {
-        let (node, took) = (
-            scene.hosts[asker].core()?,
-            scene.agenda.now() - asked.started,
-        );
-        let is_due = |name: &Name, host: HostId| {
-            let answer = scene.scenario.nodes[host.index()]
-                .answers
-                .get(&asked.name)?;
-            let reach = scene.reach(asker, &node.member(name)?.info)?;
-            let is_old = self.started.get(&host)? + took / 2 <= asked.started;
-            let is_quick = answer.exit == 0 && answer.after.longest() < took / 8;
-            let is_reached = reach.directly >= Duration::from_nanos(took / 2);
-            Some(is_old && is_quick && is_reached && scene.lists(asker, host))
+    /// Names the members that had to respond to a query that has ended, and have not.
+    fn incomplete(&self, scene: Scene<'_>, asker: HostId, asked: Asked) -> Option<Observation> {
+        let mut missing = Vec::new();
+        for (name, &host) in &asked.missing {
+            if self.had_to_respond(scene, asker, &asked, name, host) {
+                missing.push(name.clone());
+            }
+        }
+        if missing.is_empty() {
+            return None;
+        }
+        Some(Observation::IncompleteQuery {
+            at: scene.agenda.scenario_time(),
+            query: asked.name,
+            asker: scene.scenario.name(asker).to_owned(),
+            missing,
+        })
+    }
+
+    /// Returns `true` if a member has a quick handler for a query that ends now, its process is well
+    /// older than the query, and the asker could reach it during the second half of the query.
+    fn had_to_respond(
+        &self,
+        scene: Scene<'_>,
+        asker: HostId,
+        asked: &Asked,
+        name: &Name,
+        host: HostId,
+    ) -> bool {
+        let Some(answer) = scene.scenario.nodes[host.index()].answers.get(&asked.name) else {
+            return false;
         };
-        let missing = asked
-            .missing
-            .iter()
-            .filter(|(name, host)| is_due(name, **host) == Some(true));
-        let names = Some(join(missing.map(|(name, _)| name.to_string()), ", "))
-            .filter(|it| !it.is_empty())?;
-        let (asker, at) = (scene.scenario.name(asker), Seconds(scene.agenda.time()));
-        Some(format!(
-            "at {at} the query {} of {asker} ended without answers from {names}",
-            asked.name
-        ))
+        let Some(member) = scene.hosts[asker].core().and_then(|node| node.member(name)) else {
+            return false;
+        };
+        let took = scene.agenda.now().since(asked.started);
+        let is_quick = answer.exit == 0 && answer.after.longest() < took / 8;
+        let is_old = self
+            .started
+            .get(&host)
+            .is_some_and(|&at| at + took / 2 <= asked.started);
+        let is_reached = scene
+            .reach(asker, &member.info)
+            .is_some_and(|reach| reach.directly >= took / 2);
+        is_quick && is_old && is_reached && scene.lists(asker, host)
     }
 }

@@ -8,36 +8,44 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use villein_core::config::RetryJoin;
 use villein_core::limits::SEEN_TIMES;
-use villein_core::{Command, Log, Loss, Missed, Node, RequestId, UserEvent};
+use villein_core::{Command, Log, Loss, Missed, Node, RequestId, Time, UserEvent};
 
+use crate::check::observation::{WrongDelivery, WrongReport};
 use crate::world::deliveries::accepted::{Accepted, EventId};
 
-/// A crash may repeat the events of this last stretch of time, in nanoseconds.
-const REPEATED_AFTER_CRASH: u64 = 1_000_000_000;
-
+/// One host. A `Time` is a true time, and a plain number a Lamport time.
 #[derive(Default)]
 pub(super) struct Receiver {
-    /// When each event was last handled, or `None` if the host is allowed to have forgotten that.
-    pub(super) handled: BTreeMap<EventId, Option<u64>>,
+    pub(super) handled: BTreeMap<EventId, Handled>,
     /// The Lamport times that it has reported as missed.
     reported: Vec<RangeInclusive<u64>>,
     /// When the first process of those that continue each other had its first contact.
-    joined_at: Option<u64>,
+    joined_at: Option<Time>,
     skip: Skip,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
-    pub(super) past: u64,
+    pub(super) cluster_clock: u64,
     /// The snapshot that the last process has left.
     left_snapshot: Vec<u8>,
     pub(super) process: Process,
+}
+
+/// What a host must remember of an event that it has handled.
+#[derive(Clone, Copy)]
+pub(super) enum Handled {
+    /// It last handled it at this time, and must not do so again.
+    At(Time),
+    /// It is allowed to have forgotten that.
+    MayRepeat,
 }
 
 /// The host may skip the events below this Lamport time, because of what it did at this moment.
 #[derive(Clone, Copy, Default)]
 struct Skip {
     below: u64,
-    at: u64,
+    at: Time,
 }
 
 /// Why a host may leave out an event.
@@ -66,12 +74,34 @@ pub(super) struct Process {
     pub(super) clock: u64,
     /// It must skip the events of others below this Lamport time.
     must_skip: u64,
-    /// The running joins of operators, and whether they replay.
-    pub(super) joins: BTreeMap<RequestId, bool>,
+    /// The running joins of operators.
+    pub(super) joins: BTreeMap<RequestId, JoinKind>,
     /// Set during a join that began before the first contact.
     is_in_first_join: bool,
     /// The highest Lamport time that it has handled of each name.
     newest: BTreeMap<Box<[u8]>, u64>,
+}
+
+/// What the join of an operator does with past events.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum JoinKind {
+    Skipping,
+    Replaying,
+}
+
+impl Process {
+    fn has_join(&self, kind: JoinKind) -> bool {
+        self.joins.values().any(|&running| running == kind)
+    }
+
+    /// Returns the node's retry-join, if that decides about past events. With a snapshot, only its
+    /// first attempt does.
+    fn deciding_retry_join<'n>(&self, node: &'n Node) -> Option<&'n RetryJoin> {
+        if self.has_history && self.has_tried_join {
+            return None;
+        }
+        node.config().serf.retry_join.as_ref()
+    }
 }
 
 /// The side that has opened a stream.
@@ -83,7 +113,7 @@ pub(super) enum Direction {
 
 impl Receiver {
     /// Records the start of a process with this event clock, from this snapshot file.
-    pub(super) fn start(&mut self, now: u64, clock: u64, has_members: bool, snapshot: &[u8]) {
+    pub(super) fn start(&mut self, now: Time, clock: u64, has_members: bool, snapshot: &[u8]) {
         let mut process = Process {
             has_history: has_members || clock > 1,
             clock,
@@ -91,10 +121,16 @@ impl Receiver {
         };
         let continues = process.has_history && self.left_snapshot == snapshot;
         if !continues {
-            self.handled.values_mut().for_each(|at| *at = None);
+            for handled in self.handled.values_mut() {
+                *handled = Handled::MayRepeat;
+            }
             // The snapshot of another host or program may be from any time.
-            self.joined_at = process.has_history.then_some(0);
-            self.past = 0;
+            self.joined_at = if process.has_history {
+                Some(Time::ZERO)
+            } else {
+                None
+            };
+            self.cluster_clock = 0;
             self.skip = Skip {
                 below: process.clock,
                 at: now,
@@ -104,22 +140,24 @@ impl Receiver {
         self.process = process;
     }
 
-    /// Records the end of a process. Its snapshot has the events that were handled until `saved_at`.
-    pub(super) fn end(&mut self, snapshot: &[u8], saved_at: u64) {
+    /// Records the end of a process. Its snapshot has the events that were handled until `saved_until`.
+    pub(super) fn end(&mut self, snapshot: &[u8], saved_until: Time) {
         self.left_snapshot = snapshot.to_vec();
-        for at in self.handled.values_mut() {
-            *at = at.filter(|&at| at <= saved_at);
+        for handled in self.handled.values_mut() {
+            if matches!(*handled, Handled::At(at) if at > saved_until) {
+                *handled = Handled::MayRepeat;
+            }
         }
-    }
-
-    /// Returns the time until which the snapshot is complete after a crash at `now`.
-    pub(super) const fn saved_before_crash(now: u64) -> u64 {
-        now.saturating_sub(REPEATED_AFTER_CRASH)
     }
 
     pub(super) fn on_command(&mut self, id: RequestId, command: &Command) {
         if let Command::Join { replay, .. } = command {
-            self.process.joins.insert(id, *replay);
+            let kind = if *replay {
+                JoinKind::Replaying
+            } else {
+                JoinKind::Skipping
+            };
+            self.process.joins.insert(id, kind);
         } else if *command == Command::Leave {
             self.allow_missed();
         }
@@ -146,93 +184,115 @@ impl Receiver {
     fn end_join(&mut self, has_failed: bool) {
         self.allow_missed();
         let process = &mut self.process;
-        let is_first = !std::mem::replace(&mut process.has_tried_join, true);
-        if is_first && has_failed && process.has_history && process.joins.is_empty() {
+        if has_failed && !process.has_tried_join && process.has_history && process.joins.is_empty()
+        {
             self.skip = process.inherited_skip;
         }
+        process.has_tried_join = true;
     }
 
     /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
-    pub(super) fn after_stream(&mut self, now: u64, node: &Node, replay: bool, side: Direction) {
+    /// `replay` is the agent's setting.
+    pub(super) fn after_stream(
+        &mut self,
+        now: Time,
+        node: &Node,
+        replay: bool,
+        direction: Direction,
+    ) {
         let process = &mut self.process;
-        let (before, clock) = (process.clock, node.stats().event_time.0);
-        let is_first = node.has_contact() && !std::mem::replace(&mut process.has_contact, true);
-        if is_first {
+        let clock = node.stats().event_time.0;
+        let is_first_contact = node.has_contact() && !process.has_contact;
+        if is_first_contact {
+            process.has_contact = true;
             self.joined_at.get_or_insert(now);
         }
-        let counts = !(process.has_history && process.has_tried_join);
-        let retry = node.config().serf.retry_join.as_ref().filter(|_| counts);
-        let is_outbound = side == Direction::Outbound;
-        let operator = |replay| process.joins.values().any(|&it| it == replay);
-        let skips = !replay
-            && !retry.is_some_and(|retry| retry.replay)
-            && (!process.has_history || retry.is_some() || operator(false));
-        let is_blank = process.is_in_first_join && is_outbound && before <= 1;
-        if (skips && (is_first || is_blank)) || (is_outbound && operator(false)) {
+        let is_outbound = direction == Direction::Outbound;
+        let retry_join = process.deciding_retry_join(node);
+        let wants_replay = replay || retry_join.is_some_and(|retry| retry.replay);
+        // These two rows of the table skip past events without an operator's command.
+        let skips_by_itself = !process.has_history || retry_join.is_some();
+        let has_skipping_join = process.has_join(JoinKind::Skipping);
+        let skips_past = !wants_replay && (skips_by_itself || has_skipping_join);
+
+        // It *may* skip up to its new clock. Until its first join has shown it any event, that also holds
+        // for later exchanges of that join.
+        let has_seen_nothing = process.is_in_first_join && is_outbound && process.clock <= 1;
+        if (skips_past && (is_first_contact || has_seen_nothing))
+            || (is_outbound && has_skipping_join)
+        {
             self.skip = Skip {
                 below: clock,
                 at: now,
             };
         }
-        if is_blank && !process.has_history {
-            self.past = self.past.max(clock);
+        if has_seen_nothing && !process.has_history {
+            self.cluster_clock = self.cluster_clock.max(clock);
         }
-        let is_ours = is_outbound || process.was_known;
-        let is_sure = !process.has_history || retry.is_some();
-        if operator(true) {
+
+        // It *must* skip only at a first contact that is not another member's join, because only the
+        // joining side skips. A member that already knew it does not join it.
+        let is_own_contact = is_first_contact && (is_outbound || process.was_known);
+        if process.has_join(JoinKind::Replaying) {
             process.must_skip = 0;
-        } else if skips && is_first && is_ours && is_sure && clock > before {
+        } else if is_own_contact && skips_by_itself && !wants_replay && clock > process.clock {
             process.must_skip = clock;
         }
     }
 
-    /// Records a delivery. Returns what is wrong with it.
+    /// Records and checks a delivery.
     pub(super) fn on_event(
         &mut self,
-        now: u64,
+        now: Time,
         event: &UserEvent,
         node: &Node,
-    ) -> Option<&'static str> {
-        let (id, process) = (EventId::of(event), &mut self.process);
+    ) -> Result<(), WrongDelivery> {
+        let id = EventId::of(event);
+        let process = &mut self.process;
+        // A process holds its own events from the moment at which it accepts them.
         let is_own = !process.held.insert(id.clone());
+        let is_past = !is_own && id.ltime < process.must_skip;
         let newest = process.newest.entry(id.name.clone()).or_default();
         let coalesces = event.coalesce && node.config().serf.coalesce.is_some();
         let is_outdated = coalesces && id.ltime < *newest;
         *newest = id.ltime.max(*newest);
-        let is_past = !is_own && id.ltime < process.must_skip;
-        if self.handled.insert(id, Some(now)).flatten().is_some() {
-            Some("which it had handled before its restart")
+        if let Some(Handled::At(_)) = self.handled.insert(id, Handled::At(now)) {
+            Err(WrongDelivery::Repeated)
         } else if is_outdated || is_past {
-            Some("which it had to skip")
+            Err(WrongDelivery::MustSkip)
         } else {
-            None
+            Ok(())
         }
     }
 
-    /// Records a report of missed events. Returns what is wrong with it.
+    /// Records and checks a report of missed events.
     pub(super) fn on_report(
         &mut self,
-        now: u64,
+        now: Time,
         missed: &Missed,
         accepted: &Accepted,
-    ) -> Option<&'static str> {
+    ) -> Result<(), WrongReport> {
         let times = missed.first.0..=missed.last.0;
         self.reported.push(times.clone());
-        let unhandled = accepted
-            .at(times)
-            .filter(|(id, _)| self.handled.get(id).copied().flatten().is_none());
-        let unhandled = Vec::from_iter(unhandled);
         let joined_at = self.joined_at.unwrap_or(now);
-        let lost = unhandled.iter().filter(|(_, it)| it.at >= joined_at);
-        let kept = accepted.kept_since(now).max(missed.first.0)..=missed.last.0;
-        if missed.count > unhandled.len() as u64 {
-            Some("although it has handled some of them, or nobody has sent them")
-        } else if missed.count > lost.count() as u64 {
-            Some("although some of them were sent before it joined")
-        } else if missed.loss == Loss::Forgotten && accepted.at(kept).next().is_some() {
-            Some("although the members must still remember some of them")
+        let mut unhandled = 0;
+        let mut sent_since_join = 0;
+        for (id, acceptance) in accepted.with_times(times) {
+            if !matches!(self.handled.get(id), Some(Handled::At(_))) {
+                unhandled += 1;
+                sent_since_join += u64::from(acceptance.at >= joined_at);
+            }
+        }
+        let remembered = accepted.kept_since(now).max(missed.first.0)..=missed.last.0;
+        if missed.count > unhandled {
+            Err(WrongReport::NotMissed)
+        } else if missed.count > sent_since_join {
+            Err(WrongReport::SentBeforeJoin)
+        } else if missed.loss == Loss::Forgotten && accepted.with_times(remembered).next().is_some()
+        {
+            Err(WrongReport::StillRemembered)
         } else {
-            None
+            Ok(())
         }
     }
 
@@ -241,10 +301,10 @@ impl Receiver {
     }
 
     /// Returns why the host may leave out an event that was accepted `at` this time, if it may.
-    pub(super) fn skips(&self, ltime: u64, at: u64) -> Option<Skipped> {
+    pub(super) fn skips(&self, ltime: u64, at: Time) -> Option<Skipped> {
         let skipped_at = if ltime < self.skip.below {
             self.skip.at
-        } else if ltime.saturating_add(SEEN_TIMES) < self.past.min(self.process.clock) {
+        } else if ltime.saturating_add(SEEN_TIMES) < self.cluster_clock.min(self.process.clock) {
             self.joined_at?
         } else {
             return None;

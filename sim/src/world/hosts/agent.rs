@@ -1,11 +1,9 @@
 //! The program of a process: Villein's core, or the model of HashiCorp's agent.
 
-use std::time::Duration;
-
 use villein_core::wire::Alive;
 use villein_core::{Config, Input, Key, MemberView, Name, Node, Output, Status, Time};
 
-use crate::hashicorp::Model;
+use crate::hashicorp::{Failure, Model};
 
 /// A running program, with what an operator can see of both.
 #[expect(
@@ -80,21 +78,24 @@ impl Agent {
         }
     }
 
-    /// Returns the number of listed members, and that of the failed ones among them.
-    pub(crate) fn counts(&self) -> (usize, usize) {
+    /// Returns `true` if it lists this number of members, and none of them as failed.
+    pub(crate) fn lists_exactly(&self, members: usize) -> bool {
         match self {
             Self::Villein(node) => {
                 let stats = node.stats();
-                (stats.members, stats.failed)
+                stats.members == members && stats.failed == 0
             }
-            Self::Serf(model) => model.counts(),
+            Self::Serf(model) => model.lists_exactly(members),
         }
     }
 
-    /// Returns the time since a member last failed, and the time of the suspicion before.
-    pub(crate) fn failure(&self, name: &Name) -> Option<(Duration, Duration)> {
+    /// Returns the last failure of a member.
+    pub(crate) fn failure(&self, name: &Name) -> Option<Failure> {
         match self {
-            Self::Villein(node) => node.failure(name).map(|it| (it.age, it.suspected)),
+            Self::Villein(node) => node.failure(name).map(|failure| Failure {
+                age: failure.age,
+                suspected: failure.suspected,
+            }),
             Self::Serf(model) => model.failure(name),
         }
     }

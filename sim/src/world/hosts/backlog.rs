@@ -1,6 +1,13 @@
 //! Input that a process has not read yet, and output that a closed gate holds back.
+//!
+//! A frozen or slow process still has sockets, which keep what arrives. When it continues, it
+//! *drains* this backlog in turns, and new input waits behind it.
+//!
+//! A [`Gate`] stops one activity instead of the whole process, as a blocked goroutine would. It holds
+//! back the output of that activity. The gates of `Receiver` and `Stream` also hold back input.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use villein_core::io::{Activity, StreamEvent, StreamId};
 use villein_core::{Node, Output, Request, RequestId, Stimulus, Time};
@@ -34,7 +41,12 @@ impl Inbound {
         Self::other(Stimulus::Stream { id, event })
     }
 
-    /// Returns the input in the form that a node takes.
+    /// Returns a request of the driver, which has no reply and so needs no id.
+    pub(crate) fn from_driver(request: Request) -> Self {
+        Self::Request(RequestId(0), Box::new(request))
+    }
+
+    /// Passes the input to `handle` in the form that a node takes, which borrows its bytes.
     pub(crate) fn with(self, handle: impl FnOnce(Given<'_>)) {
         match self {
             Self::Datagram(from, ref bytes) => handle(Stimulus::Datagram { from, bytes }.into()),
@@ -70,27 +82,34 @@ pub(crate) enum Gate {
     Buffered,
 }
 
+/// What is left to do when a gate has opened.
+pub(crate) struct Opened {
+    pub(crate) held_back: Vec<Output>,
+    /// `true` if the node knew of the closed gate, and must be told to resume.
+    pub(crate) was_stalled: bool,
+}
+
 impl Host {
     /// Returns `true` if a closed gate keeps the process from reading this input.
-    fn is_gated(&self, waiting: &Inbound) -> bool {
-        let activity = match waiting {
+    fn is_gated(&self, input: &Inbound) -> bool {
+        let activity = match input {
             Inbound::Datagram(..) => Activity::Receiver,
             Inbound::Bytes(..) => Activity::Stream,
             Inbound::Other(other) if matches!(**other, Stimulus::Stream { .. }) => Activity::Stream,
             Inbound::Other(_) | Inbound::Request(..) => return false,
         };
-        self.gates[activity.index()] != Gate::Open
+        self.is_closed(activity)
     }
 
     /// Adds an input to the backlog. Returns `false` if the socket buffer is full and the datagram
     /// is dropped.
-    fn hold(&mut self, waiting: Inbound) -> bool {
-        let bytes = waiting.cost();
+    fn hold(&mut self, input: Inbound) -> bool {
+        let bytes = input.cost();
         if bytes > 0 && self.backlog_bytes + bytes > BUFFER_BYTES {
             return false;
         }
         self.backlog_bytes += bytes;
-        self.backlog.push_back(waiting);
+        self.backlog.push_back(input);
         true
     }
 
@@ -99,18 +118,20 @@ impl Host {
     /// HashiCorp's run beside its reader, so they fire first.
     pub(crate) fn read(&mut self, now: Time) -> Option<(Time, Inbound)> {
         let mut backlog = self.backlog.iter();
-        let index = backlog.position(|waiting| !self.is_gated(waiting))?;
-        let waiting = self.backlog.remove(index)?;
-        self.backlog_bytes -= waiting.cost();
-        let deadline = self.core().and_then(Node::next_deadline);
-        let at = deadline.map_or(now, |deadline| now.min(deadline.at.previous()));
+        let index = backlog.position(|input| !self.is_gated(input))?;
+        let input = self.backlog.remove(index)?;
+        self.backlog_bytes -= input.cost();
+        let at = match self.core().and_then(Node::next_deadline) {
+            Some(deadline) => now.min(deadline.at.previous()),
+            None => now,
+        };
         // Input times must not decrease, even if the last turn ended right before the deadline.
-        Some((at.max(self.last_at), waiting))
+        Some((at.max(self.last_at), input))
     }
 
     /// Decides after a turn whether the process has to read more before it continues.
     pub(crate) fn drains_on(&mut self) -> bool {
-        self.draining = self.backlog.iter().any(|waiting| !self.is_gated(waiting));
+        self.draining = self.backlog.iter().any(|input| !self.is_gated(input));
         self.draining
     }
 
@@ -126,19 +147,20 @@ impl Host {
 
     /// Closes the gate of an activity, unless it is closed already.
     pub(crate) fn close_gate(&mut self, activity: Activity, gate: Gate) {
-        let now = &mut self.gates[activity.index()];
-        if *now == Gate::Open {
-            *now = gate;
+        if !self.is_closed(activity) {
+            self.gates[activity.index()] = gate;
         }
     }
 
-    /// Opens a gate. Returns the output that it held back, and `true` if the node must be notified.
-    pub(crate) fn open_gate(&mut self, activity: Activity, now: u64) -> (Vec<Output>, bool) {
-        self.steady = now;
+    /// Opens the gate of an activity.
+    pub(crate) fn open_gate(&mut self, activity: Activity, now: Time) -> Opened {
+        self.steady_since = now;
         let gate = std::mem::take(&mut self.gates[activity.index()]);
         let is_released = |output: &mut Output| activity_of(output) == Some(activity);
-        let released = self.parked.extract_if(.., is_released).collect();
-        (released, gate == Gate::Stalled)
+        Opened {
+            held_back: self.held_back.extract_if(.., is_released).collect(),
+            was_stalled: gate == Gate::Stalled,
+        }
     }
 
     /// Marks a closed gate as known to the node. Returns `false` if that is no news, or if the gate
@@ -158,18 +180,20 @@ impl Hosts<'_> {
     pub(crate) fn accept(
         &mut self,
         host: HostId,
-        waiting: Inbound,
+        input: Inbound,
         agenda: &mut Agenda,
     ) -> Option<Inbound> {
         let state = &self.list[host.index()];
         state.node.as_ref()?;
-        let is_gated = state.is_gated(&waiting);
+        let is_gated = state.is_gated(&input);
         if state.can_read() && !is_gated && !self.occupy(host, agenda) {
-            return Some(waiting);
+            return Some(input);
         }
         let state = &mut self.list[host.index()];
         self.faults.stalled += u64::from(is_gated);
-        self.faults.overflowed += u64::from(!state.hold(waiting));
+        if !state.hold(input) {
+            self.faults.overflowed += 1;
+        }
         None
     }
 
@@ -182,16 +206,15 @@ impl Hosts<'_> {
         agenda: &mut Agenda,
     ) -> Option<Output> {
         let state = &mut self.list[host.index()];
-        let activity =
-            activity_of(&output).filter(|activity| state.gates[activity.index()] != Gate::Open);
-        let Some(activity) = activity else {
-            return Some(output);
+        let activity = match activity_of(&output) {
+            Some(activity) if state.is_closed(activity) => activity,
+            Some(_) | None => return Some(output),
         };
         if state.gates[activity.index()] == Gate::Closed {
-            agenda.push_for(host, 0, ProcessEvent::Stalled(activity));
+            agenda.push_for(host, Duration::ZERO, ProcessEvent::Stalled(activity));
         }
         self.faults.stalled += 1;
-        state.parked.push(output);
+        state.held_back.push(output);
         None
     }
 }
@@ -216,10 +239,10 @@ mod tests {
     #[test]
     fn a_full_buffer_drops_datagrams_and_nothing_else() {
         let clock = Clock {
-            origin: 0,
+            origin: Time::ZERO,
             drift_ppm: 0,
         };
-        let mut host = Host::new(Name::from("a"), (Like::Villein, Wire::Native), clock);
+        let mut host = Host::new(Name::from("a"), Like::Villein, Wire::Native, clock);
         let datagram = || Inbound::Datagram(addr(HostId(1)), vec![0; 1000].into());
         let held = (0..10_000).filter(|_| host.hold(datagram())).count();
         assert_eq!(held, BUFFER_BYTES / (1000 + BUFFER_OVERHEAD));
@@ -228,7 +251,7 @@ mod tests {
         let read = host.read(Time::ZERO);
         assert!(matches!(read, Some((_, Inbound::Other(_)))));
         assert!(host.read(Time::ZERO).is_none());
-        host.open_gate(Activity::Receiver, 0);
+        host.open_gate(Activity::Receiver, Time::ZERO);
         assert!(host.read(Time::ZERO).is_some() && host.hold(datagram()));
     }
 }

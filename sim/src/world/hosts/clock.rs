@@ -1,45 +1,49 @@
-//! The clocks of the hosts.
+//! The clocks of the hosts. Each has its own origin and may drift, so that a node that compared its
+//! time with another's would be found out.
+
+use std::time::Duration;
 
 use villein_core::Time;
 
 /// A host's clock with its own origin and rate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    pub(super) origin: u64,
+    /// Its reading at true time zero.
+    pub(super) origin: Time,
     pub(super) drift_ppm: i32,
 }
 
 impl Clock {
     /// Returns the clock's reading at true time `now`.
-    pub(crate) fn local(self, now: u64) -> Time {
+    pub(crate) fn local(self, now: Time) -> Time {
         if self.drift_ppm == 0 {
-            return Time::from_nanos(self.origin.saturating_add(now));
+            return Time::from_nanos(self.origin.as_nanos().saturating_add(now.as_nanos()));
         }
-        let drift = i128::from(now) * i128::from(self.drift_ppm) / 1_000_000;
-        let shown = i128::from(self.origin) + i128::from(now) + drift;
+        let passed = i128::from(now.as_nanos());
+        let drift = passed * i128::from(self.drift_ppm) / 1_000_000;
+        let shown = i128::from(self.origin.as_nanos()) + passed + drift;
         Time::from_nanos(u64::try_from(shown).unwrap_or(u64::MAX))
     }
 
     /// Returns the first true time at which the clock shows `time` or later.
-    pub(crate) fn real(self, time: Time) -> u64 {
-        let Some(passed) = time.as_nanos().checked_sub(self.origin) else {
-            return 0;
-        };
+    pub(crate) fn true_time(self, time: Time) -> Time {
+        let passed = time.as_nanos().saturating_sub(self.origin.as_nanos());
         if self.drift_ppm == 0 {
-            return passed;
+            return Time::from_nanos(passed);
         }
         let rate = 1_000_000 + i128::from(self.drift_ppm);
-        let guess = i128::from(passed) * 1_000_000 / rate;
-        let mut guess = u64::try_from(guess).unwrap_or(u64::MAX).saturating_sub(2);
-        while guess < u64::MAX && self.local(guess) < time {
-            guess += 1;
+        let estimate = u64::try_from(i128::from(passed) * 1_000_000 / rate).unwrap_or(u64::MAX);
+        // Both conversions round, so the search starts a little before the estimate.
+        let mut true_time = Time::from_nanos(estimate.saturating_sub(2));
+        while true_time < Time::MAX && self.local(true_time) < time {
+            true_time = true_time.next();
         }
-        guess
+        true_time
     }
 
     /// Sets the clock forward.
-    pub(super) const fn set_forward(&mut self, by: u64) {
-        self.origin = self.origin.saturating_add(by);
+    pub(super) fn set_forward(&mut self, by: Duration) {
+        self.origin = self.origin + by;
     }
 }
 
@@ -51,18 +55,18 @@ mod tests {
     fn a_drifting_clock_reaches_each_time_and_not_before() {
         for drift_ppm in [-500, 0, 3, 100_000] {
             let clock = Clock {
-                origin: 77,
+                origin: Time::from_nanos(77),
                 drift_ppm,
             };
-            for now in [0, 1, 999_999, 123_456_789_012] {
+            for now in [0, 1, 999_999, 123_456_789_012].map(Time::from_nanos) {
                 let shown = clock.local(now);
-                let real = clock.real(shown);
+                let real = clock.true_time(shown);
                 assert!(
                     real <= now && clock.local(real) >= shown,
                     "{drift_ppm} ppm at {now}"
                 );
                 assert!(
-                    real == 0 || clock.local(real - 1) < shown,
+                    real == Time::ZERO || clock.local(real.previous()) < shown,
                     "{drift_ppm} ppm at {now}"
                 );
             }

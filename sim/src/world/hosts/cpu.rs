@@ -1,5 +1,7 @@
 //! Slow processors. Each input of a process takes some time there, and the others wait meanwhile.
 
+use villein_core::Time;
+
 use super::{Host, Hosts};
 use crate::scenario::HostId;
 use crate::units::Delay;
@@ -11,9 +13,9 @@ pub(super) struct SlowCpu {
     /// Time that one input takes.
     cost: Delay,
     /// True time at which the current input is done.
-    until: u64,
+    busy_until: Time,
     /// Number of inputs that the process has read since it last looked at its timers.
-    read: usize,
+    inputs_in_turn: usize,
 }
 
 impl Host {
@@ -22,44 +24,56 @@ impl Host {
     }
 
     /// Returns `true` if a slow processor is still busy with an input.
-    pub(crate) fn is_busy(&self, now: u64) -> bool {
-        self.cpu.is_some_and(|cpu| now < cpu.until)
+    pub(crate) fn is_busy(&self, now: Time) -> bool {
+        self.cpu.is_some_and(|cpu| now < cpu.busy_until)
     }
 
     /// Returns `true` if the process reads its next input. After `turn` inputs in a row, or if none
     /// waits, it looks at its timers instead.
     pub(crate) fn reads_next(&mut self, turn: usize) -> bool {
         let has_input = self.drains_on();
-        self.cpu.as_mut().is_some_and(|cpu| {
-            cpu.read = if has_input && cpu.read < turn {
-                cpu.read + 1
-            } else {
-                0
-            };
-            cpu.read > 0
-        })
+        let Some(cpu) = &mut self.cpu else {
+            return false;
+        };
+        if has_input && cpu.inputs_in_turn < turn {
+            cpu.inputs_in_turn += 1;
+            true
+        } else {
+            cpu.inputs_in_turn = 0;
+            false
+        }
     }
 }
 
 impl Hosts<'_> {
     /// Sets the time that each input takes on a host. `None` makes it fast again.
-    pub(crate) fn set_cpu(&mut self, host: HostId, cost: Option<Delay>, now: u64) {
+    pub(crate) fn set_cpu(&mut self, host: HostId, cost: Option<Delay>, now: Time) {
         let state = &mut self.list[host.index()];
-        let (until, read) = state.cpu.map_or((0, 0), |cpu| (cpu.until, cpu.read));
-        state.cpu = cost.map(|cost| SlowCpu { cost, until, read });
-        state.steady = now;
+        state.cpu = match (cost, state.cpu) {
+            (None, _) => None,
+            (Some(cost), Some(cpu)) => Some(SlowCpu { cost, ..cpu }),
+            (Some(cost), None) => Some(SlowCpu {
+                cost,
+                busy_until: Time::ZERO,
+                inputs_in_turn: 0,
+            }),
+        };
+        state.steady_since = now;
     }
 
     /// Begins the work on an input, if the processor is slow and the process runs. Returns `false`
     /// if not. The input is handled when the work is done.
     pub(crate) fn occupy(&mut self, host: HostId, agenda: &mut Agenda) -> bool {
         let state = &mut self.list[host.index()];
-        let runs = state.runs();
-        let Some(cpu) = state.cpu.as_mut().filter(|_| runs) else {
+        if !state.runs() {
+            return false;
+        }
+        let Some(cpu) = &mut state.cpu else {
             return false;
         };
         let cost = cpu.cost.draw(&mut self.schedule);
-        (cpu.until, state.draining) = (agenda.now().saturating_add(cost), true);
+        cpu.busy_until = agenda.now() + cost;
+        state.draining = true;
         agenda.push_for(host, cost, ProcessEvent::Drain);
         self.faults.slow_inputs += 1;
         true

@@ -1,13 +1,24 @@
 //! The files of an agent, which outlive its process, and the faults of their disk.
+//!
+//! A write takes some milliseconds, and is an event in the agenda until then. So what a process
+//! leaves behind depends on how it ends: an orderly exit completes its writes, a crash drops them,
+//! and a loss of power may also leave a part of the first one.
+
+use std::time::Duration;
 
 use villein_core::io::{Persist, PersistError, PersistId};
 use villein_core::keyring::Key;
 use villein_core::types::{Incarnation, Tags};
-use villein_core::{Config, Saved};
+use villein_core::{Config, Saved, Time};
 
-use super::{Host, Hosts};
+use super::{Down, Host, Hosts};
+use crate::draw::Draw;
 use crate::scenario::{DiskFault, HostId};
-use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
+use crate::world::agenda::{Agenda, ProcessEvent};
+
+/// A write takes this time, and up to the next constant more.
+const WRITE_MIN: Duration = Duration::from_millis(1);
+const WRITE_SPREAD: Duration = Duration::from_millis(9);
 
 /// The files of one agent.
 #[derive(Clone, Default)]
@@ -17,7 +28,7 @@ pub(crate) struct Disk {
     keys: Option<Vec<Key>>,
     tags: Option<Tags>,
     /// True time at which the disk finishes its queued writes. It writes in order.
-    until: u64,
+    busy_until: Time,
     /// The fault that a scenario step has set.
     fault: DiskFault,
 }
@@ -43,7 +54,7 @@ impl Disk {
     /// Simulates a loss of power during a write. Appended lines can be cut off anywhere; a file
     /// that is being replaced keeps its old content. Returns `true` if a part of the record is on
     /// the disk.
-    fn tear(&mut self, record: &Persist, draw: impl FnOnce(usize) -> usize) -> bool {
+    fn tear(&mut self, record: &Persist, draw: &mut Draw) -> bool {
         let Persist::Snapshot {
             lines,
             replace: false,
@@ -51,7 +62,7 @@ impl Disk {
         else {
             return false;
         };
-        let part = draw(lines.len());
+        let part = draw.index(lines.len());
         self.snapshot
             .get_or_insert_default()
             .extend_from_slice(&lines[..part]);
@@ -102,7 +113,7 @@ impl Host {
     /// Erases the disk, which also ends its fault.
     pub(crate) fn erase_disk(&mut self) {
         self.disk = Disk {
-            until: self.disk.until,
+            busy_until: self.disk.busy_until,
             ..Disk::default()
         };
     }
@@ -112,18 +123,24 @@ impl Hosts<'_> {
     /// Gives a host the files that belong to its name, if disks follow names. If a process with
     /// that name still runs elsewhere, they are a copy of its files.
     pub(super) fn mount(&mut self, host: HostId) {
-        if self.scenario.disk_follows_name {
-            let name = &self.list[host.index()].name;
-            let is_user = |other: &&Host| other.name == *name && other.node.is_some();
-            let in_use = self.list.iter().find(is_user).map(|other| &other.disk);
-            let files = in_use.or_else(|| self.volumes.get(name)).cloned();
-            let disk = &mut self.list[host.index()].disk;
-            *disk = Disk {
-                until: disk.until,
-                fault: disk.fault,
-                ..files.unwrap_or_default()
-            };
+        if !self.scenario.disk_follows_name {
+            return;
         }
+        let name = &self.list[host.index()].name;
+        let namesake = self
+            .list
+            .iter()
+            .find(|other| other.name == *name && other.node.is_some());
+        let files = match namesake {
+            Some(other) => other.disk.clone(),
+            None => self.volumes.get(name).cloned().unwrap_or_default(),
+        };
+        let disk = &mut self.list[host.index()].disk;
+        *disk = Disk {
+            busy_until: disk.busy_until,
+            fault: disk.fault,
+            ..files
+        };
     }
 
     /// Keeps the files of a process that ends for the next one with its name, if disks follow names.
@@ -142,17 +159,17 @@ impl Hosts<'_> {
         record: Box<Persist>,
         agenda: &mut Agenda,
     ) {
-        let state = &mut self.list[host.index()];
-        let mut after = 1_000_000 + self.schedule.below(9_000_000);
-        if let DiskFault::Slow(by) = state.disk.fault {
-            after += by.draw(&mut self.schedule);
+        let disk = &mut self.list[host.index()].disk;
+        let mut takes = WRITE_MIN + self.schedule.duration_below(WRITE_SPREAD);
+        if let DiskFault::Slow(by) = disk.fault {
+            takes += by.draw(&mut self.schedule);
             self.faults.slow_writes += 1;
         }
-        let until = &mut state.disk.until;
-        *until = (agenda.now() + after).max(*until);
+        let now = agenda.now();
+        disk.busy_until = disk.busy_until.max(now + takes);
         agenda.push_for(
             host,
-            *until - agenda.now(),
+            disk.busy_until.since(now),
             ProcessEvent::Stored(id, record),
         );
     }
@@ -170,29 +187,32 @@ impl Hosts<'_> {
 
     /// Completes the pending writes, as the runtime does before an orderly exit.
     pub(crate) fn finish_writes(&mut self, host: HostId, agenda: &mut Agenda) {
-        for write in agenda.take(host, |what| matches!(what, ProcessEvent::Stored(..))) {
-            if let WorldEvent::Process {
-                what: ProcessEvent::Stored(_, record),
-                ..
-            } = write
-            {
-                _ = self.store(host, *record);
-            }
+        for record in take_writes(host, agenda) {
+            _ = self.store(host, record);
         }
     }
 
     /// Drops the writes that have not reached the disk. After a loss of power a part of the first
     /// one may be on the disk.
-    pub(super) fn drop_writes(&mut self, host: HostId, power: bool, agenda: &mut Agenda) {
-        let writes = agenda.take(host, |what| matches!(what, ProcessEvent::Stored(..)));
-        self.faults.lost_writes += writes.len() as u64;
-        if let Some(WorldEvent::Process {
-            what: ProcessEvent::Stored(_, record),
-            ..
-        }) = writes.first().filter(|_| power)
+    pub(super) fn drop_writes(&mut self, host: HostId, down: Down, agenda: &mut Agenda) {
+        let records = take_writes(host, agenda);
+        self.faults.lost_writes += records.len() as u64;
+        if down == Down::Power
+            && let Some(first) = records.first()
+            && self.list[host.index()].disk.tear(first, &mut self.schedule)
         {
-            let (disk, schedule) = (&mut self.list[host.index()].disk, &mut self.schedule);
-            self.faults.torn_writes += u64::from(disk.tear(record, |bytes| schedule.index(bytes)));
+            self.faults.torn_writes += 1;
         }
     }
+}
+
+/// Removes the pending writes of a host from the agenda, and returns their records in order.
+fn take_writes(host: HostId, agenda: &mut Agenda) -> Vec<Persist> {
+    let mut records = Vec::new();
+    for event in agenda.take(host, |event| matches!(event, ProcessEvent::Stored(..))) {
+        if let ProcessEvent::Stored(_, record) = event {
+            records.push(*record);
+        }
+    }
+    records
 }

@@ -1,4 +1,17 @@
 //! The hosts: each has a name, a disk, a clock and sockets, and a process if one runs.
+//!
+//! A host is in one of these states:
+//!
+//! | State | Datagrams | Connections | Timers |
+//! |---|---|---|---|
+//! | no power | are dropped | time out | |
+//! | no process | are dropped | are refused | |
+//! | frozen | wait in the backlog | are accepted, and their bytes wait | wait |
+//! | draining its backlog | wait behind it | the same | fire between two turns |
+//! | running | are read at once | are read at once | fire |
+//!
+//! `process.rs` has the changes between them. A process runs Villein's core or the model of
+//! HashiCorp's agent, and `agent.rs` hides which.
 
 mod agent;
 mod backlog;
@@ -10,13 +23,14 @@ mod restore;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
+use std::time::Duration;
 
 use villein_core::config::Wire;
 use villein_core::identity::Interner;
 use villein_core::io::Activity;
 use villein_core::keyring::Key;
 use villein_core::types::Name;
-use villein_core::{Node, Output, Time};
+use villein_core::{Node, Note, Output, Time};
 
 use self::clock::Clock;
 use self::cpu::SlowCpu;
@@ -38,38 +52,46 @@ pub(crate) enum Down {
     Power,
 }
 
-/// State of one host.
+/// State of one host. Times are true times, except for `last_at`.
 pub(crate) struct Host {
+    /// Name of the current or next process.
     name: Name,
-    /// Gossip encoding of the process.
+    /// Gossip encoding of the process, if it is Villein's.
     wire: Wire,
     /// Program of the next process.
     like: Like,
     node: Option<Agent>,
+    /// How the host is down while it has no process.
     down: Down,
     disk: Disk,
     clock: Clock,
-    /// Nanoseconds by which the time of day is ahead.
+    /// Nanoseconds by which the time of day is ahead. It can be behind, so this is no `Duration`.
     ahead: i64,
     cpu: Option<SlowCpu>,
+    /// Time of the last input, by the host's clock.
     last_at: Time,
-    /// True time of the next wake-up. Later wake-ups in the queue are stale.
-    wake: u64,
+    /// Time of the next wake-up, or [`Time::MAX`]. Other wake-ups in the queue are stale.
+    wake_at: Time,
     paused: bool,
-    /// True time at which the last fault of the host or its process ended.
-    steady: u64,
+    /// Time at which the last fault of the host or its process ended.
+    steady_since: Time,
+    /// `true` while the process works through `backlog`.
     draining: bool,
     backlog: VecDeque<Inbound>,
+    /// The space that the datagrams of `backlog` take in the socket buffer.
     backlog_bytes: usize,
     gates: [Gate; Activity::COUNT],
-    parked: Vec<Output>,
-    restore_at: u64,
+    /// The output that closed gates hold back.
+    held_back: Vec<Output>,
+    /// Time from which the next input restores the node from its checkpoint first.
+    restore_at: Time,
+    /// Numbers of restores and of inputs, over all processes of the host.
     restores: u64,
     inputs: u64,
 }
 
 impl Host {
-    fn new(name: Name, (like, wire): (Like, Wire), clock: Clock) -> Self {
+    fn new(name: Name, like: Like, wire: Wire, clock: Clock) -> Self {
         Self {
             name,
             wire,
@@ -81,15 +103,15 @@ impl Host {
             disk: Disk::default(),
             clock,
             last_at: Time::ZERO,
-            wake: u64::MAX,
+            wake_at: Time::MAX,
             paused: false,
-            steady: 0,
+            steady_since: Time::ZERO,
             draining: false,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
             gates: [Gate::Open; Activity::COUNT],
-            parked: Vec::new(),
-            restore_at: u64::MAX,
+            held_back: Vec::new(),
+            restore_at: Time::MAX,
             restores: 0,
             inputs: 0,
         }
@@ -134,6 +156,11 @@ impl Host {
         }
     }
 
+    /// Returns the notes about the last input. Only Villein's core has any.
+    pub(crate) fn notes(&self) -> &[Note] {
+        self.core().map_or(&[], Node::notes)
+    }
+
     /// Returns `true` if the host has no power, so that nothing answers there.
     pub(crate) fn is_off(&self) -> bool {
         self.node.is_none() && self.down == Down::Power
@@ -156,9 +183,12 @@ impl Host {
 
     /// Returns the true time since which the process has run without a fault. Returns `None` if it
     /// does not run, is stalled or slow, or reads a backlog.
-    pub(crate) fn steady_since(&self) -> Option<u64> {
-        let hindered = self.draining || self.gates.iter().any(|gate| *gate != Gate::Open);
-        (self.runs() && !hindered && !self.is_slow()).then_some(self.steady)
+    pub(crate) fn steady_since(&self) -> Option<Time> {
+        let is_stalled = self.gates.iter().any(|gate| *gate != Gate::Open);
+        if !self.can_read() || is_stalled || self.is_slow() {
+            return None;
+        }
+        Some(self.steady_since)
     }
 
     /// Returns the files of the agent.
@@ -167,7 +197,7 @@ impl Host {
     }
 
     /// Returns the reading of the host's clock at true time `now`.
-    pub(crate) fn local(&self, now: u64) -> Time {
+    pub(crate) fn local(&self, now: Time) -> Time {
         self.clock.local(now)
     }
 
@@ -192,11 +222,13 @@ pub(crate) struct Hosts<'a> {
     scenario: &'a Scenario,
     list: Vec<Host>,
     seed: u64,
+    /// Lets all nodes share the data about a member that rarely changes.
     interner: Interner,
     /// The files that the last process of each name has left, if disks follow names.
     volumes: BTreeMap<Name, Disk>,
     /// Times that lookups, writes, handlers and first joins take.
     schedule: Draw,
+    /// Times of the restores.
     restores: Draw,
     /// Number of restores that have come due, and one of how many happens.
     restores_due: u64,
@@ -225,16 +257,13 @@ impl<'a> Hosts<'a> {
         let mut clocks = Draw::new(seed, Purpose::Clock);
         let list = scenario.nodes.iter().map(|node| {
             // Any origin works. At least one hour leaves room for a slow clock.
-            let origin = 3_600_000_000_000 + clocks.below(3_600_000_000_000);
+            let hour = Duration::from_secs(3_600);
+            let origin = Time::ZERO + hour + clocks.duration_below(hour);
             let clock = Clock {
                 origin,
                 drift_ppm: node.drift_ppm,
             };
-            Host::new(
-                Name::from(node.name.as_str()),
-                (node.like, node.wire),
-                clock,
-            )
+            Host::new(Name::from(node.name.as_str()), node.like, node.wire, clock)
         });
         Self {
             scenario,
@@ -250,7 +279,7 @@ impl<'a> Hosts<'a> {
         }
     }
 
-    /// Forgets the faults from before the scenario's own time. Restores are none.
+    /// Forgets the faults from before the scenario's own time. The restores are no faults, so their count stays.
     pub(crate) fn begin(&mut self) {
         self.faults = Faults {
             restores: self.faults.restores,
@@ -304,9 +333,9 @@ impl<'a> Hosts<'a> {
     }
 
     /// Records that a fault of some hosts begins or ends now.
-    pub(crate) fn disturb(&mut self, hosts: &[HostId], now: u64) {
+    pub(crate) fn disturb(&mut self, hosts: &[HostId], now: Time) {
         for host in hosts {
-            self.list[host.index()].steady = now;
+            self.list[host.index()].steady_since = now;
         }
     }
 
@@ -318,11 +347,11 @@ impl<'a> Hosts<'a> {
     }
 
     /// Sets a clock forward, and wakes the process for timers that are now due.
-    pub(crate) fn set_forward(&mut self, host: HostId, by: u64, agenda: &mut Agenda) {
+    pub(crate) fn set_forward(&mut self, host: HostId, by: Duration, agenda: &mut Agenda) {
         let state = &mut self.list[host.index()];
         state.clock.set_forward(by);
-        state.wake = u64::MAX;
-        state.steady = agenda.now();
+        state.wake_at = Time::MAX;
+        state.steady_since = agenda.now();
         self.faults.clock_steps += 1;
         self.plan_wake(host, agenda);
     }

@@ -1,4 +1,8 @@
-//! Life cycle of a process: start, input, wake-up, restore from a checkpoint, and end.
+//! Life cycle of a process: start, input, wake-up and end.
+//!
+//! A node's deadline changes with nearly every input, and removing an event from the queue is
+//! expensive. So a wake-up is added only if it is earlier than the planned one, and one that comes
+//! too early just plans the next.
 
 use villein_core::io::Activity;
 use villein_core::{Input, Node, Output, Time};
@@ -60,11 +64,11 @@ impl Host {
         self.down = down;
         self.paused = false;
         self.draining = false;
-        self.wake = u64::MAX;
+        self.wake_at = Time::MAX;
         self.backlog.clear();
         self.backlog_bytes = 0;
         self.gates = [Gate::Open; Activity::COUNT];
-        self.parked.clear();
+        self.held_back.clear();
     }
 }
 
@@ -72,10 +76,7 @@ impl Hosts<'_> {
     /// Starts a process.
     pub(crate) fn start(&mut self, host: HostId, agenda: &mut Agenda) {
         let now = agenda.now();
-        let mean = self.restore_mean();
-        let first_restore = self
-            .restores
-            .below(mean.min(self.scenario.until / 2).max(1));
+        let first_restore = self.draw_first_restore();
         let state = &mut self.list[host.index()];
         let mut config = config(self.scenario, host, self.seed);
         config.name = state.name.clone();
@@ -85,7 +86,8 @@ impl Hosts<'_> {
         let saved = state.disk.load(&mut config);
         state.node = Some(match state.like {
             Like::Villein => {
-                let (seed, interner) = (seed(self.seed, host, life), self.interner.clone());
+                let seed = seed(self.seed, host, life);
+                let interner = self.interner.clone();
                 let options = &self.scenario.nodes[host.index()].options;
                 let node = Node::new_in(config, options, seed, at, saved, interner);
                 Agent::Villein(
@@ -93,20 +95,20 @@ impl Hosts<'_> {
                 )
             }
             Like::Serf => {
-                let is_old = self.scenario.start == Start::Joined && now == 0;
+                let is_old = self.scenario.start == Start::Joined && now == Time::ZERO;
                 let draw = model_draw(self.seed, host, life);
                 Agent::Serf(Box::new(Model::new(config, draw, at, &saved, is_old)))
             }
         });
         state.paused = false;
         state.last_at = at;
-        state.steady = now;
+        state.steady_since = now;
         state.restore_at = now + first_restore;
     }
 
     /// Ends a process.
     pub(crate) fn stop(&mut self, host: HostId, down: Down, agenda: &mut Agenda) {
-        self.drop_writes(host, down == Down::Power, agenda);
+        self.drop_writes(host, down, agenda);
         self.unmount(host);
         agenda.change_process(host);
         self.list[host.index()].stop(down);
@@ -115,10 +117,10 @@ impl Hosts<'_> {
     /// Handles a wake-up. Returns the time on the host's clock if the node's deadline has passed.
     pub(crate) fn wake(&mut self, host: HostId, agenda: &mut Agenda) -> Option<Time> {
         let state = &mut self.list[host.index()];
-        if state.wake != agenda.now() {
+        if state.wake_at != agenda.now() {
             return None;
         }
-        state.wake = u64::MAX;
+        state.wake_at = Time::MAX;
         if state.paused || state.draining {
             return None;
         }
@@ -128,7 +130,12 @@ impl Hosts<'_> {
             self.plan_wake(host, agenda);
             return None;
         }
-        (!self.occupy(host, agenda)).then_some(at)
+        // A slow processor fires the timers when its work is done.
+        if self.occupy(host, agenda) {
+            None
+        } else {
+            Some(at)
+        }
     }
 
     /// Schedules a wake-up at the node's next deadline, unless an earlier one is scheduled.
@@ -137,9 +144,9 @@ impl Hosts<'_> {
         let Some(deadline) = state.node.as_ref().and_then(Agent::next_deadline) else {
             return;
         };
-        let at = state.clock.real(deadline).max(agenda.now());
-        if at < state.wake && !state.paused && !state.draining {
-            state.wake = at;
+        let at = state.clock.true_time(deadline).max(agenda.now());
+        if at < state.wake_at && !state.paused && !state.draining {
+            state.wake_at = at;
             agenda.push_at(at, WorldEvent::Wake(host));
         }
     }

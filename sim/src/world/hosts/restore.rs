@@ -1,10 +1,13 @@
 //! Restores of nodes from their own checkpoints, which show that a checkpoint holds everything.
 
-use villein_core::Node;
+use std::time::Duration;
+
+use villein_core::{Node, Time};
 
 use super::{Host, Hosts};
 use crate::check::Broken;
 use crate::scenario::HostId;
+use crate::units::TimeExt;
 
 /// One of this many restores happens after [`Hosts::restore_rarely`].
 const RARELY: u64 = 8;
@@ -24,12 +27,12 @@ impl Hosts<'_> {
     }
 
     /// Replaces a node with a copy restored from its own checkpoint, at random intervals.
-    pub(crate) fn restore_if_due(&mut self, host: HostId, now: u64) -> Result<(), Broken> {
+    pub(crate) fn restore_if_due(&mut self, host: HostId, now: Time) -> Result<(), Broken> {
         if now < self.list[host.index()].restore_at {
             return Ok(());
         }
         let mean = self.restore_mean();
-        let next = mean / 2 + self.restores.below(mean);
+        let next = mean / 2 + self.restores.duration_below(mean);
         let state = &mut self.list[host.index()];
         state.restore_at = now + next;
         self.restores_due += 1;
@@ -48,9 +51,17 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Returns the mean time between two restores, in nanoseconds. It grows with the cluster,
-    /// because the cost of a checkpoint does.
-    pub(super) const fn restore_mean(&self) -> u64 {
-        5_000_000_000 * (1 + self.list.len() as u64 / 32)
+    /// Draws the time from the start of a process to its first restore. Even a short scenario has one.
+    pub(super) fn draw_first_restore(&mut self) -> Duration {
+        let limit = self
+            .restore_mean()
+            .min(self.scenario.until.since_start() / 2);
+        self.restores.duration_below(limit)
+    }
+
+    /// Returns the mean time between two restores. It grows with the cluster, because the cost of a
+    /// checkpoint does.
+    const fn restore_mean(&self) -> Duration {
+        Duration::from_secs(5 * (1 + self.list.len() as u64 / 32))
     }
 }

@@ -7,8 +7,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::config::Wire;
-use villein_core::keyring::Keyring;
+use villein_core::keyring::{Key, Keyring};
 use villein_core::lamport::LamportTime;
 use villein_core::msgpack::{Dialect, Writer};
 use villein_core::types::{GossipAddr, Incarnation, Meta, Name, QueryId, SeqNo};
@@ -20,9 +21,9 @@ use villein_core::wire::message::{
 use villein_core::wire::{Budget, Encoding, Envelope, Incoming};
 
 use super::Network;
-use crate::check::INVENTED;
+use crate::check::invented_name;
 use crate::draw::{Draw, Purpose};
-use crate::scenario::{HostId, Scenario, addr};
+use crate::scenario::{FORGED_NAME, HostId, Scenario, addr};
 use crate::world::agenda::Agenda;
 use crate::world::hosts::{Hosts, Inbound};
 
@@ -32,11 +33,11 @@ const INVENTED_MAX: u64 = 16;
 /// Maximum number of recorded packets.
 const RECORDED_MAX: usize = 64;
 
-/// Time for which the attacker responds after it has sent a packet, in nanoseconds.
-const ANSWERS: u64 = 10_000_000_000;
+/// Time for which the attacker responds after it has forged a message.
+const RESPONDS_FOR: Duration = Duration::from_secs(10);
 
-/// Response time of the attacker, in nanoseconds.
-const DELAY: u64 = 1_000_000;
+/// Response time of the attacker.
+const RESPONSE_TIME: Duration = Duration::from_millis(1);
 
 /// State of the attacker.
 pub(super) struct Attacker {
@@ -45,38 +46,74 @@ pub(super) struct Attacker {
     /// Recorded packets of the cluster.
     recorded: Vec<Box<[u8]>>,
     /// True time until which the attacker responds.
-    until: u64,
+    responds_until: Time,
+}
+
+/// What the attacker knows of a node, so that the node accepts its packets.
+struct Victim<'a> {
+    wire: Wire,
+    /// The primary one first.
+    keys: Vec<Key>,
+    label: &'a [u8],
+}
+
+impl<'a> Victim<'a> {
+    fn new(host: HostId, scenario: &'a Scenario, hosts: &Hosts<'_>) -> Self {
+        let keys = hosts[host]
+            .node()
+            .map(|node| node.keys().cloned().collect());
+        Self {
+            wire: hosts[host].wire(),
+            keys: keys.unwrap_or_default(),
+            label: scenario.nodes[host.index()].label.as_bytes(),
+        }
+    }
 }
 
 impl Network<'_> {
-    /// Sends `count` packets of the attacker to a node: false messages if it has the key, recorded
-    /// packets otherwise.
+    /// Sends `count` false messages to a node, encrypted with its own key.
     pub(crate) fn forge(
         &mut self,
         host: HostId,
-        (count, key): (u64, bool),
+        count: u64,
         hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) {
         let Some(attacker) = &mut self.attacker else {
             return;
         };
+        attacker.responds_until = agenda.now() + RESPONDS_FOR;
+        let victim = Victim::new(host, self.scenario, hosts);
         let mut packets = Vec::new();
         for _ in 0..count {
-            if key {
-                attacker.until = agenda.now().saturating_add(ANSWERS);
-                let message = attacker.lie(self.scenario, hosts);
-                packets.push(attacker.sealed(host, &message, true, self.scenario, hosts));
-            } else if !attacker.recorded.is_empty() {
-                let index = attacker.draw.index(attacker.recorded.len());
-                packets.push(attacker.recorded[index].clone());
-            }
+            let message = attacker.false_message(self.scenario, hosts);
+            packets.push(attacker.seal(&victim, &message, true));
         }
-        self.attack(host, 0, packets, agenda);
+        self.attack(host, Duration::ZERO, packets, agenda);
     }
 
-    /// Delivers packets of the attacker to a node after `after` nanoseconds.
-    fn attack(&mut self, host: HostId, after: u64, packets: Vec<Box<[u8]>>, agenda: &mut Agenda) {
+    /// Sends `count` recorded packets to a node again, if any were recorded.
+    pub(crate) fn replay(&mut self, host: HostId, count: u64, agenda: &mut Agenda) {
+        let Some(attacker) = &mut self.attacker else {
+            return;
+        };
+        if attacker.recorded.is_empty() {
+            return;
+        }
+        let packets = (0..count)
+            .map(|_| attacker.draw.one_of(&attacker.recorded))
+            .collect();
+        self.attack(host, Duration::ZERO, packets, agenda);
+    }
+
+    /// Delivers packets of the attacker to a node `after` some time.
+    fn attack(
+        &mut self,
+        host: HostId,
+        after: Duration,
+        packets: Vec<Box<[u8]>>,
+        agenda: &mut Agenda,
+    ) {
         let from = attackers_addr(self.scenario.nodes.len());
         for bytes in packets {
             self.faults.forged += 1;
@@ -85,14 +122,14 @@ impl Network<'_> {
     }
 
     /// Returns `true` if the attacker has just forged messages with the key.
-    pub(crate) fn is_attacked(&self, now: u64) -> bool {
+    pub(crate) fn is_attacked(&self, now: Time) -> bool {
         self.attacker_answers_at(attackers_addr(self.scenario.nodes.len()), now)
     }
 
     /// Returns `true` if the attacker currently responds to packets for this address.
-    pub(crate) fn attacker_answers_at(&self, to: SocketAddr, now: u64) -> bool {
+    pub(crate) fn attacker_answers_at(&self, to: SocketAddr, now: Time) -> bool {
         let attacker = self.attacker.as_ref();
-        attacker.is_some_and(|attacker| to == attacker.addr && now < attacker.until)
+        attacker.is_some_and(|attacker| to == attacker.addr && now < attacker.responds_until)
     }
 
     /// Handles a datagram that a node sends to the attacker. The attacker acknowledges pings, and
@@ -111,19 +148,20 @@ impl Network<'_> {
         let Some(attacker) = &mut self.attacker else {
             return;
         };
-        let keys = hosts[host]
-            .node()
-            .iter()
-            .flat_map(|node| node.keys().cloned())
-            .collect();
+        let victim = Victim::new(host, self.scenario, hosts);
         let envelope = Envelope {
-            keyring: &Keyring::new(keys),
-            label: self.scenario.nodes[host.index()].label.as_bytes(),
+            keyring: &Keyring::new(victim.keys.clone()),
+            label: victim.label,
         };
         let mut incoming = Incoming::default();
-        let read = incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()));
+        if incoming
+            .open(bytes, envelope, &mut Budget::datagram(bytes.len()))
+            .is_err()
+        {
+            return;
+        }
         let mut packets = Vec::new();
-        for received in incoming.messages.iter().take_while(|_| read.is_ok()) {
+        for received in &incoming.messages {
             let answers = match &received.message {
                 Message::Ping(ping) => vec![Message::Ack(Ack {
                     seq: ping.seq,
@@ -135,10 +173,10 @@ impl Network<'_> {
                 _ => Vec::new(),
             };
             for answer in answers {
-                packets.push(attacker.sealed(host, &answer, false, self.scenario, hosts));
+                packets.push(attacker.seal(&victim, &answer, false));
             }
         }
-        self.attack(host, DELAY, packets, agenda);
+        self.attack(host, RESPONSE_TIME, packets, agenda);
     }
 }
 
@@ -150,15 +188,18 @@ fn attackers_addr(hosts: usize) -> SocketAddr {
 impl Attacker {
     /// Returns an attacker if the scenario has a `forge` step.
     pub(super) fn new(scenario: &Scenario, seed: u64) -> Option<Self> {
-        scenario.has_attacker().then(|| Self {
+        if !scenario.has_attacker() {
+            return None;
+        }
+        Some(Self {
             draw: Draw::new(seed, Purpose::Forge),
             addr: attackers_addr(scenario.nodes.len()),
             recorded: Vec::new(),
-            until: 0,
+            responds_until: Time::ZERO,
         })
     }
 
-    /// Records a datagram between two nodes.
+    /// Records a datagram between two nodes. Once the list is full, one in 16 replaces a random one.
     pub(super) fn capture(&mut self, bytes: &[u8]) {
         if self.recorded.len() < RECORDED_MAX {
             self.recorded.push(bytes.into());
@@ -185,7 +226,7 @@ impl Attacker {
             .uint(u64::from(own.port()));
         let payload: Box<[u8]> = payload.finish().into();
         let vote = |number| {
-            let from = Name::from(format!("{INVENTED}{number}").as_str());
+            let from = invented_name(number);
             Message::Serf(SerfMessage::Response(QueryResponse {
                 ltime: query.ltime,
                 id: query.id,
@@ -197,18 +238,11 @@ impl Attacker {
         (0..INVENTED_MAX).map(vote).collect()
     }
 
-    /// Encodes and encrypts a message as a member would. If `damages` is set, one in eight messages
+    /// Encodes and encrypts a message as a member would. If `may_truncate` is set, one in eight messages
     /// is truncated first.
-    fn sealed(
-        &mut self,
-        host: HostId,
-        message: &Message,
-        damages: bool,
-        scenario: &Scenario,
-        hosts: &Hosts<'_>,
-    ) -> Box<[u8]> {
+    fn seal(&mut self, victim: &Victim<'_>, message: &Message, may_truncate: bool) -> Box<[u8]> {
         let draw = &mut self.draw;
-        let encoding = match hosts[host].wire() {
+        let encoding = match victim.wire {
             Wire::Native => Encoding::Native,
             Wire::Memberlist => Encoding::Memberlist,
             Wire::Auto if draw.below(2) == 0 => Encoding::Native,
@@ -216,16 +250,16 @@ impl Attacker {
         };
         let mut part = Vec::new();
         encoding.encode(message, &mut part);
-        if damages && draw.below(8) == 0 {
+        if may_truncate && draw.below(8) == 0 {
             part.truncate(1 + draw.index(part.len() - 1));
         }
-        let key = hosts[host]
-            .node()
-            .and_then(|node| node.keys().next().cloned());
-        let keyring = key.map_or_else(Keyring::empty, |key| Keyring::new(vec![key]));
+        let keyring = match victim.keys.first() {
+            Some(primary) => Keyring::new(vec![primary.clone()]),
+            None => Keyring::empty(),
+        };
         let envelope = Envelope {
             keyring: &keyring,
-            label: scenario.nodes[host.index()].label.as_bytes(),
+            label: victim.label,
         };
         let mut nonce = [0; 12];
         nonce[..8].copy_from_slice(&draw.next().to_le_bytes());
@@ -237,7 +271,7 @@ impl Attacker {
     }
 
     /// Returns a random false message about a member.
-    fn lie(&mut self, scenario: &Scenario, hosts: &Hosts<'_>) -> Message {
+    fn false_message(&mut self, scenario: &Scenario, hosts: &Hosts<'_>) -> Message {
         let draw = &mut self.draw;
         let name = |draw: &mut Draw| {
             let index = draw.index(scenario.nodes.len());
@@ -245,14 +279,14 @@ impl Attacker {
         };
         let from = GossipAddr::from(self.addr);
         let node = name(draw);
-        let (incarnation, ltime) = (incarnation(draw), ltime(draw));
+        let incarnation = incarnation(draw);
+        let ltime = ltime(draw);
         let seq = SeqNo(u32::try_from(draw.below(1_000)).unwrap_or_default());
         let accused = |draw: &mut Draw| Accused {
             node: node.clone(),
             incarnation,
             from: name(draw),
         };
-        let text = |text: &str| text.as_bytes().into();
         match draw.below(13) {
             0 => Message::Suspect(accused(draw)),
             1 => Message::Dead(accused(draw)),
@@ -298,7 +332,7 @@ impl Attacker {
                 let payload = vec![b'x'; draw.index(400)].into();
                 Message::Serf(SerfMessage::Event(UserEvent {
                     ltime,
-                    name: text("forged"),
+                    name: FORGED_NAME.as_bytes().into(),
                     payload,
                     coalesce: false,
                 }))
@@ -352,7 +386,7 @@ fn ltime(draw: &mut Draw) -> LamportTime {
 
 /// Returns an alive message for an invented member with long tags.
 fn invented(draw: &mut Draw, incarnation: Incarnation, addr: GossipAddr) -> Message {
-    let name = Name::from(format!("{INVENTED}{}", draw.below(INVENTED_MAX)).as_str());
+    let name = invented_name(draw.below(INVENTED_MAX));
     let meta = Meta::new(vec![b'x'; draw.index(512)]);
     Message::Alive(Alive {
         incarnation,
@@ -384,7 +418,7 @@ fn question(draw: &mut Draw, ltime: LamportTime, node: Name, origin: GossipAddr)
         no_broadcast: draw.below(2) == 0,
         relay_factor: u8::try_from(draw.below(4)).unwrap_or_default(),
         timeout: Duration::from_secs(draw.below(10)),
-        name: b"forged".as_slice().into(),
+        name: FORGED_NAME.as_bytes().into(),
         payload: Box::default(),
     })))
 }

@@ -1,77 +1,82 @@
-//! The links between the hosts: delay, loss, duplication, reordering, corruption and cuts.
+//! The links between the hosts, and what they do to a datagram or a stream segment.
+//!
+//! Each ordered pair of hosts has a link, which is too many to store in a large cluster. So the
+//! properties of a link are computed: the default link, changed by each rule that covers the route,
+//! in order. Three things can stop traffic, and none of them ends another: a cut, a network interface
+//! that is down, and the filter of a link (`block`).
+//!
+//! A datagram that is lost stays lost. A stream segment is sent again, so loss only delays it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use villein_core::Time;
+use villein_core::time::nanos;
 
 use super::past::Past;
+use super::streams::retransmission_timeout;
 use super::trail::LossCause;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
-use crate::scenario::{Block, HostId, Link, LinkRule};
+use crate::scenario::{HostId, Link, LinkProperty, LinkRule, Route, Separation, Stateful};
 
-/// A set of hosts.
-#[derive(Clone, Debug)]
-struct Hosts(Vec<bool>);
-
-impl Hosts {
-    fn new(hosts: Option<&[HostId]>, count: usize) -> Self {
-        let mut set = vec![hosts.is_none(); count];
-        for host in hosts.unwrap_or_default() {
-            set[host.index()] = true;
-        }
-        Self(set)
-    }
-
-    fn has(&self, host: HostId) -> bool {
-        self.0[host.index()]
-    }
-}
-
-pub(super) struct Rule {
-    from: Hosts,
-    to: Hosts,
-    rule: LinkRule,
-}
-
-/// Travel times of a packet and its copy, in nanoseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Fate {
-    /// Travel time of the packet. `None` if it is lost or cut off.
-    pub(crate) first: Option<u64>,
-    /// Travel time of the copy, if there is one.
-    pub(crate) second: Option<u64>,
-    /// `true` if bits of the packet are flipped. The copy stays intact.
-    pub(crate) corrupt: bool,
-    /// `true` if the packet is truncated. The copy stays intact.
-    pub(crate) truncate: bool,
-    /// The reason why the packet is lost or damaged.
-    pub(crate) mishap: Option<LossCause>,
-}
-
-impl Fate {
-    pub(super) fn lost(mishap: LossCause) -> Self {
-        Self {
-            mishap: Some(mishap),
-            ..Self::default()
-        }
-    }
-}
+/// Largest number of times that one stream segment is lost by chance.
+const SEGMENT_LOSSES_MAX: u32 = 6;
 
 /// All links between the hosts.
 pub(crate) struct Links {
     hosts: usize,
+    /// The properties of a link that no rule covers.
     pub(super) base: Link,
+    /// Later rules override earlier ones.
     pub(super) rules: Vec<Rule>,
-    /// Cut links, one bit per pair of sender and receiver. Empty while nothing is cut.
-    pub(super) cut: Vec<u64>,
-    /// Hosts whose network interface is down. Independent of cuts: neither ends the other.
+    pub(super) cuts: Cuts,
+    /// For each host, `true` if its network interface is down.
     unplugged: Vec<bool>,
-    /// Start of the current state of the links, and the earlier states.
-    pub(super) began: u64,
+    /// The true time at which the current state of the links began, and the earlier states.
+    pub(super) began: Time,
     pub(super) past: VecDeque<Past>,
-    /// True time of the last datagram by sender and receiver, if a filter or a gateway needs it.
-    flows: Option<BTreeMap<(HostId, HostId), u64>>,
+    /// True time of the last datagram on each route. `None` unless a filter or a gateway needs it.
+    flows: Option<BTreeMap<Route, Time>>,
+    /// Decides what happens to a packet.
     draw: Draw,
-    fault: Draw,
+    /// Decides which bytes of a packet are damaged.
+    damage_draw: Draw,
+}
+
+/// What becomes of a datagram.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Fate {
+    pub(super) original: Result<Flight, LossCause>,
+    /// Travel time of a copy, if there is one. It arrives intact, even if the original is lost.
+    pub(super) duplicate: Option<Duration>,
+}
+
+/// A datagram on its way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Flight {
+    pub(super) travel_time: Duration,
+    is_corrupted: bool,
+    is_truncated: bool,
+}
+
+impl Fate {
+    pub(super) const fn lost(cause: LossCause) -> Self {
+        Self {
+            original: Err(cause),
+            duplicate: None,
+        }
+    }
+
+    /// Returns the reason why the original is lost or damaged.
+    pub(super) const fn cause(&self) -> Option<LossCause> {
+        match self.original {
+            Err(cause) => Some(cause),
+            Ok(flight) if flight.is_corrupted => Some(LossCause::Damaged(LinkProperty::Corrupt)),
+            Ok(flight) if flight.is_truncated => Some(LossCause::Damaged(LinkProperty::Truncate)),
+            Ok(_) => None,
+        }
+    }
 }
 
 impl Links {
@@ -81,50 +86,42 @@ impl Links {
             hosts,
             base,
             rules: Vec::new(),
-            cut: Vec::new(),
+            cuts: Cuts::none(hosts),
             unplugged: vec![false; hosts],
-            began: 0,
+            began: Time::ZERO,
             past: VecDeque::new(),
             flows: None,
             draw: Draw::new(seed, Purpose::Network),
-            fault: Draw::new(seed, Purpose::Fault),
+            damage_draw: Draw::new(seed, Purpose::Fault),
         }
     }
 
     /// Sets the default link and the first rules.
     pub(crate) fn begin(&mut self, base: Link, rules: &[LinkRule]) {
         self.base = base;
-        rules.iter().for_each(|rule| self.add_rule(rule));
+        for rule in rules {
+            self.add_rule(rule);
+        }
     }
 
     /// Adds a rule that overrides earlier ones.
     pub(crate) fn add_rule(&mut self, rule: &LinkRule) {
+        // Each stored rule costs time for every packet.
         if rule.from.is_none() && rule.to.is_none() && self.rules.is_empty() {
             rule.apply(&mut self.base);
             return;
         }
         self.rules.push(Rule {
-            from: Hosts::new(rule.from.as_deref(), self.hosts),
-            to: Hosts::new(rule.to.as_deref(), self.hosts),
-            rule: rule.clone(),
+            senders: HostSet::new(rule.from.as_deref(), self.hosts),
+            receivers: HostSet::new(rule.to.as_deref(), self.hosts),
+            is_both_ways: rule.both,
+            change: rule.clone(),
         });
     }
 
-    /// Returns the current properties of the link from one host to another.
-    pub(crate) fn link(&self, from: HostId, to: HostId) -> Link {
-        Self::link_after(self.base, &self.rules, from, to)
-    }
-
-    pub(super) fn link_after(base: Link, rules: &[Rule], from: HostId, to: HostId) -> Link {
-        let mut link = base;
-        for rule in rules {
-            let there = rule.from.has(from) && rule.to.has(to);
-            let back = rule.rule.both && rule.from.has(to) && rule.to.has(from);
-            if there || back {
-                rule.rule.apply(&mut link);
-            }
-        }
-        link
+    /// Returns the current properties of a link.
+    pub(crate) fn link(&self, route: Route) -> Link {
+        apply_rules(self.base, &self.rules, route)
     }
 
     /// Remembers from now on when each host last sent a datagram to each other one.
@@ -132,207 +129,203 @@ impl Links {
         self.flows = Some(BTreeMap::new());
     }
 
-    pub(super) fn note_flow(&mut self, link: (HostId, HostId), now: u64) {
+    pub(super) fn note_flow(&mut self, route: Route, now: Time) {
         if let Some(flows) = &mut self.flows {
-            flows.insert(link, now);
+            flows.insert(route, now);
         }
     }
 
-    /// Returns `true` if one host has sent a datagram to another in the last `time` nanoseconds.
-    pub(super) fn has_sent(&self, link: (HostId, HostId), time: u64, now: u64) -> bool {
-        let last = self.flows.as_ref().and_then(|flows| flows.get(&link));
-        last.is_some_and(|last| now - last < time)
+    /// Returns `true` if a datagram counts as an answer, because one has gone the other way less than
+    /// `timeout` ago.
+    pub(super) fn is_answer(&self, route: Route, timeout: Duration, now: Time) -> bool {
+        let last = self
+            .flows
+            .as_ref()
+            .and_then(|flows| flows.get(&route.reversed()));
+        last.is_some_and(|&last| now.since(last) < timeout)
     }
 
-    /// Draws the fate of a packet of `bytes` bytes that is sent now.
+    /// Draws the fate of a datagram of `bytes` bytes that is sent now.
     pub(super) fn packet(
         &mut self,
-        (from, to): (HostId, HostId),
+        route: Route,
         bytes: usize,
-        now: u64,
+        now: Time,
         faults: &mut Faults,
     ) -> Fate {
         faults.packets += 1;
-        if self.is_cut(from, to) {
+        if self.is_cut(route) {
             faults.cut += 1;
-            let is_unplugged = self.is_unplugged(from) || self.is_unplugged(to);
-            return Fate::lost(if is_unplugged {
-                LossCause::Unplugged
-            } else {
-                LossCause::Cut
-            });
+            if self.is_unplugged(route.from) || self.is_unplugged(route.to) {
+                return Fate::lost(LossCause::Unplugged);
+            }
+            return Fate::lost(LossCause::Cut);
         }
-        let link = self.link(from, to);
-        let is_answer = || self.has_sent((to, from), link.stateful.0, now);
-        if matches!(link.block, Block::Datagrams | Block::All) && !is_answer() {
+        let link = self.link(route);
+        if self.filters_datagram(&link, route, now) {
             faults.udp_blocked += 1;
-            return Fate::lost(LossCause::Dropped("block"));
+            return Fate::lost(LossCause::Dropped(LinkProperty::Block));
         }
         if link.mtu.is_some_and(|mtu| bytes > mtu as usize) {
             faults.oversized += 1;
-            return Fate::lost(LossCause::Dropped("mtu"));
+            return Fate::lost(LossCause::Dropped(LinkProperty::Mtu));
         }
-        let mut fate = Fate::lost(LossCause::Dropped("loss"));
-        if link.loss.happens(&mut self.draw) {
+        let original = if link.loss.happens(&mut self.draw) {
             faults.lost += 1;
+            Err(LossCause::Dropped(LinkProperty::Loss))
         } else {
-            fate.first = Some(self.travel(&link, now, faults));
-            fate.corrupt = link.corrupt.happens(&mut self.draw);
-            fate.truncate = link.truncate.happens(&mut self.draw);
-            let damage = fate.corrupt.then_some("corrupt");
-            fate.mishap = damage
-                .or_else(|| fate.truncate.then_some("truncate"))
-                .map(LossCause::Damaged);
-        }
+            Ok(Flight {
+                travel_time: self.travel_time(&link, now, faults),
+                is_corrupted: link.corrupt.happens(&mut self.draw),
+                is_truncated: link.truncate.happens(&mut self.draw),
+            })
+        };
+        let mut duplicate = None;
         if link.duplicate.happens(&mut self.draw) {
             faults.duplicated += 1;
-            fate.second = Some(self.travel(&link, now, faults));
+            duplicate = Some(self.travel_time(&link, now, faults));
         }
-        fate
+        Fate {
+            original,
+            duplicate,
+        }
     }
 
-    fn travel(&mut self, link: &Link, now: u64, faults: &mut Faults) -> u64 {
+    fn filters_datagram(&self, link: &Link, route: Route, now: Time) -> bool {
+        if !link.block.stops_datagrams() {
+            return false;
+        }
+        match link.stateful {
+            Stateful::No => true,
+            Stateful::For(timeout) => !self.is_answer(route, timeout, now),
+        }
+    }
+
+    fn travel_time(&mut self, link: &Link, now: Time, faults: &mut Faults) -> Duration {
         let mut delay = link.delay.draw(&mut self.draw);
         if link.reorder.happens(&mut self.draw) {
             faults.reordered += 1;
-            delay = delay.saturating_add(link.reorder_delay.draw(&mut self.draw));
+            delay += link.reorder_delay.draw(&mut self.draw);
         }
-        if link.clog > 0 {
+        if !link.clog.is_zero() {
             faults.clogged += 1;
-            delay = now
-                .saturating_add(delay)
-                .next_multiple_of(link.clog)
-                .saturating_sub(now);
+            let released = (now + delay).as_nanos().next_multiple_of(nanos(link.clog));
+            delay = Time::from_nanos(released).since(now);
         }
         delay
     }
 
-    /// Cuts off the end of a packet at a random place.
-    pub(crate) fn truncate(&mut self, bytes: &mut Box<[u8]>, faults: &mut Faults) {
-        faults.truncated += 1;
-        let left = self.fault.index(bytes.len());
-        *bytes = bytes[..left].into();
+    /// Does to the bytes of a datagram what its flight says.
+    pub(super) fn damage(&mut self, flight: Flight, bytes: &mut Box<[u8]>, faults: &mut Faults) {
+        if flight.is_corrupted {
+            self.corrupt(bytes, faults);
+        }
+        if flight.is_truncated {
+            faults.truncated += 1;
+            let kept = self.damage_draw.index(bytes.len());
+            *bytes = bytes[..kept].into();
+        }
     }
 
     /// Flips one to three bits, which a checksum always detects.
-    pub(crate) fn corrupt(&mut self, bytes: &mut [u8], faults: &mut Faults) {
+    fn corrupt(&mut self, bytes: &mut [u8], faults: &mut Faults) {
         if bytes.is_empty() {
             return;
         }
         faults.corrupted += 1;
-        for _ in 0..=self.fault.below(3) {
-            let bit = self.fault.index(bytes.len() * 8);
+        for _ in 0..=self.damage_draw.below(3) {
+            let bit = self.damage_draw.index(bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
         }
     }
 
-    /// Returns the travel time of a stream segment, in nanoseconds. Lost segments are sent again
-    /// after `rto`, 2 × `rto`, 4 × `rto`, …
-    pub(crate) fn segment(
-        &mut self,
-        from: HostId,
-        to: HostId,
-        rto: u64,
-        faults: &mut Faults,
-    ) -> u64 {
-        let link = self.link(from, to);
-        let mut wait = 0_u64;
-        for again in 0..6 {
+    /// Draws the travel time of a stream segment, including the retransmissions after each loss.
+    pub(super) fn segment_travel_time(&mut self, route: Route, faults: &mut Faults) -> Duration {
+        let link = self.link(route);
+        let mut waited = Duration::ZERO;
+        for losses in 0..SEGMENT_LOSSES_MAX {
             if !link.loss.happens(&mut self.draw) {
                 break;
             }
             faults.resent += 1;
-            wait = wait.saturating_add(rto << again);
+            waited += retransmission_timeout(losses);
         }
-        wait.saturating_add(link.delay.draw(&mut self.draw))
+        waited + link.delay.draw(&mut self.draw)
     }
 
     /// Returns `true` if a cut or filter stops a segment. A stateful filter stops only the one that
     /// opens a stream.
-    pub(crate) fn stops_segment(
-        &self,
-        (from, to): (HostId, HostId),
-        opens: bool,
-        faults: &mut Faults,
-    ) -> bool {
-        if self.is_cut(from, to) {
+    pub(super) fn stops_segment(&self, route: Route, opens: bool, faults: &mut Faults) -> bool {
+        if self.is_cut(route) {
             faults.cut += 1;
             return true;
         }
-        let link = self.link(from, to);
-        let blocked =
-            matches!(link.block, Block::Streams | Block::All) && (opens || link.stateful.0 == 0);
-        faults.tcp_blocked += u64::from(blocked);
-        blocked
+        let link = self.link(route);
+        let is_blocked = link.block.stops_streams() && (opens || !link.stateful.is_on());
+        faults.tcp_blocked += u64::from(is_blocked);
+        is_blocked
     }
 
     /// Draws whether this segment causes a reset of its stream.
-    pub(crate) fn resets(&mut self, from: HostId, to: HostId) -> bool {
-        self.link(from, to).reset.happens(&mut self.draw)
+    pub(super) fn resets(&mut self, route: Route) -> bool {
+        self.link(route).reset.happens(&mut self.draw)
     }
 
     /// Draws whether this connection is refused although a process listens.
-    pub(crate) fn refuses(&mut self, from: HostId, to: HostId) -> bool {
-        self.link(from, to).refuse.happens(&mut self.draw)
+    pub(super) fn refuses(&mut self, route: Route) -> bool {
+        self.link(route).refuse.happens(&mut self.draw)
     }
 
-    /// Returns a random number below `count`.
-    pub(crate) fn below(&mut self, count: u64) -> u64 {
-        self.draw.below(count)
-    }
-
-    /// Returns `true` if nothing passes from one host to another, because of a cut or because one
-    /// of them is unplugged.
-    pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {
-        if from != to && (self.is_unplugged(from) || self.is_unplugged(to)) {
-            return true;
+    /// Draws the length of a stream segment: `most` bytes in half of the cases, else any from 1 on.
+    pub(super) fn segment_length(&mut self, most: usize) -> usize {
+        if self.draw.below(2) == 0 {
+            most
+        } else {
+            self.draw.index(most) + 1
         }
-        self.is_cut_in(&self.cut, from, to)
     }
 
-    pub(super) fn is_cut_in(&self, cut: &[u64], from: HostId, to: HostId) -> bool {
-        if cut.is_empty() {
-            return false;
+    /// Returns `true` if nothing passes on a route, because of a cut or because one of its hosts is
+    /// unplugged.
+    pub(crate) fn is_cut(&self, route: Route) -> bool {
+        let is_unplugged = self.is_unplugged(route.from) || self.is_unplugged(route.to);
+        (is_unplugged && route.from != route.to) || self.has_cut(route)
+    }
+
+    /// Returns `true` if a step has cut a route.
+    pub(crate) fn has_cut(&self, route: Route) -> bool {
+        self.cuts.contains(route)
+    }
+
+    /// Cuts these routes. The way back stays open.
+    pub(crate) fn cut(&mut self, routes: impl IntoIterator<Item = Route>) {
+        for route in routes {
+            self.cuts.insert(route);
         }
-        let (word, bit) = self.bit(from, to);
-        cut[word] & bit != 0
     }
 
-    /// Cuts the link from one host to another.
-    pub(crate) fn cut(&mut self, from: HostId, to: HostId) {
-        if self.cut.is_empty() {
-            self.cut = vec![0; (self.hosts * self.hosts).div_ceil(64)];
-        }
-        let (word, bit) = self.bit(from, to);
-        self.cut[word] |= bit;
-    }
-
-    /// Ends the cut from one host to another.
-    pub(crate) fn heal(&mut self, from: HostId, to: HostId) {
-        if !self.cut.is_empty() {
-            let (word, bit) = self.bit(from, to);
-            self.cut[word] &= !bit;
+    /// Ends the cuts of these routes.
+    pub(crate) fn heal(&mut self, routes: impl IntoIterator<Item = Route>) {
+        for route in routes {
+            self.cuts.remove(route);
         }
     }
 
     /// Ends every cut. Unplugged hosts stay unplugged.
     pub(crate) fn heal_all(&mut self) {
-        self.cut = Vec::new();
+        self.cuts = Cuts::none(self.hosts);
     }
 
-    /// Returns the step that would reconnect a host. Returns `None` if it is neither unplugged nor
-    /// cut from another one.
-    pub(crate) fn apart_until(&self, host: HostId) -> Option<&'static str> {
+    /// Returns what keeps a host from reaching all others, apart from filters.
+    pub(crate) fn separation(&self, host: HostId) -> Option<Separation> {
+        let mut others = (0..self.hosts as u32).map(HostId);
         if self.is_unplugged(host) {
-            return Some("plug");
+            Some(Separation::Unplugged)
+        } else if others.any(|other| self.has_cut(Route::new(host, other))) {
+            Some(Separation::Partitioned)
+        } else {
+            None
         }
-        let is_cut = |other| self.is_cut_in(&self.cut, host, HostId(other));
-        (0..self.hosts as u32).any(is_cut).then_some("heal")
-    }
-
-    /// Returns `true` if a step has cut the link from one host to another.
-    pub(crate) fn has_cut(&self, from: HostId, to: HostId) -> bool {
-        self.is_cut_in(&self.cut, from, to)
     }
 
     /// Returns `true` if the host's network interface is down.
@@ -346,10 +339,90 @@ impl Links {
             self.unplugged[host.index()] = unplugged;
         }
     }
+}
 
-    const fn bit(&self, from: HostId, to: HostId) -> (usize, u64) {
-        let place = from.index() * self.hosts + to.index();
-        (place / 64, 1 << (place % 64))
+/// Returns the properties that a link has after these rules.
+pub(super) fn apply_rules(base: Link, rules: &[Rule], route: Route) -> Link {
+    let mut link = base;
+    for rule in rules {
+        if rule.leads(route) || (rule.is_both_ways && rule.leads(route.reversed())) {
+            rule.change.apply(&mut link);
+        }
+    }
+    link
+}
+
+/// A [`LinkRule`] whose hosts can be looked up without a search.
+pub(super) struct Rule {
+    senders: HostSet,
+    receivers: HostSet,
+    is_both_ways: bool,
+    change: LinkRule,
+}
+
+impl Rule {
+    fn leads(&self, route: Route) -> bool {
+        self.senders.contains(route.from) && self.receivers.contains(route.to)
+    }
+}
+
+struct HostSet(Vec<bool>);
+
+impl HostSet {
+    /// Returns the set of some of `count` hosts. `None` selects all.
+    fn new(hosts: Option<&[HostId]>, count: usize) -> Self {
+        let mut set = vec![hosts.is_none(); count];
+        for host in hosts.unwrap_or_default() {
+            set[host.index()] = true;
+        }
+        Self(set)
+    }
+
+    fn contains(&self, host: HostId) -> bool {
+        self.0[host.index()]
+    }
+}
+
+/// The routes that are cut.
+#[derive(Clone)]
+pub(super) struct Cuts {
+    hosts: usize,
+    /// One bit for each route. Empty until something is cut.
+    bits: Vec<u64>,
+}
+
+impl Cuts {
+    const fn none(hosts: usize) -> Self {
+        Self {
+            hosts,
+            bits: Vec::new(),
+        }
+    }
+
+    pub(super) fn contains(&self, route: Route) -> bool {
+        let index = self.index(route);
+        self.bits
+            .get(index / 64)
+            .is_some_and(|word| word & (1 << (index % 64)) != 0)
+    }
+
+    fn insert(&mut self, route: Route) {
+        if self.bits.is_empty() {
+            self.bits = vec![0; (self.hosts * self.hosts).div_ceil(64)];
+        }
+        let index = self.index(route);
+        self.bits[index / 64] |= 1 << (index % 64);
+    }
+
+    fn remove(&mut self, route: Route) {
+        let index = self.index(route);
+        if let Some(word) = self.bits.get_mut(index / 64) {
+            *word &= !(1 << (index % 64));
+        }
+    }
+
+    const fn index(&self, route: Route) -> usize {
+        route.from.index() * self.hosts + route.to.index()
     }
 }
 
@@ -360,11 +433,13 @@ mod tests {
 
     const A: HostId = HostId(0);
     const B: HostId = HostId(1);
+    const A_TO_B: Route = Route::new(A, B);
+    const B_TO_A: Route = Route::new(B, A);
 
     #[test]
     fn each_fault_happens_about_as_often_as_the_link_says() {
         let link = Link {
-            delay: Delay::Uniform(1_000, 5_000),
+            delay: Delay::Uniform(Duration::from_micros(1), Duration::from_micros(5)),
             loss: Chance(100_000),
             duplicate: Chance(50_000),
             reorder: Chance(200_000),
@@ -372,18 +447,18 @@ mod tests {
         };
         let (mut network, mut faults) = (Links::new(7, 2, link), Faults::default());
         let fates: Vec<Fate> = (0..20_000)
-            .map(|_| network.packet((A, B), 100, 0, &mut faults))
+            .map(|_| network.packet(A_TO_B, 100, Time::ZERO, &mut faults))
             .collect();
         assert_eq!(faults.packets, 20_000);
         assert!((1_800..2_200).contains(&faults.lost), "{faults:?}");
         assert!((900..1_100).contains(&faults.duplicated), "{faults:?}");
         assert!((3_500..4_200).contains(&faults.reordered), "{faults:?}");
         assert_eq!(
-            fates.iter().filter(|fate| fate.first.is_none()).count() as u64,
+            fates.iter().filter(|fate| fate.original.is_err()).count() as u64,
             faults.lost
         );
         assert_eq!(
-            fates.iter().filter(|fate| fate.second.is_some()).count() as u64,
+            fates.iter().filter(|fate| fate.duplicate.is_some()).count() as u64,
             faults.duplicated
         );
     }
@@ -391,14 +466,24 @@ mod tests {
     #[test]
     fn a_one_way_cut_leaves_the_way_back_open() {
         let (mut network, mut faults) = (Links::new(7, 2, Link::PERFECT), Faults::default());
-        network.cut(A, B);
+        network.cut([A_TO_B]);
         assert_eq!(
-            network.packet((A, B), 100, 0, &mut faults),
+            network.packet(A_TO_B, 100, Time::ZERO, &mut faults),
             Fate::lost(LossCause::Cut)
         );
-        assert!(network.packet((B, A), 100, 0, &mut faults).first.is_some());
-        network.heal(A, B);
-        assert!(network.packet((A, B), 100, 0, &mut faults).first.is_some());
+        assert!(
+            network
+                .packet(B_TO_A, 100, Time::ZERO, &mut faults)
+                .original
+                .is_ok()
+        );
+        network.heal([A_TO_B]);
+        assert!(
+            network
+                .packet(A_TO_B, 100, Time::ZERO, &mut faults)
+                .original
+                .is_ok()
+        );
         assert_eq!(faults.cut, 1);
     }
 
@@ -415,7 +500,7 @@ mod tests {
             ..LinkRule::default()
         };
         network.add_rule(&LinkRule {
-            delay: Some(Delay::Fixed(9)),
+            delay: Some(Delay::Fixed(Duration::from_nanos(9))),
             to: Some(vec![B]),
             ..from_a
         });
@@ -424,11 +509,11 @@ mod tests {
             ..Link::PERFECT
         };
         let slow = Link {
-            delay: Delay::Fixed(9),
+            delay: Delay::Fixed(Duration::from_nanos(9)),
             ..link
         };
-        assert_eq!((network.link(A, B), network.link(B, A)), (slow, slow));
-        assert_eq!(network.link(A, HostId(2)), link);
+        assert_eq!((network.link(A_TO_B), network.link(B_TO_A)), (slow, slow));
+        assert_eq!(network.link(Route::new(A, HostId(2))), link);
     }
 
     #[test]

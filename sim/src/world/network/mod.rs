@@ -1,4 +1,11 @@
-//! The network between the hosts: links, datagrams, streams, the name server, and an attacker.
+//! The network between the hosts. This file sends datagrams and answers name lookups.
+//!
+//! A datagram first finds its receiver, perhaps behind a gateway (`nat.rs`). Its link then draws its
+//! fate (`links.rs`), and its arrival is scheduled. `streams.rs` builds TCP on the same links, and
+//! `attacker.rs` adds packets of its own. Two files only remember: `past.rs` since when a link has
+//! been good, and `trail.rs` which pings were lost.
+//!
+//! The network is perfect until [`Network::begin`], so that a cluster can always form.
 
 mod attacker;
 mod links;
@@ -10,9 +17,8 @@ mod trail;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use villein_core::io::{Activity, Host, ResolveError};
-use villein_core::time::nanos;
-use villein_core::{Name, Stimulus};
+use villein_core::io::{Host, ResolveError};
+use villein_core::{Name, Time};
 
 use self::attacker::Attacker;
 use self::links::Fate;
@@ -20,17 +26,21 @@ use self::streams::Streams;
 use self::trail::{LossCause, Trail};
 use crate::faults::Faults;
 use crate::record::clue::Clue;
-use crate::scenario::{Answer, Block, HostId, Link, Scenario, host_at};
+use crate::scenario::{Answer, HostId, Link, Route, Scenario, host_at};
 use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Agent, Hosts, Inbound};
 
 pub(crate) use self::links::Links;
+pub(crate) use self::streams::{ConnectionId, Endpoint};
 
 /// Bytes of the checksum that can precede a full packet (gossip-wire.md 1.6).
 pub(crate) const CHECKSUM: usize = 5;
 
 /// An input for the process on a host.
-pub(crate) type Arrival = (HostId, Inbound);
+pub(crate) struct Arrival {
+    pub(crate) host: HostId,
+    pub(crate) input: Inbound,
+}
 
 /// The network of a scenario.
 pub(crate) struct Network<'a> {
@@ -80,42 +90,30 @@ impl<'a> Network<'a> {
 
     /// Returns the packet and the fault behind a node's suspicion or report of a member. Returns
     /// `None` if no ping to the member and no ack of it was lost lately.
-    pub(crate) fn explain(&self, now: u64, node: (HostId, &Agent), member: &Name) -> Option<Clue> {
+    pub(crate) fn explain(
+        &self,
+        now: Time,
+        host: HostId,
+        node: &Agent,
+        member: &Name,
+    ) -> Option<Clue> {
         self.trail
             .as_ref()?
-            .explain(self.scenario, now, node, member)
+            .explain(self.scenario, now, host, node, member)
     }
 
     /// Adds a packet to the trail if its receiver will not read it in time.
-    fn follow(
+    fn add_to_trail(
         &mut self,
-        (from, to): (HostId, HostId),
+        route: Route,
         bytes: &[u8],
-        fate: Fate,
-        (hosts, agenda): (&Hosts<'_>, &Agenda),
+        fate: &Fate,
+        hosts: &Hosts<'_>,
+        agenda: &Agenda,
     ) {
-        let (Some(trail), Some(sender)) = (&mut self.trail, hosts[from].node()) else {
-            return;
-        };
-        // Half of the timeout remains for the other direction.
-        let is_late = fate.first > Some(nanos(sender.config().swim.probe_timeout) / 2);
-        let mishap = match fate.mishap {
-            _ if hosts[to].node().is_none() => LossCause::NoProcess,
-            _ if !hosts[to].reads_datagrams() => LossCause::Unread,
-            Some(mishap) if fate.second.is_none() => mishap,
-            _ if is_late => LossCause::Late,
-            _ if hosts[to].is_slow() || hosts[from].is_slow() => LossCause::Slow,
-            _ => return,
-        };
-        let barrier = fate
-            .mishap
-            .filter(|it| matches!(it, LossCause::Cut | LossCause::Unplugged));
-        trail.note(
-            agenda.time(),
-            (from, to),
-            (sender, bytes),
-            (mishap, barrier),
-        );
+        if let Some(trail) = &mut self.trail {
+            trail.note(agenda.scenario_time(), route, bytes, fate, hosts);
+        }
     }
 
     /// Returns the counted faults of the network.
@@ -125,8 +123,10 @@ impl<'a> Network<'a> {
 
     /// Returns `true` if a filter drops a datagram that is not a reply, and counts that fault.
     pub(crate) fn drops_new_flow(&mut self, from: HostId, to: SocketAddr) -> bool {
-        let block = self.receiver(to).map(|to| self.links.link(from, to).block);
-        let is_dropped = matches!(block, Some(Block::Datagrams | Block::All));
+        let Some(to) = self.receiver(to) else {
+            return false;
+        };
+        let is_dropped = self.links.link(Route { from, to }).block.stops_datagrams();
         self.faults.udp_blocked += u64::from(is_dropped);
         is_dropped
     }
@@ -140,87 +140,72 @@ impl<'a> Network<'a> {
         hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) {
-        let Some(host) = self.receiver(to) else {
+        let Some(receiver) = self.receiver(to) else {
             self.faults.undeliverable += 1;
             return self.answer_as_attacker(from, to, &bytes, hosts, agenda);
         };
         if let Some(attacker) = &mut self.attacker {
             attacker.capture(&bytes);
         }
-        let (address, link @ (_, to), now) = (to, (from, host), agenda.now());
-        self.links.note_flow(link, now);
-        let fate = if self.is_unmapped(link, address, now) {
+        let route = Route::new(from, receiver);
+        let now = agenda.now();
+        self.links.note_flow(route, now);
+        let fate = if self.is_unmapped(route, to, now) {
             self.faults.unmapped += 1;
             Fate::lost(LossCause::Unmapped)
         } else {
-            self.links.packet(link, bytes.len(), now, &mut self.faults)
+            self.links.packet(route, bytes.len(), now, &mut self.faults)
         };
-        self.follow(link, &bytes, fate, (hosts, agenda));
-        let (links, faults) = (&mut self.links, &mut self.faults);
-        if let Some(after) = fate.second {
+        self.add_to_trail(route, &bytes, &fate, hosts, agenda);
+        if let Some(travel_time) = fate.duplicate {
             let bytes = bytes.clone();
-            agenda.push(after, WorldEvent::Packet { from, to, bytes });
+            agenda.push(travel_time, WorldEvent::Packet { route, bytes });
         }
-        if let Some(after) = fate.first {
-            if fate.corrupt {
-                links.corrupt(&mut bytes, faults);
-            }
-            if fate.truncate {
-                links.truncate(&mut bytes, faults);
-            }
-            agenda.push(after, WorldEvent::Packet { from, to, bytes });
+        if let Ok(flight) = fate.original {
+            self.links.damage(flight, &mut bytes, &mut self.faults);
+            agenda.push(flight.travel_time, WorldEvent::Packet { route, bytes });
         }
     }
 
-    /// Returns `true` if a host's network interface is down, so that it cannot send a datagram. Its
-    /// process then gets an error.
-    pub(crate) fn fails_to_send(
+    /// Counts a datagram that a host cannot send, because its network interface is down.
+    pub(crate) fn note_unsent(
         &mut self,
-        (from, activity): (HostId, Activity),
-        (to, bytes): (SocketAddr, &[u8]),
+        from: HostId,
+        to: SocketAddr,
+        bytes: &[u8],
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
-    ) -> bool {
-        let fails = self.links.is_unplugged(from);
-        if fails {
-            self.faults.unsent += 1;
-            if let Some(to) = host_at(to, hosts.len()) {
-                self.follow(
-                    (from, to),
-                    bytes,
-                    Fate::lost(LossCause::Unplugged),
-                    (hosts, agenda),
-                );
-            }
-            let error = Inbound::other(Stimulus::SendFailed { to, activity });
-            agenda.arrive(from, 0, error);
+        agenda: &Agenda,
+    ) {
+        self.faults.unsent += 1;
+        if let Some(to) = host_at(to, hosts.len()) {
+            let fate = Fate::lost(LossCause::Unplugged);
+            self.add_to_trail(Route { from, to }, bytes, &fate, hosts, agenda);
         }
-        fails
     }
 
     /// Returns a datagram as an input for its receiver, if a process runs there.
     pub(crate) fn deliver(
         &mut self,
-        (from, to): (HostId, HostId),
+        route: Route,
         bytes: Box<[u8]>,
         hosts: &Hosts<'_>,
-    ) -> Option<Arrival> {
-        if hosts[to].node().is_none() {
+    ) -> Option<Inbound> {
+        if hosts[route.to].node().is_none() {
             self.faults.undeliverable += 1;
             return None;
         }
-        Some((to, Inbound::Datagram(self.source(from, to), bytes)))
+        Some(Inbound::Datagram(self.source(route), bytes))
     }
 
     /// Cuts links in one direction. Streams across the cut are reset if `reset` is set, and time
     /// out otherwise.
     pub(crate) fn cut(
         &mut self,
-        links: impl Iterator<Item = (HostId, HostId)>,
+        routes: impl Iterator<Item = Route>,
         reset: bool,
         agenda: &mut Agenda,
     ) {
-        links.for_each(|(from, to)| self.links.cut(from, to));
+        self.links.cut(routes);
         self.apply_cut(reset, agenda);
     }
 
@@ -232,7 +217,7 @@ impl<'a> Network<'a> {
 
     /// Drops packets in flight on links that have just been cut.
     fn apply_cut(&mut self, reset: bool, agenda: &mut Agenda) {
-        self.faults.cut += agenda.drop_packets(|from, to| self.links.is_cut(from, to));
+        self.faults.cut += agenda.drop_packets(|route| self.links.is_cut(route));
         self.cut_streams(reset, agenda);
     }
 

@@ -3,22 +3,30 @@
 
 use std::net::SocketAddr;
 
+use villein_core::Time;
+
 use super::Network;
-use crate::scenario::{HostId, Nat, addr, host_at, mapped, mapped_host};
+use crate::scenario::{HostId, Nat, Route, addr, host_at, mapped, mapped_host};
 
 impl Network<'_> {
     /// Returns the gateway between a host and its peer, if the host is behind one.
     fn gateway(&self, host: HostId, peer: HostId) -> Option<Nat> {
-        let nat = |host: HostId| self.scenario.nodes[host.index()].nat;
-        let own = nat(host).filter(|_| self.has_begun)?;
-        let is_shared = nat(peer).is_some_and(|other| other.gateway == own.gateway);
-        (!is_shared).then_some(own)
+        if !self.has_begun {
+            return None;
+        }
+        let own = self.scenario.nodes[host.index()].nat?;
+        match self.scenario.nodes[peer.index()].nat {
+            Some(other) if other.gateway == own.gateway => None,
+            Some(_) | None => Some(own),
+        }
     }
 
     /// Returns the source address that a receiver sees.
-    pub(super) fn source(&self, from: HostId, to: HostId) -> SocketAddr {
-        self.gateway(from, to)
-            .map_or_else(|| addr(from), |nat| mapped(from, nat))
+    pub(super) fn source(&self, route: Route) -> SocketAddr {
+        match self.gateway(route.from, route.to) {
+            Some(nat) => mapped(route.from, nat),
+            None => addr(route.from),
+        }
     }
 
     /// Returns the host that an address leads to.
@@ -27,17 +35,16 @@ impl Network<'_> {
         host_at(to, nodes.len()).or_else(|| mapped_host(to, nodes))
     }
 
-    /// Returns `true` if a gateway drops what a host sends to an address of another one.
-    pub(super) fn is_unmapped(
-        &self,
-        (from, to): (HostId, HostId),
-        address: SocketAddr,
-        now: u64,
-    ) -> bool {
-        self.gateway(to, from)
-            .is_some_and(|nat| match address == addr(to) {
-                true => !nat.forward,
-                false => !self.links.has_sent((to, from), nat.timeout, now),
-            })
+    /// Returns `true` if the receiver's gateway drops what is sent to `address`, which is the
+    /// receiver's own or its translated one.
+    pub(super) fn is_unmapped(&self, route: Route, address: SocketAddr, now: Time) -> bool {
+        let Some(nat) = self.gateway(route.to, route.from) else {
+            return false;
+        };
+        if address == addr(route.to) {
+            !nat.forward
+        } else {
+            !self.links.is_answer(route, nat.timeout, now)
+        }
     }
 }

@@ -1,40 +1,85 @@
-//! Streams: ordered bytes in both directions over the simulated links, with the events of the
-//! runtime's sockets.
+//! Streams: a small TCP over the simulated links, with the events of the runtime's sockets.
+//!
+//! The core must cope with everything that real connections do: refusals, resets, timeouts, and
+//! bytes that arrive in arbitrary pieces. So a connection has a handshake, and each of its two ends
+//! a queue of the segments that it has sent. Each end goes from `Opening` to `Open`, and from either
+//! to `Finished` or `Gone`.
 //!
 //! A segment that meets a cut is sent again after 200 ms, 400 ms, … After about 25 s both ends
 //! receive a timeout. Corruption does not affect streams, because TCP has a checksum.
+//!
+//! Invariants:
+//! - Segments arrive in order. Only the oldest one of a queue has an event in the agenda.
+//! - A connection is forgotten once both ends are closed and nothing is in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::io::{StreamAction, StreamError, StreamEvent, StreamId};
 
 use super::{Arrival, Network};
-use crate::scenario::{HostId, addr, host_at};
+use crate::scenario::{HostId, Route, addr, host_at};
 use crate::world::agenda::{Agenda, WorldEvent};
-use crate::world::hosts::{Hosts, Inbound};
+use crate::world::hosts::{Down, Hosts, Inbound};
 
-/// Time until a segment is sent again for the first time, in nanoseconds.
-const RTO: u64 = 200_000_000;
+/// Time until a segment is sent again for the first time.
+const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 /// Number of retransmissions before a stream times out, after 25.4 s in total.
-const TRIES: u32 = 7;
-/// Time until a connection to a host that does not exist fails, in nanoseconds.
-const NO_ROUTE: u64 = 3_000_000_000;
+const RETRANSMISSIONS_MAX: u32 = 7;
+/// Time until a connection to a host that does not exist fails.
+const NO_ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of bytes per read.
 const READ_BYTES: usize = 16 << 10;
 
-/// Index of the side that connects.
-const CLIENT: usize = 0;
-const SERVER: usize = 1;
+/// All streams.
+#[derive(Default)]
+pub(super) struct Streams {
+    connections: BTreeMap<ConnectionId, Connection>,
+    /// Number of connections so far.
+    opened: u64,
+    /// The streams that processes can use, by the ids that they know.
+    usable: BTreeMap<(HostId, StreamId), Endpoint>,
+    /// Number of streams that each host has accepted.
+    accepted: BTreeMap<HostId, u64>,
+}
 
-enum Segment {
-    Syn,
-    SynAck,
-    Refuse,
-    Ack,
-    Data(Box<[u8]>),
-    Fin,
-    Rst,
+/// Identifies a connection in the whole network. A [`StreamId`] does so only within one process.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ConnectionId(u64);
+
+/// Identifies one end of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    connection: ConnectionId,
+    side: Side,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Client,
+    Server,
+}
+
+struct Connection {
+    client: End,
+    server: End,
+}
+
+struct End {
+    host: HostId,
+    /// The id that its process knows. That of a server is 0 until it has accepted the stream.
+    id: StreamId,
+    state: State,
+    /// The segments that this end has sent and that have not arrived, oldest first.
+    in_flight: VecDeque<InFlight>,
+    /// The latest time at which one of its segments was due. No later one may overtake it.
+    last_due: Time,
+    /// Number of times that the oldest segment was sent again.
+    retransmissions: u32,
+    /// `true` if the agenda has an event for the oldest segment.
+    is_scheduled: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,96 +87,151 @@ enum State {
     /// The handshake is in progress.
     Opening,
     Open,
-    /// The process wants no more events.
+    /// The process has closed the stream in order, and wants no more events.
     Finished,
+    /// The stream has failed or was aborted, or the process has ended.
     Gone,
 }
 
-struct End {
-    host: HostId,
-    id: StreamId,
-    state: State,
+struct InFlight {
+    due: Time,
+    segment: Segment,
 }
 
-#[derive(Default)]
-struct Way {
-    queue: VecDeque<(u64, Segment)>,
-    last: u64,
-    tries: u32,
-    armed: bool,
+enum Segment {
+    Syn,
+    SynAck,
+    /// The reset that answers a `Syn`.
+    Refuse,
+    Ack,
+    Data(Box<[u8]>),
+    Fin,
+    Rst,
 }
 
-struct Conn {
-    ends: [End; 2],
-    /// Segments in flight, by the side that sent them.
-    ways: [Way; 2],
+/// Returns the time until a segment is sent again, after this many earlier retransmissions.
+pub(super) fn retransmission_timeout(retransmissions: u32) -> Duration {
+    FIRST_RETRANSMISSION * (1 << retransmissions)
 }
 
-impl Conn {
-    fn is_over(&self) -> bool {
-        self.ends
-            .iter()
-            .all(|end| matches!(end.state, State::Finished | State::Gone))
-            && self.ways.iter().all(|way| way.queue.is_empty())
-    }
-
-    /// Returns an event for the process at one end.
-    fn event(&self, side: usize, event: StreamEvent<'static>) -> Arrival {
-        let End { host, id, .. } = self.ends[side];
-        (host, Inbound::stream(id, event))
+impl Endpoint {
+    /// Returns the other end of the connection.
+    const fn peer(self) -> Self {
+        let side = match self.side {
+            Side::Client => Side::Server,
+            Side::Server => Side::Client,
+        };
+        Self { side, ..self }
     }
 }
 
-/// All streams.
-#[derive(Default)]
-pub(super) struct Streams {
-    conns: BTreeMap<u64, Conn>,
-    opened: u64,
-    /// The streams that processes can use, each with its number and side.
-    ids: BTreeMap<(HostId, StreamId), (u64, usize)>,
-    /// Number of streams that each host has accepted.
-    accepted: BTreeMap<HostId, u64>,
+impl End {
+    const fn opening(host: HostId, id: StreamId) -> Self {
+        Self {
+            host,
+            id,
+            state: State::Opening,
+            in_flight: VecDeque::new(),
+            last_due: Time::ZERO,
+            retransmissions: 0,
+            is_scheduled: false,
+        }
+    }
+
+    const fn is_closed(&self) -> bool {
+        matches!(self.state, State::Finished | State::Gone)
+    }
+
+    /// Returns an event for its process.
+    fn event(&self, event: StreamEvent<'static>) -> Arrival {
+        Arrival {
+            host: self.host,
+            input: Inbound::stream(self.id, event),
+        }
+    }
+
+    /// Lets none of its segments arrive before `time`.
+    fn delay_until(&mut self, time: Time) {
+        self.last_due = self.last_due.max(time);
+        for segment in &mut self.in_flight {
+            segment.due = segment.due.max(time);
+        }
+    }
 }
 
 impl Streams {
-    /// Returns the id of the next stream that a host accepts.
-    pub(super) fn next_id(&mut self, host: HostId) -> StreamId {
+    /// Returns the id of the next stream that a host accepts. Even ids belong to the streams that a
+    /// node opens itself.
+    fn next_id(&mut self, host: HostId) -> StreamId {
         let accepted = self.accepted.entry(host).or_default();
         *accepted += 1;
         StreamId(*accepted * 2 - 1)
     }
 
-    fn set_state(&mut self, number: u64, side: usize, state: State) {
-        let Some(conn) = self.conns.get_mut(&number) else {
+    /// Returns an end, unless its connection is forgotten.
+    fn end(&mut self, endpoint: Endpoint) -> Option<&mut End> {
+        let connection = self.connections.get_mut(&endpoint.connection)?;
+        Some(match endpoint.side {
+            Side::Client => &mut connection.client,
+            Side::Server => &mut connection.server,
+        })
+    }
+
+    /// Returns the route of the segments that an end sends.
+    fn route(&self, sender: Endpoint) -> Option<Route> {
+        let Connection { client, server } = self.connections.get(&sender.connection)?;
+        Some(match sender.side {
+            Side::Client => Route::new(client.host, server.host),
+            Side::Server => Route::new(server.host, client.host),
+        })
+    }
+
+    /// Takes an end to `Finished` or `Gone`, so that its process can no longer use it.
+    fn close(&mut self, endpoint: Endpoint, state: State) {
+        let Some(end) = self.end(endpoint) else {
             return;
         };
-        let end = &mut conn.ends[side];
         end.state = state;
-        let id = (end.host, end.id);
+        let key = (end.host, end.id);
         // A later process on the host can have a stream with the same id.
-        if matches!(state, State::Finished | State::Gone)
-            && self.ids.get(&id) == Some(&(number, side))
-        {
-            self.ids.remove(&id);
+        if self.usable.get(&key) == Some(&endpoint) {
+            self.usable.remove(&key);
         }
     }
 
-    /// Closes one end of a stream. Returns the error for its process if that still wants events.
-    fn lose(&mut self, number: u64, side: usize, error: StreamError) -> Option<Arrival> {
-        let conn = self.conns.get(&number)?;
-        let wants = match conn.ends[side].state {
-            State::Open => true,
-            State::Opening => side == CLIENT,
-            State::Finished | State::Gone => false,
+    /// Closes an end after an error. Returns the error for its process if that still wants events.
+    fn fail(&mut self, endpoint: Endpoint, error: StreamError) -> Option<Arrival> {
+        let end = self.end(endpoint)?;
+        let arrival = match (end.state, endpoint.side) {
+            (State::Open, _) | (State::Opening, Side::Client) => {
+                Some(end.event(StreamEvent::Failed(error)))
+            }
+            // The process of a server learns of a stream only after the handshake.
+            (State::Opening, Side::Server) | (State::Finished | State::Gone, _) => None,
         };
-        let event = wants.then(|| conn.event(side, StreamEvent::Failed(error)));
-        self.set_state(number, side, State::Gone);
-        event
+        self.close(endpoint, State::Gone);
+        arrival
     }
 
-    fn tidy(&mut self, number: u64) {
-        if self.conns.get(&number).is_some_and(Conn::is_over) {
-            self.conns.remove(&number);
+    /// Schedules the arrival of the oldest segment of an end, unless that has been done.
+    fn schedule(&mut self, sender: Endpoint, agenda: &mut Agenda) {
+        let Some(end) = self.end(sender) else { return };
+        if !end.is_scheduled
+            && let Some(oldest) = end.in_flight.front()
+        {
+            end.is_scheduled = true;
+            // A segment behind one that was sent again arrives right after it.
+            agenda.push_at(agenda.now().max(oldest.due), WorldEvent::Segment(sender));
+        }
+    }
+
+    fn forget_if_over(&mut self, id: ConnectionId) {
+        let is_done = |end: &End| end.is_closed() && end.in_flight.is_empty();
+        if let Some(Connection { client, server }) = self.connections.get(&id)
+            && is_done(client)
+            && is_done(server)
+        {
+            self.connections.remove(&id);
         }
     }
 }
@@ -144,300 +244,326 @@ impl Network<'_> {
 
     /// Returns `true` if a process can use the stream.
     pub(crate) fn has_stream(&self, host: HostId, id: StreamId) -> bool {
-        self.streams.ids.contains_key(&(host, id))
+        self.streams.usable.contains_key(&(host, id))
     }
 
     /// Performs an action of a node on a stream.
     pub(crate) fn stream_action(
         &mut self,
-        (host, id): (HostId, StreamId),
+        host: HostId,
+        id: StreamId,
         action: StreamAction,
         agenda: &mut Agenda,
     ) {
         if let StreamAction::Connect(to) = action {
-            return self.connect((host, id), to, agenda);
+            return self.connect(host, id, to, agenda);
         }
-        let Some(&(number, side)) = self.streams.ids.get(&(host, id)) else {
+        let Some(&endpoint) = self.streams.usable.get(&(host, id)) else {
             return;
         };
         match action {
             StreamAction::Connect(_) => {}
-            StreamAction::Write(bytes) => self.write(number, side, &bytes, agenda),
+            StreamAction::Write(bytes) => self.write(endpoint, &bytes, agenda),
             StreamAction::Finish => {
-                self.streams.set_state(number, side, State::Finished);
-                self.put(number, side, Segment::Fin, agenda);
+                self.streams.close(endpoint, State::Finished);
+                self.send_segment(endpoint, Segment::Fin, agenda);
             }
-            StreamAction::Abort => {
-                self.streams.set_state(number, side, State::Gone);
-                self.put(number, side, Segment::Rst, agenda);
-            }
+            StreamAction::Abort => self.abort(endpoint, agenda),
         }
-        self.streams.tidy(number);
+        self.streams.forget_if_over(endpoint.connection);
     }
 
-    fn connect(&mut self, (host, id): (HostId, StreamId), to: SocketAddr, agenda: &mut Agenda) {
+    fn connect(&mut self, host: HostId, id: StreamId, to: SocketAddr, agenda: &mut Agenda) {
         self.faults.streams += 1;
-        let mut fail = |after, error| {
-            let event = Inbound::stream(id, StreamEvent::Failed(error));
-            agenda.arrive(host, after, event);
-        };
+        let failed = |error| Inbound::stream(id, StreamEvent::Failed(error));
         if self.links.is_unplugged(host) {
-            return fail(0, StreamError::NetworkUnreachable);
+            return agenda.arrive(
+                host,
+                Duration::ZERO,
+                failed(StreamError::NetworkUnreachable),
+            );
         }
-        let nodes = &self.scenario.nodes;
-        let balanced = || {
-            let hosts = self.scenario.hosts();
-            let behind = Vec::from_iter(hosts.filter(|it| nodes[it.index()].balancer == Some(to)));
-            let turn = self.streams.opened.checked_rem(behind.len() as u64)?;
-            Some(behind[turn as usize])
+        let Some(server) = self.server_at(to) else {
+            return agenda.arrive(host, NO_ROUTE_TIMEOUT, failed(StreamError::HostUnreachable));
         };
-        let Some(server) = host_at(to, nodes.len()).or_else(balanced) else {
-            return fail(NO_ROUTE, StreamError::HostUnreachable);
+        let client = Endpoint {
+            connection: ConnectionId(self.streams.opened),
+            side: Side::Client,
         };
-        let number = self.streams.opened;
         self.streams.opened += 1;
-        let end = |host, id| End {
-            host,
-            id,
-            state: State::Opening,
+        let connection = Connection {
+            client: End::opening(host, id),
+            server: End::opening(server, StreamId(0)),
         };
-        let conn = Conn {
-            ends: [end(host, id), end(server, StreamId(0))],
-            ways: Default::default(),
-        };
-        self.streams.conns.insert(number, conn);
-        self.streams.ids.insert((host, id), (number, CLIENT));
-        self.put(number, CLIENT, Segment::Syn, agenda);
+        self.streams
+            .connections
+            .insert(client.connection, connection);
+        self.streams.usable.insert((host, id), client);
+        self.send_segment(client, Segment::Syn, agenda);
+    }
+
+    /// Returns the host that gets the next connection to an address. The hosts behind a load balancer
+    /// take turns.
+    fn server_at(&self, to: SocketAddr) -> Option<HostId> {
+        let nodes = &self.scenario.nodes;
+        if let Some(host) = host_at(to, nodes.len()) {
+            return Some(host);
+        }
+        let is_behind = |host: &HostId| nodes[host.index()].balancer == Some(to);
+        let behind = Vec::from_iter(self.scenario.hosts().filter(is_behind));
+        let turn = self.streams.opened.checked_rem(behind.len() as u64)?;
+        Some(behind[turn as usize])
     }
 
     /// Splits written bytes at random places, so that the reader meets every possible boundary.
-    fn write(&mut self, number: u64, side: usize, bytes: &[u8], agenda: &mut Agenda) {
+    fn write(&mut self, sender: Endpoint, bytes: &[u8], agenda: &mut Agenda) {
         let mut rest = bytes;
         while !rest.is_empty() {
-            let most = rest.len().min(READ_BYTES);
-            let length = if self.links.below(2) == 0 {
-                most
-            } else {
-                self.links.below(most as u64) as usize + 1
-            };
-            let (piece, tail) = rest.split_at(length);
-            self.put(number, side, Segment::Data(piece.into()), agenda);
-            rest = tail;
+            let length = self.links.segment_length(rest.len().min(READ_BYTES));
+            self.send_segment(sender, Segment::Data(rest[..length].into()), agenda);
+            rest = &rest[length..];
         }
     }
 
-    fn put(&mut self, number: u64, side: usize, segment: Segment, agenda: &mut Agenda) {
-        let Some(conn) = self.streams.conns.get_mut(&number) else {
+    /// Closes an end, and resets the other one.
+    fn abort(&mut self, endpoint: Endpoint, agenda: &mut Agenda) {
+        self.streams.close(endpoint, State::Gone);
+        self.send_segment(endpoint, Segment::Rst, agenda);
+    }
+
+    fn send_segment(&mut self, sender: Endpoint, segment: Segment, agenda: &mut Agenda) {
+        let Some(route) = self.streams.route(sender) else {
             return;
         };
-        let (from, to) = (conn.ends[side].host, conn.ends[1 - side].host);
-        if matches!(segment, Segment::Data(_)) && self.links.resets(from, to) {
-            return self.break_off(number, StreamError::Reset, agenda);
+        if matches!(segment, Segment::Data(_)) && self.links.resets(route) {
+            return self.break_off(sender.connection, StreamError::Reset, agenda);
         }
-        let travel = self.links.segment(from, to, RTO, &mut self.faults);
-        let way = &mut conn.ways[side];
-        way.last = way.last.max(agenda.now().saturating_add(travel));
-        way.queue.push_back((way.last, segment));
-        self.arm(number, side, agenda);
-    }
-
-    fn arm(&mut self, number: u64, side: usize, agenda: &mut Agenda) {
-        let Some(conn) = self.streams.conns.get_mut(&number) else {
+        let travel_time = self.links.segment_travel_time(route, &mut self.faults);
+        let Some(end) = self.streams.end(sender) else {
             return;
         };
-        let way = &mut conn.ways[side];
-        if let (false, Some((at, _))) = (way.armed, way.queue.front()) {
-            way.armed = true;
-            // A segment behind one that was sent again arrives right after it.
-            let at = agenda.now().max(*at);
-            agenda.push_at(at, WorldEvent::Segment { number, side });
-        }
+        let due = end.last_due.max(agenda.now() + travel_time);
+        end.last_due = due;
+        end.in_flight.push_back(InFlight { due, segment });
+        self.streams.schedule(sender, agenda);
     }
 
-    /// Handles the arrival of the first segment in one direction. Returns the event for the process
-    /// there. [`Self::next_segment`] must follow when the process has it.
-    pub(crate) fn segment(
+    /// Lets the oldest segment of an end arrive, if it can. Returns the event for the process at the
+    /// other end. [`Self::after_segment`] must follow when the process has it.
+    pub(crate) fn on_segment(
         &mut self,
-        number: u64,
-        side: usize,
+        sender: Endpoint,
         hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) -> Option<Arrival> {
         let now = agenda.now();
-        let conn = self.streams.conns.get(&number)?;
-        let link @ (_, to) = (conn.ends[side].host, conn.ends[1 - side].host);
-        let opens = matches!(conn.ways[side].queue.front(), Some((_, Segment::Syn)));
-        let is_unmapped = opens && self.is_unmapped(link, addr(to), now);
-        let way = &mut self.streams.conns.get_mut(&number)?.ways[side];
-        way.armed = false;
-        let (at, _) = way.queue.front_mut()?;
-        if *at > now {
+        let route = self.streams.route(sender)?;
+        let end = self.streams.end(sender)?;
+        end.is_scheduled = false;
+        let oldest = end.in_flight.front()?;
+        // A cut has delayed the segment since its event was scheduled.
+        if oldest.due > now {
             return None;
         }
-        self.faults.unmapped += u64::from(is_unmapped);
-        if is_unmapped
-            || hosts[to].is_off()
-            || self.links.stops_segment(link, opens, &mut self.faults)
-        {
-            if way.tries == TRIES {
-                self.break_off(number, StreamError::TimedOut, agenda);
-                return None;
-            }
-            *at = now.saturating_add(RTO << way.tries);
-            way.last = way.last.max(*at);
-            way.tries += 1;
-            self.faults.resent += 1;
+        let opens = matches!(oldest.segment, Segment::Syn);
+        if self.stops_segment(route, opens, hosts, now) {
+            self.retransmit(sender, agenda);
             return None;
         }
-        way.tries = 0;
-        let (_, segment) = way.queue.pop_front()?;
-        self.receive(number, 1 - side, segment, hosts, agenda)
+        let end = self.streams.end(sender)?;
+        end.retransmissions = 0;
+        let segment = end.in_flight.pop_front()?.segment;
+        self.receive(sender.peer(), route, segment, hosts, agenda)
     }
 
-    /// Schedules the next segment in one direction of a stream, or forgets a stream that is over.
-    pub(crate) fn next_segment(&mut self, number: u64, side: usize, agenda: &mut Agenda) {
-        self.arm(number, side, agenda);
-        self.streams.tidy(number);
+    /// Schedules the next segment of an end, or forgets a connection that is over.
+    pub(crate) fn after_segment(&mut self, sender: Endpoint, agenda: &mut Agenda) {
+        self.streams.schedule(sender, agenda);
+        self.streams.forget_if_over(sender.connection);
     }
 
+    /// Returns `true` if a segment does not reach its host, and counts the fault.
+    fn stops_segment(&mut self, route: Route, opens: bool, hosts: &Hosts<'_>, now: Time) -> bool {
+        if opens && self.is_unmapped(route, addr(route.to), now) {
+            self.faults.unmapped += 1;
+            return true;
+        }
+        hosts[route.to].is_off() || self.links.stops_segment(route, opens, &mut self.faults)
+    }
+
+    /// Sends the oldest segment of an end again later, or gives the connection up.
+    fn retransmit(&mut self, sender: Endpoint, agenda: &mut Agenda) {
+        let Some(end) = self.streams.end(sender) else {
+            return;
+        };
+        if end.retransmissions == RETRANSMISSIONS_MAX {
+            return self.break_off(sender.connection, StreamError::TimedOut, agenda);
+        }
+        let due = agenda.now() + retransmission_timeout(end.retransmissions);
+        end.in_flight[0].due = due;
+        end.last_due = end.last_due.max(due);
+        end.retransmissions += 1;
+        self.faults.resent += 1;
+    }
+
+    /// Handles a segment that has come over `route`, as the kernel of its receiver would.
     fn receive(
         &mut self,
-        number: u64,
-        side: usize,
+        receiver: Endpoint,
+        route: Route,
         segment: Segment,
         hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) -> Option<Arrival> {
-        let conn = self.streams.conns.get(&number)?;
-        let state = conn.ends[side].state;
-        let (peer, host) = (conn.ends[1 - side].host, conn.ends[side].host);
-        let answer = match segment {
+        let end = self.streams.end(receiver)?;
+        let is_open = end.state == State::Open;
+        match segment {
             Segment::Syn => {
-                if hosts[host].node().is_none() || self.links.refuses(peer, host) {
-                    self.streams.set_state(number, side, State::Gone);
-                    Segment::Refuse
+                if hosts[route.to].node().is_none() || self.links.refuses(route) {
+                    self.streams.close(receiver, State::Gone);
+                    self.send_segment(receiver, Segment::Refuse, agenda);
                 } else {
-                    Segment::SynAck
+                    self.send_segment(receiver, Segment::SynAck, agenda);
                 }
+                None
             }
-            Segment::SynAck if state == State::Opening => {
-                self.streams.set_state(number, CLIENT, State::Open);
-                self.put(number, CLIENT, Segment::Ack, agenda);
-                let conn = self.streams.conns.get(&number)?;
-                return Some(conn.event(CLIENT, StreamEvent::Connected));
+            Segment::SynAck if end.state == State::Opening => {
+                end.state = State::Open;
+                let connected = end.event(StreamEvent::Connected);
+                self.send_segment(receiver, Segment::Ack, agenda);
+                Some(connected)
             }
-            Segment::SynAck => Segment::Rst,
+            // The client has given up meanwhile.
+            Segment::SynAck => {
+                self.send_segment(receiver, Segment::Rst, agenda);
+                None
+            }
             Segment::Refuse => {
                 self.faults.refused += 1;
-                return self.streams.lose(number, side, StreamError::Refused);
+                self.streams.fail(receiver, StreamError::Refused)
             }
-            Segment::Ack => return self.accept(number, hosts, agenda),
-            Segment::Data(bytes) if state == State::Open => {
-                return Some((host, Inbound::Bytes(conn.ends[side].id, bytes)));
-            }
+            Segment::Ack => self.accept(receiver, route, hosts, agenda),
+            Segment::Data(bytes) if is_open => Some(Arrival {
+                host: end.host,
+                input: Inbound::Bytes(end.id, bytes),
+            }),
+            // Nobody reads the data. One reset in flight answers all of it.
             Segment::Data(_) => {
-                if matches!(conn.ways[side].queue.back(), Some((_, Segment::Rst))) {
-                    return None;
+                let last_sent = end.in_flight.back().map(|last| &last.segment);
+                if !matches!(last_sent, Some(Segment::Rst)) {
+                    self.send_segment(receiver, Segment::Rst, agenda);
                 }
-                Segment::Rst
+                None
             }
-            Segment::Fin => {
-                return (state == State::Open).then(|| conn.event(side, StreamEvent::Closed));
-            }
+            Segment::Fin if is_open => Some(end.event(StreamEvent::Closed)),
+            Segment::Fin => None,
             Segment::Rst => {
-                self.faults.resets += u64::from(state == State::Open);
-                return self.streams.lose(number, side, StreamError::Reset);
+                self.faults.resets += u64::from(is_open);
+                self.streams.fail(receiver, StreamError::Reset)
             }
-        };
-        self.put(number, side, answer, agenda);
-        None
+        }
     }
 
-    fn accept(&mut self, number: u64, hosts: &Hosts<'_>, agenda: &mut Agenda) -> Option<Arrival> {
-        let host = self.streams.conns.get(&number)?.ends[SERVER].host;
-        if hosts[host].node().is_none() {
-            self.streams.set_state(number, SERVER, State::Gone);
-            self.put(number, SERVER, Segment::Rst, agenda);
+    /// Ends the handshake, and hands the stream to the process of the server.
+    fn accept(
+        &mut self,
+        server: Endpoint,
+        route: Route,
+        hosts: &Hosts<'_>,
+        agenda: &mut Agenda,
+    ) -> Option<Arrival> {
+        if hosts[route.to].node().is_none() {
+            self.abort(server, agenda);
             return None;
         }
-        let id = self.streams.next_id(host);
-        self.streams.ids.insert((host, id), (number, SERVER));
-        let source = self.source(self.streams.conns.get(&number)?.ends[CLIENT].host, host);
-        let conn = self.streams.conns.get_mut(&number)?;
-        conn.ends[SERVER] = End {
-            host,
-            id,
-            state: State::Open,
-        };
         // The client's port differs from the agent's port, and from stream to stream.
-        let port = 32_768 + u16::try_from(number % 28_000).unwrap_or_default();
-        let from = SocketAddr::new(source.ip(), port);
-        Some(conn.event(SERVER, StreamEvent::Accepted { from }))
+        let port = 32_768 + u16::try_from(server.connection.0 % 28_000).unwrap_or_default();
+        let from = SocketAddr::new(self.source(route).ip(), port);
+        let id = self.streams.next_id(route.to);
+        self.streams.usable.insert((route.to, id), server);
+        let end = self.streams.end(server)?;
+        end.id = id;
+        end.state = State::Open;
+        Some(end.event(StreamEvent::Accepted { from }))
     }
 
     /// Breaks a stream: drops all segments and schedules an error for both ends.
-    fn break_off(&mut self, number: u64, error: StreamError, agenda: &mut Agenda) {
+    fn break_off(&mut self, connection: ConnectionId, error: StreamError, agenda: &mut Agenda) {
         if error == StreamError::TimedOut {
             self.faults.timeouts += 1;
         } else {
             self.faults.resets += 1;
         }
-        // The error is delivered later, because this can run while the outputs of one end are being
-        // performed.
-        let Some(conn) = self.streams.conns.get_mut(&number) else {
+        let Some(Connection { client, server }) = self.streams.connections.get_mut(&connection)
+        else {
             return;
         };
-        for way in &mut conn.ways {
-            way.queue.clear();
-        }
-        agenda.push(0, WorldEvent::Broken { number, error });
+        client.in_flight.clear();
+        server.in_flight.clear();
+        // The error is delivered later, because this can run while the outputs of one end are being
+        // performed.
+        agenda.push(
+            Duration::ZERO,
+            WorldEvent::StreamBroken { connection, error },
+        );
     }
 
     /// Ends a broken stream. Returns the errors for the processes at both ends.
-    pub(crate) fn broken(&mut self, number: u64, error: StreamError) -> [Option<Arrival>; 2] {
-        let errors = [CLIENT, SERVER].map(|side| self.streams.lose(number, side, error));
-        self.streams.conns.remove(&number);
+    pub(crate) fn on_broken(
+        &mut self,
+        connection: ConnectionId,
+        error: StreamError,
+    ) -> Vec<Arrival> {
+        let mut errors = Vec::new();
+        for side in [Side::Client, Side::Server] {
+            errors.extend(self.streams.fail(Endpoint { connection, side }, error));
+        }
+        self.streams.connections.remove(&connection);
         errors
     }
 
     /// Closes the streams of a process that ends. Its kernel resets them, unless the whole host is
     /// down.
-    pub(crate) fn close_streams(&mut self, host: HostId, power: bool, agenda: &mut Agenda) {
-        let all = (host, StreamId(0))..=(host, StreamId(u64::MAX));
-        let open: Vec<(u64, usize)> = self.streams.ids.range(all).map(|(_, at)| *at).collect();
-        for (number, side) in open {
-            self.streams.set_state(number, side, State::Gone);
-            if !power {
-                self.put(number, side, Segment::Rst, agenda);
-            } else if let Some(conn) = self.streams.conns.get_mut(&number) {
-                conn.ways[side].queue.clear();
+    pub(crate) fn close_streams(&mut self, host: HostId, down: Down, agenda: &mut Agenda) {
+        let of_host = self
+            .streams
+            .usable
+            .range((host, StreamId(0))..=(host, StreamId(u64::MAX)));
+        for endpoint in Vec::from_iter(of_host.map(|(_, endpoint)| *endpoint)) {
+            match down {
+                Down::Process => self.abort(endpoint, agenda),
+                Down::Power => {
+                    self.streams.close(endpoint, State::Gone);
+                    if let Some(end) = self.streams.end(endpoint) {
+                        end.in_flight.clear();
+                    }
+                }
             }
-            self.streams.tidy(number);
+            self.streams.forget_if_over(endpoint.connection);
         }
     }
 
     /// Applies a new cut to the streams. Segments in flight are sent again, or the streams are
     /// reset at once if `reset` is set.
     pub(super) fn cut_streams(&mut self, reset: bool, agenda: &mut Agenda) {
-        let mut hit = Vec::new();
-        for (&number, conn) in &mut self.streams.conns {
-            let [one, other] = [conn.ends[0].host, conn.ends[1].host];
-            let cut = [self.links.is_cut(one, other), self.links.is_cut(other, one)];
-            for (way, cut) in conn.ways.iter_mut().zip(cut) {
-                if cut {
-                    let again = agenda.now() + RTO;
-                    way.last = way.last.max(again);
-                    way.queue
-                        .iter_mut()
-                        .for_each(|(at, _)| *at = again.max(*at));
-                }
+        let again = agenda.now() + FIRST_RETRANSMISSION;
+        let mut to_reset = Vec::new();
+        for (&id, Connection { client, server }) in &mut self.streams.connections {
+            let route = Route::new(client.host, server.host);
+            let is_cut_there = self.links.is_cut(route);
+            let is_cut_back = self.links.is_cut(route.reversed());
+            if is_cut_there {
+                client.delay_until(again);
             }
-            if cut.contains(&true) {
-                hit.push(number);
+            if is_cut_back {
+                server.delay_until(again);
+            }
+            if reset && (is_cut_there || is_cut_back) {
+                to_reset.push(id);
             }
         }
-        for number in hit.into_iter().filter(|_| reset) {
-            self.break_off(number, StreamError::Reset, agenda);
+        for id in to_reset {
+            self.break_off(id, StreamError::Reset, agenda);
         }
     }
 }

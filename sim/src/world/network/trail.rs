@@ -1,19 +1,44 @@
-//! The last ping or ack that each pair of hosts has missed. It explains their reports of each other.
+//! Explains a suspicion or a failure report: which ping or ack was missed, and which step of the
+//! scenario caused that.
+//!
+//! When a node reports a member, the packet that led to it is long gone. So the trail keeps the last
+//! miss of each pair of hosts, with the [`LossCause`] that the network knew at the time. The step is
+//! looked up only when a report needs it. Times are those of the scenario.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use villein_core::time::nanos;
+use villein_core::Time;
 use villein_core::types::Name;
 
+use super::links::Fate;
 use crate::record::clue::{Clue, Probe, Sniffer};
 use crate::record::words;
-use crate::scenario::{HostId, Scenario, Step, Verb, host_at};
-use crate::units::Chance;
-use crate::world::hosts::Agent;
+use crate::scenario::{HostFault, HostId, LinkProperty, Route, Scenario, Step, Verb, host_at};
+use crate::units::{Chance, TimeExt};
+use crate::world::hosts::{Agent, Hosts};
 
 /// Number of probe intervals before a suspicion in which a missed packet can explain it. A node
 /// with the worst health score stretches a probe to eight.
-const INTERVALS: u64 = 10;
+const INTERVALS: u32 = 10;
+
+/// The last misses.
+pub(super) struct Trail {
+    /// By the probed host and the probing host, so that all misses about one member are adjacent.
+    last: BTreeMap<(HostId, HostId), Miss>,
+    sniffer: Sniffer,
+}
+
+/// A ping or an ack that was not read in time.
+#[derive(Clone, Copy)]
+struct Miss {
+    at: Time,
+    route: Route,
+    is_ack: bool,
+    cause: LossCause,
+    /// Set if the packet would not have arrived anyway, because of a cut or an unplugged host.
+    barrier: Option<LossCause>,
+}
 
 /// The reason why a packet is not read in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,9 +46,10 @@ pub(super) enum LossCause {
     Cut,
     Unplugged,
     /// This property of the link has dropped it.
-    Dropped(&'static str),
+    Dropped(LinkProperty),
     /// This property of the link has changed its bytes.
-    Damaged(&'static str),
+    Damaged(LinkProperty),
+    /// It travels for more than half of the probe timeout.
     Late,
     NoProcess,
     /// The process is frozen or stalled.
@@ -34,19 +60,10 @@ pub(super) enum LossCause {
     Unmapped,
 }
 
-#[derive(Clone, Copy)]
-struct Miss {
-    at: u64,
-    is_ack: bool,
-    mishap: LossCause,
-    /// The packet would not have arrived anyway, because of a cut or an unplugged host.
-    barrier: Option<LossCause>,
-}
-
-/// The last miss by pinged host and pinging host. Times are those of the scenario.
-pub(super) struct Trail {
-    last: BTreeMap<(HostId, HostId), Miss>,
-    sniffer: Sniffer,
+/// The fault behind a [`LossCause`].
+struct Origin {
+    since: Time,
+    text: String,
 }
 
 impl Trail {
@@ -57,90 +74,147 @@ impl Trail {
         }
     }
 
-    /// Records a packet of `sender` if it is a ping or an ack.
+    /// Records a packet if it is a ping or an ack, and its receiver will not read it in time.
     pub(super) fn note(
         &mut self,
-        at: u64,
-        (from, to): (HostId, HostId),
-        (sender, bytes): (&Agent, &[u8]),
-        (mishap, barrier): (LossCause, Option<LossCause>),
+        at: Time,
+        route: Route,
+        bytes: &[u8],
+        fate: &Fate,
+        hosts: &Hosts<'_>,
     ) {
-        if let Some(probe) = self
-            .sniffer
-            .probe(sender.keys(), &sender.config().label, bytes)
-        {
-            let is_ack = matches!(probe, Probe::Ack(_));
-            let pair = if is_ack { (from, to) } else { (to, from) };
-            self.last.insert(
-                pair,
-                Miss {
-                    at,
-                    is_ack,
-                    mishap,
-                    barrier,
-                },
-            );
-        }
+        let Some(sender) = hosts[route.from].node() else {
+            return;
+        };
+        let config = sender.config();
+        let Some(cause) = LossCause::of(fate, route, config.swim.probe_timeout, hosts) else {
+            return;
+        };
+        let Some(probe) = self.sniffer.probe(sender.keys(), &config.label, bytes) else {
+            return;
+        };
+        let is_ack = matches!(probe, Probe::Ack(_));
+        let ping = if is_ack { route.reversed() } else { route };
+        let barrier = fate
+            .cause()
+            .filter(|cause| matches!(cause, LossCause::Cut | LossCause::Unplugged));
+        self.last.insert(
+            (ping.to, ping.from),
+            Miss {
+                at,
+                route,
+                is_ack,
+                cause,
+                barrier,
+            },
+        );
     }
 
-    /// Explains why `node` on `host` suspects or reports a member. Without a miss of its own it has
-    /// believed another member, so the latest miss of any host counts.
+    /// Explains why `node` on `host` suspects or reports a member.
     pub(super) fn explain(
         &self,
         scenario: &Scenario,
-        now: u64,
-        (host, node): (HostId, &Agent),
+        now: Time,
+        host: HostId,
+        node: &Agent,
         member: &Name,
     ) -> Option<Clue> {
         let addr = node.member(member)?.info.addr.socket_addr();
         let Some(target) = host_at(addr, scenario.nodes.len()) else {
-            let is_advertised = scenario
+            if !scenario
                 .nodes
                 .iter()
-                .any(|node| node.advertise == Some(addr));
-            return is_advertised.then(|| Clue {
+                .any(|node| node.advertise == Some(addr))
+            {
+                return None;
+            }
+            return Some(Clue {
                 at: now,
                 packet: format!(
                     "the pings from {} to {member} reached no host",
                     scenario.name(host)
                 ),
-                since: 0,
+                since: Time::ZERO,
                 fault: format!("it advertises {addr}"),
             });
         };
-        let patience = INTERVALS * nanos(node.config().swim.probe_interval);
-        let failure = node.failure(member);
-        let failure = failure.filter(|(age, _)| nanos(*age) < patience);
-        let suspected = failure.map_or(0, |(_, suspected)| nanos(suspected));
-        let is_recent = |(_, miss): &(_, &Miss)| miss.at + suspected + patience >= now;
-        let own = self.last.get_key_value(&(target, host)).filter(is_recent);
-        let found = own.or_else(|| {
-            let all = self
-                .last
-                .range((target, HostId(0))..=(target, HostId(u32::MAX)));
-            all.filter(is_recent).max_by_key(|(_, miss)| miss.at)
-        });
-        let (&(_, pinger), miss) = found?;
-        let (kind, link) = match miss.is_ack {
-            true => ("ack", (target, pinger)),
-            false => ("ping", (pinger, target)),
-        };
-        let (from, to) = (scenario.name(link.0), scenario.name(link.1));
+        let mut age_max = node.config().swim.probe_interval * INTERVALS;
+        // A report comes a whole suspicion after the miss.
+        if let Some(failure) = node.failure(member)
+            && failure.age < age_max
+        {
+            age_max += failure.suspected;
+        }
+        let miss = self.miss(target, host, now.earlier_by(age_max))?;
+        Some(miss.clue(scenario))
+    }
+
+    /// Returns the last miss of `host` in probing `target` since a time. Without one of its own, the
+    /// host has believed another member, so the latest miss of any host counts.
+    fn miss(&self, target: HostId, host: HostId, since: Time) -> Option<&Miss> {
+        if let Some(own) = self.last.get(&(target, host))
+            && own.at >= since
+        {
+            return Some(own);
+        }
+        let of_all = self
+            .last
+            .range((target, HostId(0))..=(target, HostId(u32::MAX)));
+        of_all
+            .map(|(_, miss)| miss)
+            .filter(|miss| miss.at >= since)
+            .max_by_key(|miss| miss.at)
+    }
+}
+
+impl Miss {
+    fn clue(&self, scenario: &Scenario) -> Clue {
+        let mut cause = self.cause;
+        let mut origin = cause.origin(scenario, self.at, self.route);
         // Of two faults that each suffice, the earlier one is the cause.
-        let mishaps = std::iter::once(miss.mishap).chain(miss.barrier);
-        let faults = mishaps.map(|mishap| (mishap, mishap.fault(scenario, miss.at, link)));
-        let (mishap, (since, fault)) = faults.min_by_key(|(_, (since, _))| *since)?;
-        Some(Clue {
-            at: miss.at,
-            packet: format!("the {kind} from {from} to {to} {}", mishap.fate()),
-            since,
-            fault,
-        })
+        if let Some(barrier) = self.barrier {
+            let other = barrier.origin(scenario, self.at, self.route);
+            if other.since < origin.since {
+                cause = barrier;
+                origin = other;
+            }
+        }
+        let kind = if self.is_ack { "ack" } else { "ping" };
+        let from = scenario.name(self.route.from);
+        let to = scenario.name(self.route.to);
+        Clue {
+            at: self.at,
+            packet: format!("the {kind} from {from} to {to} {}", cause.outcome()),
+            since: origin.since,
+            fault: origin.text,
+        }
     }
 }
 
 impl LossCause {
-    const fn fate(self) -> &'static str {
+    /// Returns the reason why a packet with this fate is not read in time, if there is one.
+    fn of(fate: &Fate, route: Route, probe_timeout: Duration, hosts: &Hosts<'_>) -> Option<Self> {
+        let receiver = &hosts[route.to];
+        // Half of the timeout remains for the other direction.
+        let is_late = fate
+            .original
+            .is_ok_and(|flight| flight.travel_time > probe_timeout / 2);
+        if receiver.node().is_none() {
+            Some(Self::NoProcess)
+        } else if !receiver.reads_datagrams() {
+            Some(Self::Unread)
+        } else if fate.cause().is_some() && fate.duplicate.is_none() {
+            fate.cause()
+        } else if is_late {
+            Some(Self::Late)
+        } else if receiver.is_slow() || hosts[route.from].is_slow() {
+            Some(Self::Slow)
+        } else {
+            None
+        }
+    }
+
+    const fn outcome(self) -> &'static str {
         match self {
             Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped => "was lost",
             Self::Damaged(_) => "was damaged",
@@ -150,67 +224,85 @@ impl LossCause {
         }
     }
 
-    /// Returns the time and the text of the last step that can have caused it at `at`. A process is
-    /// ended by the first such step after its start.
-    fn fault(self, scenario: &Scenario, at: u64, link: (HostId, HostId)) -> (u64, String) {
-        let before = &scenario.steps[..scenario.steps.partition_point(|step| step.at <= at)];
-        let is_cause = |step: &&Step| step.verb.with_parts().any(|verb| self.follows(verb, link));
-        let starts =
-            |verb: &Verb| matches!(verb, Verb::Restart { nodes, .. } if nodes.contains(&link.1));
-        let life = before
-            .rsplit(|step| step.verb.with_parts().any(starts))
-            .next();
-        let end = life
-            .filter(|_| self == Self::NoProcess)
-            .and_then(|life| life.iter().find(is_cause));
-        let Some(step) = end.or_else(|| before.iter().rfind(is_cause)) else {
-            let text = match self {
-                Self::Dropped(property) | Self::Damaged(property) => {
-                    format!("{property} in [link]")
-                }
-                Self::Late => "delays in [link]".to_owned(),
-                Self::Unmapped => format!("nat of {}", scenario.name(link.1)),
-                Self::NoProcess => "it shut down, or was never started".to_owned(),
-                _ => "not caused by a step".to_owned(),
+    /// Returns the step that has caused it at `at`, or else the part of the scenario that has.
+    fn origin(self, scenario: &Scenario, at: Time, route: Route) -> Origin {
+        if let Some(step) = self.step(scenario, at, route) {
+            let verb = words::verb(scenario, &step.verb);
+            return Origin {
+                since: step.at,
+                text: format!("{verb} (line {})", step.line),
             };
-            return (0, text);
+        }
+        let text = match self {
+            Self::Dropped(property) | Self::Damaged(property) => format!("{property} in [link]"),
+            Self::Late => "delays in [link]".to_owned(),
+            Self::Unmapped => format!("nat of {}", scenario.name(route.to)),
+            Self::NoProcess => "it shut down, or was never started".to_owned(),
+            Self::Cut | Self::Unplugged | Self::Unread | Self::Slow => {
+                "not caused by a step".to_owned()
+            }
         };
-        let text = words::verb(scenario, &step.verb);
-        (step.at, format!("{text} (line {})", step.line))
+        Origin {
+            since: Time::ZERO,
+            text,
+        }
     }
 
-    fn follows(self, verb: &Verb, (from, to): (HostId, HostId)) -> bool {
+    /// Returns the last step up to `at` that can have caused it.
+    fn step(self, scenario: &Scenario, at: Time, route: Route) -> Option<&Step> {
+        let past = &scenario.steps[..scenario.steps.partition_point(|step| step.at <= at)];
+        let is_cause = |step: &&Step| {
+            step.verb
+                .with_parts()
+                .any(|verb| self.is_caused_by(verb, route))
+        };
+        // A process is ended by the first such step after its start. Later ones find none.
+        if self == Self::NoProcess {
+            let starts = |verb: &Verb| matches!(verb, Verb::Restart { nodes, .. } if nodes.contains(&route.to));
+            let last_start = past
+                .iter()
+                .rposition(|step| step.verb.with_parts().any(starts));
+            let since_start = &past[last_start.map_or(0, |index| index + 1)..];
+            if let Some(end) = since_start.iter().find(is_cause) {
+                return Some(end);
+            }
+        }
+        past.iter().rfind(is_cause)
+    }
+
+    fn is_caused_by(self, verb: &Verb, route: Route) -> bool {
+        let has_either_end =
+            |nodes: &[HostId]| nodes.contains(&route.from) || nodes.contains(&route.to);
         match (self, verb) {
             (Self::Cut, Verb::Cut { groups, .. }) => {
-                let side = |host| groups.iter().position(|group| group.contains(&host));
-                side(from)
-                    .zip(side(to))
-                    .is_some_and(|(one, other)| one != other)
+                let group_of = |host| groups.iter().position(|group| group.contains(&host));
+                match (group_of(route.from), group_of(route.to)) {
+                    (Some(one), Some(other)) => one != other,
+                    _ => false,
+                }
             }
-            (
-                Self::Cut,
-                Verb::CutOneWay {
-                    from: senders,
-                    to: receivers,
-                },
-            ) => senders.contains(&from) && receivers.contains(&to),
-            (Self::Unplugged, Verb::Unplug(nodes)) => nodes.contains(&from) || nodes.contains(&to),
+            (Self::Cut, Verb::CutOneWay { from, to }) => {
+                from.contains(&route.from) && to.contains(&route.to)
+            }
+            (Self::Unplugged, Verb::Unplug(nodes))
+            | (Self::Slow, Verb::Cpu { nodes, by: Some(_) }) => has_either_end(nodes),
             (Self::Dropped(property) | Self::Damaged(property), Verb::Link(rule)) => {
-                rule.covers(from, to) && rule.properties().any(|name| name == property)
-            }
-            (Self::Slow, Verb::Cpu { nodes, by: Some(_) }) => {
-                nodes.contains(&from) || nodes.contains(&to)
+                rule.covers(route) && rule.properties().any(|changed| changed == property)
             }
             (Self::Late, Verb::Link(rule)) => {
-                let holds_back =
-                    rule.reorder.is_some_and(Chance::is_possible) || rule.clog > Some(0);
-                rule.covers(from, to) && (holds_back || rule.delay.or(rule.reorder_delay).is_some())
+                let delays = rule.delay.is_some()
+                    || rule.reorder_delay.is_some()
+                    || rule.reorder.is_some_and(Chance::is_possible)
+                    || rule.clog.is_some_and(|interval| !interval.is_zero());
+                rule.covers(route) && delays
             }
             (Self::Unread, Verb::Pause(nodes) | Verb::Stall { nodes, .. })
-            | (Self::NoProcess, Verb::Leave { nodes, stay: false }) => nodes.contains(&to),
-            (Self::NoProcess, _) => {
-                matches!(verb.lasting(), Some(("crash", nodes, Some(_))) if nodes.contains(&to))
-            }
+            | (Self::NoProcess, Verb::Leave { nodes, stay: false }) => nodes.contains(&route.to),
+            (Self::NoProcess, _) => verb.lasting().is_some_and(|lasting| {
+                lasting.fault == HostFault::Down
+                    && lasting.begins.is_some()
+                    && lasting.nodes.contains(&route.to)
+            }),
             _ => false,
         }
     }

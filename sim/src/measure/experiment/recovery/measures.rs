@@ -2,28 +2,31 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::event::{MemberEventKind, Status};
 use villein_core::types::{JoinTarget, Name};
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{HostId, Scenario, addr};
-use crate::units::{MILLISECOND, SECOND};
+use crate::units::{SECOND, millis};
 use crate::world::hosts::{Agent, Down};
 use crate::world::{Meter, World};
 
 /// Time between the forming of the cluster and the failure.
-const SETTLE: u64 = 15 * SECOND;
+const SETTLE: Duration = Duration::from_secs(15);
 /// Time for which false reports are counted after a disturbance has ended.
-const AFTERMATH: u64 = 120 * SECOND;
+const AFTERMATH: Duration = Duration::from_secs(120);
 /// Length of a partition: a minute, and up to one reconnect interval more. Members that notice the
 /// partition together also retry the other side together. After a fixed length, the next attempt
 /// would always be the same time away.
-const PARTITION: (u64, u64) = (60 * SECOND, 30 * SECOND);
+const PARTITION_MIN: Duration = Duration::from_secs(60);
+const PARTITION_SPREAD: Duration = Duration::from_secs(30);
 /// Longest time that a run waits for the cluster to recover.
 pub(super) const LIMIT_MS: u64 = 600_000;
 /// Interval at which member lists are checked, and so the resolution of the measured times.
-const LOOK_EVERY: u64 = 100 * MILLISECOND;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of one run, in the order of the part's headings.
 #[derive(Debug, Default)]
@@ -61,7 +64,7 @@ pub(super) fn play(nodes: u32, mixed: bool, seed: u64, measure: Measure) -> Samp
     let victim = draw.one_of(&members);
     let scenario = scenario(nodes, mixed, victim);
     // The failure must not always hit the same point of the probe interval.
-    let world = World::settled(&scenario, seed, SETTLE + draw.below(SECOND));
+    let world = World::settled(&scenario, seed, SETTLE + draw.duration_below(SECOND));
     measure(&mut Cluster {
         world,
         draw,
@@ -106,16 +109,16 @@ impl Cluster<'_> {
         let first = self
             .reports(MemberEventKind::Failed)
             .find(|report| report.about == self.victim);
-        let first = first.map(|report| (report.at - begun) / MILLISECOND);
+        let first = first.map(|report| millis(report.at.since(begun)));
         Sample::new(&[first, all], &[])
     }
 
     /// One member crashes and starts again on the same address after some milliseconds.
     pub(super) fn restart(&mut self, after_ms: u64) -> Sample {
         self.world.stop(self.victim, Down::Process);
-        self.pass(after_ms * MILLISECOND);
+        self.world.run_for(Duration::from_millis(after_ms));
         self.start(self.victim);
-        self.pass(AFTERMATH);
+        self.world.run_for(AFTERMATH);
         Sample::new(&[], &[self.failures(|_| true)])
     }
 
@@ -131,7 +134,7 @@ impl Cluster<'_> {
             .reports(MemberEventKind::Join)
             .find(|report| (report.by < half) != (report.about < half));
         let late = self.failures(|report| report.at < begun + AFTERMATH);
-        let first = first.map(|report| (report.at - begun) / MILLISECOND);
+        let first = first.map(|report| millis(report.at.since(begun)));
         Sample::new(&[first, all], &[late])
     }
 
@@ -139,7 +142,7 @@ impl Cluster<'_> {
     pub(super) fn replace(&mut self) -> Sample {
         let (spare, name) = (self.spare, self.world.hosts[self.victim].name().clone());
         self.world.stop(self.victim, Down::Power);
-        self.pass(SECOND);
+        self.world.run_for(SECOND);
         self.world.hosts.rename(spare, name.clone());
         self.start(spare);
         let is_listed = |node: &Agent| {
@@ -158,8 +161,8 @@ impl Cluster<'_> {
     /// One member is cut off for some seconds.
     pub(super) fn blip(&mut self, seconds: u64) -> Sample {
         let victim = self.victim;
-        self.cut_off(|host| host == victim, seconds * SECOND);
-        self.pass(AFTERMATH);
+        self.cut_off(|host| host == victim, Duration::from_secs(seconds));
+        self.world.run_for(AFTERMATH);
         let about_it = self.failures(|report| report.about == victim);
         let by_it = self.failures(|report| report.by == victim);
         let others = self.failures(|report| report.about != victim && report.by != victim);
@@ -170,35 +173,32 @@ impl Cluster<'_> {
     pub(super) fn minority(&mut self) -> Sample {
         let fifth = HostId(self.spare.0 / 5);
         self.partition(|host| host < fifth);
-        self.pass(AFTERMATH);
+        self.world.run_for(AFTERMATH);
         let within = self.failures(|report| report.by >= fifth && report.about >= fifth);
         Sample::new(&[], &[within])
-    }
-
-    fn pass(&mut self, time: u64) {
-        self.world.run_until(self.world.now() + time);
     }
 
     /// Starts a process with an empty disk that joins a random running member.
     fn start(&mut self, host: HostId) {
         let running = self.world.hosts.started();
         let target = addr(self.draw.one_of(&running)).to_string();
+        self.world.erase_disk(host);
         self.world
-            .restart(host, false, Some(&[JoinTarget::from(target.as_str())]));
+            .restart(host, Some(&[JoinTarget::from(target.as_str())]));
     }
 
     /// Separates some members from the others for the length of a partition.
     fn partition(&mut self, is_apart: impl Fn(HostId) -> bool) {
-        let time = PARTITION.0 + self.draw.below(PARTITION.1);
+        let time = PARTITION_MIN + self.draw.duration_below(PARTITION_SPREAD);
         self.cut_off(is_apart, time);
     }
 
     /// Separates some members from the others for some time. Connections between them time out.
-    fn cut_off(&mut self, is_apart: impl Fn(HostId) -> bool, time: u64) {
+    fn cut_off(&mut self, is_apart: impl Fn(HostId) -> bool, time: Duration) {
         let (apart, others): (Vec<HostId>, Vec<HostId>) =
             self.members.iter().partition(|host| is_apart(**host));
-        self.world.part(&[apart, others], false);
-        self.pass(time);
+        self.world.partition(&[apart, others], false);
+        self.world.run_for(time);
         self.world.network.links.heal_all();
     }
 
@@ -206,10 +206,10 @@ impl Cluster<'_> {
     /// [`LIMIT_MS`].
     fn wait(&mut self, done: impl Fn(&World<'_>) -> bool) -> Option<u64> {
         let begun = self.world.now();
-        while self.world.now() < begun + LIMIT_MS * MILLISECOND {
-            self.pass(LOOK_EVERY);
+        while self.world.now() < begun + Duration::from_millis(LIMIT_MS) {
+            self.world.run_for(POLL_INTERVAL);
             if done(&self.world) {
-                return Some((self.world.now() - begun) / MILLISECOND);
+                return Some(millis(self.world.now().since(begun)));
             }
         }
         None
@@ -218,9 +218,12 @@ impl Cluster<'_> {
     /// Member events of a kind since the meter was set, in order.
     fn reports(&self, wanted: MemberEventKind) -> impl Iterator<Item = Report> {
         let events = self.world.observer.meter().reports(wanted);
-        events.filter_map(|(at, by, name)| {
-            let about = *self.names.get(name)?;
-            Some(Report { at, by, about })
+        events.filter_map(|report| {
+            Some(Report {
+                at: report.at,
+                by: report.by,
+                about: *self.names.get(&report.member)?,
+            })
         })
     }
 
@@ -233,7 +236,7 @@ impl Cluster<'_> {
 
 /// A member event that one member delivers about another.
 struct Report {
-    at: u64,
+    at: Time,
     by: HostId,
     about: HostId,
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use villein_core::Cause;
+use villein_core::{Cause, Name};
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::script::Script;
@@ -31,18 +31,18 @@ pub(super) const KINDS: [(Cause, DrawFault); 20] = [
     }),
     (Cause::HostDown, Draft::host_down),
     (Cause::UdpBlocked, |incident, at| {
-        incident.spoil(at, "block = \"udp\"")
+        incident.impair(at, "block = \"udp\"")
     }),
     (Cause::OneWayLink, Draft::one_way),
     (Cause::PartialLink, Draft::partial),
     (Cause::Frozen, Draft::frozen),
     (Cause::Loss, |incident, at| {
         let percent = 30 + incident.draw.below(31);
-        incident.spoil(at, &format!("loss = \"{percent}%\""))
+        incident.impair(at, &format!("loss = \"{percent}%\""))
     }),
     (Cause::Mtu, |incident, at| {
         let bytes = 350 + incident.draw.below(1_000);
-        incident.spoil(at, &format!("mtu = {bytes}"))
+        incident.impair(at, &format!("mtu = {bytes}"))
     }),
     (Cause::WrongKey, |incident, at| {
         incident.newcomer(at, "key = \"other\"")
@@ -63,11 +63,11 @@ pub(super) const KINDS: [(Cause, DrawFault); 20] = [
         incident.newcomer(at, &format!("advertise = {nobody:?}"))
     }),
     (Cause::TcpBlocked, |incident, at| {
-        incident.spoil(at, "block = \"tcp\"")
+        incident.impair(at, "block = \"tcp\"")
     }),
     (Cause::SlowLink, |incident, at| {
         let millis = 550 + incident.draw.below(200);
-        incident.spoil(at, &format!("delay = \"{millis}ms\""))
+        incident.impair(at, &format!("delay = \"{millis}ms\""))
     }),
     (Cause::RestartLoop, Draft::restart_loop),
     (Cause::DiskError, |incident, at| {
@@ -81,8 +81,18 @@ pub(super) const KINDS: [(Cause, DrawFault); 20] = [
     }),
 ];
 
-/// A fault, and the names under which a finding may blame it.
-pub(super) type Truth = (Cause, Vec<String>);
+/// A fault that was injected.
+pub(super) struct Truth {
+    pub(super) cause: Cause,
+    /// The names under which a finding may blame it.
+    names: Vec<String>,
+}
+
+impl Truth {
+    pub(super) fn blames(&self, name: &Name) -> bool {
+        self.names.contains(&name.to_string())
+    }
+}
 
 /// An incident while it is being drawn.
 pub(super) struct Draft {
@@ -116,7 +126,11 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
     if kinds.is_empty() {
         incident.planned_changes();
     }
-    let truths = Vec::from_iter(kinds.into_iter().map(|kind| incident.inject(kind)));
+    let truths = Vec::from_iter(
+        kinds
+            .into_iter()
+            .map(|(cause, fault)| incident.inject(cause, fault)),
+    );
     (incident.finish(seed, &network, &truths), truths)
 }
 
@@ -126,10 +140,10 @@ pub(super) fn draw_combined(seed: u64) -> String {
     let (network, mut truths) = (incident.network(), Vec::new());
     for _ in 0..2 + incident.draw.below(4) {
         if incident.healthy.len() > 2 && incident.draw.chance(40) {
-            let kind = incident.draw.one_of(&KINDS);
-            truths.push(incident.inject(kind));
+            let (cause, fault) = incident.draw.one_of(&KINDS);
+            truths.push(incident.inject(cause, fault));
         } else {
-            incident.spoil_groups();
+            incident.impair_groups();
         }
     }
     if incident.healthy.len() > 1 && incident.draw.chance(30) {
@@ -171,20 +185,23 @@ impl Draft {
         format!("encrypt = {encrypt}\n\n[link]\ndelay = {delay:?}\nloss = {loss:?}\n")
     }
 
-    fn inject(&mut self, (cause, fault): (Cause, DrawFault)) -> Truth {
+    fn inject(&mut self, cause: Cause, fault: DrawFault) -> Truth {
         let at = BEGIN + self.draw.below(5_000);
         self.begun = self.begun.max(at);
-        (cause, fault(self, at))
+        Truth {
+            cause,
+            names: fault(self, at),
+        }
     }
 
     /// Adds the step `why`, and returns the scenario.
     fn finish(mut self, seed: u64, network: &str, truths: &[Truth]) -> String {
         let at = self.begun + 3_000 + self.draw.below(27_000);
         self.script.on(at, "why", [self.draw.one_of(&self.running)]);
-        let snapshot = truths.iter().any(|(cause, _)| *cause == Cause::DiskError);
+        let snapshot = truths.iter().any(|truth| truth.cause == Cause::DiskError);
         let title = truths
             .iter()
-            .map(|(cause, names)| format!("{} {}", cause.name(), names[0]));
+            .map(|truth| format!("{} {}", truth.cause.name(), truth.names[0]));
         let title = Vec::from_iter(title).join(", ");
         let Self {
             hosts,
@@ -200,7 +217,7 @@ impl Draft {
     }
 
     /// Gives a fault to the links between two random groups.
-    fn spoil_groups(&mut self) {
+    fn impair_groups(&mut self) {
         let (mut rest, draw) = (self.members.clone(), &mut self.draw);
         let mut groups = [1, 0].map(|spared| {
             let most = rest.len() - spared;
@@ -282,7 +299,7 @@ impl Draft {
     }
 
     /// Gives a property to one link or to all links of a host, in one direction or in both.
-    fn spoil(&mut self, at: u64, property: &str) -> Vec<String> {
+    fn impair(&mut self, at: u64, property: &str) -> Vec<String> {
         let mut victims = vec![self.victim()];
         let other = if self.draw.chance(25) {
             self.victim()
@@ -333,16 +350,16 @@ impl Draft {
             8_000 + self.draw.below(12_000),
         );
         let brief = (1_000 + self.draw.below(1_000), 300 + self.draw.below(700));
-        let Some((stands, runs)) = self.draw.one_of(&[None, Some(long), Some(brief)]) else {
+        let Some((stalled, runs)) = self.draw.one_of(&[None, Some(long), Some(brief)]) else {
             return self.end(at, "pause");
         };
         let victim = vec![self.victim()];
         for begin in (0..)
-            .map(|count| at + count * (stands + runs))
-            .take_while(|begin| begin + stands < UNTIL)
+            .map(|count| at + count * (stalled + runs))
+            .take_while(|begin| begin + stalled < UNTIL)
         {
             self.script.on(begin, "pause", &victim);
-            self.script.on(begin + stands, "resume", &victim);
+            self.script.on(begin + stalled, "resume", &victim);
         }
         victim
     }

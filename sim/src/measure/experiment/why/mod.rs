@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use villein_core::{Cause, Finding, Name};
 
@@ -25,8 +26,8 @@ const WRONG_MAX: usize = 1;
 const KIND_RIGHT_MIN: usize = 90;
 /// Number of seeds that are listed for each verdict but the right one.
 const SEEDS_SHOWN: usize = 40;
-/// Nanoseconds between two samples of the true state. No fault of an incident is shorter.
-const SAMPLE_INTERVAL: u64 = 100_000_000;
+/// Time between two samples of the true state. No fault of an incident is shorter.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The judgement of one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,10 +69,10 @@ fn play_one(seed: u64) -> Verdict {
 fn ask(text: &str, seed: u64) -> Option<(Vec<Finding>, Vec<Moment>)> {
     let scenario =
         Scenario::parse("incident", text).unwrap_or_else(|error| panic!("{error}\n{text}"));
-    let mut world = World::settled(&scenario, seed, 0);
-    world.run_until(world.zero() + scenario.steps.iter().max_by_key(|it| it.line)?.at);
+    let mut world = World::settled(&scenario, seed, Duration::ZERO);
+    world.run_until(world.true_time(scenario.steps.iter().max_by_key(|it| it.line)?.at));
     let mut moments = Vec::new();
-    while world.now() < world.zero() + scenario.until {
+    while world.now() < world.true_time(scenario.until) {
         let moment = Moment::of(&world, &scenario);
         if !moments.contains(&moment) {
             moments.push(moment);
@@ -79,45 +80,43 @@ fn ask(text: &str, seed: u64) -> Option<(Vec<Finding>, Vec<Moment>)> {
         if let Some(diagnosis) = &world.observer.meter().diagnosis {
             return Some((diagnosis.findings.clone(), moments));
         }
-        world.run_until(world.now() + SAMPLE_INTERVAL);
+        world.run_for(SAMPLE_INTERVAL);
     }
     None
 }
 
 fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
-    let names = |finding: &Finding, (cause, names): &Truth| {
-        // Members with the same trouble share a finding, and so do hosts that went down together.
-        let blamed = [&finding.member].into_iter().chain(&finding.with);
-        let is_down = |name: &Name| {
-            let mut down = truths.iter().filter(|it| it.0 == Cause::HostDown);
-            down.any(|(_, names)| names.contains(&name.to_string()))
-        };
-        let count = if *cause == Cause::DiskError || blamed.clone().all(is_down) {
-            usize::MAX
-        } else {
-            1
-        };
-        finding.cause == *cause && blamed.take(count).any(|it| names.contains(&it.to_string()))
-    };
-    let has_restarted = |finding: &Finding| {
-        let mut restarts = truths
+    let has_fault = |name: &Name, causes: &[Cause]| {
+        truths
             .iter()
-            .filter(|it| matches!(it.0, Cause::Restarted | Cause::RestartLoop));
-        restarts.any(|(_, names)| names.contains(&finding.member.to_string()))
+            .any(|truth| causes.contains(&truth.cause) && truth.blames(name))
     };
-    let others = findings
-        .iter()
-        .filter(|finding| finding.cause.is_fault())
-        .filter(|finding| finding.cause != Cause::Crashed || !has_restarted(finding))
-        .filter(|finding| !truths.iter().any(|truth| names(finding, truth)));
-    let others: Vec<Cause> = others.map(|finding| finding.cause).collect();
+    let finds = |finding: &Finding, truth: &Truth| {
+        // Members with the same trouble share a finding, and so do hosts that went down together.
+        let is_down = |name| has_fault(name, &[Cause::HostDown]);
+        let is_shared = truth.cause == Cause::DiskError
+            || (is_down(&finding.member) && finding.with.iter().all(is_down));
+        let is_blamed = truth.blames(&finding.member)
+            || (is_shared && finding.with.iter().any(|name| truth.blames(name)));
+        finding.cause == truth.cause && is_blamed
+    };
+    let mut unfounded = Vec::new();
+    for finding in findings {
+        // A restart begins with a crash.
+        let is_part_of_restart = finding.cause == Cause::Crashed
+            && has_fault(&finding.member, &[Cause::Restarted, Cause::RestartLoop]);
+        let is_true = is_part_of_restart || truths.iter().any(|truth| finds(finding, truth));
+        if finding.cause.is_fault() && !is_true {
+            unfounded.push(finding.cause);
+        }
+    }
     let is_complete = truths
         .iter()
-        .all(|truth| findings.iter().any(|finding| names(finding, truth)));
-    match others.iter().find(|&&cause| cause != Cause::Unknown) {
+        .all(|truth| findings.iter().any(|finding| finds(finding, truth)));
+    match unfounded.iter().find(|&&cause| cause != Cause::Unknown) {
         Some(&cause) => Verdict::Wrong(cause),
-        None if truths.is_empty() && !others.is_empty() => Verdict::Wrong(Cause::Unknown),
-        None if is_complete && others.is_empty() => Verdict::Right,
+        None if truths.is_empty() && !unfounded.is_empty() => Verdict::Wrong(Cause::Unknown),
+        None if is_complete && unfounded.is_empty() => Verdict::Right,
         None => Verdict::NotKnown,
     }
 }

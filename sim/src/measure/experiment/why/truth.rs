@@ -5,12 +5,14 @@
 //! successful one needs a path that is open.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use villein_core::Name;
 use villein_core::fact::{Fact, Observed};
+use villein_core::time::nanos;
 
-use crate::scenario::{Block, HostId, Link, Scenario, host_at};
-use crate::units::Delay;
+use crate::scenario::{Block, HostId, Link, Route, Scenario, host_at};
+use crate::units::{Delay, MILLISECOND};
 use crate::world::World;
 
 /// The lowest loss that is a fault, in percent. Background loss makes no statement true.
@@ -19,8 +21,8 @@ const LOSS_MIN: u32 = 5;
 const HEAVY_LOSS: u32 = 50;
 /// A rate is estimated from a few dozen pings, so it may exceed the true one by this many points.
 const RATE_ERROR_MAX: usize = 40;
-/// Round trips of this many milliseconds are too slow for the test's TCP timeout and new-port pings.
-const SLOW_MILLIS: u64 = 500;
+/// A round trip of this length is too slow for the test's TCP timeout and new-port pings.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(500);
 /// Bytes of the IPv4 and UDP headers, and of the padding that rounding can add to a ping's size.
 const OVERHEAD: usize = 28 + 24;
 
@@ -40,56 +42,91 @@ struct Host {
     is_running: bool,
     is_behind_nat: bool,
     is_misadvertised: bool,
-    key_and_label: (Option<String>, String),
+    credentials: Credentials,
+}
+
+/// What two agents must have in common to read each other's packets.
+#[derive(PartialEq)]
+struct Credentials {
+    key: Option<String>,
+    label: String,
 }
 
 /// Describes the first link for which a fact is false.
 pub(super) fn refute(fact: &Fact, moments: &[Moment]) -> Option<String> {
-    let holds = |(from, to): (&End, &End)| moments.iter().any(|it| it.confirms(fact, from, to));
     let observed = fact.observed;
+    let pairs = pairs(fact);
+    let paths = |pair: Pair<'_>| {
+        Vec::from_iter(
+            moments
+                .iter()
+                .filter_map(|moment| moment.path(observed, pair)),
+        )
+    };
+    let holds = |pair: Pair<'_>| paths(pair).iter().any(|path| path.shows(fact));
     if matches!(observed, Observed::PingLoss | Observed::PacketLoss) {
         // A rate is an average. All hosts of the smaller group need a part in it, and half of the others.
-        let mut groups = [&fact.from, &fact.to];
-        groups.sort_by_key(|group| group.len());
-        let is_clean = |end: &&End| {
-            !links(fact)
-                .filter(|it| it.0 == *end || it.1 == *end)
-                .any(holds)
+        let (smaller, larger) = if fact.from.len() <= fact.to.len() {
+            (&fact.from, &fact.to)
+        } else {
+            (&fact.to, &fact.from)
         };
-        let mut clean = groups.map(|group| group.iter().filter(is_clean));
-        if let Some((name, _)) = clean[0]
-            .next()
-            .or_else(|| clean[1].nth(groups[1].len() / 2))
-        {
+        let has_no_part = |&end: &&End| {
+            !pairs
+                .iter()
+                .any(|&pair| (pair.from == end || pair.to == end) && holds(pair))
+        };
+        let too_many = || larger.iter().filter(has_no_part).nth(larger.len() / 2);
+        if let Some((name, _)) = smaller.iter().find(has_no_part).or_else(too_many) {
             return Some(format!("{observed:?} at {name}"));
         }
-    } else if let Some((from, to)) = links(fact).find(|&link| !holds(link)) {
-        return Some(format!("{observed:?} from {} to {}", from.0, to.0));
+    } else if let Some(Pair {
+        from: (from, _),
+        to: (to, _),
+    }) = pairs.iter().find(|&&pair| !holds(pair))
+    {
+        return Some(format!("{observed:?} from {from} to {to}"));
     }
-    let mut paths =
-        links(fact).flat_map(|(from, to)| moments.iter().filter_map(|it| it.path(fact, from, to)));
-    (!paths.any(|path| fact.figure <= path.figure_max(observed)))
-        .then(|| format!("{observed:?} of {}", fact.figure))
+    let mut all_paths = pairs.iter().flat_map(|&pair| paths(pair));
+    if all_paths.any(|path| fact.figure <= path.figure_max(observed)) {
+        return None;
+    }
+    Some(format!("{observed:?} of {}", fact.figure))
 }
 
+/// A member as a fact names it.
 type End = (Name, SocketAddr);
 
-fn links(fact: &Fact) -> impl Iterator<Item = (&End, &End)> {
-    let all = fact
-        .from
-        .iter()
-        .flat_map(|from| fact.to.iter().map(move |to| (from, to)));
-    let back = all
-        .clone()
-        .filter(|_| fact.is_both_ways)
-        .map(|(from, to)| (to, from));
-    all.chain(back).filter(|(from, to)| from != to)
+/// A sender and a receiver of a fact.
+#[derive(Clone, Copy)]
+struct Pair<'a> {
+    from: &'a End,
+    to: &'a End,
+}
+
+/// Returns all pairs that a fact is about.
+fn pairs(fact: &Fact) -> Vec<Pair<'_>> {
+    let mut pairs = Vec::new();
+    for from in &fact.from {
+        for to in fact.to.iter().filter(|&to| to != from) {
+            pairs.push(Pair { from, to });
+        }
+    }
+    if fact.is_both_ways {
+        let back = Vec::from_iter(pairs.iter().map(|pair| Pair {
+            from: pair.to,
+            to: pair.from,
+        }));
+        pairs.extend(back);
+    }
+    pairs
 }
 
 impl Moment {
     pub(super) fn of(world: &World<'_>, scenario: &Scenario) -> Self {
         let host = |id: HostId| {
-            let (host, spec) = (&world.hosts[id], &scenario.nodes[id.index()]);
+            let host = &world.hosts[id];
+            let spec = &scenario.nodes[id.index()];
             Host {
                 name: host.name().clone(),
                 has_power: !host.is_off(),
@@ -97,28 +134,39 @@ impl Moment {
                 is_running: host.runs(),
                 is_behind_nat: spec.nat.is_some_and(|nat| !nat.forward),
                 is_misadvertised: spec.advertise.is_some(),
-                key_and_label: (spec.key.clone(), spec.label.clone()),
+                credentials: Credentials {
+                    key: spec.key.clone(),
+                    label: spec.label.clone(),
+                },
             }
         };
         let links = &world.network.links;
-        let link = |from, to| (!links.is_cut(from, to)).then(|| links.link(from, to));
-        let row = |from| scenario.hosts().map(|to| link(from, to)).collect();
+        let link = |route| {
+            if links.is_cut(route) {
+                None
+            } else {
+                Some(links.link(route))
+            }
+        };
+        let row = |from| {
+            scenario
+                .hosts()
+                .map(|to| link(Route { from, to }))
+                .collect()
+        };
         Self {
             hosts: scenario.hosts().map(host).collect(),
             links: scenario.hosts().map(row).collect(),
         }
     }
 
-    fn confirms(&self, fact: &Fact, from: &End, to: &End) -> bool {
-        self.path(fact, from, to)
-            .is_some_and(|path| path.shows(fact))
-    }
-
     /// Finds the hosts of a link. Tests go to the listed address, and arrivals are reported by name.
-    fn path(&self, fact: &Fact, (sender, source): &End, (name, addr): &End) -> Option<Path<'_>> {
+    fn path(&self, observed: Observed, pair: Pair<'_>) -> Option<Path<'_>> {
+        let (sender, source) = pair.from;
+        let (name, addr) = pair.to;
         let named = |name: &Name| self.hosts.iter().position(|it| it.name == *name);
         let at = |addr: &SocketAddr| host_at(*addr, self.hosts.len()).map(HostId::index);
-        let (from, to) = match fact.observed {
+        let (from, to) = match observed {
             Observed::UdpArrives => (named(sender)?, named(name)?),
             Observed::UdpFromAddress => (at(source)?, named(name)?),
             _ => (named(sender)?, at(addr)?),
@@ -134,6 +182,7 @@ impl Moment {
     }
 }
 
+/// The true state of a sender, a receiver and the links between them. Losses are in percent.
 struct Path<'a> {
     sender: &'a Host,
     receiver: &'a Host,
@@ -144,6 +193,7 @@ struct Path<'a> {
 }
 
 impl Path<'_> {
+    /// Returns `true` if a test on this path can have the result that a fact states.
     fn shows(&self, fact: &Fact) -> bool {
         let Self {
             sender,
@@ -153,20 +203,21 @@ impl Path<'_> {
             ..
         } = *self;
         let either = |is: fn(Link) -> bool| there.is_some_and(is) || back.is_some_and(is);
-        let passes = |link: Option<Link>, protocol| {
-            link.is_some_and(|it| !blocks(it, protocol) || it.stateful.0 > 0)
-        };
-        let connects = there.is_some_and(|it| !blocks(it, Block::Streams))
-            && passes(back, Block::Streams)
+
+        let connects = there.is_some_and(|it| !it.block.stops_streams())
+            && passes(back, Block::stops_streams)
             && receiver.has_power
             && !receiver.is_behind_nat;
         let accepts = connects && receiver.has_process;
-        let millis = delay_max(there) + delay_max(back);
-        let is_sluggish =
-            millis >= SLOW_MILLIS || either(|it| percent(it) >= LOSS_MIN) || !sender.is_running;
+        let round_trip = delay_max(there) + delay_max(back);
+        let is_sluggish = round_trip >= SLOW_ROUND_TRIP
+            || either(|it| it.loss.percent() >= LOSS_MIN)
+            || !sender.is_running;
         match fact.observed {
             Observed::Answers => {
-                self.is_read() && passes(there, Block::Datagrams) && passes(back, Block::Datagrams)
+                self.is_read()
+                    && passes(there, Block::stops_datagrams)
+                    && passes(back, Block::stops_datagrams)
             }
             Observed::NoAnswers => self.ping_loss() >= HEAVY_LOSS,
             Observed::AnswersEnded | Observed::PingLoss => self.ping_loss() >= LOSS_MIN,
@@ -174,22 +225,24 @@ impl Path<'_> {
                 self.ping_loss() >= LOSS_MIN || sender.is_behind_nat || sender.is_misadvertised
             }
             Observed::UdpArrives | Observed::UdpFromAddress => {
-                sender.has_process && passes(there, Block::Datagrams)
+                sender.has_process && passes(there, Block::stops_datagrams)
             }
             Observed::UdpLost => self.packet_loss() == 100,
             Observed::PacketLoss => self.packet_loss() >= LOSS_MIN,
             Observed::LargeUdpLost => there.is_some_and(|it| it.mtu.is_some()),
-            Observed::Slow => millis >= fact.figure as u64,
+            Observed::Slow => round_trip >= Duration::from_millis(fact.figure as u64),
             Observed::TcpWorks => connects && self.is_read(),
             Observed::TcpLost => !connects || is_sluggish,
             Observed::TcpRefused => {
-                connects && (!accepts || there.is_some_and(|it| it.refuse.0 > 0))
+                connects && (!accepts || there.is_some_and(|it| it.refuse.is_possible()))
             }
             Observed::TcpSilent | Observed::LargeTcpLost => {
                 accepts && (!receiver.is_running || is_sluggish)
             }
-            Observed::TcpClosed => connects && (!self.is_read() || either(|it| it.reset.0 > 0)),
-            Observed::OtherKey => accepts && sender.key_and_label != receiver.key_and_label,
+            Observed::TcpClosed => {
+                connects && (!self.is_read() || either(|it| it.reset.is_possible()))
+            }
+            Observed::OtherKey => accepts && sender.credentials != receiver.credentials,
             Observed::OtherName => accepts && !self.is_meant,
         }
     }
@@ -210,7 +263,7 @@ impl Path<'_> {
     fn is_read(&self) -> bool {
         self.is_meant
             && self.receiver.is_running
-            && self.sender.key_and_label == self.receiver.key_and_label
+            && self.sender.credentials == self.receiver.credentials
     }
 
     fn packet_loss(&self) -> u32 {
@@ -223,32 +276,37 @@ impl Path<'_> {
 
     fn ping_loss(&self) -> u32 {
         let back = match self.back {
-            Some(link) if link.stateful.0 > 0 => percent(link),
+            // A stateful filter lets the ack pass.
+            Some(link) if link.stateful.is_on() => link.loss.percent(),
             link => udp_loss(link),
         };
         100 - (100 - self.packet_loss()) * (100 - back) / 100
     }
 }
 
-fn blocks(link: Link, protocol: Block) -> bool {
-    link.block == protocol || link.block == Block::All
-}
-
+/// Returns the percentage of new datagrams that a link loses. A cut loses all.
 fn udp_loss(link: Option<Link>) -> u32 {
-    link.filter(|&it| !blocks(it, Block::Datagrams))
-        .map_or(100, percent)
+    match link {
+        Some(link) if !link.block.stops_datagrams() => link.loss.percent(),
+        Some(_) | None => 100,
+    }
 }
 
-const fn percent(link: Link) -> u32 {
-    link.loss.0 / 10_000
+/// Returns `true` if a link is not cut, and its filter lets at least answers of a protocol pass.
+fn passes(link: Option<Link>, stops: fn(Block) -> bool) -> bool {
+    link.is_some_and(|link| !stops(link.block) || link.stateful.is_on())
 }
 
-/// Returns milliseconds, rounded up.
-fn delay_max(link: Option<Link>) -> u64 {
-    match link.map(|it| it.delay) {
-        None => 0,
-        Some(Delay::Fixed(most) | Delay::Uniform(_, most)) => most.div_ceil(1_000_000),
-        Some(Delay::Bell(..) | Delay::Tail(..)) => unreachable!("incidents have bounded delays"),
+/// Returns the longest delay of a link, rounded up to milliseconds as the figure of a fact is.
+fn delay_max(link: Option<Link>) -> Duration {
+    match link.map(|link| link.delay) {
+        None => Duration::ZERO,
+        Some(Delay::Fixed(most) | Delay::Uniform(_, most)) => {
+            Duration::from_millis(nanos(most).div_ceil(nanos(MILLISECOND)))
+        }
+        Some(Delay::Normal(..) | Delay::Exponential(..)) => {
+            unreachable!("incidents have bounded delays")
+        }
     }
 }
 
@@ -264,7 +322,10 @@ mod tests {
             [[link]]\nfrom = \"n3\"\nto = \"n4\"\nblock = \"all\"\nstateful = true\n\
             [[link]]\nfrom = \"n1\"\nto = \"n4\"\nloss = \"20%\"\n";
         let scenario = Scenario::parse("test", text).unwrap();
-        let moments = [Moment::of(&World::settled(&scenario, 1, 0), &scenario)];
+        let moments = [Moment::of(
+            &World::settled(&scenario, 1, Duration::ZERO),
+            &scenario,
+        )];
         let holds = |observed, figure, from: &[u32], to: &[u32]| {
             let end = |&it: &u32| (Name::new(format!("n{it}")), addr(HostId(it - 1)));
             let [from, to] = [from, to].map(|it| it.iter().map(end).collect());

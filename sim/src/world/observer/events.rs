@@ -1,0 +1,292 @@
+//! What nodes tell their operators: member events, user events, queries, replies and log lines. Each
+//! is checked, counted for the expectations, and added to the timeline and the history.
+
+use std::fmt::Display;
+
+use villein_core::Level;
+use villein_core::command::{Command, Reply};
+use villein_core::event::{MemberEventKind, MemberInfo, QueryEvent, ShutdownReason, UserEvent};
+use villein_core::io::RequestId;
+use villein_core::log::Log;
+use villein_core::types::Name;
+
+use super::Observer;
+use crate::check::{Broken, INVARIANTS_HOLD, Remembered};
+use crate::record::history::SpreadId;
+use crate::record::timeline::{Entry, Place};
+use crate::record::words;
+use crate::scenario::{HostId, Step, Verb};
+use crate::world::agenda::Agenda;
+use crate::world::meter::{Delivery, MemberReport};
+use crate::world::scene::Scene;
+
+impl Observer<'_> {
+    /// Records a log record of a node.
+    pub(crate) fn on_log(&mut self, scene: Scene<'_>, host: HostId, log: &Log) {
+        // In a large cluster, the next check of this node may never come.
+        if let Log::Defect(_) = log {
+            let broken = Broken {
+                rule: INVARIANTS_HOLD,
+                seen: log.to_string(),
+            };
+            self.fail(scene.agenda, Some(host), broken);
+        }
+        if let Some(meter) = &mut self.meter {
+            meter.suspicions += u64::from(matches!(log, Log::Suspect(_)));
+            return;
+        }
+        // A suspicion has no member event.
+        if let Log::Suspect(member) = log {
+            self.on_suspicion(scene, host, member);
+        }
+        self.on_log_line(scene, host, log.level(), log);
+    }
+
+    fn on_suspicion(&mut self, scene: Scene<'_>, host: HostId, member: &Name) {
+        let now = scene.agenda.scenario_time();
+        if self.judge.wants_view(now, host)
+            && let Some(node) = scene.hosts[host].node()
+        {
+            self.judge
+                .view_member(now, host, member, node.member(member).as_ref());
+        }
+        if let Some(history) = &mut self.history
+            && let Some(clue) = scene.explain(host, member)
+        {
+            history.explain(now, host, member, clue);
+        }
+    }
+
+    /// Records a line of a node's log.
+    pub(super) fn on_log_line(
+        &mut self,
+        scene: Scene<'_>,
+        host: HostId,
+        level: Level,
+        line: &dyn Display,
+    ) {
+        self.judge.on_log(scene.agenda.scenario_time(), host, line);
+        if self.scenario.logs.is_some_and(|least| level >= least) {
+            let text = match scene.hosts[host].ahead() {
+                0 => format!("[{level}] {line}"),
+                ahead => format!("(its clock {}) [{level}] {line}", words::jump(ahead)),
+            };
+            self.record(scene.agenda, Entry::Log { host, text });
+        }
+    }
+
+    /// Records and checks a member event.
+    pub(crate) fn on_member_event(
+        &mut self,
+        scene: Scene<'_>,
+        host: HostId,
+        kind: MemberEventKind,
+        member: MemberInfo,
+    ) {
+        let agenda = scene.agenda;
+        if let Some(meter) = &mut self.meter {
+            let report = MemberReport {
+                at: agenda.now(),
+                by: host,
+                kind,
+                member: member.name,
+            };
+            return meter.member_events.push(report);
+        }
+        if self.watches(host) && !self.is_model[host.index()] {
+            self.check_member_event(scene, host, kind, &member);
+        }
+        let name = &member.name;
+        if kind == MemberEventKind::Join && self.scenario.has_attacker() {
+            self.joined
+                .entry(host)
+                .or_default()
+                .insert(name.clone(), agenda.now());
+        }
+        let now = agenda.scenario_time();
+        let is_own = name == scene.hosts[host].name();
+        self.judge.on_member_event(now, host, kind, name, is_own);
+        if let Some(node) = scene.hosts[host].node() {
+            if self.judge.wants_view(now, host) {
+                self.judge
+                    .view_member(now, host, name, node.member(name).as_ref());
+            }
+            if let Some(history) = &mut self.history {
+                history.member(now, host, name, node.member(name).as_ref());
+            }
+        }
+        if !is_own {
+            self.record_member_event(scene, host, kind, &member);
+        }
+    }
+
+    fn check_member_event(
+        &mut self,
+        scene: Scene<'_>,
+        host: HostId,
+        kind: MemberEventKind,
+        member: &MemberInfo,
+    ) {
+        if kind == MemberEventKind::Failed
+            && let Some(reach) = scene.reach(host, member)
+        {
+            let interval = self.scenario.nodes[host.index()].swim.probe_interval;
+            let checked = self.checkers.failed(&member.name, reach, interval);
+            self.check(scene.agenda, host, checked);
+        }
+        if kind == MemberEventKind::Reap {
+            self.check_reap(scene, host, &member.name);
+        }
+        let checked = self.checkers.event(host, kind, &member.name, member.status);
+        self.check(scene.agenda, host, checked);
+    }
+
+    /// Checks that a member was not forgotten before its timeout. Skipped if the scenario prunes
+    /// members or has an attacker with the key.
+    fn check_reap(&mut self, scene: Scene<'_>, host: HostId, name: &Name) {
+        let prunes = |Step { verb, .. }: &Step| {
+            matches!(verb, Verb::Forge { key: true, .. })
+                || matches!(
+                    verb.command(),
+                    Some(Command::ForceLeave { prune: true, .. })
+                )
+        };
+        if self.scenario.steps.iter().any(prunes) {
+            return;
+        }
+        let serf = &self.scenario.nodes[host.index()].serf;
+        let remembered = Remembered {
+            failed: serf.reconnect_timeout,
+            left: serf.tombstone_timeout,
+        };
+        let at = scene.hosts[host].local(scene.agenda.now());
+        let checked = self.checkers.reaped(host, at, name, remembered);
+        self.check(scene.agenda, host, checked);
+    }
+
+    /// Adds a member event to the timeline.
+    fn record_member_event(
+        &mut self,
+        scene: Scene<'_>,
+        host: HostId,
+        kind: MemberEventKind,
+        member: &MemberInfo,
+    ) {
+        // The entry is built only if it is kept, because a large cluster has millions.
+        if self.history.is_none() && self.entries.is_none() && !self.timeline.has_room() {
+            return self.timeline.leave_out();
+        }
+        let name = &member.name;
+        let mut clue = None;
+        if kind == MemberEventKind::Failed {
+            clue = scene.explain(host, name).map(Box::new);
+        }
+        let mut place = None;
+        if self.movers.contains(name) {
+            place = Some(Box::new(Place::new(
+                self.scenario,
+                name,
+                member.addr.socket_addr(),
+            )));
+        }
+        let entry = Entry::Member {
+            host,
+            kind,
+            name: name.to_string(),
+            place,
+            clue,
+        };
+        self.record(scene.agenda, entry);
+    }
+
+    /// Records and checks a user event that a node receives.
+    pub(crate) fn on_user_event(&mut self, agenda: &Agenda, host: HostId, event: &UserEvent) {
+        if let Some(meter) = &mut self.meter {
+            return meter.deliveries.push(Delivery {
+                at: agenda.now(),
+                host,
+                ltime: event.ltime,
+            });
+        }
+        let checked = self.checkers.user_event(host, event);
+        self.check(agenda, host, checked);
+        self.judge
+            .on_user_event(agenda.scenario_time(), host, event);
+        let [name, payload] = [&*event.name, &*event.payload].map(String::from_utf8_lossy);
+        let text = words::event(&name, &payload);
+        self.record_received(agenda, host, SpreadId::Event(event.ltime), text);
+    }
+
+    /// Records and checks a query that a node receives.
+    pub(crate) fn on_query(&mut self, agenda: &Agenda, host: HostId, query: &QueryEvent) {
+        let checked = self.checkers.asked(host, query.key);
+        self.check(agenda, host, checked);
+        self.judge
+            .on_query(agenda.scenario_time(), host, &query.name);
+        let text = format!("query {}", String::from_utf8_lossy(&query.name));
+        self.record_received(
+            agenda,
+            host,
+            SpreadId::Query(query.key.ltime, query.key.id),
+            text,
+        );
+    }
+
+    /// Adds a user event or a query to the history and the timeline.
+    fn record_received(&mut self, agenda: &Agenda, host: HostId, id: SpreadId, text: String) {
+        if let Some(history) = &mut self.history {
+            history.hear(agenda.scenario_time(), host, id, &text);
+        }
+        self.record(agenda, Entry::Received { host, text });
+    }
+
+    /// Records that a node asks to be stopped. Expectations do not count it if an attacker can be
+    /// the reason, but then the node must have been out of touch with most members.
+    pub(crate) fn on_shutdown(&mut self, scene: Scene<'_>, host: HostId, reason: ShutdownReason) {
+        if self.scenario.has_attacker() {
+            let checked = scene.outvoted(host, self.joined.get(&host));
+            self.check(scene.agenda, host, checked);
+        } else {
+            self.judge.on_shutdown(scene.agenda.scenario_time(), host);
+        }
+        self.record(scene.agenda, Entry::Shutdown { host, reason });
+    }
+
+    /// Checks a reply to a command. Acknowledged tags must be on the disk. That is skipped during a
+    /// backlog, because the node may not have read yet that newer tags were stored.
+    pub(crate) fn on_reply(
+        &mut self,
+        scene: Scene<'_>,
+        host: HostId,
+        id: RequestId,
+        reply: &Reply,
+    ) {
+        let agenda = scene.agenda;
+        let state = &scene.hosts[host];
+        if let (Some(meter), Reply::Why(diagnosis)) = (&mut self.meter, reply) {
+            meter.diagnosis = Some(diagnosis.clone());
+        }
+        self.judge.on_reply(agenda.scenario_time(), host, id, reply);
+        let checked = self.checkers.reply(host, id, reply);
+        self.check(agenda, host, checked);
+        if !state.has_backlog()
+            && let Some(node) = state.core()
+        {
+            let checked = self
+                .checkers
+                .tags_set(reply, &node.tags(), state.disk().tags());
+            self.check(agenda, host, checked);
+        }
+    }
+
+    /// Records the line with a command and its last reply.
+    pub(crate) fn on_reply_line(&mut self, agenda: &Agenda, host: HostId, text: String) {
+        self.count_reply_line(agenda, host, &text);
+        self.record(agenda, Entry::Reply { host, text });
+    }
+
+    /// Shows such a line to the expectations only.
+    pub(crate) fn count_reply_line(&mut self, agenda: &Agenda, host: HostId, text: &str) {
+        self.judge.on_reply_line(agenda.scenario_time(), host, text);
+    }
+}
