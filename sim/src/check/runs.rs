@@ -234,7 +234,9 @@ mod tests {
     }
 
     fn two_members(change: fn(&mut Run)) -> (RunRules, Name, Name) {
-        let (mut rules, a, b) = (RunRules::default(), Name::from("a"), Name::from("b"));
+        let mut rules = RunRules::default();
+        let a = Name::from("a");
+        let b = Name::from("b");
         let mut run = Run::new("deploy");
         run.batch = Some(villein_core::Amount::Count(1));
         change(&mut run);
@@ -294,9 +296,10 @@ mod tests {
             (true, [false, false, true], false),
             (true, [false, true, true], true),
         ] {
-            let (mut rules, a, _) = match awaits_restart {
-                true => two_members(|run| run.wait_for_restart = Some(Run::TIMEOUT)),
-                false => two_members(|_| ()),
+            let (mut rules, a, _) = if awaits_restart {
+                two_members(|run| run.wait_for_restart = Some(Run::TIMEOUT))
+            } else {
+                two_members(|_| ())
             };
             let truth = Truth {
                 has_succeeded,

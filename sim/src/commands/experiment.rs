@@ -101,7 +101,8 @@ struct Swim {
 impl Swim {
     fn execute(self) -> Result<ExitCode, String> {
         let repetitions = self.repetitions;
-        let (plan, threads) = (SwimPlan { repetitions }, super::threads(self.jobs));
+        let plan = SwimPlan { repetitions };
+        let threads = super::threads(self.jobs);
         Ok(print_tables(plan.runs(), "clusters", |stop, each| {
             swim_text(plan, &swim(plan, threads, stop, each))
         }))
@@ -179,27 +180,32 @@ struct Why {
 
 fn seeds(text: &str) -> Result<Range<u32>, String> {
     let seeds: Range<u32> = super::range(text, "0..950")?;
-    (seeds.len() <= 10_000_000)
-        .then_some(seeds)
-        .ok_or_else(|| "the limit is 10,000,000 seeds".to_owned())
+    if seeds.len() > 10_000_000 {
+        return Err("the limit is 10,000,000 seeds".to_owned());
+    }
+    Ok(seeds)
 }
 
 impl Why {
     fn execute(self) -> ExitCode {
         if let Some(seed) = self.show {
-            super::print(&match self.combined {
-                true => why::combined::scenario(seed),
-                false => why::scenario(seed),
-            });
+            let scenario = if self.combined {
+                why::combined::scenario(seed)
+            } else {
+                why::scenario(seed)
+            };
+            super::print(&scenario);
             return ExitCode::SUCCESS;
         }
-        let (seeds, mut is_met) = (self.seeds.start.into()..self.seeds.end.into(), false);
+        let seeds = self.seeds.start.into()..self.seeds.end.into();
+        let mut is_met = false;
         print_tables(self.seeds.len() as u64, "incidents", |stop, each| {
             let table;
             let threads = super::threads(self.jobs);
-            (table, is_met) = match self.combined {
-                true => why::combined::run(seeds, threads, stop, each),
-                false => why::table(&why::play(seeds, threads, stop, each)),
+            (table, is_met) = if self.combined {
+                why::combined::run(seeds, threads, stop, each)
+            } else {
+                why::table(&why::play(seeds, threads, stop, each))
             };
             table
         });
@@ -213,7 +219,8 @@ fn print_tables(
     what: &'static str,
     measure: impl FnOnce(&AtomicBool, &(dyn Fn(u64) + Sync)) -> String,
 ) -> ExitCode {
-    let (stop, progress) = (super::interrupted(), Progress::new(runs, what));
+    let stop = super::interrupted();
+    let progress = Progress::new(runs, what);
     let tables = measure(&stop, &|done| progress.reach(done));
     progress.finish();
     super::print(&tables);
@@ -235,18 +242,21 @@ impl Lifeguard {
                 plan.rows = quick.rows;
             }
         }
-        let default = (!self.quick || self.tables).then(|| Path::new("lifeguard.jsonl"));
-        let path = self.out.as_deref().or(default);
+        let path = match &self.out {
+            Some(path) => Some(path.as_path()),
+            None if self.quick && !self.tables => None,
+            None => Some(Path::new("lifeguard.jsonl")),
+        };
         let name = path.map_or_else(|| "memory".into(), Path::to_string_lossy);
         let failed = |error| format!("{name}: {error}");
-        let mut book = match path.filter(|path| !self.tables || path.exists()) {
+        let mut store = match path.filter(|path| !self.tables || path.exists()) {
             Some(path) => ResultStore::open(path).map_err(failed)?,
             None => ResultStore::in_memory(),
         };
         if !self.tables {
-            self.play(&plan, &mut book).map_err(failed)?;
+            self.play(&plan, &mut store).map_err(failed)?;
         }
-        let gather = |&row| Figures::gather(&book, &plan, row);
+        let gather = |&row| Figures::gather(&store, &plan, row);
         let rows: Vec<Figures> = plan.rows.iter().map(gather).collect();
         let model = self.model.name();
         if rows
@@ -285,11 +295,11 @@ impl Lifeguard {
         Ok(ROWS.into_iter().filter(wanted).collect())
     }
 
-    fn play(&self, plan: &Plan, book: &mut ResultStore) -> std::io::Result<()> {
+    fn play(&self, plan: &Plan, store: &mut ResultStore) -> std::io::Result<()> {
         let stop = super::interrupted();
         let jobs = plan.jobs();
         let progress = Progress::new(jobs.len() as u64, "runs");
-        run(&jobs, book, super::threads(self.jobs), &stop, &|done| {
+        run(&jobs, store, super::threads(self.jobs), &stop, &|done| {
             progress.reach(done as u64)
         })?;
         progress.finish();

@@ -46,7 +46,8 @@ impl Merge {
         let origin = merger
             .origin()
             .ok_or("no seed was run: the input has no output of `sim sweep --format json`")?;
-        let (tally, gaps) = (merger.tally(), merger.gaps());
+        let tally = merger.tally();
+        let gaps = merger.gaps();
         let failures = self.keep_failures(&merger, &origin.build)?;
         if self.format == Format::Json {
             for played in merger.played() {
@@ -60,7 +61,8 @@ impl Merge {
             super::print(&format!("{last}\n"));
             eprint!("{}", gaps_text(&gaps, &origin.seeds));
         } else {
-            let (totals, gaps) = (totals_text(&tally, None), gaps_text(&gaps, &origin.seeds));
+            let totals = totals_text(&tally, None);
+            let gaps = gaps_text(&gaps, &origin.seeds);
             super::print(&format!("{totals}{failures}{gaps}"));
         }
         Ok(match tally.failed.is_empty() {
@@ -92,7 +94,8 @@ impl Merge {
 
     /// Writes the scenarios of the failing seeds, and returns the text about them.
     fn keep_failures(&self, merger: &Merger, build: &str) -> Result<String, String> {
-        let (mut text, own_build) = (String::new(), LazyCell::new(line::build));
+        let mut text = String::new();
+        let own_build = LazyCell::new(line::build);
         for played in merger.played() {
             let (seed, Some(failure)) = (played.seed, &played.failure) else {
                 continue;
@@ -139,7 +142,8 @@ fn gaps_text(gaps: &[Gap], Range { start, end }: &Range<u64>) -> String {
     if gaps.is_empty() {
         return String::new();
     }
-    let (missing, all) = (gaps.iter().map(|gap| gap.count).sum::<u64>(), end - start);
+    let missing = gaps.iter().map(|gap| gap.count).sum::<u64>();
+    let all = end - start;
     let mut text = format!(
         "incomplete: no result for {missing} of the {all} seeds {start}..{end}. Run these commands with the same sim, and merge their output too\n"
     );

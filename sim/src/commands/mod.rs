@@ -57,9 +57,12 @@ fn is_scenario(path: &Path) -> bool {
 
 /// Parses the value of `--report`. With `--report *.toml`, it would be the first scenario.
 fn report_path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| match is_scenario(&path) && path.exists() {
-        true => Err("--report would overwrite the scenario: name an HTML file"),
-        false => Ok(path),
+    PathBufValueParser::new().try_map(|path| {
+        if is_scenario(&path) && path.exists() {
+            Err("--report would overwrite the scenario: name an HTML file")
+        } else {
+            Ok(path)
+        }
     })
 }
 

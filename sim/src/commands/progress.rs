@@ -14,7 +14,7 @@ pub(crate) struct Progress {
     length: u64,
     what: &'static str,
     /// Time of the last progress line, since the command began.
-    told: Mutex<Duration>,
+    last_line: Mutex<Duration>,
 }
 
 impl Progress {
@@ -28,17 +28,20 @@ impl Progress {
             bar,
             length,
             what,
-            told: Mutex::default(),
+            last_line: Mutex::default(),
         }
     }
 
     /// Shows that `done` items are finished.
     pub(crate) fn reach(&self, done: u64) {
         self.bar.set_position(done);
-        let mut told = self.told.lock().expect("no thread panics while it tells");
-        let silent = self.elapsed() - *told;
+        let mut last_line = self
+            .last_line
+            .lock()
+            .expect("no thread panics while it prints");
+        let silent = self.elapsed() - *last_line;
         if self.bar.is_hidden() && silent >= LINE_EVERY {
-            *told += silent;
+            *last_line += silent;
             eprintln!("{done} of {} {}", self.length, self.what);
         }
     }

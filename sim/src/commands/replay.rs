@@ -179,17 +179,13 @@ impl Replay {
                 repeated,
             } = incident()?.rehearsal()?;
             write(path, &text)?;
-            let (path, result) = (
-                path.to_string_lossy(),
-                match tried {
-                    0 => "too long to try here; --from and --to select a shorter time".to_owned(),
-                    _ => {
-                        format!(
-                            "{repeated} of {tried} seeds reproduce the reports of the real agents"
-                        )
-                    }
-                },
-            );
+            let path = path.to_string_lossy();
+            let result = match tried {
+                0 => "too long to try here; --from and --to select a shorter time".to_owned(),
+                _ => {
+                    format!("{repeated} of {tried} seeds reproduce the reports of the real agents")
+                }
+            };
             super::print(&match self.format {
                 Format::Text => format!("scenario  {path}: {result}\n"),
                 Format::Json => format!(
@@ -299,7 +295,8 @@ fn since(run: &Replayed, difference: &Difference) -> Duration {
 }
 
 fn difference_text(run: &Replayed, difference: &Difference, names: &[&str]) -> String {
-    let (input, path) = (difference.input, difference.path.display());
+    let input = difference.input;
+    let path = difference.path.display();
     let at = Seconds(since(run, difference));
     let mut text = format!("differs   at {at}, input {input} of {path}\n");
     text += &format!("  input: {}\n", short(&difference.stimulus));
@@ -357,7 +354,8 @@ fn state(node: &Node) -> String {
     );
     // Peers choose names and tags, which must not command the terminal.
     let safe = |bytes: &[u8]| printable(&String::from_utf8_lossy(bytes));
-    let (mut rows, mut widths) = (Vec::new(), [0; 5]);
+    let mut rows = Vec::new();
+    let mut widths = [0; 5];
     for member in node.members() {
         let tags = member.info.tags().into_iter();
         let tags = tags.map(|(key, value)| format!("{}={}", safe(&key), safe(&value)));

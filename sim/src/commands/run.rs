@@ -94,9 +94,10 @@ impl RunArgs {
         super::check_repeats("--set", &self.set)?;
         super::check_repeats("--against", &self.against)?;
         // A single seed has no partial results, so Ctrl-C ends the process as usual.
-        let stop = match self.seeds.is_some() || !self.against.is_empty() {
-            true => super::interrupted(),
-            false => Arc::default(),
+        let stop = if self.seeds.is_some() || !self.against.is_empty() {
+            super::interrupted()
+        } else {
+            Arc::default()
         };
         let code = match &suite::files(&self.files)?[..] {
             [file] => self.run_file(file, &stop)?,
@@ -182,7 +183,8 @@ impl RunArgs {
                 .map(|line| format!("{line}\n"))
                 .collect(),
         });
-        let (played, failed) = (results[0].played, &results[0].failed);
+        let played = results[0].played;
+        let failed = &results[0].failed;
         if played < count {
             eprintln!("interrupted: these are the results of {played} of {count} seeds");
         }

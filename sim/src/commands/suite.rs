@@ -9,9 +9,10 @@ use villein_sim::printable;
 pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for path in paths {
-        let found = match path.is_dir() {
-            true => scenarios_in(path)?,
-            false => vec![path.clone()],
+        let found = if path.is_dir() {
+            scenarios_in(path)?
+        } else {
+            vec![path.clone()]
         };
         if found.is_empty() {
             return Err(format!(

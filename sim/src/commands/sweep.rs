@@ -159,7 +159,9 @@ fn stop_on_sigterm(stop: &Arc<AtomicBool>) -> Arc<AtomicBool> {
 
 /// Returns the first lines of the report.
 pub(super) fn totals_text(tally: &Tally, took: Option<Duration>) -> String {
-    let (played, failed, inputs) = (tally.played, tally.failed.len(), tally.inputs);
+    let played = tally.played;
+    let failed = tally.failed.len();
+    let inputs = tally.inputs;
     let kind = |(kind, count)| format!("{kind} {count}");
     let kinds: Vec<String> = tally.kinds.iter().map(kind).collect();
     let simulated = tally.simulated.as_secs();

@@ -81,9 +81,12 @@ impl Tune {
         };
         for plan in &plans {
             let warnings = plan.scenario().map_err(problem)?.idle_settings();
-            warnings.iter().for_each(|warning| eprintln!("{warning}"));
+            for warning in warnings {
+                eprintln!("{warning}");
+            }
         }
-        let (stop, each) = (super::interrupted(), measurements(&plans[0]));
+        let stop = super::interrupted();
+        let each = measurements(&plans[0]);
         let progress = Progress::new(each * plans.len() as u64, "measurements");
         let mut found = Vec::new();
         for (before, plan) in (0..).zip(&plans) {
@@ -117,10 +120,10 @@ impl Tune {
         let file = std::fs::read(path).map_err(|error| format!("cannot be read: {error}"));
         file.and_then(|file| {
             read(&path.display().to_string(), &file).map_err(|error| {
-                match super::is_scenario(path) && !file.trim_ascii().starts_with(b"{") {
-                    true => "expected an agent's JSON configuration; for a scenario, use `sim run`"
-                        .into(),
-                    false => error,
+                if super::is_scenario(path) && !file.trim_ascii().starts_with(b"{") {
+                    "expected an agent's JSON configuration; for a scenario, use `sim run`".into()
+                } else {
+                    error
                 }
             })
         })

@@ -8,12 +8,19 @@ use super::io::{Io, Timer};
 
 #[derive(Default)]
 pub(super) struct Coalescer {
-    /// The end of the period, and the end of the window if no more events come.
-    window: Option<(Time, Time)>,
+    window: Option<Window>,
     members: BTreeMap<Name, (MemberEventKind, MemberInfo)>,
     /// The last kind of event that was emitted about each member.
     emitted: BTreeMap<Name, MemberEventKind>,
     events: Vec<UserEvent>,
+}
+
+/// The time in which events are collected.
+struct Window {
+    /// The latest end, however many events come.
+    period_end: Time,
+    /// The end if no more events come.
+    end: Time,
 }
 
 impl Coalescer {
@@ -30,9 +37,12 @@ impl Coalescer {
             Event::User(event) if event.coalesce => self.events.push(event),
             other => return Some(other),
         }
-        let period = self.window.map_or(io.now + times.period, |(end, _)| end);
-        let end = period.min(io.now + times.quiet);
-        self.window = Some((period, end));
+        let period_end = match &self.window {
+            Some(window) => window.period_end,
+            None => io.now + times.period,
+        };
+        let end = period_end.min(io.now + times.quiet);
+        self.window = Some(Window { period_end, end });
         io.at(end, Timer::Coalesce);
         None
     }
@@ -40,7 +50,7 @@ impl Coalescer {
     /// Returns the events of a window that has ended: the last about each member, and the newest
     /// of each name.
     pub(super) fn flush(&mut self, now: Time) -> Vec<Event> {
-        if self.window.take_if(|(_, end)| *end <= now).is_none() {
+        if self.window.take_if(|window| window.end <= now).is_none() {
             return Vec::new();
         }
         let mut kinds: BTreeMap<MemberEventKind, Vec<MemberInfo>> = BTreeMap::new();

@@ -18,7 +18,8 @@ impl Model {
         id: RequestId,
         command: Command,
     ) -> Result<Option<Reply>, CommandError> {
-        let (io, roster) = (&mut self.io, &mut self.roster);
+        let io = &mut self.io;
+        let roster = &mut self.roster;
         match command {
             Command::Join { .. } if roster.is_leaving => return Err(CommandError::NotAlive),
             Command::Join { targets, replay } => {
@@ -29,7 +30,9 @@ impl Model {
             Command::Leave if roster.is_leaving => return Err(CommandError::LeaveInProgress),
             Command::Leave => {
                 roster.is_leaving = true;
-                self.snapshot.iter_mut().for_each(|file| file.on_leave(io));
+                if let Some(file) = &mut self.snapshot {
+                    file.on_leave(io);
+                }
                 roster.announce_leave(io, &io.config.name.clone(), false, Wait::Intent(id));
             }
             Command::ForceLeave { node, prune } => {

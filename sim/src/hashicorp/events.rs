@@ -61,7 +61,8 @@ impl Recent<Fired> {
 
     /// Returns `true` if the event is new, and so must be passed on.
     pub(super) fn deliver(&mut self, io: &mut Io, event: &UserEvent) -> bool {
-        let (name, payload) = (event.name.clone(), event.payload.clone());
+        let name = event.name.clone();
+        let payload = event.payload.clone();
         let is_new = self.add(event.ltime, Fired { name, payload });
         if is_new {
             io.emit(Event::User(event.clone()));

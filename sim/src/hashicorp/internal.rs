@@ -59,7 +59,8 @@ pub(super) fn answer(
             answer = writer(VOTE);
             match roster.members.get(&Name::new(payload)) {
                 Some(member) => {
-                    let (addr, status) = (member.info.addr, member.info.status);
+                    let addr = member.info.addr;
+                    let status = member.info.status;
                     answer.map(4).text("Addr").blob(addr.ip_bytes());
                     answer.text("Name").text(payload);
                     answer.text("Port").uint(addr.port().into());
@@ -74,7 +75,9 @@ pub(super) fn answer(
             let keys = Vec::from_iter(listed.map(Key::to_base64));
             answer = writer(KEY_RESPONSE);
             answer.map(4).text("Keys").array(keys.len());
-            keys.iter().for_each(|key| _ = answer.text(key));
+            for key in keys.iter() {
+                answer.text(key);
+            }
             answer
                 .text("PrimaryKey")
                 .text(keys.first().map_or("", String::as_str));
@@ -119,7 +122,8 @@ fn change_keys(io: &mut Io, name: &[u8], payload: &[u8]) -> Result<(), String> {
 /// Adds a member's response to the result of an operation on keys.
 pub(super) fn count_keys(outcome: &mut KeyOutcome, from: Name, payload: &[u8]) {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let (mut succeeded, mut message) = (false, String::new());
+    let mut succeeded = false;
+    let mut message = String::new();
     read(payload, KEY_RESPONSE, |field, reader| {
         match field {
             b"Keys" => {
@@ -143,7 +147,8 @@ pub(super) fn count_keys(outcome: &mut KeyOutcome, from: Name, payload: &[u8]) {
 
 /// Returns the address at which a voter lists the name, if it does.
 pub(super) fn voted_for(payload: &[u8]) -> Option<SocketAddr> {
-    let (mut ip, mut port) = (Vec::new(), 0);
+    let mut ip = Vec::new();
+    let mut port = 0;
     read(payload, VOTE, |field, reader| {
         match field {
             b"Addr" => ip = reader.blob()?.unwrap_or_default(),
@@ -175,7 +180,8 @@ fn read<'a>(
     kind: u8,
     mut each: impl FnMut(&[u8], &mut Reader<'a>) -> Result<(), ReadError>,
 ) {
-    let (length, depth) = (payload.len(), 4);
+    let length = payload.len();
+    let depth = 4;
     let fields = payload.strip_prefix(&[kind]).unwrap_or_default();
     let mut reader = Reader::new(fields, Limits { length, depth });
     let count = reader.map().unwrap_or_default();

@@ -144,7 +144,8 @@ impl Io {
     }
 
     pub(super) fn persist(&mut self, record: Persist) -> PersistId {
-        let (id, record) = (PersistId(self.number()), Box::new(record));
+        let id = PersistId(self.number());
+        let record = Box::new(record);
         self.out.push(Output::Persist { id, record });
         id
     }
@@ -216,7 +217,8 @@ impl Io {
             crc,
             compress: self.config.compress,
         };
-        let (nonce, parts) = (self.nonce(), parts.iter().map(Vec::as_slice));
+        let nonce = self.nonce();
+        let parts = parts.iter().map(Vec::as_slice);
         let bytes = memberlist::seal_parts(parts, self.envelope(), nonce, form);
         self.out.push(Output::Datagram {
             activity,

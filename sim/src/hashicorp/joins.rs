@@ -179,7 +179,8 @@ impl Joins {
             match target.host_and_port(io.config.advertise.port()) {
                 Ok((name, port)) => {
                     let Ok(ip) = name.parse() else {
-                        let (id, host) = (ResolveId(number), Box::new(Host { name, port }));
+                        let id = ResolveId(number);
+                        let host = Box::new(Host { name, port });
                         break io.out.push(Output::Resolve { id, host });
                     };
                     join.resolved(Ok(vec![SocketAddr::new(ip, port)]));
@@ -191,7 +192,9 @@ impl Joins {
     }
 
     fn end(&mut self, io: &mut Io, roster: &mut Roster, join: Join) {
-        let (contacted, errors) = (join.contacted, join.errors);
+        let Join {
+            contacted, errors, ..
+        } = join;
         if contacted > 0 && matches!(join.motive, Motive::Operator(_) | Motive::Retry) {
             io.log(Log::Joined(contacted));
             roster.announce_join(io);

@@ -25,8 +25,6 @@ mod streams;
 mod table;
 mod views;
 
-pub(crate) use self::views::Failure;
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -49,6 +47,7 @@ use self::roster::Roster;
 use self::snapshot::Snapshot;
 use self::streams::{Role, Streams, Turn};
 use self::table::{Notice, Table};
+pub(crate) use self::views::Failure;
 use crate::draw::Draw;
 
 /// One process of HashiCorp's agent.
@@ -78,11 +77,14 @@ impl Model {
             ..Alive::new(config.name.clone(), config.advertise)
         };
         let file = saved.snapshot.as_deref().unwrap_or_default();
-        let book = config
+        let restored = config
             .serf
             .snapshot
             .map(|snapshot| villein_core::snapshot::parse(file, snapshot.rejoin_after_leave).book);
-        let last = book.as_ref().map(|book| book.numbers()).unwrap_or_default();
+        let last = restored
+            .as_ref()
+            .map(|state| state.numbers())
+            .unwrap_or_default();
         let mut io = Io::new(config, draw, at);
         let mut model = Self {
             table: Table::new(&mut io, own, is_old),
@@ -92,14 +94,14 @@ impl Model {
             joins: Joins::default(),
             events: Recent::after(last.event_clock),
             queries: Queries::after(last.query_clock),
-            snapshot: book.is_some().then(|| Snapshot::new(is_old)),
+            snapshot: restored.is_some().then(|| Snapshot::new(is_old)),
             coalescer: Coalescer::default(),
             gossips: false,
             stopping: None,
             io,
         };
         model.arm(is_old);
-        let known = book.iter().flat_map(|book| book.alive());
+        let known = restored.iter().flat_map(|state| state.alive());
         let others = known.filter(|(name, _)| **name != model.io.config.name);
         let target = |(_, addr)| JoinTarget::from(format!("{addr}").as_str());
         let mut targets = Vec::from_iter(others.map(target));
@@ -114,7 +116,8 @@ impl Model {
     /// Arms the periodic timers.
     fn arm(&mut self, is_old: bool) {
         let io = &mut self.io;
-        let (swim, serf) = (io.config.swim.clone(), io.config.serf.clone());
+        let swim = io.config.swim.clone();
+        let serf = io.config.serf.clone();
         let stagger = io.within(swim.push_pull_interval);
         for (interval, delay, timer) in [
             (swim.push_pull_interval, stagger, Timer::PushPull),
@@ -205,7 +208,9 @@ impl Model {
     }
 
     fn on_timer(&mut self, timer: Timer, out: &mut Vec<Output>) {
-        let (io, table, roster) = (&mut self.io, &mut self.table, &mut self.roster);
+        let io = &mut self.io;
+        let table = &mut self.table;
+        let roster = &mut self.roster;
         match timer {
             Timer::ProbeTick => self.prober.on_tick(io, table),
             Timer::ProbeTimeout(seq) => self.prober.on_timeout(io, table, &mut self.streams, seq),
@@ -215,8 +220,9 @@ impl Model {
             Timer::Gossip => self.gossip(),
             Timer::PushPull => self.push_pull(),
             Timer::Stream(id) => {
-                let turn = self.streams.on_timeout(io, id);
-                turn.into_iter().for_each(|turn| self.on_turn(id, turn));
+                if let Some(turn) = self.streams.on_timeout(io, id) {
+                    self.on_turn(id, turn);
+                }
             }
             Timer::Reap => roster.reap(io),
             Timer::Reconnect => self
@@ -250,8 +256,9 @@ impl Model {
                 self.prober.on_send_failed();
             }
             Stimulus::Stream { id, event } => {
-                let turn = self.streams.on_event(io, id, event);
-                turn.into_iter().for_each(|turn| self.on_turn(id, turn));
+                if let Some(turn) = self.streams.on_event(io, id, event) {
+                    self.on_turn(id, turn);
+                }
             }
             Stimulus::Resolved { id, result } => {
                 let parts = Parts::new(io, &mut self.streams, &mut self.roster);
@@ -290,7 +297,8 @@ impl Model {
             Message::Suspect(_) | Message::Dead(_) | Message::Serf(_) => 2,
         });
         for message in messages {
-            let (io, table) = (&mut self.io, &mut self.table);
+            let io = &mut self.io;
+            let table = &mut self.table;
             match message {
                 Message::Ping(ping) => probe::on_ping(io, from, &ping),
                 Message::IndirectPing(ask) => self.prober.on_indirect_ping(io, from, ask),
@@ -306,7 +314,8 @@ impl Model {
     }
 
     fn on_serf_message(&mut self, message: SerfMessage) {
-        let (io, roster) = (&mut self.io, &mut self.roster);
+        let io = &mut self.io;
+        let roster = &mut self.roster;
         let is_new = match message {
             SerfMessage::Join(ref intent) => roster.on_join_intent(io, intent),
             SerfMessage::Leave(ref intent) => roster.on_leave_intent(io, intent),
@@ -329,13 +338,12 @@ impl Model {
     fn gossip(&mut self) {
         self.gossips = false;
         let io = &mut self.io;
-        let (now, count, time) = (
-            io.now,
-            io.config.swim.gossip_nodes,
-            io.config.swim.gossip_to_dead,
-        );
+        let now = io.now;
+        let count = io.config.swim.gossip_nodes;
+        let gossip_to_dead = io.config.swim.gossip_to_dead;
         let targets = self.table.draw(io, count, |entry| {
-            entry.is_live() || entry.state == SwimState::Dead && now.since(entry.since) <= time
+            entry.is_live()
+                || entry.state == SwimState::Dead && now.since(entry.since) <= gossip_to_dead
         });
         for target in targets {
             if !io.send(Activity::Gossip, target.addr.socket_addr(), None) {
@@ -351,13 +359,15 @@ impl Model {
         let Some(peer) = peers.first() else {
             return self.await_push_pull();
         };
-        let (to, timeout) = (peer.addr.socket_addr(), io.config.swim.stream_timeout);
+        let to = peer.addr.socket_addr();
+        let timeout = io.config.swim.stream_timeout;
         io.log(Log::PushPullStart(peer.node.clone(), to));
         self.streams.open(io, to, Role::PushPull, io.now + timeout);
     }
 
     fn await_push_pull(&mut self) {
-        let (io, members) = (&mut self.io, self.table.entries.len() as u64);
+        let io = &mut self.io;
+        let members = self.table.entries.len() as u64;
         let interval = push_pull_interval(io.config.swim.push_pull_interval, members);
         io.after(interval, Timer::PushPull);
     }

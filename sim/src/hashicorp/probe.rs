@@ -46,7 +46,8 @@ impl Prober {
         let Some(entry) = table.next_target(io) else {
             return;
         };
-        let (seq, target) = (SeqNo(io.number() as u32), entry.alive.clone());
+        let seq = SeqNo(io.number() as u32);
+        let target = entry.alive.clone();
         let ping = Message::Ping(ping(io, seq, &target.node));
         let to = target.addr.socket_addr();
         if entry.state == SwimState::Suspect {
@@ -90,7 +91,8 @@ impl Prober {
         let Some(running) = self.running(seq) else {
             return;
         };
-        let (target, count) = (&running.target, io.config.swim.indirect_checks);
+        let target = &running.target;
+        let count = io.config.swim.indirect_checks;
         io.log(Log::PingFailed(target.node.clone()));
         let helpers = table.draw(io, count, |entry| {
             entry.state == SwimState::Alive && entry.alive.node != target.node
@@ -132,8 +134,10 @@ impl Prober {
 
     pub(super) fn on_ack(&mut self, io: &mut Io, table: &mut Table, seq: SeqNo) {
         if let Some((request, to)) = self.helping.remove(&seq) {
-            let (seq, coordinate) = (request.seq, None);
-            let ack = Message::Ack(Ack { seq, coordinate });
+            let ack = Message::Ack(Ack {
+                seq: request.seq,
+                coordinate: None,
+            });
             io.send(Activity::Receiver, to, Some(&ack));
         } else if self.running.take_if(|running| running.seq == seq).is_some() {
             table.add_health(io, -1);

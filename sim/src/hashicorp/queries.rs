@@ -74,8 +74,12 @@ impl Queries {
         if memberlist::query(&query).len() > limit {
             return Err(CommandError::QueryTooLong { limit });
         }
-        let (id, heard) = (query.id, BTreeSet::new());
-        self.open.insert(query.ltime, Open { id, inquiry, heard });
+        let open = Open {
+            id: query.id,
+            inquiry,
+            heard: BTreeSet::new(),
+        };
+        self.open.insert(query.ltime, open);
         io.after(query.timeout, Timer::Query(query.ltime));
         self.on_query(io, table, roster, &query);
         io.spread(SerfMessage::Query(Box::new(query)), None);
@@ -116,7 +120,8 @@ impl Queries {
             }
             return;
         }
-        let (ltime, id) = (query.ltime, query.id);
+        let ltime = query.ltime;
+        let id = query.id;
         let key = QueryKey { ltime, id };
         self.asked.retain(|_, (_, deadline)| *deadline >= io.now);
         self.asked
@@ -150,7 +155,8 @@ impl Queries {
     }
 
     pub(super) fn on_response(&mut self, io: &mut Io, response: QueryResponse) {
-        let (from, payload) = (response.from, response.payload);
+        let from = response.from;
+        let payload = response.payload;
         let open = self.open.get_mut(&response.ltime);
         let Some(open) = open.filter(|open| open.id == response.id) else {
             return;

@@ -91,7 +91,9 @@ impl Roster {
 
     /// Keeps an intent about a member that is not listed. Returns `true` if it is new.
     fn keep(&mut self, io: &Io, intent: &Intent, status: Status) -> bool {
-        let (known, ltime, at) = (self.early.get(&intent.node), intent.ltime, io.now);
+        let known = self.early.get(&intent.node);
+        let ltime = intent.ltime;
+        let at = io.now;
         let is_new = known.is_none_or(|known| ltime > known.ltime);
         if is_new {
             self.early
@@ -176,7 +178,8 @@ impl Roster {
 
     /// Forgets members that have been gone for long, and old intents.
     pub(super) fn reap(&mut self, io: &mut Io) {
-        let (now, serf) = (io.now, &io.config.serf);
+        let now = io.now;
+        let serf = &io.config.serf;
         self.early
             .retain(|_, early| now.since(early.at) <= serf.recent_intent_timeout);
         let is_old = |member: &&Listed| match member.info.status {

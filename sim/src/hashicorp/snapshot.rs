@@ -38,8 +38,11 @@ impl Snapshot {
 
     pub(super) fn flush(&mut self, io: &mut Io) -> PersistId {
         self.written = io.now;
-        let (lines, replace) = (std::mem::take(&mut self.buffer).into(), false);
-        io.persist(Persist::Snapshot { lines, replace })
+        let lines = std::mem::take(&mut self.buffer).into();
+        io.persist(Persist::Snapshot {
+            lines,
+            replace: false,
+        })
     }
 
     pub(super) fn on_event(&mut self, io: &mut Io, event: &Event) {

@@ -84,7 +84,8 @@ impl Streams {
     }
 
     pub(super) fn write(&self, io: &mut Io, id: StreamId, message: &StreamMessage) {
-        let (nonce, compress) = (io.nonce(), io.config.compress);
+        let nonce = io.nonce();
+        let compress = io.config.compress;
         let bytes = seal_stream(message, io.envelope(), nonce, id.is_ours(), compress);
         self.act(io, id, StreamAction::Write(bytes));
     }
@@ -112,7 +113,8 @@ impl Streams {
             self.add(io, id, from, Role::Inbound, later);
         }
         let stream = self.0.get_mut(&id)?;
-        let (to, is_open) = (stream.peer, stream.is_open);
+        let to = stream.peer;
+        let is_open = stream.is_open;
         let result = match event {
             StreamEvent::Accepted { .. } => return None,
             StreamEvent::Connected => {
@@ -157,7 +159,8 @@ impl Stream {
             return Err(WireError::NotSpoken(Encoding::Native));
         }
         self.received.push(bytes);
-        let (received, progress) = (&mut self.received, &mut self.progress);
+        let received = &mut self.received;
+        let progress = &mut self.progress;
         open_stream(received, io.envelope(), dialler, progress)
     }
 }

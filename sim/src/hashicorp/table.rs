@@ -192,13 +192,15 @@ impl Table {
             self.insert(io, &alive);
         }
         let entry = &self.entries[&alive.node];
-        let (known, reclaim) = (&entry.alive, io.config.swim.dead_reclaim);
+        let known = &entry.alive;
+        let reclaim = io.config.swim.dead_reclaim;
         if known.addr != alive.addr {
             let is_reclaimed = !reclaim.is_zero() && io.now.since(entry.since) > reclaim;
             if entry.state == SwimState::Left || entry.state == SwimState::Dead && is_reclaimed {
                 return self.accept(io, alive, None);
             }
-            let (name, state) = (alive.node, entry.state as u8);
+            let name = alive.node;
+            let state = entry.state as u8;
             io.log(Log::Conflict(name.clone(), known.addr, alive.addr, state));
             self.notices
                 .push(Notice::Conflict(name, known.addr, alive.addr));

@@ -23,7 +23,8 @@ impl Model {
     }
 
     pub(crate) fn member(&self, name: &Name) -> Option<MemberView> {
-        let (listed, entry) = (self.roster.members.get(name)?, self.table.entries.get(name));
+        let listed = self.roster.members.get(name)?;
+        let entry = self.table.entries.get(name);
         Some(MemberView {
             info: listed.info.clone(),
             incarnation: entry.map_or_else(Default::default, |entry| entry.alive.incarnation),

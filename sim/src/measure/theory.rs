@@ -76,13 +76,12 @@ fn slow_the_first_verdict_comes_after_an_exponential_time() {
     let scenario = scenario(nodes, config, "");
     let mut waits: Vec<f64> = Vec::new();
     for seed in 0..334 {
-        let (mut world, mut draw) = (
-            world(&scenario, seed),
-            Draw::new(seed, Purpose::RandomScenario),
-        );
+        let mut world = world(&scenario, seed);
+        let mut draw = Draw::new(seed, Purpose::RandomScenario);
         for victim in 1..=6 {
             world.run_for(draw.duration_below(SECOND));
-            let (victim, begun) = (HostId(victim), world.now());
+            let victim = HostId(victim);
+            let begun = world.now();
             // The suspicion timeout depends on the number of members, including the victim.
             let members = u64::from(nodes - victim.0 + 1);
             let rest = SECOND + suspicion_min(2, members, SECOND);
@@ -99,7 +98,8 @@ fn slow_the_first_verdict_comes_after_an_exponential_time() {
     }
     waits.sort_unstable_by(f64::total_cmp);
     let mean = waits.iter().sum::<f64>() / waits.len() as f64;
-    let (median, late) = (waits[waits.len() / 2], waits[waits.len() * 99 / 100]);
+    let median = waits[waits.len() / 2];
+    let late = waits[waits.len() * 99 / 100];
     assert!(
         waits.len() == 2_004 && waits[0] > -0.05,
         "{} waits from {} on",
@@ -162,10 +162,8 @@ fn probes_fail_as_often_as_packets_are_lost() {
         world.run_for(seconds * SECOND);
         let q = 1.0 - f64::from(percent) / 100.0;
         let probes = (10 * seconds) as f64;
-        let (chance, found) = (
-            (1.0 - q * q) * (1.0 - q.powi(4)).powi(3),
-            meter(&world).suspicions as f64,
-        );
+        let chance = (1.0 - q * q) * (1.0 - q.powi(4)).powi(3);
+        let found = meter(&world).suspicions as f64;
         let deviation = (probes * chance * (1.0 - chance)).sqrt();
         let wanted = probes * chance;
         assert!(
@@ -191,10 +189,8 @@ fn failed_members_are_tried_as_often_as_there_are_some_or_living_ones() {
         let before = world.network.faults().streams;
         let intervals = 400;
         world.run_for(Duration::from_secs(intervals * 5));
-        let (alive, tried) = (
-            12 - failed,
-            (world.network.faults().streams - before) as f64,
-        );
+        let alive = 12 - failed;
+        let tried = (world.network.faults().streams - before) as f64;
         let chance = (failed as f64 / alive as f64).min(1.0);
         let wanted = (intervals * alive) as f64 * chance;
         // With a probability of 1, only the start of the interval is random.
@@ -354,7 +350,8 @@ fn a_failed_member_is_forgotten_after_its_time_and_at_the_next_look() {
             .map(|report| (report.by, report.at))
             .collect()
     };
-    let (failed, reaped) = (times(MemberEventKind::Failed), times(MemberEventKind::Reap));
+    let failed = times(MemberEventKind::Failed);
+    let reaped = times(MemberEventKind::Reap);
     assert_eq!(reaped.len(), 5);
     for (host, at) in reaped {
         let after = at.since(failed[&host]);

@@ -33,7 +33,8 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
         }
         Expectation::Count { what, min, max } => {
             let is_one = *max == 1 || (*min, *max) == (1, u64::MAX);
-            let (range, what) = (range(*min, *max), counted(scenario, what, is_one));
+            let range = range(*min, *max);
+            let what = counted(scenario, what, is_one);
             format!("{range} {what} between {from} and {by}")
         }
         Expectation::Tags(members) => {
@@ -71,9 +72,10 @@ fn counted(scenario: &Scenario, what: &Counted, is_one: bool) -> String {
         } => {
             let quoted = |text| format!(" \"{text}\"");
             let texts: String = name.iter().chain(payload).map(quoted).collect();
-            match query {
-                true => format!("quer{ies}{texts}"),
-                false => format!("user event{s}{texts}"),
+            if *query {
+                format!("quer{ies}{texts}")
+            } else {
+                format!("user event{s}{texts}")
             }
         }
         Counted::Answers(name) => format!("response{s} to \"{name}\""),

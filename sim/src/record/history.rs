@@ -172,7 +172,7 @@ impl History {
             }
         }
         for (place, belief) in (0..).zip(beliefs) {
-            self.believe(now, host, place, belief);
+            self.set_view(now, host, place, belief);
         }
         self.watched[host.index()].next = now + SCAN_INTERVAL;
         self.health(now, host, health);
@@ -199,12 +199,12 @@ impl History {
         member: Option<&MemberView>,
     ) {
         if let Some(&HostId(place)) = self.places.get(name) {
-            self.believe(now, host, place, MemberState::of(member));
+            self.set_view(now, host, place, MemberState::of(member));
         }
     }
 
     /// Records a node's view of one member.
-    pub(crate) fn believe(&mut self, now: Time, host: HostId, of: u32, state: MemberState) {
+    pub(crate) fn set_view(&mut self, now: Time, host: HostId, of: u32, state: MemberState) {
         let last = &mut self.watched[host.index()].beliefs[of as usize];
         if std::mem::replace(last, state) != state {
             let change = Change::Belief {
@@ -244,8 +244,18 @@ impl History {
         }
     }
 
-    /// Counts sent packets, their bytes, and bytes written to streams.
-    pub(crate) fn sent(&mut self, now: Time, packets: usize, bytes: usize, stream_bytes: usize) {
+    /// Counts a packet of this many bytes.
+    pub(crate) fn packet_sent(&mut self, now: Time, bytes: usize) {
+        self.sent(now, 1, bytes, 0);
+    }
+
+    /// Counts bytes that were written to a stream.
+    pub(crate) fn stream_written(&mut self, now: Time, bytes: usize) {
+        self.sent(now, 0, 0, bytes);
+    }
+
+    /// Adds to all three series of the traffic, so that they have the same length.
+    fn sent(&mut self, now: Time, packets: usize, bytes: usize, stream_bytes: usize) {
         // A cluster that does not form in time runs on beyond the end of the scenario.
         let Ok(place @ ..10_000) = usize::try_from(now.whole_millis() / self.traffic.interval)
         else {
@@ -348,15 +358,16 @@ mod tests {
 
     #[test]
     fn only_changes_are_kept_and_a_process_that_ends_forgets() {
-        let (mut history, name) = (history(), Name::from("a"));
+        let mut history = history();
+        let name = Name::from("a");
         history.process(Time::ZERO, HostId(0), &name, Process::Up);
         history.process(Time::from_nanos(1), HostId(0), &name, Process::Up);
         for belief in [Belief::Alive, Belief::Alive, Belief::Failed] {
-            history.believe(Time::from_millis(2), HostId(0), 1, state(belief, 7));
+            history.set_view(Time::from_millis(2), HostId(0), 1, state(belief, 7));
         }
         history.process(Time::from_millis(3), HostId(0), &name, Process::Down);
         history.process(Time::from_millis(4), HostId(0), &name, Process::Up);
-        history.believe(Time::from_millis(4), HostId(0), 1, state(Belief::Failed, 7));
+        history.set_view(Time::from_millis(4), HostId(0), 1, state(Belief::Failed, 7));
         let belief = |belief| Change::Belief {
             of: 1,
             belief,
@@ -384,7 +395,7 @@ mod tests {
     fn a_change_beyond_the_bound_is_counted() {
         let mut history = history();
         for number in 0..=CHANGES_MAX as u32 {
-            history.believe(
+            history.set_view(
                 Time::from_nanos(5),
                 HostId(0),
                 1,

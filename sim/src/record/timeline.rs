@@ -369,19 +369,8 @@ pub(crate) enum What<'a> {
 
 /// Groups the entries of one moment by event, then by the nodes that report it.
 fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
-    // The nodes that report each event. User events and queries have no kind.
-    let mut reports: BTreeMap<(Option<MemberEventKind>, &str), Vec<HostId>> = BTreeMap::new();
-    let mut order = Vec::new();
-    let mut report = |kind, text, host| {
-        let hosts = reports.entry((kind, text)).or_default();
-        if hosts.is_empty() {
-            order.push((kind, text));
-        }
-        hosts.push(host);
-    };
-    let (at, until) = (moment[0].0, moment[moment.len() - 1].0);
-    let mut all = Vec::new();
-    let mut clues: BTreeMap<(&str, HostId), &Clue> = BTreeMap::new();
+    let (at, _) = moment[0];
+    let (until, _) = moment[moment.len() - 1];
     let group = |hosts, what| EntryGroup {
         at,
         until,
@@ -389,7 +378,9 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
         what,
         clues: Vec::new(),
     };
+    let mut all = Vec::new();
     let mut single = |hosts, what| all.push(group(hosts, what));
+    let mut reports = Reports::default();
     for (_, entry) in moment {
         match entry {
             Entry::Step { text } => single(Vec::new(), What::Single("step", text.clone())),
@@ -399,7 +390,7 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
                 let text = format!("shuts down ({})", shutdown(*reason));
                 single(vec![*host], What::Single("shutdown", text));
             }
-            Entry::Received { host, text } => report(None, text.as_str(), *host),
+            Entry::Received { host, text } => reports.add(None, text, *host),
             Entry::Member {
                 host,
                 kind,
@@ -408,41 +399,89 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
                 clue,
             } => {
                 let name = place.as_ref().map_or(name, |place| &place.label);
-                report(Some(*kind), name.as_str(), *host);
-                clues.extend(clue.as_deref().map(|clue| ((name.as_str(), *host), clue)));
+                reports.add(Some(*kind), name, *host);
+                if let Some(clue) = clue {
+                    reports.clues.insert((name, *host), clue);
+                }
             }
         }
     }
-    // Keeps the order of the first reports, because a member that moves to another address fails
-    // before it joins.
-    order.sort_by_key(|(kind, _)| kind.is_some());
-    let mut merged: Vec<(Option<MemberEventKind>, Vec<HostId>, Vec<&str>)> = Vec::new();
-    for key @ (kind, text) in order {
-        let mut who = reports.remove(&key).unwrap_or_default();
-        who.sort();
-        match merged
-            .iter_mut()
-            .find(|(other, hosts, _)| (*other, &hosts[..]) == (kind, &who[..]))
-        {
-            Some((_, _, texts)) => texts.push(text),
-            None => merged.push((kind, who, vec![text])),
-        }
-    }
-    for (kind, hosts, texts) in merged {
-        let mut own: Vec<&Clue> = Vec::new();
-        let failed = texts
-            .iter()
-            .filter(|_| kind == Some(MemberEventKind::Failed));
-        let reports = failed.flat_map(|&name| hosts.iter().map(move |&host| (name, host)));
-        for clue in reports.filter_map(|report| clues.get(&report)) {
-            if own.iter().all(|known| known.fault != clue.fault) {
-                own.push(clue);
-            }
-        }
+    for shared in reports.take_shared() {
         all.push(EntryGroup {
-            clues: own,
-            ..group(hosts, What::Shared(kind, texts))
+            clues: reports.clues_of(&shared),
+            ..group(shared.hosts, What::Shared(shared.kind, shared.texts))
         });
     }
     all
+}
+
+/// The events of one moment that several nodes may report. An event is a kind with the name of a
+/// member, or the text of a user event or query without a kind.
+#[derive(Default)]
+struct Reports<'a> {
+    /// The nodes that report each event.
+    hosts: BTreeMap<(Option<MemberEventKind>, &'a str), Vec<HostId>>,
+    /// The events in the order of their first reports.
+    order: Vec<(Option<MemberEventKind>, &'a str)>,
+    /// By the member and the reporting node.
+    clues: BTreeMap<(&'a str, HostId), &'a Clue>,
+}
+
+/// Events of one kind that the same nodes report.
+struct SharedEvents<'a> {
+    kind: Option<MemberEventKind>,
+    hosts: Vec<HostId>,
+    texts: Vec<&'a str>,
+}
+
+impl<'a> Reports<'a> {
+    fn add(&mut self, kind: Option<MemberEventKind>, text: &'a str, host: HostId) {
+        let hosts = self.hosts.entry((kind, text)).or_default();
+        if hosts.is_empty() {
+            self.order.push((kind, text));
+        }
+        hosts.push(host);
+    }
+
+    /// Takes the events, grouped by their kind and the nodes that report them.
+    fn take_shared(&mut self) -> Vec<SharedEvents<'a>> {
+        // Keeps the order of the first reports, because a member that moves to another address
+        // fails before it joins.
+        self.order.sort_by_key(|(kind, _)| kind.is_some());
+        let mut all: Vec<SharedEvents<'a>> = Vec::new();
+        for (kind, text) in self.order.drain(..) {
+            let mut hosts = self.hosts.remove(&(kind, text)).unwrap_or_default();
+            hosts.sort();
+            match all
+                .iter_mut()
+                .find(|it| it.kind == kind && it.hosts == hosts)
+            {
+                Some(shared) => shared.texts.push(text),
+                None => all.push(SharedEvents {
+                    kind,
+                    hosts,
+                    texts: vec![text],
+                }),
+            }
+        }
+        all
+    }
+
+    /// Returns one clue for each fault behind these events, if they are failures.
+    fn clues_of(&self, shared: &SharedEvents<'a>) -> Vec<&'a Clue> {
+        let mut clues: Vec<&Clue> = Vec::new();
+        if shared.kind != Some(MemberEventKind::Failed) {
+            return clues;
+        }
+        for &name in &shared.texts {
+            for &host in &shared.hosts {
+                if let Some(&clue) = self.clues.get(&(name, host))
+                    && clues.iter().all(|known| known.fault != clue.fault)
+                {
+                    clues.push(clue);
+                }
+            }
+        }
+        clues
+    }
 }

@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn the_second_and_the_output_at_which_two_plays_part_are_found() {
         let window = || Some(Time::from_millis(3_000)..Time::from_millis(4_000));
-        let (mut one, mut two) = (Trace::new((1, 2), window()), Trace::new((1, 2), window()));
+        let mut one = Trace::new((1, 2), window());
+        let mut two = Trace::new((1, 2), window());
         for (trace, byte) in [(&mut one, 7), (&mut two, 8)] {
             for second in 0..6_u64 {
                 let byte = if second == 3 { byte } else { 0 };

@@ -103,7 +103,8 @@ fn key_outcome(outcome: &KeyOutcome) -> String {
         join(counts, ", ")
     };
     if !outcome.keys.is_empty() {
-        let (keys, primaries) = (list(&outcome.keys), list(&outcome.primaries));
+        let keys = list(&outcome.keys);
+        let primaries = list(&outcome.primaries);
         let count = outcome.keys.len();
         text += &format!("; {count} keys on {keys} nodes, primary on {primaries}");
     }
@@ -263,7 +264,8 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
         Verb::Link(rule) => {
             let end = |list: &Option<Vec<_>>| list.as_deref().map_or_else(|| "all".into(), named);
             let arrow = if rule.both { "<->" } else { "->" };
-            let (from, to) = (end(&rule.from), end(&rule.to));
+            let from = end(&rule.from);
+            let to = end(&rule.to);
             format!("link {from} {arrow} {to}: {}", rule.text())
         }
         Verb::Dns(answers) => {

@@ -243,7 +243,8 @@ impl Replayed {
         let changed = if plan.set.is_empty() {
             None
         } else {
-            let (mut swim, mut serf) = (node.config().swim.clone(), node.config().serf.clone());
+            let mut swim = node.config().swim.clone();
+            let mut serf = node.config().serf.clone();
             crate::scenario::settings(&plan.set, &mut swim, &mut serf).map_err(ReplayError)?;
             let change = |config: &mut Config| (config.swim, config.serf) = (swim, serf);
             let changed = Node::restore_exact_with(&head.checkpoint, change);
@@ -506,7 +507,8 @@ mod tests {
             .windows(7)
             .position(|bytes| bytes == b"\x06needle")
             .expect("the label");
-        let (before, after) = (&head.checkpoint[..place], &head.checkpoint[place + 7..]);
+        let before = &head.checkpoint[..place];
+        let after = &head.checkpoint[place + 7..];
         let damaged = [before, &[0xac, 0x02], &[b'x'; 300], after].concat();
         run.changed = Some(Node::restore_exact(&damaged).expect("a checkpoint"));
 

@@ -146,11 +146,13 @@ impl Notes {
                     self.sent[place].answered = Some(at);
                     self.pings.remove(&seq);
                 }
-                let (from, hash) = (self.peer_at(*from), Some(hash(bytes)));
+                let from = self.peer_at(*from);
+                let hash = Some(hash(bytes));
                 self.read.push(Read { at, from, hash });
             }
             Stimulus::Unusable { from, error } if *error != WireError::Flood => {
-                let (from, hash) = (self.peer_at(*from), None);
+                let from = self.peer_at(*from);
+                let hash = None;
                 self.read.push(Read { at, from, hash });
             }
             Stimulus::Stream { id, event } => self.on_stream(*id, event),
@@ -218,9 +220,9 @@ impl Notes {
                 &mut self.rest.iter_mut().rev().map(|(at, _)| at),
             ];
             for times in times {
-                times
-                    .take_while(|time| **time > before)
-                    .for_each(|time| *time = at);
+                for time in times.take_while(|time| **time > before) {
+                    *time = at;
+                }
             }
         }
         self.punctual = Some(at);
@@ -231,8 +233,11 @@ impl Notes {
             Some(Probe::Ping(ping)) => {
                 self.pings.insert(ping.seq.0, self.sent.len());
                 // The name may be that of an earlier agent at the address.
-                let named = (!ping.node.as_bytes().is_empty()).then(|| self.peer(ping.node, addr));
-                (PacketKind::Ping, named)
+                if ping.node.as_bytes().is_empty() {
+                    (PacketKind::Ping, None)
+                } else {
+                    (PacketKind::Ping, Some(self.peer(ping.node, addr)))
+                }
             }
             Some(Probe::Ack(_)) => (PacketKind::Ack, None),
             None => (PacketKind::Other, None),
@@ -273,7 +278,7 @@ impl Notes {
         let Some(name) = log.member() else {
             return;
         };
-        self.believe(at, name, node.member(name).as_ref());
+        self.set_view(at, name, node.member(name).as_ref());
         let member = |kind, reason| Note::Member(kind, name.clone(), reason);
         let note = match log {
             Log::MemberJoin(..) => member(MemberEventKind::Join, None),
@@ -294,7 +299,7 @@ impl Notes {
     fn scan(&mut self, node: &Node, at: Time) {
         let members = node.members();
         for member in &members {
-            self.believe(at, &member.info.name, Some(member));
+            self.set_view(at, &member.info.name, Some(member));
         }
         if members.len() > SMALL {
             self.next_scan = at + SCAN_INTERVAL_PER_MEMBER * members.len() as u32;
@@ -305,7 +310,7 @@ impl Notes {
         }
     }
 
-    fn believe(&mut self, at: Time, name: &Name, member: Option<&MemberView>) {
+    fn set_view(&mut self, at: Time, name: &Name, member: Option<&MemberView>) {
         let state = MemberState::of(member);
         if self.beliefs.get(name).copied().unwrap_or_default() == state {
             return;

@@ -87,7 +87,8 @@ fn quoted(word: &str) -> String {
 }
 
 fn header(scenario: &Scenario, seed: u64) -> String {
-    let (heading, options) = (scenario.heading(), options(scenario));
+    let heading = scenario.heading();
+    let options = options(scenario);
     format!("scenario  {heading}\nseed      {seed}\noptions   {options}\n\n")
 }
 

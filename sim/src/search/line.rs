@@ -108,7 +108,8 @@ fn field<T>(line: &Value, key: &str, read: impl Fn(&Value) -> Option<T>) -> Resu
 /// Returns the lines of seeds in one line of a log, and `true` if it also has an unfinished JSON
 /// object. Other text may come before them: a prefix, a time, or the last bytes of a killed sweep.
 pub(super) fn find(mut text: &str) -> (Vec<Value>, bool) {
-    let (mut found, mut is_cut) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut is_cut = false;
     while let Some(start) = text.find("{\"") {
         text = &text[start..];
         let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();

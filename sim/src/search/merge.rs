@@ -20,8 +20,15 @@ pub struct Merger {
     range: Option<Range<u64>>,
     /// Number of lines for each number of shards.
     splits: BTreeMap<u64, u64>,
-    /// The build of the first result, with its file and line.
-    build: Option<(String, String)>,
+    first: Option<FirstResult>,
+}
+
+/// The first result that was read. All others must come from its build.
+#[derive(Clone, Debug)]
+struct FirstResult {
+    build: String,
+    /// Its file and line.
+    place: String,
 }
 
 /// The seeds of one shard that have no result.
@@ -47,7 +54,8 @@ impl Merger {
     /// # Errors
     /// The log cannot be read, or it has a result that is invalid or from another build.
     pub fn read(&mut self, name: &str, log: impl BufRead) -> Result<Vec<String>, String> {
-        let (mut warnings, mut is_empty) = (Vec::new(), true);
+        let mut warnings = Vec::new();
+        let mut is_empty = true;
         for (bytes, number) in log.split(b'\n').zip(1u64..) {
             let bytes = bytes.map_err(|error| format!("{name}: cannot be read: {error}"))?;
             let place = format!("{name}:{number}");
@@ -70,12 +78,14 @@ impl Merger {
     }
 
     fn add(&mut self, played: Played, origin: Origin, place: &str) -> Result<(), String> {
-        let first = || (origin.build.clone(), place.to_owned());
-        let (build, other_place) = self.build.get_or_insert_with(first);
-        if *build != origin.build {
+        let first = self.first.get_or_insert_with(|| FirstResult {
+            build: origin.build.clone(),
+            place: place.to_owned(),
+        });
+        if first.build != origin.build {
             return Err(format!(
-                "run by build {}, but {other_place} by build {build}. Remove the logs of one build, and run their seeds with the other",
-                origin.build
+                "run by build {}, but {} by build {}. Remove the logs of one build, and run their seeds with the other",
+                origin.build, first.place, first.build
             ));
         }
         self.require(origin.seeds);
@@ -105,7 +115,7 @@ impl Merger {
         Some(Origin {
             seeds: self.range.clone()?,
             shard: Shard::WHOLE,
-            build: self.build.as_ref()?.0.clone(),
+            build: self.first.as_ref()?.build.clone(),
         })
     }
 
@@ -117,7 +127,9 @@ impl Merger {
     /// Returns the sum of the results. Its `next` is the first missing seed.
     pub fn tally(&self) -> Tally {
         let mut tally = Tally::default();
-        self.played().for_each(|played| tally.add(played));
+        for played in self.played() {
+            tally.add(played);
+        }
         let mut required = self.range.clone().unwrap_or_default();
         tally.next = required.find(|seed| !self.seeds.contains_key(seed));
         tally
@@ -139,7 +151,8 @@ impl Merger {
         }
         // A range can have 2^64 seeds, so each search ends at the first missing one.
         let gap = |first: u64| {
-            let (part, all) = (first % parts, (end - first).div_ceil(parts));
+            let part = first % parts;
+            let all = (end - first).div_ceil(parts);
             let seeds = (0..all).map(|step| first + step * parts);
             let mut missing = seeds.filter(|seed| !self.seeds.contains_key(seed));
             let low = missing.next()?;

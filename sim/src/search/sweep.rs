@@ -164,9 +164,10 @@ pub fn play(seed: u64) -> Played {
         Ok(scenario) => scenario,
         Err(error) => return broken(format!("the random scenario cannot be read: {error}")),
     };
-    let outcome = match seed.is_multiple_of(TWICE_EVERY) {
-        true => play_caught(&scenario, seed, true),
-        false => play_quickly(&scenario, seed),
+    let outcome = if seed.is_multiple_of(TWICE_EVERY) {
+        play_caught(&scenario, seed, true)
+    } else {
+        play_quickly(&scenario, seed)
     };
     match outcome {
         Some(outcome) => Played {

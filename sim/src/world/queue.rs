@@ -212,7 +212,8 @@ mod tests {
     fn a_calendar_gives_out_what_a_plain_list_would() {
         for seed in 0..8 {
             let mut draw = Draw::new(seed, Purpose::Schedule);
-            let (mut queue, mut plain) = (Queue::default(), Plain::default());
+            let mut queue = Queue::default();
+            let mut plain = Plain::default();
             let mut now = 0;
             for number in 0..2_000_u64 {
                 for _ in 0..draw.below(3) {

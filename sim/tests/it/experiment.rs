@@ -10,26 +10,26 @@ use villein_sim::measure::experiment::{
 
 /// Returns the figures of a plan from invented samples.
 fn made_up(plan: &Plan, sample: impl Fn(&Job) -> Sample) -> Vec<Figures> {
-    let mut book = ResultStore::in_memory();
+    let mut store = ResultStore::in_memory();
     for job in plan.jobs() {
-        book.add(&job, sample(&job)).expect("it is in memory");
+        store.add(&job, sample(&job)).expect("it is in memory");
     }
     plan.rows
         .iter()
-        .map(|&row| Figures::gather(&book, plan, row))
+        .map(|&row| Figures::gather(&store, plan, row))
         .collect()
 }
 
 #[test]
 fn a_run_that_is_in_the_book_is_not_played_again() {
     let plan = Plan::quick();
-    let mut book = ResultStore::in_memory();
+    let mut store = ResultStore::in_memory();
     for job in plan.jobs() {
-        book.add(&job, Sample::default()).expect("it is in memory");
+        store.add(&job, Sample::default()).expect("it is in memory");
     }
     let played = AtomicUsize::new(0);
     let each = |_| _ = played.fetch_add(1, Ordering::Relaxed);
-    run(&plan.jobs(), &mut book, 1, &AtomicBool::new(false), &each).expect("nothing is written");
+    run(&plan.jobs(), &mut store, 1, &AtomicBool::new(false), &each).expect("nothing is written");
     assert_eq!(played.into_inner(), 0);
 }
 
@@ -77,20 +77,21 @@ fn a_figure_outside_of_its_band_is_told() {
 fn lifeguard(words: &[&str]) -> Output {
     let dir = tempfile::tempdir().expect("a directory");
     // The file has one quick run. Its repetition and row are not the default ones.
-    let mut book = ResultStore::open(&dir.path().join("runs.jsonl")).expect("a new book");
+    let mut store = ResultStore::open(&dir.path().join("runs.jsonl")).expect("a new store");
     let plan = Plan {
         repetitions: 3..4,
         rows: vec![ROWS[1]],
         ..Plan::quick()
     };
-    book.add(
-        &plan.jobs()[0],
-        Sample {
-            first_ms: vec![12_300],
-            ..Sample::default()
-        },
-    )
-    .expect("it is written");
+    store
+        .add(
+            &plan.jobs()[0],
+            Sample {
+                first_ms: vec![12_300],
+                ..Sample::default()
+            },
+        )
+        .expect("it is written");
     Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(["experiment", "lifeguard"])
         .args(words)

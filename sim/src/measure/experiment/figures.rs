@@ -70,11 +70,12 @@ pub struct Figures {
 
 impl Figures {
     /// Collects the results of a row.
-    pub fn gather(book: &ResultStore, plan: &Plan, row: Row) -> Self {
+    pub fn gather(store: &ResultStore, plan: &Plan, row: Row) -> Self {
         let cases = plan.cases(row, 0);
-        let (mut once, mut cells) = (Vec::new(), Vec::<(u32, Vec<Sample>)>::new());
+        let mut once = Vec::new();
+        let mut cells = Vec::<(u32, Vec<Sample>)>::new();
         for &job in &cases {
-            let sample = |repetition| book.sample(&Job { repetition, ..job }).cloned();
+            let sample = |repetition| store.sample(&Job { repetition, ..job }).cloned();
             let samples = plan.repetitions.clone().filter_map(sample);
             match job.interval_ms {
                 None => once.extend(samples),
@@ -103,7 +104,9 @@ impl Figures {
         repetitions: u32,
         concurrent: Option<u32>,
     ) -> Option<Figure> {
-        let (mut sum, mut variance, mut any) = (0_u128, 0_u128, false);
+        let mut sum = 0_u128;
+        let mut variance = 0_u128;
+        let mut any = false;
         let cells = self
             .cells
             .iter()

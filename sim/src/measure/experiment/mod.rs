@@ -12,18 +12,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::workers::work;
 
-pub mod book;
 mod figures;
 mod lifeguard;
 mod published;
 mod recovery;
+pub mod store;
 mod swim;
 mod tables;
 pub mod why;
 
-pub use book::ResultStore;
 pub use figures::{Figure, Figures, Times};
 pub use recovery::{PARTS, Part, RecoveryFigures, RecoveryPlan, SIZES, recovery, recovery_text};
+pub use store::ResultStore;
 pub use swim::{SwimFigures, SwimPlan, swim, swim_text};
 pub use tables::{Band, acceptance, text};
 
@@ -54,7 +54,7 @@ pub struct Row {
     /// β, the ratio of the maximum to the minimum suspicion timeout.
     pub beta: u32,
     /// `true` if known defects of the published program are fixed (U-01, U-06, U-11).
-    pub mended: bool,
+    pub has_fixes: bool,
     /// `true` if the row is only part of table VII, which varies α and β.
     pub tuned: bool,
 }
@@ -68,7 +68,7 @@ const fn row(name: &'static str, parts: [bool; 3], alpha: u32, beta: u32) -> Row
         buddy,
         alpha,
         beta,
-        mended: false,
+        has_fixes: false,
         tuned: false,
     }
 }
@@ -89,7 +89,7 @@ pub const ROWS: [Row; 14] = [
     row("Buddy System", [false, false, true], 5, 1),
     row("Lifeguard", [true; 3], 5, 6),
     Row {
-        mended: true,
+        has_fixes: true,
         ..row("Villein", [true; 3], 5, 6)
     },
     tuned("Lifeguard 2,2", 2, 2),
@@ -152,7 +152,8 @@ impl Job {
             .interval_ms
             .map_or_else(|| "once".to_owned(), |interval| interval.to_string());
         let case = format!("{}/{}/{interval}", self.concurrent, self.duration_ms);
-        let (row, model) = (self.row.name, self.model.name());
+        let row = self.row.name;
+        let model = self.model.name();
         format!("{row}/{model}/{case}/{}", self.repetition)
     }
 
@@ -273,16 +274,17 @@ impl Plan {
 /// The results file cannot be written.
 pub fn run(
     jobs: &[Job],
-    book: &mut ResultStore,
+    store: &mut ResultStore,
     threads: usize,
     stop: &AtomicBool,
     each: &(dyn Fn(usize) + Sync),
 ) -> std::io::Result<()> {
-    let todo: Vec<&Job> = jobs.iter().filter(|job| !book.has(job)).collect();
-    let (mut done, mut result) = (jobs.len() - todo.len(), Ok(()));
+    let todo: Vec<&Job> = jobs.iter().filter(|job| !store.has(job)).collect();
+    let mut done = jobs.len() - todo.len();
+    let mut result = Ok(());
     let one = |job| (job, lifeguard::play(job));
     work(todo.into_iter(), threads, stop, one, |(job, sample)| {
-        if let Err(error) = book.add(job, sample) {
+        if let Err(error) = store.add(job, sample) {
             result = Err(error);
             stop.store(true, Ordering::Relaxed);
         }

@@ -69,9 +69,10 @@ const INFECTION: [(u32, u64); 8] = [
     (52, 151),
     (56, 226),
 ];
-/// Number of members that join one after the other under loss, and the final group size in the
-/// paper.
-const JOINS: (u32, u64) = (17, 12);
+/// Number of members that join one after the other under loss.
+const JOINS: u32 = 17;
+/// The size of their group at the end, in the paper.
+const GROUP_IN_PAPER: u64 = 12;
 
 /// Options of the measurement.
 #[derive(Clone, Copy, Debug)]
@@ -205,11 +206,11 @@ fn crash(seed: u64, nodes: u32) -> SwimFigures {
 /// Lets members join the first one, one every 10 s, under 10 % loss. Counts the members that it
 /// lists as alive after 175 s.
 fn joins(seed: u64) -> SwimFigures {
-    let scenario = scenario(JOINS.0, "apart", "10%");
+    let scenario = scenario(JOINS, "apart", "10%");
     let mut world = World::measured(&scenario, seed);
     world.bring_up();
     let target = JoinTarget::from(crate::scenario::addr(HostId(0)).to_string().as_str());
-    for host in 1..JOINS.0 {
+    for host in 1..JOINS {
         world.run_until(world.zero() + host * 10 * SECOND);
         world.join(HostId(host), vec![target.clone()]);
     }
@@ -237,11 +238,11 @@ pub fn swim_text(plan: SwimPlan, figures: &SwimFigures) -> String {
     let median = |samples: &[u64]| Times::new(samples.to_vec()).at(500);
     text += &table(title, &INFECTION, &figures.infection, median);
     let group = or_dash(mean(&figures.group).map(hundredths));
-    let (joins, known) = JOINS;
+
     let _ = writeln!(
         text,
-        "Of {joins} members, of which all but one joined one after the other under 10 % loss, the first listed {group} as alive after 175 s; the paper had \
-         {known}\nwith \
+        "Of {JOINS} members, of which all but one joined one after the other under 10 % loss, the first listed {group} as alive after 175 s; the paper had \
+         {GROUP_IN_PAPER}\nwith \
          suspicion, 4 without, 2 without piggybacking.\n\nDifferences from the paper's implementation: members do a push/pull once a minute, and join over TCP, so loss \
          only delays a join.\nHosts are never slow. Detection time is the first failure report minus the suspicion timeout. Members \
          with their own suspicion\nreport without waiting for gossip, which shortens the time to the median report. Updates are sent 6 ceil(log10(N + 1)) times."

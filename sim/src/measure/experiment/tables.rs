@@ -1,5 +1,7 @@
 //! Formats the results as tables, each figure beside the published one.
 
+use std::ops::RangeInclusive;
+
 use super::figures::{Figure, Figures, Times};
 use super::published;
 use super::{CONCURRENT, REPETITIONS, ROWS, Sample};
@@ -44,7 +46,8 @@ fn runs(rows: &[Figures]) -> String {
 fn false_positives(rows: &[Figures]) -> String {
     let title = "False positives (table IV), scaled to 4,320 interval runs; published in brackets";
     let heads = "row | FP | FP at healthy | FP % of SWIM | FP at healthy % of SWIM";
-    let (counts, paper) = ([FALSE_POSITIVES, AT_HEALTHY], published::FALSE_POSITIVES);
+    let counts = [FALSE_POSITIVES, AT_HEALTHY];
+    let paper = published::FALSE_POSITIVES;
     let mut table = Table::new(title, heads);
     for row in rows {
         let totals = [0, 1].map(|column| {
@@ -144,8 +147,8 @@ fn tuned_rows(rows: &[Figures]) -> impl Iterator<Item = (&Figures, &Figures, [u6
 pub struct Band {
     /// Description of the measured value.
     pub quantity: String,
-    /// Lower and upper limit, in hundredths of the unit.
-    pub band: (u128, u128),
+    /// The accepted values, in hundredths of the unit.
+    pub accepted: RangeInclusive<u128>,
     /// The measured value, in hundredths of the unit; `None` if there are too few runs.
     pub measured: Option<u128>,
 }
@@ -154,7 +157,7 @@ impl Band {
     /// Returns `true` if the measured value is within the band.
     pub fn is_met(&self) -> bool {
         self.measured
-            .is_some_and(|measured| (self.band.0..=self.band.1).contains(&measured))
+            .is_some_and(|measured| self.accepted.contains(&measured))
     }
 }
 
@@ -165,7 +168,7 @@ pub fn acceptance(rows: &[Figures]) -> Vec<Band> {
     let mut add = |quantity: String, low: u128, high: u128, measured: Option<u128>| {
         bands.extend(measured.is_some().then_some(Band {
             quantity,
-            band: (low * 100, high * 100),
+            accepted: low * 100..=high * 100,
             measured,
         }));
     };
@@ -224,7 +227,7 @@ fn acceptance_table(rows: &[Figures]) -> String {
     let title = "Acceptance (the bands of the reference)";
     let mut table = Table::new(title, "quantity | band | measured | ");
     for band in acceptance(rows) {
-        let (low, high) = band.band;
+        let (low, high) = band.accepted.clone().into_inner();
         let range = format!("{} to {}", hundredths(low), hundredths(high));
         let word = if band.is_met() { "met" } else { "NOT MET" };
         let measured = or_dash(band.measured.map(hundredths));

@@ -60,7 +60,8 @@ pub fn read(name: &str, file: &[u8]) -> Result<AgentSettings, String> {
         settings.add("compress=false".to_owned(), "no compression".to_owned());
     }
     for tunable in Tunable::all() {
-        let (name, value) = (tunable.name, tunable.value(&config.swim, &config.serf));
+        let name = tunable.name;
+        let value = tunable.value(&config.swim, &config.serf);
         let written = match value {
             _ if value == tunable.default(profile) => continue,
             settings::Value::Time(_) => format!("{}ns", value.number()),

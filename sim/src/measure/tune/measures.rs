@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn a_killed_process_is_noticed_before_a_lost_host_unless_that_is_switched_off() {
         let time = |config, down| crashes_with(6, config, down).first_ms.iter().sum::<u64>();
-        let (killed, off) = (time("{}", Down::Process), r#"{ "refused_grace": "-1s" }"#);
+        let killed = time("{}", Down::Process);
+        let off = r#"{ "refused_grace": "-1s" }"#;
         assert!(killed + 2_000 < time("{}", Down::Power), "{killed}");
         assert!(killed + 2_000 < time(off, Down::Process), "{killed}");
     }
@@ -254,10 +255,8 @@ mod tests {
     #[test]
     fn a_profile_for_a_slower_network_notices_a_crash_later() {
         let times = |config| crashes_with(6, config, Down::Power).first_ms;
-        let (local, wan) = (
-            times(r#"{ "profile": "local" }"#),
-            times(r#"{ "profile": "wan" }"#),
-        );
+        let local = times(r#"{ "profile": "local" }"#);
+        let wan = times(r#"{ "profile": "wan" }"#);
         assert!(
             local.iter().max() < wan.iter().min(),
             "{local:?} and {wan:?}"

@@ -183,7 +183,8 @@ pub fn tune(
 ) -> Result<Findings, ScenarioError> {
     let scenario = plan.scenario()?;
     let jobs = (1..=plan.seeds).flat_map(|seed| measures::ALL.map(|measure| (seed, measure)));
-    let (mut findings, mut done) = (Findings::default(), 0);
+    let mut findings = Findings::default();
+    let mut done = 0;
     work(
         jobs,
         threads,

@@ -49,7 +49,8 @@ fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
     let last = |found: &Detection| {
         times_and_late(&found.last_ms, "crashes", found.unnoticed, "ten minutes")
     };
-    let (bytes, packets) = (per_second(found, found.bytes), packets(found));
+    let bytes = per_second(found, found.bytes);
+    let packets = packets(found);
     [
         ("crash detected by one member", first(&found.killed)),
         ("crash detected by all members", last(&found.killed)),

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::Time;
 use villein_core::faults::rounded;
 use villein_core::time::About;
+use villein_core::{Cause, Time};
 
 use super::merge::Merged;
 use crate::scenario::HostId;
@@ -53,8 +53,9 @@ impl Outages {
                     .extend(fault.times.iter().map(|time| (time.clone(), place)));
             }
         }
-        all.values_mut()
-            .for_each(|times| times.sort_by_key(|(time, _)| time.start));
+        for times in all.values_mut() {
+            times.sort_by_key(|(time, _)| time.start);
+        }
         Self(all)
     }
 
@@ -97,23 +98,37 @@ pub(super) enum FaultKind {
 }
 
 impl FaultKind {
-    /// Returns the name of the cause as `serf why` has it, and the lane of the page.
-    pub(super) const fn names(self) -> (&'static str, &'static str) {
-        use villein_core::Cause;
-        let (cause, lane) = match self {
-            Self::Killed | Self::Stopped => (Cause::ProcessDead, "crash"),
-            Self::Left => (Cause::Left, "crash"),
-            Self::PoweredOff | Self::Unreachable => (Cause::HostDown, "crash"),
-            Self::Absent | Self::Displaced => (Cause::Unknown, "crash"),
-            Self::Frozen => (Cause::Frozen, "pause"),
-            Self::Cut => (Cause::PartialLink, "cut"),
-            Self::UdpBlocked => (Cause::UdpBlocked, "cut"),
-            Self::Unreadable => (Cause::WrongKey, "cut"),
-            Self::Mtu(_) => (Cause::Mtu, "link"),
-            Self::Loss(_) => (Cause::Loss, "link"),
-            Self::Slow(_) => (Cause::SlowLink, "link"),
-        };
-        (cause.name(), lane)
+    /// Returns the cause as `serf why` has it.
+    const fn cause(self) -> Cause {
+        match self {
+            Self::Killed | Self::Stopped => Cause::ProcessDead,
+            Self::Left => Cause::Left,
+            Self::PoweredOff | Self::Unreachable => Cause::HostDown,
+            Self::Absent | Self::Displaced => Cause::Unknown,
+            Self::Frozen => Cause::Frozen,
+            Self::Cut => Cause::PartialLink,
+            Self::UdpBlocked => Cause::UdpBlocked,
+            Self::Unreadable => Cause::WrongKey,
+            Self::Mtu(_) => Cause::Mtu,
+            Self::Loss(_) => Cause::Loss,
+            Self::Slow(_) => Cause::SlowLink,
+        }
+    }
+
+    /// Returns the name of its lane on the page.
+    pub(super) const fn lane(self) -> &'static str {
+        match self {
+            Self::Killed
+            | Self::Stopped
+            | Self::Left
+            | Self::PoweredOff
+            | Self::Unreachable
+            | Self::Absent
+            | Self::Displaced => "crash",
+            Self::Frozen => "pause",
+            Self::Cut | Self::UdpBlocked | Self::Unreadable => "cut",
+            Self::Mtu(_) | Self::Loss(_) | Self::Slow(_) => "link",
+        }
     }
 }
 
@@ -146,17 +161,19 @@ impl Fault {
     /// Returns the name of its cause for programs.
     pub(super) fn cause(&self) -> &'static str {
         match self.kind {
-            FaultKind::Cut if !self.both => villein_core::Cause::OneWayLink.name(),
-            kind => kind.names().0,
+            FaultKind::Cut if !self.both => Cause::OneWayLink.name(),
+            kind => kind.cause().name(),
         }
     }
 
     /// Returns a few words that name it.
     pub(super) fn headline(&self, merged: &Merged<'_>) -> String {
-        let (from, to) = (merged.list(&self.from), merged.list(&self.to));
-        let route = match self.both {
-            true => format!("between {from} and {to}"),
-            false => format!("from {from} to {to}"),
+        let from = merged.list(&self.from);
+        let to = merged.list(&self.to);
+        let route = if self.both {
+            format!("between {from} and {to}")
+        } else {
+            format!("from {from} to {to}")
         };
         match self.kind {
             FaultKind::Absent => format!("{from} did not run"),
@@ -204,7 +221,8 @@ impl Fault {
                 About(lengths.max().unwrap_or_default())
             ),
         };
-        let (bad, all) = (self.bad, self.all);
+        let bad = self.bad;
+        let all = self.all;
         let evidence = match self.kind {
             FaultKind::Killed if bad > 0 => "its host refused connections".to_owned(),
             FaultKind::Killed => "its recording ends without a stop".to_owned(),

@@ -10,7 +10,7 @@ use villein_core::Time;
 use villein_core::time::nanos;
 
 use super::fault::{Fault, FaultKind, OPEN, Outages};
-use super::merge::{Arrival, Merged, Packet, median, within};
+use super::merge::{Arrival, Link, Merged, Packet, median, within};
 use crate::replay::notes::{Dial, PAUSE_MIN, PacketKind};
 use crate::scenario::HostId;
 use crate::units::SECOND;
@@ -31,8 +31,6 @@ const ONE_WAY_PINGS_MIN: usize = 10;
 /// Lowest size limit that is believed, in bytes. Below it, large and small packets differ by chance.
 const MTU_MIN: usize = 300;
 
-type Link = (HostId, HostId);
-
 /// A ping that was answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct RoundTrip {
@@ -43,7 +41,7 @@ struct RoundTrip {
 /// Returns the times in which all answers on a link were late by about the same time.
 pub(super) fn slow(merged: &Merged<'_>) -> Vec<Fault> {
     let mut faults = Vec::new();
-    for (&(from, to), packets) in &merged.packets {
+    for (&Link { from, to }, packets) in &merged.packets {
         let runs = merged.runs(from).chain(merged.runs(to));
         let mut trips = Vec::new();
         for ping in packets {
@@ -103,7 +101,7 @@ pub(super) fn faults(merged: &Merged<'_>, hosts: &Outages) -> Vec<Fault> {
     for (&link, packets) in &merged.packets {
         let is_telling = |packet: &&Packet| {
             (packet.arrival != Arrival::Unknown || packet.kind == PacketKind::Ping)
-                && hosts.at(link.1, packet.at).is_none()
+                && hosts.at(link.to, packet.at).is_none()
         };
         let packets = Vec::from_iter(packets.iter().filter(is_telling).copied());
         let series = Series {
@@ -173,12 +171,7 @@ impl Series<'_> {
 
     /// Returns the connections that were opened within a time.
     fn all_dials(&self, time: &Range<Time>) -> &[(Time, Dial)] {
-        let dials = self
-            .merged
-            .dials
-            .get(&self.link)
-            .map_or(&[][..], Vec::as_slice);
-        within(dials, time, |&(at, _)| at)
+        within(self.merged.dials_on(self.link), time, |&(at, _)| at)
     }
 
     /// Returns the number of those with one result.
@@ -191,7 +184,7 @@ impl Series<'_> {
 
     /// Explains packets that were all lost.
     fn cut(&self, packets: &[Packet]) -> Fault {
-        let (from, to) = self.link;
+        let Link { from, to } = self.link;
         // The first and the last loss may lie outside the fault of the other direction.
         let inner = packets[1].at..packets[packets.len() - 1].at;
         let kind = match packets[1].arrival {
@@ -201,18 +194,15 @@ impl Series<'_> {
             }
             _ => FaultKind::Cut,
         };
-        let heard = self
-            .merged
-            .heard
-            .get(&(to, from))
-            .map_or(&[][..], Vec::as_slice);
+        let heard = self.merged.heard_on(Link::new(to, from));
         let mut fault = self.fault(kind, packets);
         fault.both &= within(heard, &inner, |&at| at).is_empty();
         fault
     }
 
     fn fault(&self, kind: FaultKind, packets: &[Packet]) -> Fault {
-        let (first, last) = (packets[0].at, packets[packets.len() - 1].at);
+        let first = packets[0].at;
+        let last = packets[packets.len() - 1].at;
         let bad = packets.iter().filter(|packet| is_lost(packet)).count() as u64;
         let all = packets.len() as u64;
         let later = within(self.packets, &(last.next()..OPEN), |packet| packet.at);
@@ -229,13 +219,13 @@ impl Series<'_> {
             _ => OPEN,
         };
         Fault {
-            to: vec![self.link.1],
+            to: vec![self.link.to],
             both: is_round_trip(packets),
             last_seen: last,
             bad,
             all,
             round_trips: round_trips(packets),
-            ..Fault::of_host(kind, self.link.0, first..end)
+            ..Fault::of_host(kind, self.link.from, first..end)
         }
     }
 }
@@ -243,7 +233,9 @@ impl Series<'_> {
 /// Returns the longest run of packets that were all `lost` or all not, unless chance explains it at
 /// the rate of the other packets.
 fn unlikely_run(packets: &[Packet], lost: bool) -> Option<Range<usize>> {
-    let (mut start, mut longest, mut alike) = (0, 0..0, 0);
+    let mut start = 0;
+    let mut longest = 0..0;
+    let mut alike = 0;
     for run in packets.chunk_by(|one, next| is_lost(one) == is_lost(next)) {
         if is_lost(&run[0]) == lost {
             alike += run.len();
@@ -261,7 +253,11 @@ fn unlikely_run(packets: &[Packet], lost: bool) -> Option<Range<usize>> {
     let expected = longest
         .clone()
         .fold(starts, |count, _| count * alike / (others + 1));
-    (longest.len() >= BAD_MIN && expected * ODDS < BILLION).then_some(longest)
+    if longest.len() >= BAD_MIN && expected * ODDS < BILLION {
+        Some(longest)
+    } else {
+        None
+    }
 }
 
 fn round_trips(packets: &[Packet]) -> u64 {
@@ -299,7 +295,8 @@ fn join_by(
     links: fn(&Fault, &Fault) -> Option<Links>,
 ) -> Vec<Fault> {
     faults.sort_by_key(|fault| fault.span().start);
-    let (mut over, mut lasting) = (Vec::new(), Vec::<Fault>::new());
+    let mut over = Vec::new();
+    let mut lasting = Vec::<Fault>::new();
     for mut fault in faults {
         over.extend(lasting.extract_if(.., |earlier| earlier.span().end < fault.span().start));
         // A fault that has grown may fit another earlier one.
@@ -402,7 +399,8 @@ fn absorb(mut fault: Fault, other: &Fault, links: Links) -> Fault {
         (FaultKind::Mtu(one), FaultKind::Mtu(its)) => FaultKind::Mtu(one.min(its)),
         (kind, _) => kind,
     };
-    let (this, that) = (fault.span(), other.span());
+    let this = fault.span();
+    let that = other.span();
     let end = if is_cut(&fault) {
         this.end.min(that.end)
     } else {

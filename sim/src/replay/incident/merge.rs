@@ -1,5 +1,8 @@
-//! Joins the notes of several runs: one list of hosts, one clock, and the fate of each packet. Times
-//! are in Unix time.
+//! Joins the notes of several runs: one list of hosts, one clock, and the fate of each packet.
+//!
+//! Each recording has only its own agent's clock and its own names for its peers. A packet is found
+//! again in its receiver's recording by the hash of its bytes. Such pairs show how far the clocks
+//! are apart, and a packet without a pair was lost. Times are in Unix time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,6 +25,19 @@ pub(super) const MARGIN: Duration = SECOND;
 const BACKLOG: Duration = Duration::from_millis(50);
 /// A clock before this time, in 2001, has probably never been set. It follows the others.
 const CLOCK_SET: Time = Time::from_millis(1_000_000_000_000);
+
+/// The way of packets from one host to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Link {
+    pub(super) from: HostId,
+    pub(super) to: HostId,
+}
+
+impl Link {
+    pub(super) const fn new(from: HostId, to: HostId) -> Self {
+        Self { from, to }
+    }
+}
 
 /// A run with its host, on the common clock.
 pub(super) struct Witness<'a> {
@@ -64,13 +80,13 @@ pub(super) struct Merged<'a> {
     pub(super) span: Range<Time>,
     /// Nanoseconds by which the clocks of hosts were ahead.
     pub(super) skews: Vec<(HostId, i64)>,
-    /// Pairs of hosts of which the second has answered pings that its recording does not have.
-    pub(super) strangers: BTreeSet<(HostId, HostId)>,
-    /// By sender and receiver.
-    pub(super) packets: BTreeMap<(HostId, HostId), Vec<Packet>>,
-    pub(super) dials: BTreeMap<(HostId, HostId), Vec<(Time, Dial)>>,
-    /// The times at which packets were read without a wait, by sender and receiver.
-    pub(super) heard: BTreeMap<(HostId, HostId), Vec<Time>>,
+    /// Links whose receiver has answered pings that its recording does not have. The two
+    /// recordings are probably from different clusters.
+    pub(super) mismatched: BTreeSet<Link>,
+    pub(super) packets: BTreeMap<Link, Vec<Packet>>,
+    pub(super) dials: BTreeMap<Link, Vec<(Time, Dial)>>,
+    /// The times at which packets were read without a wait.
+    pub(super) heard: BTreeMap<Link, Vec<Time>>,
     pub(super) notes: Vec<(Time, HostId, &'a Note)>,
 }
 
@@ -85,21 +101,15 @@ impl<'a> Merged<'a> {
         let mut runs: Vec<&Replayed> = runs.iter().filter(is_new).collect();
         runs.sort_by_key(|run| (run.started, run.span));
         let skews = skews(&runs);
-        let (names, places, hosts) = hosts(&runs);
-        let witness = |((run, host), skew): ((&&'a Replayed, HostId), &i64)| {
-            let origin = Time::from_nanos(run.started.as_nanos().saturating_add_signed(-skew));
-            let on_common_clock = |pause: &Range<Time>| {
-                origin + pause.start.since_start()..origin + pause.end.since_start()
-            };
-            Witness {
-                run,
-                host,
-                origin,
-                span: span(run, origin),
-                pauses: run.notes.pauses.iter().map(on_common_clock).collect(),
-            }
-        };
-        let witnesses: Vec<Witness<'a>> = runs.iter().zip(hosts).zip(&skews).map(witness).collect();
+        let Hosts {
+            names,
+            places,
+            of_runs,
+        } = hosts(&runs);
+        let mut witnesses = Vec::new();
+        for ((run, host), &skew) in runs.iter().zip(of_runs).zip(&skews) {
+            witnesses.push(Witness::new(run, host, skew));
+        }
         let spans = witnesses.iter().map(|witness| &witness.span);
         let mut merged = Self {
             names,
@@ -111,7 +121,7 @@ impl<'a> Merged<'a> {
                 .zip(skews)
                 .collect(),
             witnesses,
-            strangers: BTreeSet::new(),
+            mismatched: BTreeSet::new(),
             packets: BTreeMap::new(),
             dials: BTreeMap::new(),
             heard: BTreeMap::new(),
@@ -168,54 +178,77 @@ impl<'a> Merged<'a> {
             .or_else(|| self.host(name))
     }
 
+    /// Returns the packets on a link.
+    pub(super) fn packets_on(&self, link: Link) -> &[Packet] {
+        self.packets.get(&link).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the connections that were opened on a link.
+    pub(super) fn dials_on(&self, link: Link) -> &[(Time, Dial)] {
+        self.dials.get(&link).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the times at which the receiver of a link read a packet without a wait.
+    pub(super) fn heard_on(&self, link: Link) -> &[Time] {
+        self.heard.get(&link).map_or(&[], Vec::as_slice)
+    }
+
+    /// Fills the lists from the notes of all runs.
     fn collect(&mut self) {
-        let peers = |witness: &Witness<'_>| {
-            Vec::from_iter(
-                witness
-                    .run
-                    .notes
-                    .peers
-                    .iter()
-                    .map(|(name, addr)| self.peer(name, addr)),
-            )
-        };
-        let peers: Vec<Vec<Option<HostId>>> = self.witnesses.iter().map(peers).collect();
-        let mut reads = Reads::default();
-        for (witness, peers) in self.witnesses.iter().zip(&peers) {
-            let (host, notes) = (witness.host, &witness.run.notes);
+        // For each witness, the host of each of its peers.
+        let mut peers: Vec<Vec<Option<HostId>>> = Vec::new();
+        for witness in &self.witnesses {
+            let known = witness.run.notes.peers.iter();
+            peers.push(known.map(|(name, addr)| self.peer(name, addr)).collect());
+        }
+        let reads = Reads::new(&self.witnesses, &peers);
+        self.collect_notes(&peers);
+        self.collect_packets(&peers, &reads);
+        self.drop_contradicted_arrivals();
+        self.notes.sort_by_key(|&(at, ..)| at);
+        // Runs of one host can overlap if its clock was set back.
+        for packets in self.packets.values_mut() {
+            packets.sort_by_key(|packet| packet.at);
+        }
+        for dials in self.dials.values_mut() {
+            dials.sort_by_key(|&(at, _)| at);
+        }
+        for times in self.heard.values_mut() {
+            times.sort_unstable();
+        }
+    }
+
+    /// Collects what needs no comparison between recordings.
+    fn collect_notes(&mut self, peers: &[Vec<Option<HostId>>]) {
+        for (witness, peers) in self.witnesses.iter().zip(peers) {
+            let host = witness.host;
+            let notes = &witness.run.notes;
             for read in &notes.read {
-                let (at, from) = (witness.time(read.at), peers[read.from]);
-                match read.hash {
-                    Some(hash) => reads.decoded.push((host, hash, at)),
-                    None => reads.undecoded.extend(from.map(|from| (host, from, at))),
-                }
-                if let Some(from) = from.filter(|_| witness.pause_at(at).is_none()) {
-                    self.heard.entry((from, host)).or_default().push(at);
+                let at = witness.time(read.at);
+                if let Some(from) = peers[read.from]
+                    && witness.pause_at(at).is_none()
+                {
+                    self.heard
+                        .entry(Link::new(from, host))
+                        .or_default()
+                        .push(at);
                 }
             }
-            reads.sent.extend(notes.sent.iter().map(|sent| sent.hash));
             for &(at, to, dial) in &notes.dials {
                 if let Some(to) = peers[to] {
-                    self.dials
-                        .entry((host, to))
-                        .or_default()
-                        .push((witness.time(at), dial));
+                    let dials = self.dials.entry(Link::new(host, to)).or_default();
+                    dials.push((witness.time(at), dial));
                 }
             }
-            self.notes.extend(
-                notes
-                    .rest
-                    .iter()
-                    .map(|(at, note)| (witness.time(*at), host, note)),
-            );
+            for (at, note) in &notes.rest {
+                self.notes.push((witness.time(*at), host, note));
+            }
         }
-        self.notes.sort_by_key(|&(at, ..)| at);
-        reads.decoded.sort_unstable();
-        reads.undecoded.sort_unstable();
-        reads.sent.sort_unstable();
-        // On each link, the answered pings that the receiver has not recorded minus those that it has.
-        let mut misfits: BTreeMap<(HostId, HostId), i64> = BTreeMap::new();
-        for (witness, peers) in self.witnesses.iter().zip(&peers) {
+    }
+
+    /// Collects the sent packets, and looks for each in the recording of its receiver.
+    fn collect_packets(&mut self, peers: &[Vec<Option<HostId>>], reads: &Reads) {
+        for (witness, peers) in self.witnesses.iter().zip(peers) {
             for sent in &witness.run.notes.sent {
                 let Some(to) = peers[sent.to].filter(|&to| to != witness.host) else {
                     continue;
@@ -224,14 +257,10 @@ impl<'a> Merged<'a> {
                 let is_covered = |run: &&Witness<'_>| {
                     run.span.start + MARGIN <= at && at + MARGIN <= run.span.end
                 };
-                let receiver = self.runs(to).find(is_covered);
-                let arrival = receiver.map_or(Arrival::Unknown, |receiver| {
-                    reads.arrival(witness.host, receiver, at, sent.hash)
-                });
-                if sent.answered.is_some() && arrival != Arrival::Unknown {
-                    *misfits.entry((witness.host, to)).or_default() +=
-                        if arrival == Arrival::Read { -1 } else { 1 };
-                }
+                let arrival = match self.runs(to).find(is_covered) {
+                    Some(receiver) => reads.arrival(witness.host, receiver, at, sent.hash),
+                    None => Arrival::Unknown,
+                };
                 // The ack may have come after the end of the recording.
                 let is_open = sent.kind == PacketKind::Ping
                     && sent.answered.is_none()
@@ -247,36 +276,35 @@ impl<'a> Merged<'a> {
                     answered: sent.answered.map(|at| witness.time(at)),
                     arrival,
                 };
-                self.packets
-                    .entry((witness.host, to))
-                    .or_default()
-                    .push(packet);
+                let link = Link::new(witness.host, to);
+                self.packets.entry(link).or_default().push(packet);
             }
         }
-        self.strangers.extend(
-            misfits
-                .into_iter()
-                .filter(|&(_, count)| count > 0)
-                .map(|(link, _)| link),
-        );
-        for (link, packets) in &mut self.packets {
-            let is_stranger = self.strangers.contains(link);
-            for packet in packets.iter_mut().filter(|packet| {
-                is_stranger || packet.answered.is_some() && packet.arrival == Arrival::Lost
-            }) {
-                packet.arrival = Arrival::Unknown;
+    }
+
+    /// A ping that was answered has arrived, whatever the receiver's recording says. If that lacks
+    /// most of the answered pings of a link, it is not trusted for any packet on it.
+    fn drop_contradicted_arrivals(&mut self) {
+        for (&link, packets) in &mut self.packets {
+            let mut recorded = 0;
+            let mut missing = 0;
+            for ping in packets.iter().filter(|packet| packet.answered.is_some()) {
+                match ping.arrival {
+                    Arrival::Read => recorded += 1,
+                    Arrival::Lost | Arrival::Unreadable => missing += 1,
+                    Arrival::Unknown => {}
+                }
+            }
+            let is_mismatched = missing > recorded;
+            if is_mismatched {
+                self.mismatched.insert(link);
+            }
+            for packet in packets {
+                if is_mismatched || packet.answered.is_some() && packet.arrival == Arrival::Lost {
+                    packet.arrival = Arrival::Unknown;
+                }
             }
         }
-        // Runs of one host can overlap if its clock was set back.
-        self.packets
-            .values_mut()
-            .for_each(|packets| packets.sort_by_key(|packet| packet.at));
-        self.dials
-            .values_mut()
-            .for_each(|dials| dials.sort_by_key(|&(at, _)| at));
-        self.heard
-            .values_mut()
-            .for_each(|times| times.sort_unstable());
     }
 }
 
@@ -292,6 +320,27 @@ struct Reads {
 }
 
 impl Reads {
+    fn new(witnesses: &[Witness<'_>], peers: &[Vec<Option<HostId>>]) -> Self {
+        let mut reads = Self::default();
+        for (witness, peers) in witnesses.iter().zip(peers) {
+            let notes = &witness.run.notes;
+            for read in &notes.read {
+                let at = witness.time(read.at);
+                if let Some(hash) = read.hash {
+                    reads.decoded.push((witness.host, hash, at));
+                } else if let Some(from) = peers[read.from] {
+                    reads.undecoded.push((witness.host, from, at));
+                }
+            }
+            reads.sent.extend(notes.sent.iter().map(|sent| sent.hash));
+        }
+        reads.decoded.sort_unstable();
+        reads.undecoded.sort_unstable();
+        reads.sent.sort_unstable();
+        reads
+    }
+
+    /// Returns what became of a packet that was sent `at` this time.
     fn arrival(&self, from: HostId, receiver: &Witness<'_>, at: Time, hash: u64) -> Arrival {
         fn has<T: Ord + Copy>(sorted: &[T], range: Range<T>) -> bool {
             let next = sorted.get(sorted.partition_point(|item| *item < range.start));
@@ -323,7 +372,22 @@ impl Reads {
     }
 }
 
-impl Witness<'_> {
+impl<'a> Witness<'a> {
+    /// `skew` is the number of nanoseconds by which the run's clock was ahead.
+    fn new(run: &'a Replayed, host: HostId, skew: i64) -> Self {
+        let origin = Time::from_nanos(run.started.as_nanos().saturating_add_signed(-skew));
+        let on_common_clock = |pause: &Range<Time>| {
+            origin + pause.start.since_start()..origin + pause.end.since_start()
+        };
+        Self {
+            run,
+            host,
+            origin,
+            span: span(run, origin),
+            pauses: run.notes.pauses.iter().map(on_common_clock).collect(),
+        }
+    }
+
     /// Converts a time of the run's own clock.
     fn time(&self, at: Time) -> Time {
         self.origin + at.since_start()
@@ -360,9 +424,18 @@ fn span(run: &Replayed, origin: Time) -> Range<Time> {
     origin + first.since_start()..origin + last.since_start()
 }
 
-/// Returns the names of all members, the host of each name, and the host of each run. An agent that
-/// runs beside another one of its name is a host of its own.
-fn hosts(runs: &[&Replayed]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId>) {
+/// The hosts of an incident.
+struct Hosts {
+    /// The name of each host.
+    names: Vec<String>,
+    /// The host of each member.
+    places: BTreeMap<Name, HostId>,
+    /// The host of each run.
+    of_runs: Vec<HostId>,
+}
+
+/// Numbers the hosts. An agent that runs beside another one of its name is a host of its own.
+fn hosts(runs: &[&Replayed]) -> Hosts {
     let own = runs.iter().map(|run| &run.node.config().name);
     let others = runs
         .iter()
@@ -383,7 +456,8 @@ fn hosts(runs: &[&Replayed]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId
     let places = BTreeMap::from_iter(sorted.map(|name| (name.clone(), add(name.to_string()))));
     let mut doubles = BTreeMap::new();
     let host = |(place, run): (usize, &&Replayed)| {
-        let (name, addr) = (&run.node.config().name, run.node.config().advertise);
+        let name = &run.node.config().name;
+        let addr = run.node.config().advertise;
         let is_rival = |earlier: &&Replayed| {
             let config = earlier.node.config();
             let is_beside = span(earlier, earlier.started).end > span(run, run.started).start;
@@ -391,15 +465,20 @@ fn hosts(runs: &[&Replayed]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId
                 && config.advertise.socket_addr() != addr.socket_addr()
                 && is_beside
         };
-        match runs[..place].iter().any(is_rival) {
-            true => *doubles
+        if runs[..place].iter().any(is_rival) {
+            *doubles
                 .entry((name.clone(), addr))
-                .or_insert_with(|| add(format!("{name}@{addr}"))),
-            false => places[name],
+                .or_insert_with(|| add(format!("{name}@{addr}")))
+        } else {
+            places[name]
         }
     };
-    let hosts = runs.iter().enumerate().map(host).collect();
-    (names, places, hosts)
+    let of_runs = runs.iter().enumerate().map(host).collect();
+    Hosts {
+        names,
+        places,
+        of_runs,
+    }
 }
 
 /// Returns the nanoseconds by which the clock of each run is ahead of the median one. Pings and acks
@@ -445,9 +524,12 @@ fn skews(runs: &[&Replayed]) -> Vec<i64> {
                 .enumerate()
                 .filter(|(_, its)| its.is_none())
             {
-                if let Some((there, back)) = travel(known, other).zip(travel(other, known)) {
-                    *its = Some(skew.saturating_add(there.saturating_sub(back) / 2));
-                    group.extend(its.map(|its| (other, its)));
+                if let Some(there) = travel(known, other)
+                    && let Some(back) = travel(other, known)
+                {
+                    let found = skew.saturating_add(there.saturating_sub(back) / 2);
+                    *its = Some(found);
+                    group.push((other, found));
                 }
             }
             next += 1;
@@ -463,9 +545,9 @@ fn skews(runs: &[&Replayed]) -> Vec<i64> {
         let usual = median(skews_from(CLOCK_SET))
             .or_else(|| median(skews_from(Time::ZERO)))
             .unwrap_or(0);
-        group
-            .into_iter()
-            .for_each(|(run, skew)| skews[run] = Some(skew.saturating_sub(usual)));
+        for (run, skew) in group {
+            skews[run] = Some(skew.saturating_sub(usual));
+        }
     }
     skews.into_iter().flatten().collect()
 }

@@ -9,19 +9,13 @@ use serde_json::{Value, json};
 use villein_core::time::About;
 use villein_core::{Command, MemberEventKind, Time};
 
-mod page;
-
-mod rehearsal;
-
-mod links;
-
-mod processes;
-
-mod fault;
-
-mod merge;
-
 mod day;
+mod fault;
+mod links;
+mod merge;
+mod page;
+mod processes;
+mod rehearsal;
 
 pub use day::Moment;
 pub use rehearsal::Rehearsal;
@@ -35,7 +29,7 @@ use crate::report::entry_json;
 use crate::scenario::HostId;
 use crate::units::{Clock, SECOND, TimeExt, join};
 use fault::{Fault, FaultKind, OPEN, Outages};
-use merge::{Arrival, Merged, Packet, within};
+use merge::{Arrival, Link, Merged, Packet, within};
 
 /// Time that is shown before the first fault, and after the last change.
 const LEAD: Duration = Duration::from_secs(30);
@@ -68,6 +62,24 @@ struct Report {
     packet: Option<(Time, String)>,
     /// The place of the fault that explains it.
     fault: Option<usize>,
+}
+
+/// A packet that a recorded agent has sent and another one has not received.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LostPacket {
+    /// The time since the start of the window.
+    at: Time,
+    link: Link,
+    text: String,
+}
+
+/// The number of lost packets on a link.
+struct LinkLoss {
+    /// The names of its ends.
+    link: String,
+    lost: usize,
+    /// Number of packets whose arrival is known.
+    all: usize,
 }
 
 impl<'a> Incident<'a> {
@@ -138,11 +150,7 @@ impl<'a> Incident<'a> {
 
     /// Finds the packet and the fault behind a report.
     fn report(&self, at: Time, by: HostId, of: HostId) -> Report {
-        let packets = self
-            .merged
-            .packets
-            .get(&(by, of))
-            .map_or(&[][..], Vec::as_slice);
+        let packets = self.merged.packets_on(Link::new(by, of));
         let ages = at.earlier_by(CLUE_AGE_MAX)..at.earlier_by(CLUE_AGE_MIN);
         let is_missed = |ping: &&Packet| {
             ping.kind == PacketKind::Ping && ping.answered.is_none_or(|ack| ack > at)
@@ -166,7 +174,8 @@ impl<'a> Incident<'a> {
             })
             .or_else(|| self.outages.at(by, then));
         let is_frozen = fault.is_some_and(|fault| self.faults[fault].kind == FaultKind::Frozen);
-        let (from, to) = (self.merged.name(by), self.merged.name(of));
+        let from = self.merged.name(by);
+        let to = self.merged.name(of);
         let text = |ping: &Packet| match ping.arrival {
             Arrival::Lost => format!("the ping from {from} to {to} was lost"),
             Arrival::Unreadable => format!("the ping from {from} to {to} could not be decoded"),
@@ -226,33 +235,29 @@ impl<'a> Incident<'a> {
 
     /// Returns a fault with its evidence and the reports that it caused.
     fn sentence(&self, fault: &Fault) -> String {
+        let start = fault.span().start;
+        let mut text = format!("{}.", fault.text(&self.merged));
+        if start < self.window.start {
+            let start = Clock::Wall(Time::ZERO).show(start);
+            text += &format!(" It began earlier, at {start}.");
+        }
         let reports = Vec::from_iter(self.caused_by(fault));
+        let Some(first) = reports.first() else {
+            return text + " No recorded agent reported a failure.";
+        };
         let by = BTreeSet::from_iter(reports.iter().map(|report| report.by));
         let of = BTreeSet::from_iter(reports.iter().map(|report| report.of));
         let list =
             |hosts: &BTreeSet<HostId>| self.merged.list(&Vec::from_iter(hosts.iter().copied()));
-        let effect = reports.first().map_or_else(
-            || "No recorded agent reported a failure.".to_owned(),
-            |first| {
-                let (by, of) = match by.is_disjoint(&of) {
-                    true => (list(&by), list(&of)),
-                    false => (list(&by), "members of the other side".to_owned()),
-                };
-                let after = About(first.at.since(fault.span().start));
-                format!("{by} reported {of} as failed, first after {after}.")
-            },
-        );
-        let start = fault.span().start;
-        let began = (start < self.window.start).then(|| {
-            format!(
-                " It began earlier, at {}.",
-                Clock::Wall(Time::ZERO).show(start)
-            )
-        });
+        let reported = if by.is_disjoint(&of) {
+            list(&of)
+        } else {
+            "members of the other side".to_owned()
+        };
+        let after = About(first.at.since(start));
         format!(
-            "{}.{} {effect}",
-            fault.text(&self.merged),
-            began.unwrap_or_default()
+            "{text} {} reported {reported} as failed, first after {after}.",
+            list(&by)
         )
     }
 
@@ -287,25 +292,20 @@ impl<'a> Incident<'a> {
                     text: format!("fault: {}", self.sentence(fault)),
                 },
             ));
-            let text = format!("fault over: {}", fault.headline(&self.merged));
-            entries.extend((end < self.window.end).then_some((end, Entry::Step { text })));
+            if end < self.window.end {
+                let text = format!("fault over: {}", fault.headline(&self.merged));
+                entries.push((end, Entry::Step { text }));
+            }
         }
         for report in self.reports() {
-            let (name, clue) = (
-                self.merged.name(report.of).to_owned(),
-                Some(Box::new(self.clue(report))),
-            );
-            let (host, kind) = (report.by, MemberEventKind::Failed);
-            entries.push((
-                report.at,
-                Entry::Member {
-                    host,
-                    kind,
-                    name,
-                    place: None,
-                    clue,
-                },
-            ));
+            let entry = Entry::Member {
+                host: report.by,
+                kind: MemberEventKind::Failed,
+                name: self.merged.name(report.of).to_owned(),
+                place: None,
+                clue: Some(Box::new(self.clue(report))),
+            };
+            entries.push((report.at, entry));
         }
         let notes = within(&self.merged.notes, &self.window, |&(at, ..)| at);
         entries.extend(
@@ -362,8 +362,8 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Returns the packets that a recorded agent has sent and another one has not received.
-    fn lost(&self) -> Vec<(Time, (HostId, HostId), String)> {
+    /// Returns the lost packets, sorted by time.
+    fn lost(&self) -> Vec<LostPacket> {
         let mut lost = Vec::new();
         for (&link, packets) in &self.merged.packets {
             let packets = within(packets, &self.window, |packet| packet.at).iter();
@@ -376,56 +376,50 @@ impl<'a> Incident<'a> {
                 let text = format!(
                     "{kind} of {} bytes to {} lost",
                     packet.bytes,
-                    self.merged.name(link.1)
+                    self.merged.name(link.to)
                 );
-                lost.push((self.relative(packet.at), link, text));
+                let at = self.relative(packet.at);
+                lost.push(LostPacket { at, link, text });
             }
         }
         lost.sort();
         lost
     }
 
-    /// Returns the number of lost packets and of all packets on each link that has lost some.
-    fn losses(&self) -> Vec<(String, usize, usize)> {
-        let count = |(&(from, to), packets): (&(HostId, HostId), &Vec<Packet>)| {
-            let arrivals = within(packets, &self.window, |packet| packet.at)
-                .iter()
-                .map(|packet| packet.arrival);
-            let lost = arrivals
-                .clone()
-                .filter(|&arrival| arrival == Arrival::Lost)
-                .count();
-            let all = arrivals
-                .filter(|&arrival| arrival != Arrival::Unknown)
-                .count();
-            (lost > 0).then(|| {
-                (
-                    format!("{} to {}", self.merged.name(from), self.merged.name(to)),
-                    lost,
-                    all,
-                )
-            })
-        };
-        self.merged.packets.iter().filter_map(count).collect()
+    /// Returns the losses on each link that has some.
+    fn losses(&self) -> Vec<LinkLoss> {
+        let mut losses = Vec::new();
+        for (&Link { from, to }, packets) in &self.merged.packets {
+            let mut lost = 0;
+            let mut all = 0;
+            for packet in within(packets, &self.window, |packet| packet.at) {
+                lost += usize::from(packet.arrival == Arrival::Lost);
+                all += usize::from(packet.arrival != Arrival::Unknown);
+            }
+            if lost > 0 {
+                let link = format!("{} to {}", self.merged.name(from), self.merged.name(to));
+                losses.push(LinkLoss { link, lost, all });
+            }
+        }
+        losses
     }
 
     /// Returns the limits of what is shown.
     fn notes(&self) -> Vec<String> {
         let recorded = self.merged.recorded(&self.window);
         let others = Vec::from_iter(self.merged.hosts().filter(|host| !recorded.contains(host)));
-        let mut notes = Vec::from_iter((!others.is_empty()).then(|| {
+        let mut notes = Vec::new();
+        if !others.is_empty() {
             let names = self.merged.list(&others);
-            format!("There is no recording of {names}. Faults there show only in the pings and connections of the others.")
-        }));
+            notes.push(format!("There is no recording of {names}. Faults there show only in the pings and connections of the others."));
+        }
         for &(host, skew) in &self.merged.skews {
             let size = Duration::from_nanos(skew.unsigned_abs());
             if size < SKEW_SHOWN {
                 continue;
             }
-            let (name, way) = (
-                self.merged.name(host),
-                if skew > 0 { "ahead" } else { "behind" },
-            );
+            let name = self.merged.name(host);
+            let way = if skew > 0 { "ahead" } else { "behind" };
             notes.push(format!(
                 "The clock of {name} was {} {way}. Its times are corrected.",
                 About(size)
@@ -456,8 +450,9 @@ impl<'a> Incident<'a> {
                 note("ends", last);
             }
         }
-        if let Some(&(from, to)) = self.merged.strangers.first() {
-            let (from, to) = (self.merged.name(from), self.merged.name(to));
+        if let Some(&Link { from, to }) = self.merged.mismatched.first() {
+            let from = self.merged.name(from);
+            let to = self.merged.name(to);
             notes.push(format!(
                 "The recordings of {from} and {to} are probably from different clusters: {to} has answered pings that it has not recorded."
             ));
@@ -502,15 +497,15 @@ impl<'a> Incident<'a> {
         lines.push(String::new());
         let names = Vec::from_iter(self.merged.names.iter().map(String::as_str));
         lines.extend(timeline.lines(&names, self.clock()));
-        lines.extend(
-            self.is_empty()
-                .then(|| "No fault was found, and no member was reported.".to_owned()),
-        );
+        if self.is_empty() {
+            lines.push("No fault was found, and no member was reported.".to_owned());
+        }
         lines.push(String::new());
-        let loss = |(link, lost, all)| {
-            format!("lost      {lost} of {all} packets from {link}, over the whole time")
-        };
-        lines.extend(self.losses().into_iter().map(loss));
+        for LinkLoss { link, lost, all } in self.losses() {
+            lines.push(format!(
+                "lost      {lost} of {all} packets from {link}, over the whole time"
+            ));
+        }
         lines.extend(self.notes().iter().map(|note| format!("note      {note}")));
         lines.join("\n").trim_end().to_owned() + "\n\n"
     }
@@ -539,9 +534,12 @@ impl<'a> Incident<'a> {
         lines.extend(
             entries.map(|(at, entry)| entry_json(|host| self.merged.name(host), at, &entry)),
         );
-        lines.extend(self.lost().into_iter().map(|(at, (from, to), text)| {
-            json!({ "kind": "lost", "t_ns": at.as_nanos(), "node": self.merged.name(from), "to": self.merged.name(to), "text": text })
-        }));
+        for LostPacket { at, link, text } in self.lost() {
+            lines.push(json!({
+                "kind": "lost", "t_ns": at.as_nanos(), "node": self.merged.name(link.from),
+                "to": self.merged.name(link.to), "text": text,
+            }));
+        }
         lines.iter().map(|line| format!("{line}\n")).collect()
     }
 }

@@ -5,9 +5,9 @@ use std::ops::Range;
 use villein_core::{Name, Time};
 use villein_page::{Bar, NODES_MAX, Page, Process, Source};
 
-use super::Incident;
 use super::fault::FaultKind;
 use super::merge::within;
+use super::{Incident, LostPacket};
 use crate::record::history::History;
 use crate::record::words::counted;
 use crate::replay::notes::Note;
@@ -29,65 +29,30 @@ impl Incident<'_> {
             let count = self.merged.names.len();
             format!("--report shows up to {NODES_MAX} members; the recordings have {count}")
         })?;
-        let millis = |at| self.relative(at).whole_millis();
-        let mut findings = Vec::from_iter(
-            self.faults()
-                .map(|fault| (millis(fault.span().start), self.sentence(fault))),
-        );
-        let count = findings.len();
-        for report in self
-            .reports()
-            .iter()
-            .filter(|report| report.fault.is_none())
-        {
-            let (by, of) = (self.merged.name(report.by), self.merged.name(report.of));
-            findings.push((
-                millis(report.at),
-                format!(
-                    "{by} reported {of} as failed, because {}.",
-                    self.clue(report)
-                ),
-            ));
-        }
-        findings.sort();
-        let bars = self.faults().flat_map(|fault| {
-            let shown = fault
-                .times
-                .iter()
-                .filter(|time| time.start <= self.window.end && self.window.start < time.end);
-            shown.map(|time| Bar {
-                lane: fault.kind.names().1,
-                from: millis(time.start),
-                until: Some(millis(time.end)),
-                text: fault.headline(&self.merged),
-            })
-        });
-        let (bars, lost, mut notes) = (Vec::from_iter(bars), self.lost(), self.notes());
+        let findings = self.findings();
+        let bars = self.bars();
+        let lost = self.lost();
+        let mut notes = self.notes();
         for (count, most, what) in [
             (bars.len(), BARS_MAX, "faults"),
             (lost.len(), LOST_MAX, "lost packets"),
         ] {
-            let note = || {
-                format!(
+            if count > most {
+                notes.push(format!(
                     "Only the first {most} of {count} {what} are drawn. --from and --to select a shorter time."
-                )
-            };
-            notes.extend((count > most).then(note));
+                ));
+            }
         }
-        let losses = Vec::from_iter(
-            self.losses()
-                .into_iter()
-                .map(|(link, lost, _)| (link, lost as u64)),
-        );
+        let losses = self.losses();
         let lost = lost
             .into_iter()
-            .map(|(at, (from, to), text)| (at.whole_millis(), from, to, text));
+            .map(|LostPacket { at, link, text }| (at.whole_millis(), link.from, link.to, text));
         let [(_, period), recorded] = self.facts();
         let page = Page {
             source: Source::Recordings,
             heading: &period,
             title: "from the recordings of real agents",
-            badge: &counted(count, "fault"),
+            badge: &counted(self.faults().count(), "fault"),
             ok: findings.is_empty(),
             facts: vec![
                 recorded,
@@ -100,13 +65,55 @@ impl Incident<'_> {
             notes,
             counters: losses
                 .iter()
-                .map(|(link, lost)| (link.as_str(), *lost))
+                .map(|loss| (loss.link.as_str(), loss.lost as u64))
                 .collect(),
             bars: bars.into_iter().take(BARS_MAX).collect(),
             lost: lost.take(LOST_MAX).collect(),
             ..Page::default()
         };
         Ok(render(page, &history))
+    }
+
+    /// Converts a time to the page's milliseconds.
+    fn millis(&self, at: Time) -> u64 {
+        self.relative(at).whole_millis()
+    }
+
+    /// Returns a sentence for each fault, and for each report that no fault explains.
+    fn findings(&self) -> Vec<(u64, String)> {
+        let mut findings = Vec::new();
+        for fault in self.faults() {
+            findings.push((self.millis(fault.span().start), self.sentence(fault)));
+        }
+        for report in self.reports() {
+            if report.fault.is_none() {
+                let by = self.merged.name(report.by);
+                let of = self.merged.name(report.of);
+                let clue = self.clue(report);
+                let text = format!("{by} reported {of} as failed, because {clue}.");
+                findings.push((self.millis(report.at), text));
+            }
+        }
+        findings.sort();
+        findings
+    }
+
+    /// Returns a bar for each time of each fault that is shown.
+    fn bars(&self) -> Vec<Bar> {
+        let mut bars = Vec::new();
+        for fault in self.faults() {
+            for time in &fault.times {
+                if time.start <= self.window.end && self.window.start < time.end {
+                    bars.push(Bar {
+                        lane: fault.kind.lane(),
+                        from: self.millis(time.start),
+                        until: Some(self.millis(time.end)),
+                        text: fault.headline(&self.merged),
+                    });
+                }
+            }
+        }
+        bars
     }
 
     fn history(&self) -> Option<History> {
@@ -130,28 +137,29 @@ impl Incident<'_> {
         let mut all = Vec::from_iter(merged.hosts().flat_map(edges).chain(notes));
         all.sort_by_key(|&(at, ..)| at);
         for &(at, host, note) in within(&all, &(Time::ZERO..self.window.end), |&(at, ..)| at) {
-            let (now, is_shown) = (self.relative(at), at >= self.window.start);
+            let now = self.relative(at);
+            let is_shown = at >= self.window.start;
             match note {
                 None => history.process(now, host, &name(host), self.process(host, at)),
                 Some(Note::Belief(of, state)) => {
                     if let Some(of) = merged.host(of) {
-                        history.believe(now, host, of.0, *state);
+                        history.set_view(now, host, of.0, *state);
                     }
                 }
                 Some(Note::Health(score)) => history.health(now, host, *score),
                 Some(Note::Heard(id, text)) if is_shown => history.hear(now, host, *id, text),
-                Some(Note::Written(bytes)) if is_shown => history.sent(now, 0, 0, *bytes),
+                Some(Note::Written(bytes)) if is_shown => history.stream_written(now, *bytes),
                 Some(_) => {}
             }
         }
         for packets in merged.packets.values() {
             for packet in within(packets, &self.window, |packet| packet.at) {
-                history.sent(self.relative(packet.at), 1, packet.bytes, 0);
+                history.packet_sent(self.relative(packet.at), packet.bytes);
             }
         }
-        self.entries()
-            .into_iter()
-            .for_each(|(at, entry)| history.record(at, entry));
+        for (at, entry) in self.entries() {
+            history.record(at, entry);
+        }
         history.reach(self.relative(Time::MAX));
         Some(history)
     }

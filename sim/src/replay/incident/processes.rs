@@ -8,7 +8,7 @@ use villein_core::{Command, MemberEventKind, Reason, Time};
 use villein_page::Belief;
 
 use super::fault::{Fault, FaultKind, OPEN};
-use super::merge::{MARGIN, Merged, Packet, within};
+use super::merge::{Link, MARGIN, Merged, Packet, within};
 use crate::replay::notes::{Dial, Note, PAUSE_MIN, PacketKind};
 use crate::scenario::HostId;
 use crate::units::TimeExt;
@@ -64,95 +64,105 @@ struct Signs<'m> {
 
 impl<'m> Signs<'m> {
     fn new(merged: &'m Merged<'m>, slow: &[Fault], host: HostId) -> Self {
-        let (mut pings, mut dials, mut life) = (Vec::new(), Vec::new(), Vec::<Range<Time>>::new());
-        for other in merged.recorded(&merged.span) {
-            let slow = Vec::from_iter(
-                slow.iter()
-                    .filter(|fault| fault.separates(other, host, fault.span().start)),
-            );
-            let is_telling = |packet: &&Packet| {
-                let waited = |at| merged.runs(other).any(|run| run.pause_at(at).is_some());
-                let is_slow = slow
-                    .iter()
-                    .any(|fault| fault.separates(other, host, packet.at));
-                packet.kind == PacketKind::Ping && !is_slow && !packet.answered.is_some_and(waited)
-            };
-            pings.extend(
-                merged
-                    .packets
-                    .get(&(other, host))
-                    .into_iter()
-                    .flatten()
-                    .filter(is_telling),
-            );
-            dials.extend(merged.dials.get(&(other, host)).into_iter().flatten());
-            life.extend(
-                merged
-                    .heard
-                    .get(&(host, other))
-                    .into_iter()
-                    .flatten()
-                    .map(|&at| at..at),
-            );
-        }
-        let answered = dials.iter().filter(|(_, dial)| *dial == Dial::Answered);
-        // A frozen process answers a connection later, so only one without pings nearby counts.
-        let is_prompt = |at: Time, pings: &[Packet]| {
-            within(pings, &(at.earlier_by(ENDING)..at + ENDING), |ping| ping.at)
-                .iter()
-                .all(|ping| !is_late(ping))
+        let mut signs = Self {
+            merged,
+            host,
+            life: Vec::new(),
+            pings: Vec::new(),
+            dials: Vec::new(),
+            endings: Vec::new(),
+            was_alive: false,
         };
-        pings.sort_by_key(|ping: &Packet| ping.at);
-        life.extend(
-            answered
-                .filter(|(at, _)| is_prompt(*at, &pings))
-                .map(|&(at, _): &(Time, Dial)| at..at),
+        for other in merged.recorded(&merged.span) {
+            signs.add_traffic(other, slow);
+        }
+        signs.pings.sort_by_key(|ping| ping.at);
+        signs.complete_life();
+        signs.add_notes();
+        signs.dials.sort_by_key(|&(at, _)| at);
+        signs
+    }
+
+    /// Adds the pings and connections of another host to this one, and the packets that it read.
+    fn add_traffic(&mut self, other: HostId, slow: &[Fault]) {
+        let merged = self.merged;
+        let host = self.host;
+        let slow = Vec::from_iter(
+            slow.iter()
+                .filter(|fault| fault.separates(other, host, fault.span().start)),
         );
+        let is_telling = |packet: &&Packet| {
+            let waited = |at| merged.runs(other).any(|run| run.pause_at(at).is_some());
+            let is_slow = slow
+                .iter()
+                .any(|fault| fault.separates(other, host, packet.at));
+            packet.kind == PacketKind::Ping && !is_slow && !packet.answered.is_some_and(waited)
+        };
+        let inbound = Link::new(other, host);
+        self.pings
+            .extend(merged.packets_on(inbound).iter().filter(is_telling));
+        self.dials.extend(merged.dials_on(inbound));
+        for &at in merged.heard_on(Link::new(host, other)) {
+            self.life.push(at..at);
+        }
+    }
+
+    /// Adds the answers over TCP and the host's own recordings to the signs of life.
+    fn complete_life(&mut self) {
+        for &(at, dial) in &self.dials {
+            if dial != Dial::Answered {
+                continue;
+            }
+            // A frozen process answers a connection later, so only one without late pings nearby
+            // counts.
+            let nearby = at.earlier_by(ENDING)..at + ENDING;
+            if !within(&self.pings, &nearby, |ping| ping.at)
+                .iter()
+                .any(is_late)
+            {
+                self.life.push(at..at);
+            }
+        }
+        let runs = self.merged.runs(self.host);
         // The last packets of a process arrive after its recording has ended.
         let is_echo = |at: Time| {
-            merged
-                .runs(host)
+            runs.clone()
                 .any(|run| run.span.start < at + MARGIN && at < run.span.end + MARGIN)
         };
-        life.retain(|time| !is_echo(time.start));
-        life.extend(merged.runs(host).map(|run| run.span.clone()));
-        life.sort_by_key(|time| time.start);
-        let (mut endings, mut was_alive) = (Vec::new(), false);
+        self.life.retain(|time| !is_echo(time.start));
+        self.life.extend(runs.map(|run| run.span.clone()));
+        self.life.sort_by_key(|time| time.start);
+    }
+
+    /// Adds the commands that the host got, and what the recorded agents noted about it.
+    fn add_notes(&mut self) {
+        let merged = self.merged;
+        let host = self.host;
+        let is_it = |name| merged.host(name) == Some(host);
         for &(at, witness, note) in &merged.notes {
-            let is_it = |name| merged.host(name) == Some(host);
             match note {
                 Note::Command(command) if witness == host => match **command {
-                    Command::Leave => endings.push((at, FaultKind::Left)),
-                    Command::Stop => endings.push((at, FaultKind::Stopped)),
+                    Command::Leave => self.endings.push((at, FaultKind::Left)),
+                    Command::Stop => self.endings.push((at, FaultKind::Stopped)),
                     _ => {}
                 },
                 Note::Member(MemberEventKind::Leave, name, _) if is_it(name) => {
-                    endings.push((at, FaultKind::Left))
+                    self.endings.push((at, FaultKind::Left));
                 }
                 Note::Member(_, name, Some(Reason::Stopped)) if is_it(name) => {
-                    endings.push((at, FaultKind::Stopped))
+                    self.endings.push((at, FaultKind::Stopped));
                 }
                 // The connection may have been that of a member without a recording.
                 Note::Member(_, name, Some(Reason::Refused)) if is_it(name) => {
-                    dials.push((at, Dial::Refused))
+                    self.dials.push((at, Dial::Refused));
                 }
                 Note::Belief(name, state)
                     if matches!(state.belief, Belief::Alive | Belief::Suspect) && is_it(name) =>
                 {
-                    was_alive |= at < merged.span.start + ENDING;
+                    self.was_alive |= at < merged.span.start + ENDING;
                 }
                 _ => {}
             }
-        }
-        dials.sort_by_key(|&(at, _)| at);
-        Self {
-            merged,
-            host,
-            life,
-            pings,
-            dials,
-            endings,
-            was_alive,
         }
     }
 
@@ -163,7 +173,7 @@ impl<'m> Signs<'m> {
         life.filter_map(move |time| {
             let gap = last..time.start;
             last = last.max(time.end);
-            (!gap.is_empty()).then_some(gap)
+            if gap.is_empty() { None } else { Some(gap) }
         })
     }
 
@@ -174,10 +184,8 @@ impl<'m> Signs<'m> {
         let is_deaf = |pings: Option<&[Packet; DEAF_PINGS]>| {
             pings.is_some_and(|pings| pings.iter().all(|ping| ping.answered.is_none()))
         };
-        let (before, after) = (
-            &self.pings[..place(gap.start)],
-            &self.pings[place(gap.end)..],
-        );
+        let before = &self.pings[..place(gap.start)];
+        let after = &self.pings[place(gap.end)..];
         is_deaf(after.first_chunk())
             || (gap.end.since(gap.start) < ENDING && is_deaf(before.last_chunk()))
     }

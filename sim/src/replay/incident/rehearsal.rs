@@ -96,10 +96,8 @@ impl Incident<'_> {
             .into_iter()
             .min_by_key(|&profile| changes(first, |row| row.default(profile)).len());
         let profile = profile.unwrap_or(Profile::Lan);
-        let (all, encrypt) = (
-            Vec::from_iter(merged.hosts()),
-            !first.keys.is_empty() || merged.witnesses[0].run.node.stats().encrypted,
-        );
+        let all = Vec::from_iter(merged.hosts());
+        let encrypt = !first.keys.is_empty() || merged.witnesses[0].run.node.stats().encrypted;
         let mut text = format!(
             "\n[cluster]\nnodes = {}\nstart = \"joined\"\nprofile = \"{profile}\"\nwire = \"auto\"\nencrypt = {encrypt}\n{}",
             self.nodes(&all),
@@ -178,7 +176,8 @@ impl Incident<'_> {
                 && let Command::ForceLeave { node, prune } = &**command
                 && let Some(target) = self.merged.host(node)
             {
-                let (nodes, target) = (self.nodes(&[host]), quoted(self.merged.name(target)));
+                let nodes = self.nodes(&[host]);
+                let target = quoted(self.merged.name(target));
                 let verb = format!(
                     "force_leave = {{ nodes = {nodes}, target = {target}, prune = {prune} }}"
                 );
@@ -255,9 +254,10 @@ impl Incident<'_> {
                 )
             }
             FaultKind::Cut | FaultKind::Unreadable => {
-                let begin = match fault.both {
-                    true => format!("cut = [{from}, {to}]"),
-                    false => format!("cut_one_way = {{ from = {from}, to = {to} }}"),
+                let begin = if fault.both {
+                    format!("cut = [{from}, {to}]")
+                } else {
+                    format!("cut_one_way = {{ from = {from}, to = {to} }}")
                 };
                 (begin, format!("heal = [{from}, {to}]"))
             }
@@ -275,7 +275,9 @@ impl Incident<'_> {
 
     /// Returns the expectations, and the time of the last one.
     fn expectations(&self) -> (String, Time) {
-        let (mut text, mut last, mut spared) = (String::new(), Time::ZERO, Vec::new());
+        let mut text = String::new();
+        let mut last = Time::ZERO;
+        let mut spared = Vec::new();
         for member in self.merged.hosts() {
             let reports =
                 Vec::from_iter(self.reports().iter().filter(|report| report.of == member));
@@ -287,10 +289,8 @@ impl Incident<'_> {
                 |report: &&&Report| self.start(member).is_none_or(|start| start < report.at);
             let reports = Vec::from_iter(reports.iter().filter(is_listed));
             for burst in reports.chunk_by(|one, next| next.at.since(one.at) <= EARLY + LATE) {
-                let (from, by) = (
-                    self.relative(burst[0].at),
-                    self.relative(burst[burst.len() - 1].at) + LATE,
-                );
+                let from = self.relative(burst[0].at);
+                let by = self.relative(burst[burst.len() - 1].at) + LATE;
                 let reporters =
                     Vec::from_iter(BTreeSet::from_iter(burst.iter().map(|report| report.by)));
                 last = last.max(by);
@@ -305,7 +305,8 @@ impl Incident<'_> {
                 );
             }
         }
-        let (recorded, by) = (self.merged.recorded(&self.window), self.relative(Time::MAX));
+        let recorded = self.merged.recorded(&self.window);
+        let by = self.relative(Time::MAX);
         if !spared.is_empty() && !recorded.is_empty() && by.since_start() >= SECOND {
             text += &format!(
                 "\n# No other member was reported.\n[[expect]]\nby = {}\nat = {}\nevents = {{ kind = \"member-failed\", of = {}, count = 0 }}\n",

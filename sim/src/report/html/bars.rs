@@ -376,10 +376,8 @@ mod tests {
     #[test]
     fn nodes_that_come_back_at_two_times_have_two_bars() {
         let crash = step(5, r#"crash = ["a", "b"]"#);
-        let (one, other) = (
-            step(10, r#"restart = ["a"]"#),
-            step(20, r#"restart = ["b"]"#),
-        );
+        let one = step(10, r#"restart = ["a"]"#);
+        let other = step(20, r#"restart = ["b"]"#);
         check(
             &format!("{crash}{one}{other}"),
             &[
@@ -394,10 +392,8 @@ mod tests {
     #[test]
     fn a_process_that_ends_ends_its_pause_and_its_stall() {
         let stall = step(1, r#"stall = { nodes = ["a"], activities = ["probe"] }"#);
-        let (pause, crash) = (
-            step(2, r#"pause = ["a"]"#),
-            step(3, r#"crash = { nodes = ["a"], power = true }"#),
-        );
+        let pause = step(2, r#"pause = ["a"]"#);
+        let crash = step(3, r#"crash = { nodes = ["a"], power = true }"#);
         check(
             &format!("{stall}{pause}{crash}"),
             &[

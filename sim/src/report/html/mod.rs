@@ -184,12 +184,11 @@ fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<Hos
                 let word = words::word(kind);
                 let name = |label| members.get(label).copied().unwrap_or(label);
                 let about = Vec::from_iter(labels.iter().copied().map(name).filter_map(place));
-                match labels.iter().all(|label| place(label).is_some()) {
-                    true => (word, about.into()),
-                    false => {
-                        let text = format!("{} {word}", words::short(&labels));
-                        (word, json!({ "text": text, "about": about }))
-                    }
+                if labels.iter().all(|label| place(label).is_some()) {
+                    (word, about.into())
+                } else {
+                    let text = format!("{} {word}", words::short(&labels));
+                    (word, json!({ "text": text, "about": about }))
                 }
             }
         };

@@ -15,7 +15,8 @@ const COUNT_MAX: i64 = 100_000;
 
 pub(super) fn join(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     let targets = names.targets(&table.need("targets")?)?;
-    let (nodes, replay) = (names.nodes(table)?, table.flag("replay", false)?);
+    let nodes = names.nodes(table)?;
+    let replay = table.flag("replay", false)?;
     Ok(Verb::order(nodes, Command::Join { targets, replay }))
 }
 
@@ -69,9 +70,12 @@ pub(super) fn query(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 }
 
 pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
-    let amount = |value: Value<'_>| match value.is_text() {
-        true => value.parsed(|text| text.parse().map_err(String::from)),
-        false => Ok(Amount::Count(value.number(0, COUNT_MAX)? as u32)),
+    let amount = |value: Value<'_>| {
+        if value.is_text() {
+            value.parsed(|text| text.parse().map_err(String::from))
+        } else {
+            Ok(Amount::Count(value.number(0, COUNT_MAX)? as u32))
+        }
     };
     let mut run = Run::new(table.need("name")?.text()?);
     run.payload = table.text("payload")?.unwrap_or_default().as_bytes().into();
@@ -97,14 +101,16 @@ pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     run.wait_for_restart = table.duration("wait_for_restart")?;
     run.check()
         .map_err(|error| table.error(format!("run: {error}")))?;
-    let (nodes, run) = (names.nodes(table)?, Box::new(run));
+    let nodes = names.nodes(table)?;
+    let run = Box::new(run);
     Ok(Verb::Run { nodes, run })
 }
 
 pub(super) fn change_tags(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     let set = table.read("set", |value| tags(&value))?.unwrap_or_default();
     let delete = table.read("delete", |value| value.texts(|key, _| Ok(key.into())))?;
-    let (nodes, delete) = (names.nodes(table)?, delete.unwrap_or_default());
+    let nodes = names.nodes(table)?;
+    let delete = delete.unwrap_or_default();
     Ok(Verb::order(nodes, Command::SetTags { set, delete }))
 }
 

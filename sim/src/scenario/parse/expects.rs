@@ -61,7 +61,8 @@ const AT_ONCE: [&str; 6] = [
 ];
 
 pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expect>> {
-    let (names, until) = (&Names(&scenario.nodes), scenario.until);
+    let names = &Names(&scenario.nodes);
+    let until = scenario.until;
     let mut expects = Vec::new();
     for (index, item) in root.items("expect")?.iter().enumerate() {
         let table = item.table()?.named("[[expect]]");
@@ -256,7 +257,8 @@ type Seen = Vec<(HostId, Standing)>;
 /// Returns all members with their statuses, and separately those that are not named as part of a
 /// group.
 fn sees(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Seen, BTreeMap<HostId, Standing>)> {
-    let (mut sees, mut alone) = (Vec::new(), BTreeMap::new());
+    let mut sees = Vec::new();
+    let mut alone = BTreeMap::new();
     for (name, value) in some_entries(value)? {
         let status = value.word(&STATUSES)?;
         let hosts = names.some(&name, &value, "sees")?;

@@ -9,7 +9,8 @@ pub(super) fn problem(line: &str) -> Option<String> {
         return Some("this line is a Markdown code fence; remove it".to_owned());
     }
     // Strings and comments may contain any character.
-    let (mut quote, mut is_escaped) = (None, false);
+    let mut quote = None;
+    let mut is_escaped = false;
     for (column, char) in (1..).zip(line.chars()) {
         match (quote, char) {
             _ if is_escaped => is_escaped = false,

@@ -193,11 +193,14 @@ impl<'a> Table<'a> {
 
     /// Returns the items of the list `key`. A missing list is empty.
     pub(crate) fn items(&self, key: &'static str) -> Parsed<Vec<Value<'a>>> {
-        let items = self.read(key, |list| match list.is_table() {
-            true => Err(list.error(format!(
-                "{key} must be a list, not a table: write [[{key}]]"
-            ))),
-            false => list.each(Ok),
+        let items = self.read(key, |list| {
+            if list.is_table() {
+                Err(list.error(format!(
+                    "{key} must be a list, not a table: write [[{key}]]"
+                )))
+            } else {
+                list.each(Ok)
+            }
         });
         Ok(items?.unwrap_or_default())
     }

@@ -217,10 +217,8 @@ fn disk_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 }
 
 fn clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
-    let (nodes, forward) = (
-        names.nodes(table)?,
-        table.need("forward")?.parsed(duration)?,
-    );
+    let nodes = names.nodes(table)?;
+    let forward = table.need("forward")?.parsed(duration)?;
     Ok(Verb::Clock { nodes, forward })
 }
 
@@ -231,7 +229,8 @@ fn wall_clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 }
 
 fn cpu_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
-    let (nodes, by) = (names.nodes(table)?, table.need("by")?.parsed(Delay::read)?);
+    let nodes = names.nodes(table)?;
+    let by = table.need("by")?.parsed(Delay::read)?;
     Ok(Verb::Cpu {
         nodes,
         by: Some(by),
@@ -240,7 +239,8 @@ fn cpu_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 
 fn forge(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     let count = table.number("count", 1, TIMES_MAX)?.unwrap_or(1);
-    let (key, nodes) = (table.flag("key", true)?, names.nodes(table)?);
+    let key = table.flag("key", true)?;
+    let nodes = names.nodes(table)?;
     Ok(Verb::Forge { nodes, count, key })
 }
 

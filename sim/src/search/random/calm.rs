@@ -1,6 +1,6 @@
 //! The calm phase of a random scenario: every fault ends and every member returns.
 
-use super::{Doing, Profile, RandomScenario, SPARE, Start, others};
+use super::{ProcessState, Profile, RandomScenario, SPARE, Start, others};
 
 impl RandomScenario {
     /// Ends every fault, restarts every missing member, and adds the expectations for the calm
@@ -12,17 +12,18 @@ impl RandomScenario {
         self.script.expect("shutdown = []");
         self.script.expect("delivered = true");
         let converged = at + profile.converges;
-        if !self.slandered {
+        if !self.falsely_reported {
             self.script.expect_by(converged, "converged = true");
         }
         if profile.name != villein_core::Profile::Wan {
             self.disturb(converged, profile);
         }
         let quiet = at + profile.calm / 2;
-        let (script, there) = (&mut self.script, &self.there);
-        script.with(quiet, "event", [&there[0]], "name = \"calm\"");
+        let script = &mut self.script;
+        let hosts = &self.final_hosts;
+        script.with(quiet, "event", [&hosts[0]], "name = \"calm\"");
         let events = "events = { kind = \"user\", name = \"calm\", count = 1 }";
-        script.expect_from(quiet, &format!("at = {there:?}\n{events}"));
+        script.expect_from(quiet, &format!("at = {hosts:?}\n{events}"));
         for line in ["no acks received", "but other probes failed"] {
             let logs = format!("logs = {{ contains = {line:?}, count = 0 }}");
             script.expect_from(quiet, &logs);
@@ -32,12 +33,15 @@ impl RandomScenario {
     /// Crashes one member in the calm phase. If it is back within 2 s, no member may report it as
     /// failed. If it returns at another address, all members must list the new address soon.
     fn disturb(&mut self, at: u64, profile: Profile) {
-        let node = self.draw.one_of(&self.all(|doing| doing != Doing::Moved));
-        let (script, name) = (&mut self.script, &self.names[node]);
-        let others = others(&self.there, std::slice::from_ref(name));
+        let node = self
+            .draw
+            .one_of(&self.all(|state| state != ProcessState::Moved));
+        let script = &mut self.script;
+        let name = &self.names[node];
+        let others = others(&self.final_hosts, std::slice::from_ref(name));
         script.on(at, "crash", [name]);
         if self.spare {
-            self.there[node] = SPARE.to_owned();
+            self.final_hosts[node] = SPARE.to_owned();
             let back = at + self.draw.below(10_000);
             script.restart_as(back, SPARE, name);
             let tags = format!("at = {others:?}\ntags = {{ {name} = {{ host = {SPARE:?} }} }}");
@@ -58,20 +62,20 @@ impl RandomScenario {
             self.script.on(at, verb, "*");
         }
         if self.named {
-            self.answer(at, &format!("{:?}", &self.there[..2]));
+            self.answer(at, &format!("{:?}", &self.final_hosts[..2]));
         }
         for (node, name) in self.names.iter().enumerate() {
-            match self.doing[node] {
-                Doing::Moved => (),
-                Doing::Running if !self.taken_back[node] => (),
-                Doing::Down if self.seeded => self.script.on(at + 500, "restart", [name]),
+            match self.processes[node] {
+                ProcessState::Moved => (),
+                ProcessState::Running if !self.rejoined[node] => (),
+                ProcessState::Down if self.seeded => self.script.on(at + 500, "restart", [name]),
                 // By default it would join the first host that runs. That may be a member whose
                 // stalled leave has yet to end, and which is restarted next.
-                Doing::Down => {
-                    let keys = format!("join = [{:?}]", self.there[self.join_target()]);
+                ProcessState::Down => {
+                    let keys = format!("join = [{:?}]", self.final_hosts[self.join_target()]);
                     self.script.with(at + 500, "restart", [name], &keys);
                 }
-                Doing::Running | Doing::Out => {
+                ProcessState::Running | ProcessState::Out => {
                     // A process that was paused starts its leave only now, and refuses to rejoin
                     // until it is complete.
                     for later in [500, 9_000] {
@@ -87,16 +91,17 @@ impl RandomScenario {
     fn join_the_lost(&mut self, at: u64) {
         let target = self.join_target();
         let lost = (0..self.names.len()).filter(|&node| node != target && self.is_lost(node));
-        let lost: Vec<&String> = lost.map(|node| &self.there[node]).collect();
+        let lost: Vec<&String> = lost.map(|node| &self.final_hosts[node]).collect();
         if !lost.is_empty() {
-            let keys = format!("targets = [{:?}]", self.there[target]);
+            let keys = format!("targets = [{:?}]", self.final_hosts[target]);
             self.script.with(at, "join", lost, &keys);
         }
     }
 
     /// Returns a member that keeps running, if possible one that knows the cluster.
     fn join_target(&self) -> usize {
-        let running = (0..self.names.len()).filter(|&node| self.doing[node] != Doing::Down);
+        let running =
+            (0..self.names.len()).filter(|&node| self.processes[node] != ProcessState::Down);
         running.min_by_key(|&node| self.is_lost(node)).unwrap_or(0)
     }
 
@@ -106,7 +111,7 @@ impl RandomScenario {
         let forgotten = self.forgets.is_some();
         !self.seeded
             && (self.attacked
-                || self.blank[node] && !self.is_remembered(node)
+                || self.started_empty[node] && !self.is_remembered(node)
                 || forgotten && !self.snapshot)
     }
 
@@ -114,10 +119,12 @@ impl RandomScenario {
     /// it.
     fn is_remembered(&self, node: usize) -> bool {
         let knows = |other: usize| {
-            other != node && self.doing[other] == Doing::Running && !self.blank[other]
+            other != node
+                && self.processes[other] == ProcessState::Running
+                && !self.started_empty[other]
         };
         self.start == Start::Joined
-            && !self.slandered
+            && !self.falsely_reported
             && !self.gone[node]
             && (0..self.names.len()).any(knows)
     }

@@ -1,6 +1,6 @@
 //! The faults of a random scenario.
 
-use super::{Doing, LASTS, RandomScenario, SEEDS, SPARE, others};
+use super::{LASTS, ProcessState, RandomScenario, SEEDS, SPARE, others};
 
 impl RandomScenario {
     pub(super) fn fault(&mut self, at: u64) {
@@ -37,7 +37,7 @@ impl RandomScenario {
             26 => {
                 let (some, count, key) =
                     (self.some(), 1 + self.draw.below(30), self.draw.chance(70));
-                self.slandered |= key;
+                self.falsely_reported |= key;
                 self.attacked |= key;
                 let keys = format!("count = {count}, key = {key}");
                 self.script.with(at, "forge", some, &keys);
@@ -50,7 +50,7 @@ impl RandomScenario {
 
     /// Gives a running member a command, whose keys depend on a random number below `count`.
     fn command(&mut self, at: u64, verb: &str, count: u64, keys: fn(u64) -> String) {
-        if let Some(node) = self.one(Doing::Running) {
+        if let Some(node) = self.one(ProcessState::Running) {
             let keys = keys(self.draw.below(count));
             self.script.with(at, verb, [&self.names[node]], &keys);
         }
@@ -124,7 +124,8 @@ impl RandomScenario {
 
     /// A filter that drops all datagrams or all streams.
     fn block(&mut self, at: u64) {
-        let (ends, kind) = (self.ends(), self.draw.one_of(&["udp", "tcp"]));
+        let ends = self.ends();
+        let kind = self.draw.one_of(&["udp", "tcp"]);
         let both = self.draw.chance(50);
         let keys = |kind| format!("{ends}, both = {both}, block = \"{kind}\"");
         self.script.table(at, "link", &keys(kind));
@@ -136,7 +137,8 @@ impl RandomScenario {
 
     /// A cut that repeats several times.
     fn flap(&mut self, at: u64) {
-        let (sides, period) = (self.sides(), 500 + self.draw.below(3_000));
+        let sides = self.sides();
+        let period = 500 + self.draw.below(3_000);
         let most = (LASTS / (period * 2)).min(5);
         for round in 0..2 + self.draw.below(most - 1) {
             let at = at + round * period * 2;
@@ -150,11 +152,11 @@ impl RandomScenario {
     pub(super) fn change_host(&mut self, at: u64) {
         let Some(node) = self.victim() else { return };
         self.spare = false;
-        self.doing[node] = Doing::Moved;
-        (self.blank[node], self.gone[node]) = (true, true);
+        self.processes[node] = ProcessState::Moved;
+        (self.started_empty[node], self.gone[node]) = (true, true);
         let name = &self.names[node];
         if self.draw.chance(50) {
-            self.there[node] = SPARE.to_owned();
+            self.final_hosts[node] = SPARE.to_owned();
             let power = self.draw.chance(50);
             self.script
                 .with(at, "crash", [name], &format!("power = {power}"));
@@ -162,7 +164,7 @@ impl RandomScenario {
             let at = at + self.draw.below(most);
             self.script.restart_as(at, SPARE, name);
         } else if self.draw.chance(50) {
-            self.there[node] = SPARE.to_owned();
+            self.final_hosts[node] = SPARE.to_owned();
             self.script.with(at, "leave", [name], "stay = false");
             // A paused process has not left yet when the spare host takes its name, and would keep
             // it.
@@ -205,7 +207,7 @@ impl RandomScenario {
 
     fn crash(&mut self, at: u64) {
         let Some(node) = self.victim() else { return };
-        self.doing[node] = Doing::Down;
+        self.processes[node] = ProcessState::Down;
         let name = &self.names[node];
         let power = self.draw.chance(50);
         if power && self.draw.chance(50) {
@@ -219,14 +221,14 @@ impl RandomScenario {
 
     /// Starts a process that is down, or replaces one that is running.
     fn restart(&mut self, at: u64) {
-        let Some(node) = self.one(Doing::Down).or_else(|| self.victim()) else {
+        let Some(node) = self.one(ProcessState::Down).or_else(|| self.victim()) else {
             return;
         };
-        self.doing[node] = Doing::Running;
+        self.processes[node] = ProcessState::Running;
         let name = &self.names[node];
         let lost = self.draw.chance(20);
         // A process that has left does not use its snapshot.
-        self.blank[node] = lost || !self.snapshot || self.gone[node];
+        self.started_empty[node] = lost || !self.snapshot || self.gone[node];
         let disk = if lost { ", disk = \"lost\"" } else { "" };
         let wire = match self.draw.below(4) {
             0 if !self.native => ", wire = \"auto\"",
@@ -238,15 +240,22 @@ impl RandomScenario {
     }
 
     fn leave(&mut self, at: u64) {
-        if let Some(node) = self.one(Doing::Out).filter(|_| self.draw.below(2) == 0) {
-            self.doing[node] = Doing::Running;
-            self.taken_back[node] = true;
+        if let Some(node) = self
+            .one(ProcessState::Out)
+            .filter(|_| self.draw.below(2) == 0)
+        {
+            self.processes[node] = ProcessState::Running;
+            self.rejoined[node] = true;
             let name = &self.names[node];
             return self.script.on(at, "rejoin", [name]);
         }
         let Some(node) = self.victim() else { return };
         let stay = self.draw.chance(40);
-        self.doing[node] = if stay { Doing::Out } else { Doing::Down };
+        self.processes[node] = if stay {
+            ProcessState::Out
+        } else {
+            ProcessState::Down
+        };
         // If it rejoins while it is cut off, the others do not learn that, and its snapshot lists
         // nobody.
         self.gone[node] = true;
@@ -255,13 +264,14 @@ impl RandomScenario {
     }
 
     fn force_leave(&mut self, at: u64) {
-        let (Some(node), target) = (self.one(Doing::Running), self.some()) else {
+        let (Some(node), target) = (self.one(ProcessState::Running), self.some()) else {
             return;
         };
-        let (name, prune) = (self.names[node].clone(), self.draw.chance(30));
+        let name = self.names[node].clone();
+        let prune = self.draw.chance(30);
         if name != target[0] {
             let target = &target[0];
-            self.slandered = true;
+            self.falsely_reported = true;
             let place = self.names.iter().position(|name| name == target);
             self.gone[place.unwrap_or_default()] = true;
             let keys = format!("target = {target:?}, prune = {prune}");

@@ -8,7 +8,7 @@ use super::traffic::BALANCER;
 use super::{BEGIN, PROFILES, Profile, RandomScenario, SEEDS, SPARE, Start};
 
 impl RandomScenario {
-    /// Draws everything that comes before the steps.
+    /// Draws everything between `[run]` and the steps.
     pub(super) fn head(&mut self, seed: u64) -> (String, Profile) {
         let profile = match self.draw.below(20) {
             0..12 => PROFILES[0],
@@ -22,62 +22,11 @@ impl RandomScenario {
             5 => (Wire::Memberlist, false),
             _ => (Wire::Auto, true),
         };
-        self.native = wire == Wire::Native;
-        self.encrypted = self.draw.chance(30);
-        self.start = match self.draw.below(20) {
-            0..13 => Start::Joined,
-            13..18 => Start::Join,
-            _ => Start::Islands,
-        };
-        // A cluster that starts "joined" cannot have a host that is down.
-        self.spare = self.start != Start::Joined && self.draw.chance(50);
-        let mut names = self.names.clone();
-        names.extend(self.spare.then(|| SPARE.to_owned()));
-        let mut text = format!(
-            "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = \"any faults\"\nseed = {seed}\nuntil = \"UNTIL\"\n\n[cluster]\nnodes = {names:?}\nprofile = \
-             \"{}\"\nstart = \"{}\"\nwire = \"{}\"\n",
-            profile.name,
-            match self.start {
-                Start::Joined => "joined",
-                Start::Join => "join",
-                Start::Islands => "apart",
-            },
-            wire,
-        );
-        text += "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
-        self.snapshot = self.draw.chance(30);
-        for (line, wanted) in [
-            ("encrypt = true\n", self.encrypted),
-            ("snapshot = true\n", self.snapshot),
-            ("tags_file = true\n", self.draw.chance(30)),
-            ("persist = false\n", self.draw.chance(30)),
-            ("replay = true\n", self.traffic.chance(15)),
-            ("direct_send = false\n", self.traffic.chance(15)),
-        ] {
-            if wanted {
-                text += line;
-            }
-        }
-        self.seeded = self.start == Start::Islands || self.draw.chance(60);
-        let mut is_balanced = false;
-        if self.seeded {
-            self.named = self.start != Start::Joined && self.draw.chance(50);
-            // With a spare host there are two seeds at least, so that one remains when the other
-            // moves there.
-            let least = if self.spare { 2 } else { 1 };
-            let seeds = least + self.draw.index(self.names.len() + 1 - least);
-            is_balanced = !self.named && !self.spare && self.traffic.chance(40);
-            let targets = if self.named {
-                vec![SEEDS.to_owned()]
-            } else if is_balanced {
-                vec![BALANCER.to_owned()]
-            } else {
-                self.names[..seeds].to_vec()
-            };
-            text += &format!("retry_join = {{ targets = {targets:?}, interval = \"5s\" }}\n");
-        }
-        let (config, link) = (self.config(), self.link());
-        let _ = writeln!(text, "config = {{ {config} }}");
+        let mut text = self.cluster(profile, wire);
+        self.options(&mut text);
+        let is_balanced = self.retry_join(&mut text);
+        let _ = writeln!(text, "config = {{ {} }}", self.config());
+        let link = self.link();
         if self.start == Start::Join && !self.seeded {
             // A first join that fails is not repeated: the links stay perfect until all have
             // joined.
@@ -119,6 +68,74 @@ impl RandomScenario {
             text += &format!("\n[[node]]\nname = {some:?}\nwire = \"memberlist\"\n");
         }
         (text, profile)
+    }
+
+    /// Draws the hosts and how they form a cluster. Returns the beginning of `[cluster]`.
+    fn cluster(&mut self, profile: Profile, wire: Wire) -> String {
+        self.native = wire == Wire::Native;
+        self.encrypted = self.draw.chance(30);
+        self.start = match self.draw.below(20) {
+            0..13 => Start::Joined,
+            13..18 => Start::Join,
+            _ => Start::Islands,
+        };
+        // A cluster that starts "joined" cannot have a host that is down.
+        self.spare = self.start != Start::Joined && self.draw.chance(50);
+        let mut names = self.names.clone();
+        if self.spare {
+            names.push(SPARE.to_owned());
+        }
+        let profile = profile.name;
+        let start = match self.start {
+            Start::Joined => "joined",
+            Start::Join => "join",
+            Start::Islands => "apart",
+        };
+        format!(
+            "[cluster]\nnodes = {names:?}\nprofile = \"{profile}\"\nstart = \"{start}\"\nwire = \"{wire}\"\n"
+        )
+    }
+
+    /// Draws the files and other options of all nodes.
+    fn options(&mut self, text: &mut String) {
+        *text +=
+            "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
+        self.snapshot = self.draw.chance(30);
+        for (line, wanted) in [
+            ("encrypt = true\n", self.encrypted),
+            ("snapshot = true\n", self.snapshot),
+            ("tags_file = true\n", self.draw.chance(30)),
+            ("persist = false\n", self.draw.chance(30)),
+            ("replay = true\n", self.traffic.chance(15)),
+            ("direct_send = false\n", self.traffic.chance(15)),
+        ] {
+            if wanted {
+                *text += line;
+            }
+        }
+    }
+
+    /// Draws the retry-join targets, if any. Returns `true` if the target is a load balancer.
+    fn retry_join(&mut self, text: &mut String) -> bool {
+        self.seeded = self.start == Start::Islands || self.draw.chance(60);
+        if !self.seeded {
+            return false;
+        }
+        self.named = self.start != Start::Joined && self.draw.chance(50);
+        // With a spare host there are two seeds at least, so that one remains when the other moves
+        // there.
+        let least = if self.spare { 2 } else { 1 };
+        let seeds = least + self.draw.index(self.names.len() + 1 - least);
+        let is_balanced = !self.named && !self.spare && self.traffic.chance(40);
+        let targets = if self.named {
+            vec![SEEDS.to_owned()]
+        } else if is_balanced {
+            vec![BALANCER.to_owned()]
+        } else {
+            self.names[..seeds].to_vec()
+        };
+        *text += &format!("retry_join = {{ targets = {targets:?}, interval = \"5s\" }}\n");
+        is_balanced
     }
 
     /// Draws the settings of all nodes.

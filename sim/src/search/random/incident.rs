@@ -65,7 +65,8 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut head = incident.head();
     let (title, draw_steps) = incident.draw.one_of(&KINDS);
     let until = draw_steps(&mut incident);
-    let (mut hosts, mut script) = (incident.names, incident.script);
+    let mut hosts = incident.names;
+    let mut script = incident.script;
     traffic::some_events(
         seed,
         &mut script,
@@ -117,7 +118,8 @@ impl Incident {
         self.script.expect_by(at, "converged = true");
         let killed = self.some(1);
         self.script.on(at, "crash", &killed);
-        let (others, killed) = (others(&self.names, &killed), &killed[0]);
+        let others = others(&self.names, &killed);
+        let killed = &killed[0];
         let sees = format!("at = {others:?}\nsees = {{ {killed} = \"failed\" }}");
         self.script.expect(&sees);
         // Gossip may miss one of many members, which then learns it by push/pull.
@@ -214,7 +216,9 @@ impl Incident {
     fn some(&mut self, most: usize) -> Vec<String> {
         let count = 1 + self.draw.index(most);
         let mut names = self.names.clone();
-        (0..names.len() - count).for_each(|_| _ = names.remove(self.draw.index(names.len())));
+        for _ in 0..names.len() - count {
+            names.remove(self.draw.index(names.len()));
+        }
         names
     }
 }

@@ -134,7 +134,8 @@ impl Load {
     /// Adds one to three streams from these members.
     fn send_some(&mut self, senders: &[String]) {
         for _ in 0..=self.draw.below(3) {
-            let (at, sender) = (BEGIN + self.draw.below(3_000), self.draw.one_of(senders));
+            let at = BEGIN + self.draw.below(3_000);
+            let sender = self.draw.one_of(senders);
             let coalesce = self.draw.chance(15);
             self.send(at, &sender, coalesce);
         }
@@ -161,10 +162,12 @@ impl Load {
         let names = self.names.clone();
         self.send_some(&names);
         for _ in 0..self.draw.below(20) {
-            let (at, asker) = (BEGIN + self.draw.below(LASTS), self.draw.one_of(&names));
+            let at = BEGIN + self.draw.below(LASTS);
+            let asker = self.draw.one_of(&names);
             self.script.with(at, "query", [asker], "name = \"load\"");
         }
-        let (at, asker) = (BEGIN + self.draw.below(LASTS), [self.draw.one_of(&names)]);
+        let at = BEGIN + self.draw.below(LASTS);
+        let asker = [self.draw.one_of(&names)];
         self.script
             .with(at, "run", &asker, "name = \"restart\", batch = \"50%\"");
         let reply = format!("at = {asker:?}\nreplies = \": {} ok\"", names.len());
@@ -228,7 +231,8 @@ impl Load {
         // By then the gossip has ended.
         let heals = BEGIN + LASTS + 50_000;
         self.script.on(heals, "heal", "all");
-        if self.streams[0].1 > 1 {
+        let (_, events) = self.streams[0];
+        if events > 1 {
             let in_order = format!("at = {other:?}\nin_order = true");
             self.script.expect_from(heals, &in_order);
         }

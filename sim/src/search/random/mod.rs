@@ -24,7 +24,7 @@ const LASTS: u64 = 21_000;
 
 /// The state of a member's process after the steps drawn so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Doing {
+enum ProcessState {
     Running,
     Down,
     /// It has left the cluster but still runs.
@@ -93,10 +93,10 @@ struct RandomScenario {
     /// The draws for events, queries and balancers.
     traffic: Draw,
     names: Vec<String>,
-    doing: Vec<Doing>,
+    processes: Vec<ProcessState>,
     /// Members that received a rejoin command. A rejoin is refused while the leave is still in
     /// progress.
-    taken_back: Vec<bool>,
+    rejoined: Vec<bool>,
     encrypted: bool,
     native: bool,
     start: Start,
@@ -108,18 +108,18 @@ struct RandomScenario {
     forgets: Option<u64>,
     /// `true` if a force-leave or a forged message has reported a running member as gone.
     /// Correcting that everywhere takes long.
-    slandered: bool,
+    falsely_reported: bool,
     /// `true` if messages are forged with the cluster's key. They can stop members from
     /// reconnecting to each other.
     attacked: bool,
     /// `true` if there is a spare host that is still unused.
     spare: bool,
     /// The hosts that run a member in the calm phase.
-    there: Vec<String>,
+    final_hosts: Vec<String>,
     /// `true` if the retry-join target is a DNS name.
     named: bool,
     /// Members whose process started with an empty member table, and whose join may have failed.
-    blank: Vec<bool>,
+    started_empty: Vec<bool>,
     /// Members that the others do not try to reach again: they have left, were forced to leave, or
     /// have a new address.
     gone: Vec<bool>,
@@ -150,7 +150,11 @@ pub fn scenario(seed: u64) -> String {
         .collect();
     times.sort_unstable();
     // Few scenarios have a spare host, so it is always used: here or in the calm phase.
-    let moves = (random.spare && random.draw.chance(60)).then(|| random.draw.index(times.len()));
+    let moves = if random.spare && random.draw.chance(60) {
+        Some(random.draw.index(times.len()))
+    } else {
+        None
+    };
     for (number, at) in times.into_iter().enumerate() {
         if moves == Some(number) {
             random.change_host(at)
@@ -165,8 +169,12 @@ pub fn scenario(seed: u64) -> String {
     // A fault that starts last can still last this long.
     let end = random.long_cut(BEGIN + length + LASTS);
     random.calm(end, profile);
-    let until = format!("{}ms", end + profile.calm);
-    format!("{}{}", head.replace("UNTIL", &until), random.script)
+    let until = end + profile.calm;
+    let run = format!("[run]\ntitle = \"any faults\"\nseed = {seed}\nuntil = \"{until}ms\"\n");
+    format!(
+        "# Drawn by `sim sweep`, seed {seed}.\n{run}\n{head}{}",
+        random.script
+    )
 }
 
 impl RandomScenario {
@@ -177,16 +185,17 @@ impl RandomScenario {
         let names: Vec<String> = (0..count)
             .map(|number| char::from(b'a' + number).to_string())
             .collect();
-        let there = names.clone();
-        let (doing, no) = (vec![Doing::Running; names.len()], vec![false; names.len()]);
+        let final_hosts = names.clone();
+        let processes = vec![ProcessState::Running; names.len()];
+        let no = vec![false; names.len()];
         Self {
             draw,
             traffic: Draw::new(!seed, Purpose::RandomScenario),
             names,
-            doing,
-            there,
-            taken_back: no.clone(),
-            blank: no.clone(),
+            processes,
+            final_hosts,
+            rejoined: no.clone(),
+            started_empty: no.clone(),
             gone: no,
             encrypted: false,
             native: false,
@@ -194,7 +203,7 @@ impl RandomScenario {
             seeded: false,
             snapshot: false,
             forgets: None,
-            slandered: false,
+            falsely_reported: false,
             attacked: false,
             spare: false,
             named: false,
@@ -238,21 +247,27 @@ impl RandomScenario {
     }
 
     /// Returns the members whose process is in a state that `fits`.
-    fn all(&self, fits: impl Fn(Doing) -> bool) -> Vec<usize> {
+    fn all(&self, fits: impl Fn(ProcessState) -> bool) -> Vec<usize> {
         let nodes = 0..self.names.len();
-        nodes.filter(|&node| fits(self.doing[node])).collect()
+        nodes.filter(|&node| fits(self.processes[node])).collect()
     }
 
     /// Draws a member whose process is in the given state.
-    fn one(&mut self, doing: Doing) -> Option<usize> {
-        let fitting = self.all(|other| other == doing);
-        (!fitting.is_empty()).then(|| self.draw.one_of(&fitting))
+    fn one(&mut self, state: ProcessState) -> Option<usize> {
+        let fitting = self.all(|other| other == state);
+        if fitting.is_empty() {
+            return None;
+        }
+        Some(self.draw.one_of(&fitting))
     }
 
     /// Draws a running member to stop, if two others keep running.
     fn victim(&mut self) -> Option<usize> {
-        let running = self.all(|doing| doing == Doing::Running);
-        (running.len() >= 3).then(|| self.draw.one_of(&running))
+        let running = self.all(|state| state == ProcessState::Running);
+        if running.len() < 3 {
+            return None;
+        }
+        Some(self.draw.one_of(&running))
     }
 }
 

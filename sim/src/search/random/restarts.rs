@@ -64,7 +64,8 @@ impl Restarts {
         for number in 0..2 + self.draw.below(2) {
             let sender = self.draw.one_of(&self.names);
             let every = self.draw.one_of(&[40, 40, 100, 1_000]);
-            let (times, coalesce) = (LASTS / every, self.draw.chance(15));
+            let times = LASTS / every;
+            let coalesce = self.draw.chance(15);
             let keys = format!("name = \"s{number}\", payload = \"{{}}\", coalesce = {coalesce}");
             let event = format!("event = {{ nodes = [{sender:?}], {keys} }}");
             let step = format!("every = \"{every}ms\"\ntimes = {times}\n{event}");
@@ -113,7 +114,8 @@ impl Restarts {
     /// A member is down or cut off until events have expired. Another may restart meanwhile. The run
     /// lasts until every report is due.
     fn long_absence(&mut self) -> u64 {
-        let (at, back) = (BEGIN + self.draw.below(LASTS), BEGIN + LASTS + EXPIRES);
+        let at = BEGIN + self.draw.below(LASTS);
+        let back = BEGIN + LASTS + EXPIRES;
         let away = self.draw.one_of(&self.names);
         if self.draw.chance(50) {
             self.cut(at, back);

@@ -34,7 +34,9 @@ pub(super) fn scenario(seed: u64) -> String {
     let head = rollout.head();
     let mut starts = vec![BEGIN];
     starts.extend((0..rollout.draw.below(3)).map(|_| BEGIN + rollout.draw.below(LASTS / 2)));
-    starts.iter().for_each(|&at| rollout.run(at));
+    for &at in &starts {
+        rollout.run(at);
+    }
     for member in 1..count {
         if rollout.draw.chance(75) {
             rollout.interrupt(member, &starts);

@@ -11,7 +11,8 @@ pub(super) const BALANCER: &str = "10.9.9.9";
 pub(super) fn some_events(seed: u64, script: &mut Script, names: &[String], from: u64, until: u64) {
     let mut draw = Draw::new(!seed, Purpose::RandomScenario);
     for number in 0..=draw.below(3) {
-        let (at, sender) = (from + draw.below(until - from), [draw.one_of(names)]);
+        let at = from + draw.below(until - from);
+        let sender = [draw.one_of(names)];
         let keys = format!("name = \"notice\", payload = \"{number}\"");
         script.with(at, "event", sender, &keys);
     }

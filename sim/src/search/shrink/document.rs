@@ -67,9 +67,10 @@ impl Document {
             self.origin,
             rest.trim_start()
         );
-        match self.has_crlf {
-            true => text.replace('\n', "\r\n"),
-            false => text,
+        if self.has_crlf {
+            text.replace('\n', "\r\n")
+        } else {
+            text
         }
     }
 
@@ -91,9 +92,10 @@ impl Document {
     fn get_mut(&mut self, path: &[impl AsRef<str>]) -> Option<&mut Item> {
         let mut parts = path.iter().map(AsRef::as_ref);
         parts.try_fold(self.root.as_item_mut(), |item, part| {
-            match item.is_table_like() {
-                true => item.as_table_like_mut()?.get_mut(part),
-                false => item.get_mut(index(part)?),
+            if item.is_table_like() {
+                item.as_table_like_mut()?.get_mut(part)
+            } else {
+                item.get_mut(index(part)?)
             }
         })
     }
@@ -231,17 +233,22 @@ fn protected(item: &Item, is_kept: bool, lines: &mut Vec<String>) {
     match item {
         Item::Table(table) => {
             let is_kept = is_kept || marks(table.decor());
-            lines.extend(is_kept.then(String::new));
+            if is_kept {
+                lines.push(String::new());
+            }
             for (key, item) in table {
                 let is_kept = is_kept || table.key(key).is_some_and(|it| marks(it.leaf_decor()));
                 match item.as_value().map(|value| format!("{key} ={value}")) {
-                    Some(line) => lines.extend((is_kept || has_keep(&line)).then_some(line)),
+                    Some(line) if is_kept || has_keep(&line) => lines.push(line),
+                    Some(_) => {}
                     None => protected(item, is_kept, lines),
                 }
             }
         }
-        _ => (0..)
-            .map_while(|index: usize| item.get(index))
-            .for_each(|table| protected(table, is_kept, lines)),
+        _ => {
+            for table in (0..).map_while(|index: usize| item.get(index)) {
+                protected(table, is_kept, lines);
+            }
+        }
     }
 }

@@ -201,7 +201,8 @@ impl Shrinker<'_> {
         }
         let unmet = self.failure.unmet().iter().zip(failure.unmet());
         for ((before, now), witness) in unmet.zip(&self.witnesses) {
-            let (story, smaller) = (Story::of(&self.scenario, before), Story::of(&scenario, now));
+            let story = Story::of(&self.scenario, before);
+            let smaller = Story::of(&scenario, now);
             let passes = |witness: Witness| witness.passes(&document.to_string(), &scenario, now);
             if !story.allows(&smaller, witness.is_some()) || !witness.is_none_or(passes) {
                 return false;
@@ -277,9 +278,10 @@ impl Shrinker<'_> {
     /// too, unless the failure is about them.
     fn end_at(&mut self, seconds: u64) -> bool {
         let end = Time::ZERO + Duration::from_secs(seconds);
-        let lists: &[&str] = match self.is_incident() {
-            true => &["step"],
-            false => &["step", "expect"],
+        let lists: &[&str] = if self.is_incident() {
+            &["step"]
+        } else {
+            &["step", "expect"]
         };
         end < self.scenario.until
             && self.try_with(|document| {
@@ -320,8 +322,9 @@ impl Shrinker<'_> {
     fn fewer_entries(&mut self, list: &str) {
         self.fewer(self.document.parts(&[list]).len(), |shrinker, part| {
             shrinker.try_with(|document| {
-                part.rev()
-                    .for_each(|index| document.remove(&[list, &index.to_string()]));
+                for index in part.rev() {
+                    document.remove(&[list, &index.to_string()]);
+                }
             })
         });
     }

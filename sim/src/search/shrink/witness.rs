@@ -29,9 +29,10 @@ pub(super) enum Witness {
 impl Witness {
     /// Returns the strongest witness for an expectation of `scenario`, whose file is `text`.
     pub(super) fn find(text: &str, scenario: &Scenario, unmet: &Unmet) -> Option<Self> {
-        let other = match scenario.has_model() {
-            true => Like::Villein,
-            false => Like::Serf,
+        let other = if scenario.has_model() {
+            Like::Villein
+        } else {
+            Like::Serf
         };
         let mut all = [Self::Program(other), Self::Late, Self::Seed].into_iter();
         all.find(|witness| witness.passes(text, scenario, unmet))

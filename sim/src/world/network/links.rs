@@ -445,7 +445,8 @@ mod tests {
             reorder: Chance(200_000),
             ..Link::PERFECT
         };
-        let (mut network, mut faults) = (Links::new(7, 2, link), Faults::default());
+        let mut network = Links::new(7, 2, link);
+        let mut faults = Faults::default();
         let fates: Vec<Fate> = (0..20_000)
             .map(|_| network.packet(A_TO_B, 100, Time::ZERO, &mut faults))
             .collect();
@@ -465,7 +466,8 @@ mod tests {
 
     #[test]
     fn a_one_way_cut_leaves_the_way_back_open() {
-        let (mut network, mut faults) = (Links::new(7, 2, Link::PERFECT), Faults::default());
+        let mut network = Links::new(7, 2, Link::PERFECT);
+        let mut faults = Faults::default();
         network.cut([A_TO_B]);
         assert_eq!(
             network.packet(A_TO_B, 100, Time::ZERO, &mut faults),
@@ -518,7 +520,8 @@ mod tests {
 
     #[test]
     fn corruption_turns_one_to_three_bits() {
-        let (mut network, mut faults) = (Links::new(7, 2, Link::PERFECT), Faults::default());
+        let mut network = Links::new(7, 2, Link::PERFECT);
+        let mut faults = Faults::default();
         let mut most = 0;
         for _ in 0..200 {
             let mut bytes = [0_u8; 64];

@@ -20,7 +20,6 @@ mod inspection;
 mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::ops::Range;
 
 use villein_core::command::Command;
@@ -300,7 +299,7 @@ impl<'a> Observer<'a> {
         let checked = self.checkers.datagram(bytes.len(), most);
         self.check(agenda, host, checked);
         if let Some(history) = &mut self.history {
-            history.sent(agenda.scenario_time(), 1, bytes.len(), 0);
+            history.packet_sent(agenda.scenario_time(), bytes.len());
         }
     }
 
@@ -311,7 +310,7 @@ impl<'a> Observer<'a> {
             meter.bytes += bytes as u64;
         }
         if is_open && let Some(history) = &mut self.history {
-            history.sent(agenda.scenario_time(), 0, 0, bytes);
+            history.stream_written(agenda.scenario_time(), bytes);
         }
     }
 

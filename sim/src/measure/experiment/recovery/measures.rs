@@ -38,8 +38,10 @@ pub(super) struct Sample {
 
 impl Sample {
     fn new(times_ms: &[Option<u64>], counts: &[u64]) -> Self {
-        let (times_ms, counts) = (times_ms.to_vec(), counts.to_vec());
-        Self { times_ms, counts }
+        Self {
+            times_ms: times_ms.to_vec(),
+            counts: counts.to_vec(),
+        }
     }
 }
 
@@ -140,7 +142,8 @@ impl Cluster<'_> {
 
     /// One member's host is lost, and another host takes its name a second later.
     pub(super) fn replace(&mut self) -> Sample {
-        let (spare, name) = (self.spare, self.world.hosts[self.victim].name().clone());
+        let spare = self.spare;
+        let name = self.world.hosts[self.victim].name().clone();
         self.world.stop(self.victim, Down::Power);
         self.world.run_for(SECOND);
         self.world.hosts.rename(spare, name.clone());

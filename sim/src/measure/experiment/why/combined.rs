@@ -23,7 +23,8 @@ pub fn run(
     let mut outcomes = results(seeds.collect(), threads, stop, each, run_one);
     outcomes.sort_unstable_by_key(|it| it.seed);
     let sum = |count: fn(&Outcome) -> usize| outcomes.iter().map(count).sum::<usize>();
-    let (facts, wrong) = (sum(|it| it.facts), sum(|it| it.false_facts.len()));
+    let facts = sum(|it| it.facts);
+    let wrong = sum(|it| it.false_facts.len());
     let mut text = format!(
         "{} incidents, {} of them without a finding. The findings state {facts} facts, and {wrong} are false.\n",
         outcomes.len(),

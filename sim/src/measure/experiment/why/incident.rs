@@ -137,7 +137,8 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
 /// Returns a scenario with two to five faults, of which those of links can overlap all others.
 pub(super) fn draw_combined(seed: u64) -> String {
     let mut incident = Draft::new(seed, &SIZES[..SIZES.len() - 2]);
-    let (network, mut truths) = (incident.network(), Vec::new());
+    let network = incident.network();
+    let mut truths = Vec::new();
     for _ in 0..2 + incident.draw.below(4) {
         if incident.healthy.len() > 2 && incident.draw.chance(40) {
             let (cause, fault) = incident.draw.one_of(&KINDS);
@@ -218,7 +219,8 @@ impl Draft {
 
     /// Gives a fault to the links between two random groups.
     fn impair_groups(&mut self) {
-        let (mut rest, draw) = (self.members.clone(), &mut self.draw);
+        let mut rest = self.members.clone();
+        let draw = &mut self.draw;
         let mut groups = [1, 0].map(|spared| {
             let most = rest.len() - spared;
             let counts = [1, 1 + draw.index(most), if spared == 0 { most } else { 1 }];
@@ -306,7 +308,8 @@ impl Draft {
         } else {
             "*".to_owned()
         };
-        let (one, both) = (&victims[0], self.draw.chance(50));
+        let one = &victims[0];
+        let both = self.draw.chance(50);
         let (from, to) = if self.draw.chance(50) {
             (one, &other)
         } else {
@@ -322,7 +325,8 @@ impl Draft {
     }
 
     fn one_way(&mut self, at: u64) -> Vec<String> {
-        let (from, to) = (self.victim(), self.victim());
+        let from = self.victim();
+        let to = self.victim();
         self.script.table(
             at,
             "cut_one_way",
@@ -366,7 +370,8 @@ impl Draft {
 
     /// Starts an agent with a wrong setting, which tries to join.
     fn newcomer(&mut self, at: u64, setting: &str) -> Vec<String> {
-        let (target, interval) = (self.healthy[0].clone(), self.draw.one_of(&["5s", "30s"]));
+        let target = self.healthy[0].clone();
+        let interval = self.draw.one_of(&["5s", "30s"]);
         let name = self.spare(&format!(
             "{setting}\nretry_join = {{ targets = [{target:?}], interval = {interval:?} }}"
         ));
@@ -376,7 +381,8 @@ impl Draft {
     }
 
     fn force_left(&mut self, at: u64) -> Vec<String> {
-        let (victim, at) = (self.end(at, "crash"), self.later(at, 20_000));
+        let victim = self.end(at, "crash");
+        let at = self.later(at, 20_000);
         self.script.with(
             at,
             "force_leave",
@@ -387,11 +393,9 @@ impl Draft {
     }
 
     fn renamed(&mut self, at: u64) -> Vec<String> {
-        let (victim, back, name) = (
-            self.end(at, "crash"),
-            self.later(at, 10_000),
-            self.spare(""),
-        );
+        let victim = self.end(at, "crash");
+        let back = self.later(at, 10_000);
+        let name = self.spare("");
         let targets = &self.healthy[..self.draw.index(2)];
         self.script.with(
             back,
@@ -405,7 +409,8 @@ impl Draft {
     /// Kills a process again and again, and starts it after a pause.
     fn restart_loop(&mut self, at: u64) -> Vec<String> {
         let victim = vec![self.casualty()];
-        let (down, up) = (100 + self.draw.below(3_000), 1_000 + self.draw.below(6_000));
+        let down = 100 + self.draw.below(3_000);
+        let up = 1_000 + self.draw.below(6_000);
         let join = format!("join = {:?}", &self.healthy[..1]);
         for begin in (at..UNTIL - down).step_by((down + up) as usize) {
             self.script.on(begin, "crash", &victim);
@@ -417,8 +422,10 @@ impl Draft {
 
     /// Gives a healthy cluster no change, or a rolling restart, or hosts that come and go.
     fn planned_changes(&mut self) {
-        let (asker, kind) = (self.members[0].clone(), self.draw.below(4));
-        let (others, join) = (self.members[1..].to_vec(), format!("join = [{asker:?}]"));
+        let asker = self.members[0].clone();
+        let kind = self.draw.below(4);
+        let others = self.members[1..].to_vec();
+        let join = format!("join = [{asker:?}]");
         if kind > 0 {
             self.running = vec![asker];
         }
@@ -442,7 +449,8 @@ impl Draft {
     }
 
     fn restarted(&mut self, at: u64) -> Vec<String> {
-        let (victim, back) = (vec![self.victim()], self.later(at, 15_000));
+        let victim = vec![self.victim()];
+        let back = self.later(at, 15_000);
         self.script
             .on(at, self.draw.one_of(&["crash", "stop"]), &victim);
         self.script.with(

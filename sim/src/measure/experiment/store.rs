@@ -68,7 +68,9 @@ impl ResultStore {
     /// The file cannot be written.
     pub fn add(&mut self, job: &Job, sample: Sample) -> std::io::Result<()> {
         if let Some(file) = &mut self.file {
-            let (run, seed, sample) = (job.key(), job.seed(), sample.clone());
+            let run = job.key();
+            let seed = job.seed();
+            let sample = sample.clone();
             let line = serde_json::to_string(&Line { run, seed, sample })?;
             writeln!(file, "{line}")?;
         }
@@ -109,16 +111,16 @@ mod tests {
             first_ms: vec![12_345],
             ..Sample::default()
         };
-        let mut book = ResultStore::open(&path).expect("a new book");
-        book.add(&jobs[0], sample.clone()).expect("it is written");
-        book.add(&jobs[1], sample.clone()).expect("it is written");
+        let mut store = ResultStore::open(&path).expect("a new store");
+        store.add(&jobs[0], sample.clone()).expect("it is written");
+        store.add(&jobs[1], sample.clone()).expect("it is written");
         let text = std::fs::read_to_string(&path).expect("it is there");
         std::fs::write(&path, &text[..text.len() - 5]).expect("it is torn");
-        let mut book = ResultStore::open(&path).expect("the book");
-        assert_eq!(book.sample(&jobs[0]), Some(&sample));
-        assert!(!book.has(&jobs[1]));
-        book.add(&jobs[1], sample).expect("it is written");
-        let book = ResultStore::open(&path).expect("the book");
-        assert!(book.has(&jobs[0]) && book.has(&jobs[1]));
+        let mut store = ResultStore::open(&path).expect("the store");
+        assert_eq!(store.sample(&jobs[0]), Some(&sample));
+        assert!(!store.has(&jobs[1]));
+        store.add(&jobs[1], sample).expect("it is written");
+        let store = ResultStore::open(&path).expect("the store");
+        assert!(store.has(&jobs[0]) && store.has(&jobs[1]));
     }
 }
