@@ -1,4 +1,7 @@
 //! Joins the agents found by multicast DNS.
+//!
+//! `mdns/` finds agents and chooses which to join next. This part turns its choices into requests
+//! for the core, and reports each result back, so that failed addresses are tried again.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_core::{Node, Request, Time};
 
-use crate::mdns::{Discovery, Found, MdnsOptions, is_of};
+use crate::mdns::{Discovery, Found, MdnsOptions, concerns};
 use crate::parts::Context;
 use crate::parts::{Ticket, join_failure};
 use crate::start::StartError;
@@ -49,7 +52,7 @@ impl Joiner {
                         "agent.mdns: Failed to poll for new hosts: {problem}"
                     ));
                 }
-                Found::Hosts(found) => self.discovery.take_new(found),
+                Found::Hosts(found) => self.discovery.enqueue(found),
             }
         }
         // Do not start joins during a leave.
@@ -67,11 +70,14 @@ impl Joiner {
 
     /// Returns the current time if there are agents to join.
     pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Time> {
-        (!context.leaves() && self.discovery.has_next_join()).then_some(context.now)
+        if context.leaves() || !self.discovery.has_next_join() {
+            return None;
+        }
+        Some(context.now)
     }
 
     /// Records the result of a join.
-    pub(super) fn joined(
+    pub(super) fn on_joined(
         &mut self,
         context: &mut Context<'_>,
         hosts: &[SocketAddr],
@@ -79,7 +85,7 @@ impl Joiner {
     ) {
         self.discovery.joined(hosts, |host| match reply {
             Reply::Joined { contacted, errors } => {
-                *contacted == 0 || errors.iter().any(|error| is_of(error, host))
+                *contacted == 0 || errors.iter().any(|error| concerns(error, host))
             }
             _ => true,
         });

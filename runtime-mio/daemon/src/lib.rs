@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `config/` | Turns the command line and the files into [`Options`] |
 //! | `start.rs`, `options.rs` | Starts a [`Daemon`] with these |
-//! | `parts.rs`, `source.rs` | Connects the parts with the loop |
+//! | `parts.rs`, `source.rs`, `deadline.rs` | Connects the parts with the loop |
 //! | `rpc/` | Serves RPC clients. `rpc/protocol/` is also what `serf`'s commands speak |
 //! | `handlers/`, `scripts/` | Selects, queues and runs event handlers, and connects them with the node |
 //! | `http/`, `pages.rs` | The monitoring server and its pages |
@@ -20,12 +20,14 @@
 //! | `log/` | JSON logs and the syslog |
 //! | `shell.rs`, `subprocess.rs`, `go/` | Helpers that `serf`'s commands use too |
 //! | `sys/` | All code that differs between operating systems |
+//! | `limits.rs` | The limits of all parts |
 
 #![deny(clippy::print_stdout)]
 // Tests may wait for files and threads.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod config;
+mod deadline;
 mod discovery;
 pub mod go;
 mod handlers;

@@ -26,7 +26,7 @@ pub(crate) const CLIENTS_GONE_MAX: usize = CLIENTS_MAX;
 /// Bytes queued for all clients together; a single longer reply is allowed. Above the limit, the
 /// client with the most queued data loses records or is closed. The session limits each single
 /// client.
-pub(crate) const CLIENTS_OWED_BYTES_MAX: usize = 64 << 20;
+pub(crate) const CLIENTS_BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// Bytes queued for one client above which the fetching of large query responses pauses.
 pub(crate) const CLIENT_BEHIND_BYTES: usize = 256 << 10;
 /// Time for a client to complete the handshake and authenticate. After that it may stay idle for

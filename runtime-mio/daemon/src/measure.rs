@@ -1,4 +1,8 @@
-//! Metrics about cluster traffic, events and scripts, and their dump on SIGUSR1 (cli.md 3.6).
+//! Decides what is measured, and under which of Serf's names (cli.md 3.6 and 3.11).
+//!
+//! The loop shows this part each arrival from the network, each output and event of the core, and
+//! the core's own measurements. It turns them into counters, samples and gauges, which `metrics/`
+//! aggregates and delivers. It also writes the dump after SIGUSR1, and the page for Prometheus.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -22,8 +26,23 @@ use villein::internal::os::clock::Clock;
 pub(super) struct Metrics {
     telemetry: Telemetry,
     dump: Outlet,
-    /// Records of the snapshot that wait for the disk, since when, and the name of their metric.
-    snapshot_writes: VecDeque<(PersistId, Time, &'static str)>,
+    /// Records of the snapshot that wait for the disk, oldest first.
+    snapshot_writes: VecDeque<SnapshotWrite>,
+}
+
+#[derive(Clone, Copy)]
+struct SnapshotWrite {
+    id: PersistId,
+    began: Time,
+    metric: &'static str,
+}
+
+/// How a measurement of the core is recorded.
+enum Metric {
+    /// The counter with this name goes up by one.
+    Counter(&'static str),
+    /// The series with this name gets a value: a size in bytes, or a time in milliseconds.
+    Sample(&'static str, f64),
 }
 
 impl Metrics {
@@ -49,37 +68,41 @@ impl Metrics {
 
     /// Records what the core measured while it handled the last input.
     pub(super) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
-        let bytes = |bytes: usize| Some(to_float(bytes as u64));
-        let time = |time| Some(millis(time));
+        use Metric::{Counter, Sample};
+
+        let bytes = |bytes: usize| to_float(bytes as u64);
         for measurement in node.measurements() {
-            // A measurement without a value is counted.
-            let (name, value) = match *measurement {
-                Measurement::Alive => ("memberlist.msg.alive", None),
-                Measurement::Suspect => ("memberlist.msg.suspect", None),
-                Measurement::Dead => ("memberlist.msg.dead", None),
-                Measurement::DegradedProbe => ("memberlist.degraded.probe", None),
-                Measurement::DegradedTimeout => ("memberlist.degraded.timeout", None),
-                Measurement::Member(MemberEventKind::Join) => ("serf.member.join", None),
-                Measurement::Member(MemberEventKind::Leave) => ("serf.member.left", None),
-                Measurement::Member(MemberEventKind::Failed) => ("serf.member.failed", None),
-                Measurement::Member(MemberEventKind::Update) => ("serf.member.update", None),
+            let metric = match *measurement {
+                Measurement::Alive => Counter("memberlist.msg.alive"),
+                Measurement::Suspect => Counter("memberlist.msg.suspect"),
+                Measurement::Dead => Counter("memberlist.msg.dead"),
+                Measurement::DegradedProbe => Counter("memberlist.degraded.probe"),
+                Measurement::DegradedTimeout => Counter("memberlist.degraded.timeout"),
+                Measurement::Member(MemberEventKind::Join) => Counter("serf.member.join"),
+                Measurement::Member(MemberEventKind::Leave) => Counter("serf.member.left"),
+                Measurement::Member(MemberEventKind::Failed) => Counter("serf.member.failed"),
+                Measurement::Member(MemberEventKind::Update) => Counter("serf.member.update"),
                 Measurement::Member(MemberEventKind::Reap) => continue,
-                Measurement::Flap => ("serf.member.flap", None),
-                Measurement::CoordinateRejected => ("serf.coordinate.rejected", None),
-                Measurement::QueryAck => ("serf.query_acks", None),
-                Measurement::QueryAckAgain => ("serf.query_duplicate_acks", None),
-                Measurement::QueryResponse => ("serf.query_responses", None),
-                Measurement::QueryResponseAgain => ("serf.query_duplicate_responses", None),
-                Measurement::Probe(took) => ("memberlist.probeNode", time(took)),
-                Measurement::PushPull(took) => ("memberlist.pushPullNode", time(took)),
-                Measurement::GossipRound => ("memberlist.gossip", time(clock.now().since(now))),
-                Measurement::CoordinateMoved(by) => ("serf.coordinate.adjustment-ms", time(by)),
-                Measurement::SerfReceived(len) => ("serf.msgs.received", bytes(len)),
-                Measurement::SerfSent(len) => ("serf.msgs.sent", bytes(len)),
+                Measurement::Flap => Counter("serf.member.flap"),
+                Measurement::CoordinateRejected => Counter("serf.coordinate.rejected"),
+                Measurement::QueryAck => Counter("serf.query_acks"),
+                Measurement::QueryAckAgain => Counter("serf.query_duplicate_acks"),
+                Measurement::QueryResponse => Counter("serf.query_responses"),
+                Measurement::QueryResponseAgain => Counter("serf.query_duplicate_responses"),
+                Measurement::Probe(took) => Sample("memberlist.probeNode", millis(took)),
+                Measurement::PushPull(took) => Sample("memberlist.pushPullNode", millis(took)),
+                Measurement::GossipRound => {
+                    Sample("memberlist.gossip", millis(clock.now().since(now)))
+                }
+                Measurement::CoordinateMoved(by) => {
+                    Sample("serf.coordinate.adjustment-ms", millis(by))
+                }
+                Measurement::SerfReceived(len) => Sample("serf.msgs.received", bytes(len)),
+                Measurement::SerfSent(len) => Sample("serf.msgs.sent", bytes(len)),
             };
-            match value {
-                Some(value) => self.telemetry.sample(now, name, value),
-                None => self.count(now, name, 1),
+            match metric {
+                Sample(name, value) => self.telemetry.sample(now, name, value),
+                Counter(name) => self.count(now, name, 1),
             }
         }
     }
@@ -97,12 +120,16 @@ impl Metrics {
             },
             Output::Persist { id, record } => {
                 if let Persist::Snapshot { replace, .. } = **record {
-                    let name = if replace {
+                    let metric = if replace {
                         "serf.snapshot.compact"
                     } else {
                         "serf.snapshot.appendLine"
                     };
-                    self.snapshot_writes.push_back((*id, now, name));
+                    self.snapshot_writes.push_back(SnapshotWrite {
+                        id: *id,
+                        began: now,
+                        metric,
+                    });
                 }
             }
             Output::Resolve { .. } | Output::Event(_) | Output::Reply { .. } | Output::Log(_) => {}
@@ -133,12 +160,13 @@ impl Metrics {
     /// Records how long a record of the snapshot waited for the disk. `id` is the record that has
     /// just been written. Earlier ones that still wait were refused.
     pub(super) fn on_persisted(&mut self, id: PersistId, now: Time) {
-        while let Some(&(written, since, name)) = self.snapshot_writes.front()
-            && written <= id
+        while let Some(&write) = self.snapshot_writes.front()
+            && write.id <= id
         {
             self.snapshot_writes.pop_front();
-            if written == id {
-                self.telemetry.sample(now, name, millis(now.since(since)));
+            if write.id == id {
+                self.telemetry
+                    .sample(now, write.metric, millis(now.since(write.began)));
             }
         }
     }
@@ -149,6 +177,7 @@ impl Metrics {
             .sample(now, format!("agent.invoke.{line}"), millis(took));
     }
 
+    /// Counts an event or a query twice: in the total of its kind, and under its own name.
     fn count_named(&mut self, kind: &'static str, name: &[u8], now: Time) {
         self.count(now, kind, 1);
         let name = format!("{kind}.{}", String::from_utf8_lossy(name));
@@ -171,12 +200,12 @@ impl Metrics {
                 "agent: measurements cannot be written: {error}"
             ));
         }
-        self.telemetry.mind(context.now, context.node);
+        self.telemetry.poll(context.now, context.node);
     }
 
     /// Writes the current measurements. A failure is only logged.
     pub(super) fn dump(&mut self, context: &mut Context<'_>) {
-        self.telemetry.ask_system(context.now, context.node);
+        self.telemetry.prepare_dump(context.now, context.node);
         let text = self.telemetry.dump(context.now);
         self.put(&text, context.journal);
     }
@@ -202,13 +231,13 @@ impl Metrics {
             ("event", stats.event_queue),
             ("query", stats.query_queue),
         ] {
-            page.add_gauge("queue_length", ("queue", queue), length as f64);
+            page.add_gauge("queue_length", "queue", queue, length as f64);
         }
         if self.telemetry.lists_members {
             for MemberView { info, .. } in context.node.members() {
                 if matches!(info.status, Status::Alive | Status::Failed) {
                     let is_up = f64::from(u8::from(info.status == Status::Alive));
-                    page.add_gauge("member_up", ("member", &info.name.to_string()), is_up);
+                    page.add_gauge("member_up", "member", &info.name.to_string(), is_up);
                 }
             }
         }

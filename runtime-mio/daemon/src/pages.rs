@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::http::Page;
 use crate::measure::Metrics;
 use crate::parts::Context;
-use crate::ready::Readiness;
+use crate::ready::{Readiness, Status};
 use crate::rpc::views::{member_json, members};
 
 /// The page `/`. Many health checks request it unless they are given a path.
@@ -14,6 +14,7 @@ const INDEX: &str = "/metrics  metrics for Prometheus\n\
                      /healthz  status 200 if the agent works\n\
                      /readyz   status 200 if the agent has joined its cluster\n\
                      /members  the member list as JSON\n";
+const PLAIN: &str = "text/plain";
 /// Content type of Prometheus' text format.
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -24,25 +25,24 @@ pub(super) fn page(
     readiness: &mut Readiness,
     metrics: &mut Metrics,
 ) -> Option<Page> {
-    let (is_well, content_type, body) = match path {
-        "/" => (true, "text/plain", INDEX.to_owned()),
-        "/metrics" => (true, EXPOSITION, metrics.page(context)),
+    Some(match path {
+        "/" => Page::ok(PLAIN, INDEX.to_owned()),
+        "/metrics" => Page::ok(EXPOSITION, metrics.page(context)),
         // Only a running poll loop gets here.
-        "/healthz" => (true, "text/plain", "ok\n".to_owned()),
+        "/healthz" => Page::ok(PLAIN, "ok\n".to_owned()),
         "/readyz" => {
-            let (is_ready, status) = readiness.status(context);
-            (is_ready, "text/plain", status + "\n")
+            let status = readiness.status(context);
+            let body = format!("{status}\n");
+            match status {
+                Status::Ready { .. } => Page::ok(PLAIN, body),
+                Status::Joining | Status::Leaving => Page::unavailable(PLAIN, body),
+            }
         }
         "/members" => {
             let members = members(context.node).map(|member| member_json(&member));
             let body = Value::from_iter([("members", Value::from_iter(members))]);
-            (true, "application/json", format!("{body}\n"))
+            Page::ok("application/json", format!("{body}\n"))
         }
         _ => return None,
-    };
-    Some(Page {
-        is_well,
-        content_type,
-        body,
     })
 }

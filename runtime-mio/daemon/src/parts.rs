@@ -1,7 +1,11 @@
 //! Connects the daemon's parts with the driver's loop.
 //!
-//! Each part is a type with its own fields. [`DaemonParts`] calls them and passes to each what it needs
-//! of the others.
+//! Each part is a type with its own fields. [`DaemonParts`] implements the loop's trait `Parts` by
+//! passing each call on to the parts that it concerns, with what they need of the others. In every
+//! turn of the loop, the parts work in the order of [`Step::ORDER`].
+//!
+//! A part never calls the node. It lists commands in its [`Context`], and the loop carries them out
+//! after the call. Each reply comes back with a [`Ticket`], which says who waits for it.
 
 use std::mem;
 use std::net::SocketAddr;
@@ -14,9 +18,8 @@ use villein_core::io::PersistId;
 use villein_core::types::JoinTarget;
 use villein_core::{LamportTime, Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
 
+use crate::deadline::earliest;
 use crate::discovery::Joiner;
-use crate::handlers::Cause;
-use crate::handlers::process::Tail;
 use crate::handlers::succession::Succession;
 use crate::http::HttpServer;
 use crate::measure::Metrics;
@@ -24,7 +27,7 @@ use crate::options::DaemonOptions;
 use crate::ready::{Readiness, Supervisor};
 use crate::reload::Configuration;
 use crate::rpc::clients::{Clients, Pending, stats};
-use crate::scripts::Scripts;
+use crate::scripts::{Response, Scripts};
 use crate::signals::{SignalSender, SignalSource};
 use crate::source::Source;
 use crate::start::StartError;
@@ -55,9 +58,9 @@ pub(crate) struct DaemonParts {
     /// Set if systemd expects messages from this process.
     supervisor: Option<Supervisor>,
     pub(super) metrics: Metrics,
-    /// Reports of dropped user events. A request in the middle of the core's outputs could make it
-    /// deliver newer events before the rest of them.
-    dropped: Vec<Request>,
+    /// User events for which an RPC stream had no room. The core is told later, because a request
+    /// in the middle of its outputs could make it deliver newer events before the rest of them.
+    dropped_by_streams: Vec<LamportTime>,
 }
 
 /// The purpose of a command, which decides who gets the reply.
@@ -69,13 +72,48 @@ pub(crate) enum Ticket {
     Signal,
     /// A configuration reload that sets the tags.
     Reload,
-    /// An event handler that responds to a query, with a shorter response for the case that this
-    /// one is too long.
-    Handler(Cause, Option<Tail>),
+    /// An event handler that responds to a query.
+    Handler(Response),
     /// The mDNS discovery, which joins these agents.
     Discovery(Vec<SocketAddr>),
     /// An RPC client.
     Client(Box<Pending>),
+}
+
+/// The work of the parts in one turn of the loop. The loop carries out the commands of each step
+/// before the next one, and measures each step on its own.
+#[derive(Clone, Copy)]
+enum Step {
+    /// Discovered agents, signals and reloads.
+    Control,
+    Handlers,
+    RpcClients,
+    HttpClients,
+    Supervisor,
+    Metrics,
+}
+
+impl Step {
+    const ORDER: [Self; 6] = [
+        Self::Control,
+        Self::Handlers,
+        Self::RpcClients,
+        Self::HttpClients,
+        Self::Supervisor,
+        Self::Metrics,
+    ];
+
+    /// Returns the name by which the log blames this step for a slow turn.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Control => "signals and the configuration",
+            Self::Handlers => "event handlers",
+            Self::RpcClients => "RPC clients",
+            Self::HttpClients => "HTTP clients",
+            Self::Supervisor => "the service manager",
+            Self::Metrics => "metrics",
+        }
+    }
 }
 
 impl DaemonParts {
@@ -88,16 +126,20 @@ impl DaemonParts {
             waker,
             journal,
         } = startup;
-        let joiner = options
-            .mdns
-            .map(|mdns| Joiner::start(mdns, node, waker, journal))
-            .transpose()?;
+        let joiner = match options.mdns {
+            Some(mdns) => Some(Joiner::start(mdns, node, waker, journal)?),
+            None => None,
+        };
         let clients = Clients::open(&options.rpc_addr, options.rpc_auth, registry)?;
-        let http = Some(options.telemetry.http.as_str()).filter(|addr| !addr.is_empty());
-        let http = http
-            .map(|addr| HttpServer::open(addr, registry))
-            .transpose()
-            .map_err(StartError::Http)?;
+        let http = match options.telemetry.http.as_str() {
+            "" => None,
+            addr => Some(HttpServer::open(addr, registry).map_err(StartError::Http)?),
+        };
+        let supervisor = if options.signals {
+            Supervisor::find()
+        } else {
+            None
+        };
         journal.print(format_args!("==> Starting Serf agent RPC..."));
         Ok(Self {
             banner: options.banner,
@@ -111,9 +153,9 @@ impl DaemonParts {
             scripts: Scripts::new(waker, Succession::open(snapshot, journal)),
             clients,
             http,
-            supervisor: options.signals.then(Supervisor::find).flatten(),
+            supervisor,
             metrics: Metrics::new(&options.telemetry, options.dump, waker),
-            dropped: Vec::new(),
+            dropped_by_streams: Vec::new(),
         })
     }
 
@@ -136,7 +178,7 @@ impl DaemonParts {
     }
 
     /// Handles the result of the start-up join.
-    fn start_joined(&self, context: &mut Context<'_>, reply: Reply) {
+    fn on_start_join(&self, context: &mut Context<'_>, reply: Reply) {
         if let Reply::Joined { contacted, .. } = reply
             && contacted > 0
         {
@@ -169,21 +211,58 @@ impl DaemonParts {
         if !handled.is_empty() && context.node.config().serf.snapshot.is_some() {
             context.request(Asker::Nobody, Request::EventsHandled(handled));
         }
-        let of_handlers = self.scripts.take_dropped().into_iter();
-        let of_handlers = of_handlers.map(|it| Request::EventDropped(it, Loss::HandlerQueue));
-        for request in mem::take(&mut self.dropped).into_iter().chain(of_handlers) {
-            context.request(Asker::Nobody, request);
+        for ltime in mem::take(&mut self.dropped_by_streams) {
+            context.request(Asker::Nobody, Request::EventDropped(ltime, Loss::RpcStream));
+        }
+        for ltime in self.scripts.take_dropped() {
+            context.request(
+                Asker::Nobody,
+                Request::EventDropped(ltime, Loss::HandlerQueue),
+            );
         }
     }
 
+    fn poll_control(&mut self, context: &mut Context<'_>) {
+        if let Some(joiner) = &mut self.joiner {
+            joiner.poll(context);
+        }
+        for signal in self.signals.take() {
+            self.on_signal(context, signal);
+        }
+        self.configuration.poll(context, &mut self.scripts);
+    }
+
+    fn poll_handlers(&mut self, context: &mut Context<'_>) {
+        self.scripts
+            .poll(context, self.configuration.live(), &mut self.metrics);
+        self.decline_queries(context);
+        self.report_events(context);
+    }
+
     pub(super) fn serve_clients(&mut self, context: &mut Context<'_>) -> Polled {
-        let (node, handlers) = (context.node, &self.configuration.live().event_handlers);
+        let node = context.node;
         let now = context.now;
+        let handlers = &self.configuration.live().event_handlers;
         let stats = || stats::sections(node, handlers, &self.scripts.load(now));
-        if self.clients.poll(context, &mut self.metrics, &stats) {
+        let awaits_reply = self.clients.poll(context, &mut self.metrics, &stats);
+        if awaits_reply {
             Polled::GoesOn
         } else {
-            Polled::Done("RPC clients")
+            Polled::Done(Step::RpcClients.name())
+        }
+    }
+
+    fn serve_http(&mut self, context: &Context<'_>) {
+        if let Some(http) = &mut self.http {
+            http.serve(context.now, |path| {
+                pages::page(path, context, &mut self.readiness, &mut self.metrics)
+            });
+        }
+    }
+
+    fn poll_supervisor(&mut self, context: &Context<'_>) {
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor.poll(context, &mut self.readiness);
         }
     }
 }
@@ -218,7 +297,7 @@ impl Parts for DaemonParts {
             (Source::HttpListener, Some(http)) => http.listener_ready(),
             (Source::HttpClient(client), Some(http)) => http.client_ready(client),
             (Source::Script(pipe), _) => self.scripts.on_ready(pipe),
-            // Signals are read in each housekeeping.
+            // Signals are read in every turn anyway.
             (Source::Signals, _) | (Source::HttpListener | Source::HttpClient(_), None) => {}
         }
     }
@@ -226,9 +305,8 @@ impl Parts for DaemonParts {
     fn on_event(&mut self, context: &mut Context<'_>, event: &Event) {
         self.metrics.on_event(event, context.now);
         let is_dropped = self.clients.publish(context, event);
-        if let (true, Event::User(event)) = (is_dropped, event) {
-            self.dropped
-                .push(Request::EventDropped(event.ltime, Loss::RpcStream));
+        if is_dropped && let Event::User(event) = event {
+            self.dropped_by_streams.push(event.ltime);
         }
         self.scripts
             .on_event(context, self.configuration.live(), event);
@@ -236,33 +314,31 @@ impl Parts for DaemonParts {
 
     fn on_reply(&mut self, context: &mut Context<'_>, ticket: &Ticket, reply: Reply) {
         match ticket {
-            Ticket::Start => self.start_joined(context, reply),
-            Ticket::Signal => signals::left(context, &reply),
+            Ticket::Start => self.on_start_join(context, reply),
+            Ticket::Signal => signals::on_leave_reply(context, &reply),
             Ticket::Client(request) => {
                 self.clients
-                    .answer(context, &mut self.metrics, request, reply);
+                    .on_reply(context, &mut self.metrics, request, reply);
             }
-            Ticket::Reload => reload::tags_set(context, &reply),
-            Ticket::Discovery(hosts) => self
-                .joiner
-                .iter_mut()
-                .for_each(|joiner| joiner.joined(context, hosts, &reply)),
-            Ticket::Handler(cause, shorter) => {
-                self.scripts
-                    .answered(context, cause, shorter.as_ref(), &reply)
+            Ticket::Reload => reload::on_tags_reply(context, &reply),
+            Ticket::Discovery(hosts) => {
+                if let Some(joiner) = &mut self.joiner {
+                    joiner.on_joined(context, hosts, &reply);
+                }
             }
+            Ticket::Handler(response) => self.scripts.on_reply(context, response, &reply),
         }
     }
 
     fn on_update(&mut self, context: &mut Context<'_>, ticket: &Ticket, update: RunUpdate) {
         if let Ticket::Client(request) = ticket {
-            self.clients.report(context, request, update);
+            self.clients.on_run_update(context, request, update);
         }
     }
 
     fn on_pinged(&mut self, context: &mut Context<'_>, ticket: &Ticket, answered: &[Name]) {
         if let Ticket::Client(request) = ticket {
-            self.clients.report_pings(context, request, answered);
+            self.clients.on_pinged(context, request, answered);
         }
     }
 
@@ -285,45 +361,16 @@ impl Parts for DaemonParts {
     }
 
     fn poll(&mut self, part: usize, context: &mut Context<'_>) -> Option<Polled> {
-        Some(Polled::Done(match part {
-            0 => {
-                self.joiner
-                    .iter_mut()
-                    .for_each(|joiner| joiner.poll(context));
-                for signal in self.signals.take() {
-                    self.on_signal(context, signal);
-                }
-                self.configuration.poll(context, &mut self.scripts);
-                "signals and the configuration"
-            }
-            1 => {
-                self.scripts
-                    .poll(context, self.configuration.live(), &mut self.metrics);
-                self.decline_queries(context);
-                self.report_events(context);
-                "event handlers"
-            }
-            2 => return Some(self.serve_clients(context)),
-            3 => {
-                if let Some(http) = &mut self.http {
-                    http.serve(context.now, |path| {
-                        pages::page(path, context, &mut self.readiness, &mut self.metrics)
-                    });
-                }
-                "HTTP clients"
-            }
-            4 => {
-                if let Some(supervisor) = &mut self.supervisor {
-                    supervisor.poll(context, &mut self.readiness);
-                }
-                "the service manager"
-            }
-            5 => {
-                self.metrics.poll(context);
-                "metrics"
-            }
-            _ => return None,
-        }))
+        let step = *Step::ORDER.get(part)?;
+        match step {
+            Step::Control => self.poll_control(context),
+            Step::Handlers => self.poll_handlers(context),
+            Step::RpcClients => return Some(self.serve_clients(context)),
+            Step::HttpClients => self.serve_http(context),
+            Step::Supervisor => self.poll_supervisor(context),
+            Step::Metrics => self.metrics.poll(context),
+        }
+        Some(Polled::Done(step.name()))
     }
 
     fn is_due(&self, now: Time) -> bool {
@@ -332,7 +379,7 @@ impl Parts for DaemonParts {
 
     fn deadline(&self, context: &Context<'_>) -> Option<Time> {
         let now = context.now;
-        let deadlines = [
+        earliest([
             self.joiner
                 .as_ref()
                 .and_then(|joiner| joiner.deadline(context)),
@@ -341,8 +388,7 @@ impl Parts for DaemonParts {
             self.http.as_ref().and_then(|http| http.deadline(now)),
             self.supervisor.as_ref().and_then(Supervisor::deadline),
             self.metrics.deadline(),
-        ];
-        deadlines.into_iter().flatten().min()
+        ])
     }
 
     fn is_busy(&self) -> bool {
@@ -354,8 +400,12 @@ impl Parts for DaemonParts {
         // No event may arrive after the last report.
         context.request(Asker::Nobody, Request::PauseEvents);
         self.report_events(context);
-        let (started, waiting) = (LamportTime(0), Vec::new());
-        context.request(Asker::Nobody, Request::RecordUnhandled { started, waiting });
+        // The core ignores these fields, because `report_events` tells it of each handled event.
+        let record = Request::RecordUnhandled {
+            started: LamportTime(0),
+            waiting: Vec::new(),
+        };
+        context.request(Asker::Nobody, record);
         self.clients.log_missed(context.journal);
         self.scripts.hand_over(context);
     }
@@ -389,9 +439,10 @@ impl Parts for DaemonParts {
 /// Returns the reason if a join has reached nobody.
 pub(super) fn join_failure(reply: &Reply) -> Option<String> {
     match reply {
-        Reply::Joined { contacted, errors } => {
-            (*contacted == 0).then(|| JoinErrors(errors).to_string())
-        }
+        Reply::Joined {
+            contacted: 0,
+            errors,
+        } => Some(JoinErrors(errors).to_string()),
         Reply::Failed(error) => Some(error.to_string()),
         _ => None,
     }

@@ -1,10 +1,28 @@
 //! Tells systemd and load balancers whether the agent is ready (sd_notify(3)).
+//!
+//! Services that start after the agent expect it to know the cluster. So an agent that joins in the
+//! background is ready only when it has found another member, or has waited for [`JOIN_WAIT`].
+//! [`Readiness`] decides this for both the page `/readyz` and systemd. The [`Status`] goes from
+//! `Joining` to `Ready` to `Leaving`, and never back.
+//!
+//! [`Supervisor`] sends the status to systemd whenever it changes, and repeats it if systemd would
+//! otherwise give up on the agent:
+//!
+//! | While | The message is repeated after |
+//! |---|---|
+//! | the unit has a watchdog | half of `WatchdogSec` |
+//! | the status is `Joining` | [`EXTENSION_INTERVAL`], each time asking for a longer start |
+//!
+//! The status is checked when the loop wakes up, but at most once per [`CHECK_INTERVAL`]. An idle
+//! agent wakes up only for these repetitions and for the end of [`JOIN_WAIT`].
 
+use std::fmt;
 use std::io::ErrorKind;
 use std::time::Duration;
 
 use villein_core::Time;
 
+use crate::deadline::earliest;
 use crate::parts::Context;
 use crate::sys::socket_file::Notifier;
 use villein::internal::driver::Stage;
@@ -13,25 +31,100 @@ use villein::internal::driver::Stage;
 /// member.
 const JOIN_WAIT: Duration = Duration::from_secs(10);
 
-/// Minimum time between two looks at the state, because counting the members of a large cluster
+/// Minimum time between two checks of the status, because counting the members of a large cluster
 /// takes time.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time that systemd should give a start beyond its own limit, counted from each message. A start
 /// that joins silent hosts takes 10 to 30 s for each of them.
 const START_EXTENSION: Duration = Duration::from_secs(60);
 
+/// Time between two requests for [`START_EXTENSION`], so that each arrives well before the last one
+/// runs out.
+const EXTENSION_INTERVAL: Duration = Duration::from_secs(START_EXTENSION.as_secs() / 4);
+
+/// Whether the agent is ready. `Display` writes the line for `systemctl status` and `/readyz`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Status {
+    Joining,
+    Ready {
+        /// The members that have not left, including the failed ones.
+        members: usize,
+        failed: usize,
+    },
+    Leaving,
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Joining => f.write_str("joining the cluster"),
+            Self::Leaving => f.write_str("leaving the cluster"),
+            Self::Ready { members, failed } => {
+                let noun = if members == 1 { "member" } else { "members" };
+                write!(f, "{members} {noun}")?;
+                if failed > 0 {
+                    write!(f, ", {failed} failed")?;
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Decides the [`Status`].
+pub(super) struct Readiness {
+    uses_mdns: bool,
+    /// Keeps an agent ready if it later loses all other members.
+    was_ready: bool,
+}
+
+impl Readiness {
+    pub(super) const fn new(uses_mdns: bool) -> Self {
+        Self {
+            uses_mdns,
+            was_ready: false,
+        }
+    }
+
+    pub(super) fn status(&mut self, context: &Context<'_>) -> Status {
+        match context.stage() {
+            Stage::Starting => return Status::Joining,
+            Stage::Running => {}
+            Stage::Leaving(_) | Stage::Finishing { .. } | Stage::Stopping(_) => {
+                return Status::Leaving;
+            }
+        }
+        let stats = context.node.stats();
+        let members = stats.members - stats.left;
+        let failed = stats.failed;
+        let joins_in_background = self.uses_mdns || context.node.config().serf.retry_join.is_some();
+        let is_alone = members - failed <= 1;
+        let awaits_join = joins_in_background && is_alone && context.now < Time::ZERO + JOIN_WAIT;
+        if awaits_join && !self.was_ready {
+            return Status::Joining;
+        }
+        self.was_ready = true;
+        Status::Ready { members, failed }
+    }
+}
+
 /// The connection to systemd, for a unit with `Type=notify`.
 pub(super) struct Supervisor {
     manager: Notifier,
-    /// The last status line that was sent.
-    status: String,
-    /// Interval of the signs of life that systemd's watchdog waits for: half of its limit.
-    alive_every: Option<Duration>,
-    sent_at: Option<Time>,
-    looked_at: Option<Time>,
-    /// Time of the next look at the state if nothing happens before.
-    next: Option<Time>,
+    /// Interval of the messages that systemd's watchdog waits for. `None` without a watchdog.
+    watchdog_interval: Option<Duration>,
+    last_sent: Option<Sent>,
+    checked_at: Option<Time>,
+    /// Time of the next check if nothing wakes the loop before.
+    next_check: Option<Time>,
+}
+
+/// A status that systemd has received.
+#[derive(Clone, Copy)]
+struct Sent {
+    status: Status,
+    at: Time,
 }
 
 /// Tells systemd, if it expects that, that a command has started.
@@ -42,7 +135,7 @@ pub fn notify_ready() {
     };
     // systemd's queue can be full during a boot.
     while !supervisor.send("READY=1\n") {
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(CHECK_INTERVAL);
     }
 }
 
@@ -51,63 +144,69 @@ impl Supervisor {
     pub(super) fn find() -> Option<Self> {
         let manager = Notifier::new(&std::env::var_os("NOTIFY_SOCKET")?)?;
         let variable = |name| std::env::var(name).ok();
-        let alive_every = watchdog_interval(
+        let interval = watchdog_interval(
             variable("WATCHDOG_USEC"),
             variable("WATCHDOG_PID"),
             std::process::id(),
         );
-        Some(Self::new(manager, alive_every))
+        Some(Self::new(manager, interval))
     }
 
-    const fn new(manager: Notifier, alive_every: Option<Duration>) -> Self {
+    const fn new(manager: Notifier, watchdog_interval: Option<Duration>) -> Self {
         Self {
             manager,
-            status: String::new(),
-            alive_every,
-            sent_at: None,
-            looked_at: None,
-            next: None,
+            watchdog_interval,
+            last_sent: None,
+            checked_at: None,
+            next_check: None,
         }
     }
 
-    /// Returns the time of the next look at the state if nothing happens before.
+    /// Returns the time of the next check if nothing wakes the loop before.
     pub(super) const fn deadline(&self) -> Option<Time> {
-        self.next
+        self.next_check
     }
 
-    /// Reports readiness, the status line and signs of life to systemd, if one of them is due.
+    /// Sends the status to systemd if it has changed or must be repeated.
     pub(super) fn poll(&mut self, context: &Context<'_>, readiness: &mut Readiness) {
         let now = context.now;
-        if let Some(looked_at) = self.looked_at
-            && now < looked_at + LOOK_INTERVAL
+        if let Some(checked_at) = self.checked_at
+            && now < checked_at + CHECK_INTERVAL
         {
-            let next = looked_at + LOOK_INTERVAL;
-            self.next = Some(self.next.map_or(next, |due| due.min(next)));
+            // Whatever woke the loop may have changed the status, so the check is only postponed.
+            self.check_by(checked_at + CHECK_INTERVAL);
             return;
         }
-        let (is_ready, status) = readiness.status(context);
-        let is_stopping = !matches!(context.stage(), Stage::Starting | Stage::Running);
-        let is_starting = !is_ready && !is_stopping;
-        self.looked_at = Some(now);
-        let extension = is_starting.then_some(START_EXTENSION / 4);
-        let every = self.alive_every.into_iter().chain(extension).min();
-        let due = |sent_at: Option<Time>| sent_at.zip(every).map(|(at, every)| at + every);
-        if self.status != status || due(self.sent_at).is_some_and(|due| due <= now) {
-            let state = match (is_ready, is_stopping) {
-                (true, _) => "READY=1".to_owned(),
-                (false, true) => "STOPPING=1".to_owned(),
-                (false, false) => format!("EXTEND_TIMEOUT_USEC={}", START_EXTENSION.as_micros()),
-            };
-            if !self.send(&format!("STATUS={status}\nWATCHDOG=1\n{state}\n")) {
-                self.next = Some(now + LOOK_INTERVAL);
+        self.checked_at = Some(now);
+        let status = readiness.status(context);
+        let has_changed = self.last_sent.is_none_or(|sent| sent.status != status);
+        if has_changed || self.repeat_at().is_some_and(|at| at <= now) {
+            if !self.send(&message(status)) {
+                self.next_check = Some(now + CHECK_INTERVAL);
                 return;
             }
-            self.status = status;
-            self.sent_at = Some(now);
+            self.last_sent = Some(Sent { status, at: now });
         }
-        let join_ends = Time::ZERO + JOIN_WAIT;
-        let join = (is_starting && now < join_ends).then_some(join_ends);
-        self.next = due(self.sent_at).into_iter().chain(join).min();
+        self.next_check = self.repeat_at();
+        // A lone agent becomes ready by time alone, which no event announces.
+        let join_wait_ends = Time::ZERO + JOIN_WAIT;
+        if status == Status::Joining && now < join_wait_ends {
+            self.check_by(join_wait_ends);
+        }
+    }
+
+    fn check_by(&mut self, at: Time) {
+        self.next_check = earliest([self.next_check, Some(at)]);
+    }
+
+    /// Returns when the last message must be sent again, or `None` if systemd does not wait for one.
+    fn repeat_at(&self) -> Option<Time> {
+        let sent = self.last_sent?;
+        let for_watchdog = self.watchdog_interval.map(|interval| sent.at + interval);
+        match sent.status {
+            Status::Joining => earliest([for_watchdog, Some(sent.at + EXTENSION_INTERVAL)]),
+            Status::Ready { .. } | Status::Leaving => for_watchdog,
+        }
     }
 
     /// Sends a message. Returns `false` if it must be sent again, because the queue of the receiver
@@ -119,49 +218,30 @@ impl Supervisor {
     }
 }
 
-/// Returns the interval of the messages for the watchdog (sd_watchdog_enabled(3)). The variables
-/// may be meant for a parent of this process.
-fn watchdog_interval(limit: Option<String>, process: Option<String>, own: u32) -> Option<Duration> {
-    let is_meant = process.is_none_or(|process| process.parse() == Ok(own));
-    let limit = limit?.parse().ok().filter(|limit| is_meant && *limit > 0)?;
-    Some(Duration::from_micros(limit) / 2)
+/// Returns the message that reports a status. Each one also satisfies the watchdog.
+fn message(status: Status) -> String {
+    let state = match status {
+        Status::Joining => format!("EXTEND_TIMEOUT_USEC={}", START_EXTENSION.as_micros()),
+        Status::Ready { .. } => "READY=1".to_owned(),
+        Status::Leaving => "STOPPING=1".to_owned(),
+    };
+    format!("STATUS={status}\nWATCHDOG=1\n{state}\n")
 }
 
-/// Whether the agent is ready. Once it has been, it stays so while it runs.
-pub(super) struct Readiness {
-    /// Set if mDNS finds agents to join.
-    discovers: bool,
-    was_ready: bool,
-}
-
-impl Readiness {
-    pub(super) const fn new(discovers: bool) -> Self {
-        Self {
-            discovers,
-            was_ready: false,
-        }
+/// Returns the interval of the messages for the watchdog: half of its limit, as
+/// sd_watchdog_enabled(3) recommends.
+fn watchdog_interval(
+    limit_micros: Option<String>,
+    watched_pid: Option<String>,
+    own_pid: u32,
+) -> Option<Duration> {
+    // The variables may be meant for a parent of this process.
+    if watched_pid.is_some_and(|pid| pid.parse() != Ok(own_pid)) {
+        return None;
     }
-
-    /// Returns `true` once the agent has joined other members, if it should, or has waited for them
-    /// long enough. The text has the number of members, as in `12 members, 1 failed`, or the reason
-    /// why the agent is not ready.
-    pub(super) fn status(&mut self, context: &Context<'_>) -> (bool, String) {
-        let stats = context.node.stats();
-        let (members, failed) = (stats.members - stats.left, stats.failed);
-        let joins = self.discovers || context.node.config().serf.retry_join.is_some();
-        let has_joined = !joins || members - failed > 1 || context.now >= Time::ZERO + JOIN_WAIT;
-        match context.stage() {
-            Stage::Running if self.was_ready || has_joined => self.was_ready = true,
-            Stage::Starting | Stage::Running => return (false, "joining the cluster".to_owned()),
-            Stage::Leaving(_) | Stage::Finishing { .. } | Stage::Stopping(_) => {
-                return (false, "leaving the cluster".to_owned());
-            }
-        }
-        let noun = if members == 1 { "member" } else { "members" };
-        match failed {
-            0 => (true, format!("{members} {noun}")),
-            _ => (true, format!("{members} {noun}, {failed} failed")),
-        }
+    match limit_micros?.parse().ok()? {
+        0 => None,
+        micros => Some(Duration::from_micros(micros) / 2),
     }
 }
 

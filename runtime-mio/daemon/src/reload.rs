@@ -1,5 +1,9 @@
-//! SIGHUP: reads the configuration again, in a thread, because a disk that hangs must not stop the
-//! agent.
+//! Reloads the configuration after SIGHUP.
+//!
+//! The files are read in a thread, because a disk that hangs must not stop the agent. Only one read
+//! runs at a time, and any number of signals during it lead to one more. When the result arrives,
+//! the loop replaces the [`LiveOptions`], the log level and the tags. If the configuration is
+//! invalid, or the agent is no longer running, nothing changes.
 
 use std::mem;
 use std::sync::mpsc::TryRecvError;
@@ -19,13 +23,13 @@ use villein::internal::os::background::Background;
 use villein::internal::os::errors::os_error;
 
 /// A configuration that was read, or the problems with it, line by line.
-type Read = Result<Reload, Vec<String>>;
+type ReadResult = Result<Reload, Vec<String>>;
 
 /// The settings that a reload can change. Reads the configuration in a thread, once at a time.
 pub(super) struct Configuration {
     live: LiveOptions,
     reloader: Option<Arc<Mutex<Reloader>>>,
-    reading: Background<Read>,
+    reading: Background<ReadResult>,
     /// Set if a request came during the current read. The files may have changed since, so they are
     /// read once more.
     is_stale: bool,
@@ -51,17 +55,9 @@ impl Configuration {
                 "==> The configuration is still being read; it will be read once more after that"
             ));
         }
-        let started = self.reloader.clone().map(|reloader| {
-            self.reading.start(move || {
-                #[expect(clippy::disallowed_methods, reason = "runs in the thread that reads")]
-                let read = reloader.lock().unwrap_or_else(PoisonError::into_inner)();
-                // The configuration may contain a key, and the system may reuse the memory of this
-                // stack for the next thread.
-                keyring::wipe_stack();
-                read
-            })
-        });
-        if let Some(Err(error)) = started {
+        if let Some(reloader) = self.reloader.clone()
+            && let Err(error) = self.reading.start(move || read(&reloader))
+        {
             let problem = format!("No thread to read the configuration: {}", os_error(&error));
             return print_failure(&[problem], journal);
         }
@@ -117,8 +113,17 @@ impl Configuration {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs in the thread that reads")]
+fn read(reloader: &Mutex<Reloader>) -> ReadResult {
+    let result = reloader.lock().unwrap_or_else(PoisonError::into_inner)();
+    // The configuration may contain a key, and the system may reuse the memory of this stack for
+    // the next thread.
+    keyring::wipe_stack();
+    result
+}
+
 /// Logs why the tags of a reload could not be set.
-pub(super) fn tags_set(context: &mut Context<'_>, reply: &Reply) {
+pub(super) fn on_tags_reply(context: &mut Context<'_>, reply: &Reply) {
     if let Reply::Failed(error) = reply {
         context
             .journal

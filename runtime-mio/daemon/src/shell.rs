@@ -1,4 +1,4 @@
-//! Quotes words for a shell.
+//! Quotes words for a shell, so that a command that `serf` suggests can be pasted as it is.
 
 use crate::sys;
 use villein::internal::log::text::is_hidden;
@@ -26,14 +26,16 @@ fn for_cmd(word: &str) -> String {
     if !word.contains(['"', '%']) {
         return quoted;
     }
-    let escape = |char| {
-        "\"%^&|<>()"
-            .contains(char)
-            .then_some('^')
-            .into_iter()
-            .chain([char])
-    };
-    quoted.chars().flat_map(escape).collect()
+    // `cmd` knows no `\"`, and expands `%` even between quotes. So it must see no quotes at all,
+    // and each of its special characters is escaped instead.
+    let mut escaped = String::new();
+    for char in quoted.chars() {
+        if "\"%^&|<>()".contains(char) {
+            escaped.push('^');
+        }
+        escaped.push(char);
+    }
+    escaped
 }
 
 /// Control characters and invalid UTF-8 need `$'...'`, which bash, zsh and POSIX.1-2024 have.

@@ -1,4 +1,14 @@
-//! Signals (cli.md 3.5 and 3.6).
+//! Decides what a signal does to the agent (cli.md 3.5 and 3.6). `sys/` receives the signals.
+//!
+//! | Signal | Effect |
+//! |---|---|
+//! | SIGINT | Leaves the cluster and stops, or only stops with `skip_leave_on_interrupt` |
+//! | SIGTERM | Stops, or leaves first with `leave_on_terminate` |
+//! | SIGHUP | Reloads the configuration (`reload.rs`) |
+//! | SIGUSR1 | Dumps the metrics (`measure.rs`) |
+//!
+//! Until the start-up has ended, the first three keep their default action and kill the process.
+//! While the agent leaves or waits for its last handlers, any of them stops it at once.
 
 use std::mem;
 use std::sync::Arc;
@@ -20,7 +30,8 @@ use villein::internal::os::threads::Watched;
 
 /// The signals of this process.
 pub(super) struct SignalSource {
-    is_wanted: bool,
+    /// Set if this daemon handles the signals of the process.
+    is_enabled: bool,
     waker: Arc<Waker>,
     signals: Option<Signals>,
     /// The signals from a [`SignalSender`].
@@ -43,9 +54,9 @@ impl SignalSender {
 }
 
 impl SignalSource {
-    pub(super) fn new(is_wanted: bool, waker: Arc<Waker>) -> Self {
+    pub(super) fn new(is_enabled: bool, waker: Arc<Waker>) -> Self {
         Self {
-            is_wanted,
+            is_enabled,
             waker,
             signals: None,
             sent: Arc::default(),
@@ -61,7 +72,7 @@ impl SignalSource {
 
     /// Handles SIGUSR1 and SIGUSR2 from the start, so that they never kill the process.
     pub(super) fn listen(&mut self, context: &mut Context<'_>) {
-        if self.is_wanted {
+        if self.is_enabled {
             match Signals::listen(context.registry, Source::Signals.token(), &self.waker) {
                 Ok(signals) => self.signals = Some(signals),
                 Err(error) => context
@@ -73,7 +84,9 @@ impl SignalSource {
 
     /// Handles all signals from now on.
     pub(super) fn handle_all(&self, journal: &mut Journal) {
-        if let Some(Err(error)) = self.signals.as_ref().map(Signals::listen_to_all) {
+        if let Some(signals) = &self.signals
+            && let Err(error) = signals.listen_to_all()
+        {
             journal.error(format_args!("agent: signals are not handled: {error}"));
         }
     }
@@ -127,7 +140,7 @@ impl DaemonParts {
 }
 
 /// Handles the result of a leave requested by a signal.
-pub(super) fn left(context: &mut Context<'_>, reply: &Reply) {
+pub(super) fn on_leave_reply(context: &mut Context<'_>, reply: &Reply) {
     if let Reply::Failed(error) = reply {
         context.journal.print(format_args!("==> Error: {error}"));
         context.stop(End::ABRUPT);

@@ -1,4 +1,7 @@
 //! Numbers the daemon's sockets and pipes, so that the driver's loop can tell which one is ready.
+//!
+//! The loop reports a source of a part as a single number. The three fixed sources have 0 to 2. The
+//! three kinds that have an id share all further numbers in turn, so that no kind runs out of them.
 
 use std::io;
 

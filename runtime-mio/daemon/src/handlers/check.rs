@@ -1,5 +1,6 @@
-//! Looks for event handlers that cannot run, in a thread, because the file system of a program may
-//! hang.
+//! Looks for event handlers that cannot run, so that the log says so before their first event.
+//!
+//! The check (`script_file.rs`) runs in a thread, because the file system of a program may hang.
 
 use std::mem;
 use std::sync::Arc;
@@ -35,6 +36,7 @@ impl HandlerCheck {
     /// Returns the problems that a finished check has found.
     pub(crate) fn take(&mut self) -> Vec<String> {
         let found = self.check.take();
+        // The check has ended, with a result or with a panic.
         if found != Err(TryRecvError::Empty) {
             self.start();
         }

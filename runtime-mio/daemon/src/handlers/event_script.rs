@@ -1,8 +1,15 @@
-//! Parses configured event handlers: `[FILTER=]SCRIPT` (cli.md 4.1).
+//! A configured event handler: `[FILTER=]SCRIPT` (cli.md 4.1).
+//!
+//! `user:deploy,query=./x.sh` is parsed into one [`EventScript`] for each filter. The script is a
+//! command line for the shell, or after [`ARGV`] a program with its arguments. For the warnings about
+//! handlers, this file also works out which program a line runs, where that needs no shell.
 
 use villein_core::event::MemberEventKind;
 
 use crate::handlers::script_file;
+
+/// Prefix of a command line that is run without a shell.
+pub(super) const ARGV: &str = "argv:";
 
 /// A script and the events that start it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +112,7 @@ impl EventScript {
     /// Returns the path of the program that the script begins with. Returns `None` if only a shell
     /// can tell which program runs, or if the script has a substitute for it after `||`.
     fn program(&self) -> Option<&str> {
-        let (line, has_shell) = match self.script.strip_prefix("argv:") {
+        let (line, has_shell) = match self.script.strip_prefix(ARGV) {
             Some(words) => (words, false),
             None => (self.script.as_str(), true),
         };
@@ -115,19 +122,23 @@ impl EventScript {
             }
             _ => line.split_whitespace().next()?,
         };
-        let word = Some(word).filter(|word| word.contains(std::path::is_separator))?;
+        if !word.contains(std::path::is_separator) {
+            return None;
+        }
         let is_special = |char| match char {
             '%' | '^' => !crate::sys::HAS_POSIX_SHELL,
             _ => INTERPRETED.contains(&char) && !std::path::is_separator(char),
         };
-        let is_open = has_shell && (word.contains(is_special) || line.contains("||"));
-        (!is_open).then_some(word)
+        if has_shell && (word.contains(is_special) || line.contains("||")) {
+            return None;
+        }
+        Some(word)
     }
 
     /// Returns `true` if the script is a shell that executes its standard input: `sh`, `/bin/bash
     /// -s`, `argv:/bin/sh -x`.
     pub fn runs_its_input(&self) -> bool {
-        let line = self.script.strip_prefix("argv:").unwrap_or(&self.script);
+        let line = self.script.strip_prefix(ARGV).unwrap_or(&self.script);
         let mut words = line.split_whitespace();
         let program = words.next().unwrap_or_default();
         let is_shell = SHELLS.contains(&program.rsplit('/').next().unwrap_or_default());

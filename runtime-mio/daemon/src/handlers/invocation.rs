@@ -1,4 +1,8 @@
-//! Builds the environment and standard input of event handler scripts (cli.md 4.2 and 4.3).
+//! What a script gets to know of its event: the environment and the standard input (cli.md 4.2 and
+//! 4.3). Users' scripts depend on both, so they follow Serf. Only a run adds variables.
+//!
+//! A [`HandlerEvent`] is a member event, a user event, a query or a run in this form. An
+//! [`Invocation`] names one execution of a script for it, and stays with the script's output.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,14 +17,14 @@ use villein_core::{EventId, RunId, RunOffer};
 use crate::handlers::event_script::{EventKind, EventScript};
 
 /// Names and values of environment variables.
-type Environment = Vec<(OsString, OsString)>;
+pub(super) type Environment = Vec<(OsString, OsString)>;
 
 /// The variables that only the scripts of a run get.
 pub(super) const RUN_VARIABLES: [&str; 2] = ["SERF_RUN_ID", "SERF_RUN_FROM"];
 
 /// An event in the form that scripts receive.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Occurrence {
+pub(crate) struct HandlerEvent {
     pub(crate) kind: EventKind,
     /// Name of the user event or query; empty for other events.
     pub(crate) name: Box<[u8]>,
@@ -32,12 +36,31 @@ pub(crate) struct Occurrence {
     pub(crate) input: Box<[u8]>,
     /// Key of the query, for the response.
     pub(crate) query: Option<QueryKey>,
-    /// Set for a run, which scripts see as a query: its id, and the member that asks.
-    pub(crate) run: Option<(RunId, Name)>,
+    /// Set for a run, which scripts see as a query.
+    pub(crate) run: Option<RunOrigin>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct RunOrigin {
+    id: RunId,
+    /// The member that has asked for the run.
+    from: Name,
+}
+
+/// A script's command line, and the event that it was run for.
+#[derive(Clone, Debug)]
+pub(crate) struct Invocation {
+    pub(crate) line: String,
+    pub(crate) kind: EventKind,
+    /// Name of the user event or query; empty for other events.
+    pub(crate) name: String,
+    pub(crate) query: Option<QueryKey>,
+    /// `true` for output that other processes have written after the end of the script.
+    pub(crate) is_late: bool,
 }
 
 /// The name of the event in log lines, worded as in upstream's log.
-impl fmt::Display for Occurrence {
+impl fmt::Display for HandlerEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = String::from_utf8_lossy(&self.name);
         match self.kind {
@@ -49,7 +72,7 @@ impl fmt::Display for Occurrence {
     }
 }
 
-impl Occurrence {
+impl HandlerEvent {
     /// Returns `None` if no handler can be configured for this event.
     pub(crate) fn of(event: &Event) -> Option<Self> {
         Some(match event {
@@ -92,12 +115,26 @@ impl Occurrence {
             id: None,
             input: line_of(&offer.payload),
             query: None,
-            run: Some((offer.id, offer.from.clone())),
+            run: Some(RunOrigin {
+                id: offer.id,
+                from: offer.from.clone(),
+            }),
         }
     }
 
     pub(crate) fn run_id(&self) -> Option<RunId> {
-        self.run.as_ref().map(|(id, _)| *id)
+        self.run.as_ref().map(|run| run.id)
+    }
+
+    /// Names the execution of a command line for this event.
+    pub(crate) fn invocation(&self, line: &str) -> Invocation {
+        Invocation {
+            line: line.to_owned(),
+            kind: self.kind,
+            name: String::from_utf8_lossy(&self.name).into_owned(),
+            query: self.query,
+            is_late: false,
+        }
     }
 
     /// Returns `true` if the script handles this event. A run starts no catch-all handler, because a
@@ -148,7 +185,7 @@ impl Occurrence {
         };
         set(name, &self.name);
         set(ltime, self.ltime.to_string().as_bytes());
-        if let Some((id, from)) = &self.run {
+        if let Some(RunOrigin { id, from }) = &self.run {
             let [id_variable, from_variable] = RUN_VARIABLES;
             set(id_variable, id.to_string().as_bytes());
             set(from_variable, from.as_bytes());
@@ -180,17 +217,17 @@ pub fn member_line(name: &[u8], ip: IpAddr, tags: &Tags) -> Vec<u8> {
         .collect();
     let role = tags.get(ROLE).map_or(&[][..], Vec::as_slice);
     let mut line = Vec::new();
-    push_clean(&mut line, name);
+    push_escaped(&mut line, name);
     line.extend(format!("\t{ip}\t").bytes());
-    push_clean(&mut line, role);
+    push_escaped(&mut line, role);
     line.push(b'\t');
-    push_clean(&mut line, &pairs.join(&b','));
+    push_escaped(&mut line, &pairs.join(&b','));
     line.push(b'\n');
     line
 }
 
 /// Appends a field and escapes the tabs and line breaks in it.
-fn push_clean(line: &mut Vec<u8>, field: &[u8]) {
+fn push_escaped(line: &mut Vec<u8>, field: &[u8]) {
     for byte in field {
         match byte {
             b'\t' => line.extend(b"\\t"),
@@ -248,14 +285,14 @@ mod tests {
             .collect()
     }
 
-    fn user(payload: &str) -> Occurrence {
+    fn user(payload: &str) -> HandlerEvent {
         let event = UserEvent {
             ltime: LamportTime(7),
             name: b"deploy".as_slice().into(),
             payload: payload.as_bytes().into(),
             coalesce: false,
         };
-        Occurrence::of(&Event::User(event)).expect("is one")
+        HandlerEvent::of(&Event::User(event)).expect("is one")
     }
 
     #[test]
@@ -275,9 +312,9 @@ mod tests {
             kind: MemberEventKind::Join,
             members,
         };
-        let occurrence = Occurrence::of(&event).expect("is one");
+        let converted = HandlerEvent::of(&event).expect("is one");
         let wanted = "n2\t127.0.0.12\td\\tb\ta=1\\n=,,role=d\\tb\nn\\t3\t127.0.0.13\t\t\n";
-        assert_eq!(String::from_utf8_lossy(&occurrence.input), wanted);
+        assert_eq!(String::from_utf8_lossy(&converted.input), wanted);
     }
 
     #[test]

@@ -1,29 +1,41 @@
-//! Output of processes that run on after their script has ended. It can still answer a query.
+//! The output of processes that run on after their script has ended.
+//!
+//! A script may start a service, which inherits its output pipe. Closing that pipe would kill the
+//! service with SIGPIPE at its next write, so the agent keeps reading it. The output is discarded,
+//! unless the script has succeeded for a query: then it can still be the response.
 
-use std::mem;
+use std::{io, mem};
 
 use villein_core::{QueryKey, Time};
 
-use crate::handlers::Cause;
-use crate::handlers::process::{Output, Tail};
+use crate::handlers::invocation::Invocation;
+use crate::handlers::pipes::{Capture, OutputPipe, Tail};
 use crate::limits::LATE_OUTPUT_MAX;
 
 /// An output pipe that processes of an ended script still have open.
 pub(crate) struct LeftOpen {
-    pub(super) output: Output,
-    /// The query that the output may answer. `None` if the output is discarded.
-    cause: Option<Cause>,
-    tail: Tail,
+    capture: Capture,
+    /// The script whose query the output may answer. `None` if the output is discarded.
+    invocation: Option<Invocation>,
     /// When the output that has arrived counts as complete. `None` if none has arrived.
     complete_at: Option<Time>,
 }
 
+/// Output that can answer a query, although its script has ended.
+pub(crate) struct LateOutput {
+    pub(crate) invocation: Invocation,
+    pub(crate) output: Tail,
+}
+
 impl LeftOpen {
-    pub(crate) const fn new(output: Output, cause: Option<Cause>, limit: usize) -> Self {
+    pub(crate) const fn new(
+        pipe: OutputPipe,
+        invocation: Option<Invocation>,
+        limit: usize,
+    ) -> Self {
         Self {
-            output,
-            cause,
-            tail: Tail::new(limit),
+            capture: Capture::new(pipe, limit),
+            invocation,
             complete_at: None,
         }
     }
@@ -35,49 +47,62 @@ impl LeftOpen {
         now: Time,
         reads: usize,
         buffer: &mut [u8],
-    ) -> Option<(Cause, Tail)> {
-        let Some(cause) = &self.cause else {
-            self.output.read(reads, buffer, |_| ());
+    ) -> Option<LateOutput> {
+        let Some(invocation) = &self.invocation else {
+            self.capture.pipe.read(reads, buffer, |_| ());
             return None;
         };
-        let before = self.tail.total;
-        self.output
-            .read(reads, buffer, |bytes| self.tail.push(bytes));
+        let before = self.capture.tail.total;
+        self.capture.read(reads, buffer);
+        let Capture { pipe, tail } = &mut self.capture;
         // A process that never pauses is not waited for once its first output would be lost.
-        let may_wait = self.complete_at.is_none() || !self.tail.is_truncated();
-        if self.tail.total > before && may_wait {
+        let may_wait = self.complete_at.is_none() || !tail.is_truncated();
+        if tail.total > before && may_wait {
             self.complete_at = Some(now + LATE_OUTPUT_MAX);
         }
-        self.complete_at
-            .take_if(|at| self.output.has_ended() || now >= *at)?;
-        let empty = Tail::new(self.tail.limit);
-        Some((cause.clone(), mem::replace(&mut self.tail, empty)))
+        let complete_at = self.complete_at?;
+        if now < complete_at && !pipe.has_ended() {
+            return None;
+        }
+        self.complete_at = None;
+        Some(LateOutput {
+            invocation: invocation.clone(),
+            output: mem::replace(tail, Tail::new(tail.limit)),
+        })
+    }
+
+    /// Keeps the pipe open for its writers after the agent's exit.
+    pub(super) fn hand_over(self) -> io::Result<()> {
+        self.capture.pipe.hand_over()
     }
 
     /// Returns the query that the output may answer.
     pub(crate) fn query(&self) -> Option<QueryKey> {
-        self.cause.as_ref()?.query
+        self.invocation.as_ref()?.query
     }
 
     /// Discards further output if it is for the same query and script.
-    pub(crate) fn discard(&mut self, refused: &Cause) {
-        self.cause
-            .take_if(|cause| (cause.query, &cause.line) == (refused.query, &refused.line));
+    pub(crate) fn discard(&mut self, refused: &Invocation) {
+        self.invocation
+            .take_if(|it| it.query == refused.query && it.line == refused.line);
     }
 
     /// Handles a readiness event for a pipe.
     pub(crate) const fn on_ready(&mut self, pipe: u64) {
-        self.output.on_ready(pipe);
+        self.capture.pipe.on_ready(pipe);
     }
 
     /// Returns `true` if all processes have closed the pipe.
     pub(crate) const fn has_ended(&self) -> bool {
-        self.output.has_ended()
+        self.capture.pipe.has_ended()
     }
 
     /// Returns when [`Self::progress`] must be called without a readiness event; `now` if there is
     /// work already.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        self.output.is_ready().then_some(now).or(self.complete_at)
+        if self.capture.pipe.is_ready() {
+            return Some(now);
+        }
+        self.complete_at
     }
 }

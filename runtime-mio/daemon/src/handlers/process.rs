@@ -1,25 +1,34 @@
-//! One run of an event handler script: its process, pipes, output and exit status.
+//! One execution of an event handler script: its process, its timeout and its result.
+//!
+//! Starting a process and waiting for it can block, so each [`Script`] has a thread for both. The
+//! poll loop serves its pipes (`pipes.rs`) and its [`Timeout`]. A script goes through these states:
+//!
+//! 1. The thread is starting the process. It reports the process id in [`Launch`].
+//! 2. The process runs. At its time limit it gets SIGTERM, and later SIGKILL.
+//! 3. The process has exited, but processes that it has started may still write to its output.
+//! 4. All pipes are closed, or [`LATE_OUTPUT_MAX`] has passed. The script is now [`Ended`], and
+//!    `left_open.rs` takes over any pipe that is still open.
 
-use std::collections::VecDeque;
-use std::ffi::OsString;
-use std::io::{self, Read, Write};
+use std::io;
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::Duration;
 
-use mio::{Interest, Registry, Waker};
+use mio::{Registry, Waker};
 use villein_core::Time;
 use villein_core::go_text::GoDuration;
 use villein_core::limits::HANDLER_KILL_DELAY;
 
+use crate::deadline::earliest;
+use crate::handlers::event_script::ARGV;
 use crate::handlers::identity::ProcessId;
-use crate::handlers::invocation::RUN_VARIABLES;
+use crate::handlers::invocation::{Environment, RUN_VARIABLES};
+use crate::handlers::pipes::{Capture, InputPipe, OutputPipe, Tail};
 use crate::handlers::script_file;
 use crate::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
-use crate::source::Source;
-use crate::sys::process::{self, Killer, Reader, SHELL, Writer, status_text};
-use villein::internal::os::errors::{attempt, os_error};
+use crate::sys::process::{self, Killer, SHELL, status_text};
+use villein::internal::os::errors::os_error;
 use villein::internal::os::threads::{self, Watched};
 
 /// Stack size of the thread that starts and waits for the process.
@@ -40,6 +49,23 @@ pub(crate) const SUPERVISOR_VARIABLES: [&str; 3] =
 /// Running time after which a script is logged as slow.
 pub(crate) const SLOW: Duration = Duration::from_secs(1);
 
+/// Number of pipe ids that each script takes: for its input, its output and its errors.
+pub(super) const PIPES_PER_SCRIPT: u64 = 3;
+
+/// What to run, and how.
+pub(super) struct Job {
+    pub(super) line: String,
+    pub(super) environment: Environment,
+    pub(super) input: Box<[u8]>,
+    /// The first of its [`PIPES_PER_SCRIPT`] ids.
+    pub(super) first_pipe: u64,
+    /// Set to keep standard error apart from standard output.
+    pub(super) separates_errors: bool,
+    /// Maximum running time. With a limit, the process gets its own process group, so that all of
+    /// it can be ended.
+    pub(super) limit: Option<Duration>,
+}
+
 /// A running script.
 pub(crate) struct Script {
     /// Command line from the configuration.
@@ -47,11 +73,12 @@ pub(crate) struct Script {
     pub(crate) started: Time,
     /// `true` once [`Self::turns_slow`] has returned `true`.
     is_slow: bool,
-    input: Option<Input>,
-    output: Output,
-    tail: Tail,
+    /// `None` once all input is written. Closing the pipe tells the script so.
+    input: Option<InputPipe>,
+    output: Capture,
     /// Standard error, if it is kept apart from the output.
-    errors: Option<(Output, Tail)>,
+    errors: Option<Capture>,
+    /// Receives the end of the process from the thread.
     ended: Receiver<ProcessEnd>,
     killer: Arc<Killer>,
     launch: Arc<Watched<Launch>>,
@@ -59,12 +86,29 @@ pub(crate) struct Script {
     pub(super) process: Option<ProcessId>,
     /// Maximum running time; `None` for no limit.
     limit: Option<Duration>,
-    /// When the process gets its next signal: SIGTERM at the limit, and then SIGKILL.
-    kill_at: Option<Time>,
-    /// `true` if the process was signalled because of the limit.
-    pub(super) killed: bool,
-    /// The end of the process; `None` while it runs.
-    end: Option<(ProcessEnd, Time)>,
+    timeout: Timeout,
+    /// `None` while the process runs.
+    exit: Option<Exit>,
+}
+
+/// How far the enforcement of a script's time limit has got.
+#[derive(Clone, Copy)]
+enum Timeout {
+    /// There is no limit, or the process cannot be signalled.
+    Never,
+    TerminateAt(Time),
+    /// The process has got SIGTERM.
+    KillAt(Time),
+    Killed,
+}
+
+impl Timeout {
+    const fn next_signal_at(self) -> Option<Time> {
+        match self {
+            Self::TerminateAt(at) | Self::KillAt(at) => Some(at),
+            Self::Never | Self::Killed => None,
+        }
+    }
 }
 
 /// What the thread of a script reports about the start of its process.
@@ -74,11 +118,17 @@ struct Launch {
     process: Option<ProcessId>,
 }
 
-/// The end of a process.
-pub(crate) struct ProcessEnd {
+/// What the thread of a script reports about the end of its process.
+struct ProcessEnd {
     status: io::Result<ExitStatus>,
     /// Probable cause of a failure: a file with Windows line ends in the command line.
-    cause: Option<String>,
+    hint: Option<String>,
+}
+
+/// The end of a process, and when the loop has learnt of it.
+pub(crate) struct Exit {
+    end: ProcessEnd,
+    at: Time,
 }
 
 /// A finished script.
@@ -88,7 +138,7 @@ pub(crate) struct Ended {
     /// Reason of a failure, worded as in Go; `None` on success.
     pub(crate) problem: Option<String>,
     /// Probable cause of the failure.
-    pub(crate) cause: Option<String>,
+    pub(crate) hint: Option<String>,
     /// The exit code, if the process exited by itself.
     pub(crate) code: Option<i32>,
     /// `true` if it was ended because of its limit.
@@ -97,49 +147,46 @@ pub(crate) struct Ended {
     pub(crate) output: Tail,
     pub(crate) errors: Option<Tail>,
     /// The output pipes that background processes of the script still hold.
-    pub(crate) left_open: Vec<Output>,
+    pub(crate) left_open: Vec<OutputPipe>,
 }
 
 impl Script {
-    /// Runs `line`. A thread starts the process, waits for it and wakes the poll loop when it ends.
-    /// With a `limit`, the process gets its own process group, which is ended when the limit
-    /// passes. With the id of a third pipe, standard error is kept apart.
+    /// Starts a script. Its thread wakes the poll loop when the process has started, and when it has
+    /// ended.
     ///
     /// # Errors
     /// Returns an error if no pipe or thread can be created, or if the line names no program.
-    pub(crate) fn start(
-        line: String,
-        environment: Vec<(OsString, OsString)>,
-        input: Box<[u8]>,
-        ([input_id, output_id], errors_id): ([u64; 2], Option<u64>),
-        (registry, waker): (&Registry, &Arc<Waker>),
-        (now, limit): (Time, Option<Duration>),
+    pub(super) fn start(
+        job: Job,
+        now: Time,
+        registry: &Registry,
+        waker: &Arc<Waker>,
     ) -> io::Result<Self> {
+        let Job { line, limit, .. } = job;
+        let [input_id, output_id, errors_id] = [0, 1, 2].map(|offset| job.first_pipe + offset);
+        let capture = |id, reader| {
+            let pipe = OutputPipe::new(id, reader, registry)?;
+            io::Result::Ok(Capture::new(pipe, SCRIPT_OUTPUT_BYTES_MAX))
+        };
         let (writer, stdin) = process::pipe_to_child()?;
         let (reader, stdout) = process::pipe_from_child()?;
         let mut command = command_of(&line)?;
-        // An agent that a run has restarted may have inherited them.
-        for name in RUN_VARIABLES {
-            command.env_remove(name);
+        set_environment(&mut command, job.environment);
+        let mut errors = None;
+        if job.separates_errors {
+            let (reader, stderr) = process::pipe_from_child()?;
+            errors = Some(capture(errors_id, reader)?);
+            command.stderr(stderr);
+        } else {
+            command.stderr(process::duplicate(&stdout)?);
         }
-        command.envs(environment);
-        SUPERVISOR_VARIABLES
-            .iter()
-            .for_each(|name| _ = command.env_remove(name));
-        let (errors, stderr) = match errors_id {
-            Some(id) => {
-                let (reader, stderr) = process::pipe_from_child()?;
-                let tail = Tail::new(SCRIPT_OUTPUT_BYTES_MAX);
-                (Some((Output::new(id, reader, registry)?, tail)), stderr)
-            }
-            None => (None, process::duplicate(&stdout)?),
-        };
-        command.stderr(stderr).stdout(stdout);
-        let output = Output::new(output_id, reader, registry)?;
-        let mut input = Input::new(input_id, writer, input, registry)?;
+        command.stdout(stdout);
+        let output = capture(output_id, reader)?;
+        let mut input = Some(InputPipe::new(input_id, writer, job.input, registry)?);
         // Most input fits into the pipe. Then it is there before the script looks for it, for
         // example with `read -t 0`, and the script receives it even if the agent shuts down now.
-        let input = input.write().then_some(input);
+        write_input(&mut input);
+
         let (sender, ended) = sync_channel(1);
         let waker = Arc::clone(waker);
         let killer = Arc::<Killer>::default();
@@ -168,16 +215,14 @@ impl Script {
             is_slow: false,
             input,
             output,
-            tail: Tail::new(SCRIPT_OUTPUT_BYTES_MAX),
             errors,
             ended,
             killer,
             launch,
             process: None,
             limit,
-            kill_at: limit.map(|limit| now + limit),
-            killed: false,
-            end: None,
+            timeout: limit.map_or(Timeout::Never, |limit| Timeout::TerminateAt(now + limit)),
+            exit: None,
         })
     }
 
@@ -200,46 +245,59 @@ impl Script {
         self.limit.map(|limit| self.started + limit)
     }
 
+    /// Returns `true` if the process was signalled because of its limit.
+    pub(super) const fn has_timed_out(&self) -> bool {
+        matches!(self.timeout, Timeout::KillAt(_) | Timeout::Killed)
+    }
+
     /// Keeps at least this many bytes of each output.
     pub(crate) fn keep_output(&mut self, bytes: usize) {
-        for (_, tail) in self.outputs() {
+        for Capture { tail, .. } in self.captures() {
             tail.limit = tail.limit.max(bytes);
         }
     }
 
-    fn outputs(&mut self) -> impl Iterator<Item = (&mut Output, &mut Tail)> {
-        let errors = self.errors.as_mut().map(|(pipe, tail)| (pipe, tail));
-        std::iter::once((&mut self.output, &mut self.tail)).chain(errors)
+    fn captures(&mut self) -> impl Iterator<Item = &mut Capture> {
+        [Some(&mut self.output), self.errors.as_mut()]
+            .into_iter()
+            .flatten()
     }
 
     /// Handles a readiness event for a pipe.
-    pub(crate) fn ready(&mut self, pipe: u64) {
-        if let Some(input) = self.input.as_mut().filter(|input| input.id == pipe) {
-            input.writable = true;
+    pub(crate) fn on_ready(&mut self, pipe: u64) {
+        if let Some(input) = &mut self.input {
+            input.on_ready(pipe);
         }
-        self.outputs().for_each(|(output, _)| output.on_ready(pipe));
+        for capture in self.captures() {
+            capture.pipe.on_ready(pipe);
+        }
     }
 
     /// Returns `true` if there may be unread output for which no further readiness event will come.
     pub(crate) fn is_ready(&self) -> bool {
-        self.output.readable || self.errors.as_ref().is_some_and(|(pipe, _)| pipe.readable)
+        self.output.pipe.is_ready() || self.errors.as_ref().is_some_and(|it| it.pipe.is_ready())
     }
 
     /// Returns `true` once, when the process has run for [`SLOW`].
     pub(crate) fn turns_slow(&mut self, now: Time) -> bool {
-        let turns = !self.is_slow && self.end.is_none() && now >= self.started + SLOW;
-        self.is_slow |= turns;
-        turns
+        if self.is_slow || self.exit.is_some() {
+            return false;
+        }
+        self.is_slow = now >= self.started + SLOW;
+        self.is_slow
     }
 
     /// Returns when [`Self::progress`] must be called without a readiness event, unless output
     /// is ready.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let slow = (!self.is_slow).then(|| self.started + SLOW);
-        match &self.end {
-            Some((_, at)) => Some(*at + LATE_OUTPUT_MAX),
-            None => slow.into_iter().chain(self.kill_at).min(),
+        if let Some(exit) = &self.exit {
+            return Some(exit.at + LATE_OUTPUT_MAX);
         }
+        let next_signal = self.timeout.next_signal_at();
+        if self.is_slow {
+            return next_signal;
+        }
+        earliest([next_signal, Some(self.started + SLOW)])
     }
 
     /// Writes input, reads output with at most `reads` reads, and kills the process when its limit
@@ -247,56 +305,59 @@ impl Script {
     ///
     /// Processes that a script started may write a moment after it has ended, such as `tee` in
     /// `exec > >(tee LOG)`. Their output counts for [`LATE_OUTPUT_MAX`].
-    pub(crate) fn progress(
-        &mut self,
-        now: Time,
-        reads: usize,
-        buffer: &mut [u8],
-    ) -> Option<(ProcessEnd, Time)> {
-        self.input.take_if(|input| !input.write());
-        let mut has_just_ended = false;
-        if self.end.is_none() {
+    pub(crate) fn progress(&mut self, now: Time, reads: usize, buffer: &mut [u8]) -> Option<Exit> {
+        write_input(&mut self.input);
+        if self.exit.is_none() {
             self.kill_if_due(now);
-            self.end = self.poll_process().map(|end| (end, now));
-            has_just_ended = self.end.is_some();
+            if let Some(end) = self.poll_process() {
+                self.exit = Some(Exit { end, at: now });
+                // All that an ended process wrote is in the pipe.
+                for capture in self.captures() {
+                    capture.pipe.assume_ready();
+                }
+            }
         }
         let mut is_complete = true;
-        for (output, tail) in self.outputs() {
-            // All that an ended process wrote is in the pipe.
-            output.readable |= has_just_ended && !output.ended;
-            output.read(reads, buffer, |bytes| tail.push(bytes));
-            is_complete &= output.ended;
+        for capture in self.captures() {
+            capture.read(reads, buffer);
+            is_complete &= capture.pipe.has_ended();
         }
-        self.end
-            .take_if(|(_, at)| is_complete || now >= *at + LATE_OUTPUT_MAX)
+        self.exit
+            .take_if(|exit| is_complete || now >= exit.at + LATE_OUTPUT_MAX)
     }
 
     fn kill_if_due(&mut self, now: Time) {
-        if self.kill_at.is_none_or(|at| now < at) {
-            return;
+        match self.timeout {
+            Timeout::TerminateAt(at) if now >= at => {
+                self.timeout = match self.killer.terminate() {
+                    Some(true) => Timeout::KillAt(now + HANDLER_KILL_DELAY),
+                    // It runs with other privileges.
+                    Some(false) => Timeout::Never,
+                    // It has not started yet, or has just ended.
+                    None => Timeout::TerminateAt(now + KILL_AGAIN),
+                };
+            }
+            Timeout::KillAt(at) if now >= at => {
+                self.timeout = Timeout::Killed;
+                self.killer.kill();
+            }
+            Timeout::Never | Timeout::TerminateAt(_) | Timeout::KillAt(_) | Timeout::Killed => {}
         }
-        if self.killed {
-            self.kill_at = None;
-            return self.killer.kill();
-        }
-        (self.killed, self.kill_at) = match self.killer.terminate() {
-            Some(true) => (true, Some(now + HANDLER_KILL_DELAY)),
-            Some(false) => (false, None),
-            None => (false, Some(now + KILL_AGAIN)),
-        };
     }
 
     /// Lets the script continue after the agent's exit, unless it has timed out.
     pub(crate) fn hand_over(self) -> io::Result<()> {
-        if self.killed {
+        if self.has_timed_out() {
             self.killer.kill();
         }
-        if let Some(mut input) = self.input {
-            (input.pipe, input.writable) = (process::feed_after_exit(input.pipe)?, true);
-            input.write();
+        if let Some(input) = self.input {
+            input.hand_over()?;
         }
-        self.output.hand_over()?;
-        self.errors.map_or(Ok(()), |(pipe, _)| pipe.hand_over())
+        self.output.pipe.hand_over()?;
+        if let Some(errors) = self.errors {
+            errors.pipe.hand_over()?;
+        }
+        Ok(())
     }
 
     /// Returns the result of the process once it has ended.
@@ -306,36 +367,60 @@ impl Script {
             Err(TryRecvError::Empty) => None,
             Err(TryRecvError::Disconnected) => Some(ProcessEnd {
                 status: Err(io::Error::other("nobody waits for the process")),
-                cause: None,
+                hint: None,
             }),
         }
     }
 
-    /// Returns the result of the run.
-    pub(crate) fn end(self, (end, at): (ProcessEnd, Time)) -> Ended {
-        let program = program_of(&self.line);
-        let code = end.status.as_ref().ok().and_then(ExitStatus::code);
-        let problem = match (end.status, self.limit.map(GoDuration)) {
-            (Ok(status), Some(limit)) if self.killed => Some(format!(
-                "{}: it ran longer than {limit}",
-                status_text(status)
-            )),
-            (Ok(status), _) if status.success() => None,
-            (Ok(status), _) => Some(status_text(status)),
-            (Err(error), _) => Some(format!("fork/exec {program}: {}", os_error(&error))),
+    /// Returns the result of the script, given what [`Self::progress`] has returned.
+    pub(crate) fn end(self, Exit { end, at }: Exit) -> Ended {
+        let is_timeout = self.has_timed_out();
+        let problem = self.problem(&end.status);
+        let code = match end.status {
+            Ok(status) if !is_timeout => status.code(),
+            Ok(_) | Err(_) => None,
         };
-        let (pipe, errors) = self.errors.unzip();
-        let pipes = std::iter::once(self.output).chain(pipe);
+        let mut left_open = vec![self.output.pipe];
+        let mut errors = None;
+        if let Some(Capture { pipe, tail }) = self.errors {
+            left_open.push(pipe);
+            errors = Some(tail);
+        }
+        left_open.retain(|pipe| !pipe.has_ended());
         Ended {
             took: at.since(self.started),
-            is_timeout: self.killed,
             problem,
-            cause: end.cause,
-            code: code.filter(|_| !self.killed),
-            output: self.tail,
+            hint: end.hint,
+            code,
+            is_timeout,
+            output: self.output.tail,
             errors,
-            left_open: pipes.filter(|pipe| !pipe.ended).collect(),
+            left_open,
         }
+    }
+
+    /// Describes a failure in Go's words. Returns `None` for a success.
+    fn problem(&self, status: &io::Result<ExitStatus>) -> Option<String> {
+        let status = match status {
+            Ok(status) => *status,
+            Err(error) => {
+                let program = program_of(&self.line);
+                return Some(format!("fork/exec {program}: {}", os_error(error)));
+            }
+        };
+        if let Some(limit) = self.limit
+            && self.has_timed_out()
+        {
+            let limit = GoDuration(limit);
+            return Some(format!(
+                "{}: it ran longer than {limit}",
+                status_text(status)
+            ));
+        }
+        if status.success() {
+            return None;
+        }
+        Some(status_text(status))
     }
 }
 
@@ -343,16 +428,33 @@ impl ProcessEnd {
     /// Looks for the cause if the process could not start or has failed. This function can block.
     #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
     fn new(status: io::Result<ExitStatus>, line: &str) -> Self {
-        let cause = match status.as_ref().map(ExitStatus::code) {
+        let hint = match status.as_ref().map(ExitStatus::code) {
             Ok(None | Some(0)) => None,
             Ok(_) | Err(_) => script_file::windows_file(line).map(script_file::windows_line_ends),
         };
-        Self { status, cause }
+        Self { status, hint }
     }
 }
 
-/// Prefix of a command line that is run without a shell.
-const ARGV: &str = "argv:";
+/// Writes as much input as the pipe accepts, and closes the pipe after the last byte.
+fn write_input(input: &mut Option<InputPipe>) {
+    if let Some(pipe) = input
+        && !pipe.write()
+    {
+        *input = None;
+    }
+}
+
+fn set_environment(command: &mut Command, environment: Environment) {
+    // An agent that a run has restarted may have inherited them.
+    for name in RUN_VARIABLES {
+        command.env_remove(name);
+    }
+    command.envs(environment);
+    for name in SUPERVISOR_VARIABLES {
+        command.env_remove(name);
+    }
+}
 
 /// Returns the program that runs a command line.
 fn program_of(line: &str) -> &str {
@@ -384,218 +486,35 @@ fn command_of(line: &str) -> io::Result<Command> {
     Ok(command)
 }
 
-/// The pipe to a script's stdin.
-struct Input {
-    id: u64,
-    pipe: Writer,
-    bytes: Box<[u8]>,
-    written: usize,
-    writable: bool,
-}
-
-impl Input {
-    fn new(id: u64, mut pipe: Writer, bytes: Box<[u8]>, registry: &Registry) -> io::Result<Self> {
-        registry.register(&mut pipe, Source::Script(id).token(), Interest::WRITABLE)?;
-        Ok(Self {
-            id,
-            pipe,
-            bytes,
-            written: 0,
-            writable: true,
-        })
-    }
-
-    /// Writes as much as the pipe accepts. Returns `true` if there is more to write. A script that
-    /// closes its stdin is no error.
-    fn write(&mut self) -> bool {
-        while self.writable {
-            let rest = self.bytes.get(self.written..).unwrap_or_default();
-            if rest.is_empty() {
-                return false;
-            }
-            match attempt(|| self.pipe.write(rest)) {
-                Ok(Some(len)) => self.written += len,
-                Ok(None) => self.writable = false,
-                Err(_) => return false,
-            }
-        }
-        true
-    }
-}
-
-/// The pipe from a script's stdout and stderr.
-pub(crate) struct Output {
-    id: u64,
-    pipe: Reader,
-    readable: bool,
-    /// `true` if all writers have closed the pipe.
-    ended: bool,
-}
-
-impl Output {
-    pub(crate) fn new(id: u64, mut pipe: Reader, registry: &Registry) -> io::Result<Self> {
-        registry.register(&mut pipe, Source::Script(id).token(), Interest::READABLE)?;
-        Ok(Self {
-            id,
-            pipe,
-            readable: false,
-            ended: false,
-        })
-    }
-
-    /// Handles a readiness event for a pipe.
-    pub(crate) const fn on_ready(&mut self, pipe: u64) {
-        self.readable |= self.id == pipe && !self.ended;
-    }
-
-    /// Returns `true` if there may be unread output for which no further readiness event will come.
-    pub(crate) const fn is_ready(&self) -> bool {
-        self.readable
-    }
-
-    /// Returns `true` if all writers have closed the pipe.
-    pub(crate) const fn has_ended(&self) -> bool {
-        self.ended
-    }
-
-    /// Keeps the pipe open for its writers after the agent's exit.
-    pub(crate) fn hand_over(self) -> io::Result<()> {
-        if self.ended {
-            return Ok(());
-        }
-        process::drain_after_exit(self.pipe)
-    }
-
-    /// Reads what has arrived, with at most `reads` reads.
-    pub(crate) fn read(&mut self, reads: usize, buffer: &mut [u8], mut take: impl FnMut(&[u8])) {
-        for _ in 0..reads {
-            if !self.readable || self.ended {
-                return;
-            }
-            match attempt(|| self.pipe.read(buffer)) {
-                Ok(Some(0)) | Err(_) => (self.readable, self.ended) = (false, true),
-                Ok(Some(len)) => take(buffer.get(..len).unwrap_or_default()),
-                Ok(None) => self.readable = false,
-            }
-        }
-    }
-}
-
-/// The last bytes of the output and the total length.
-#[derive(Clone, Debug)]
-pub(crate) struct Tail {
-    pub(crate) bytes: VecDeque<u8>,
-    pub(crate) total: u64,
-    /// The number of bytes that are kept.
-    pub(crate) limit: usize,
-}
-
-impl Tail {
-    pub(crate) const fn new(limit: usize) -> Self {
-        Self {
-            bytes: VecDeque::new(),
-            total: 0,
-            limit,
-        }
-    }
-
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
-        self.total += bytes.len() as u64;
-        let limit = self.limit;
-        let excess = |len: usize| len.saturating_sub(limit);
-        self.bytes.extend(bytes.iter().skip(excess(bytes.len())));
-        self.bytes.drain(..excess(self.bytes.len()));
-    }
-
-    /// Returns `true` if the start of the output was dropped.
-    pub(crate) const fn is_truncated(&self) -> bool {
-        self.total > self.limit as u64
-    }
-
-    /// Returns the part that Serf keeps: the last [`SCRIPT_OUTPUT_BYTES_MAX`] bytes.
-    pub(crate) fn shortened(&self) -> Self {
-        let start = self.bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX);
-        Self {
-            bytes: self.bytes.range(start..).copied().collect(),
-            total: self.total,
-            limit: SCRIPT_OUTPUT_BYTES_MAX,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::SCRIPT_READS_PER_TURN;
-
-    #[test]
-    fn the_last_bytes_are_kept() {
-        let mut tail = Tail::new(SCRIPT_OUTPUT_BYTES_MAX);
-        tail.push(b"abc");
-        assert_eq!((tail.total, tail.bytes.len()), (3, 3));
-        tail.push(&[b'x'; SCRIPT_OUTPUT_BYTES_MAX - 3]);
-        assert!(
-            tail.bytes.len() == SCRIPT_OUTPUT_BYTES_MAX && tail.bytes.front() == Some(&b'a'),
-            "the limit is reached"
-        );
-        tail.push(&[b'x'; SCRIPT_OUTPUT_BYTES_MAX]);
-        tail.push(b"end");
-        assert_eq!(tail.total, 2 * SCRIPT_OUTPUT_BYTES_MAX as u64 + 3);
-        let bytes: Vec<u8> = tail.bytes.into();
-        assert!(
-            bytes.len() == SCRIPT_OUTPUT_BYTES_MAX
-                && bytes.starts_with(b"x")
-                && bytes.ends_with(b"xend")
-        );
-    }
-
-    #[cfg_attr(windows, ignore = "a named pipe reads only after a poll")]
-    #[test]
-    fn of_a_script_that_talks_so_much_is_read_in_one_turn() {
-        let poll = mio::Poll::new().expect("a poll");
-        let (reader, mut writer) = process::pipe_from_child().expect("a pipe");
-        let mut output = Output::new(0, reader, poll.registry()).expect("registers");
-        writer
-            .write_all(&[b'x'; SCRIPT_READS_PER_TURN + 1])
-            .expect("there is room");
-        output.on_ready(0);
-        let mut read = 0;
-        for total in [SCRIPT_READS_PER_TURN, SCRIPT_READS_PER_TURN + 1] {
-            // The buffer has one byte, so each read returns one byte.
-            output.read(SCRIPT_READS_PER_TURN, &mut [0], |bytes| read += bytes.len());
-            assert_eq!(
-                (read, output.is_ready()),
-                (total, total == SCRIPT_READS_PER_TURN)
-            );
-        }
-    }
 
     #[cfg_attr(windows, ignore = "needs /bin/cat")]
     #[test]
     fn a_process_that_has_not_started_at_its_limit_does_not_keep_the_loop_busy() {
         let poll = mio::Poll::new().expect("a poll");
         let waker = Arc::new(Waker::new(poll.registry(), mio::Token(0)).expect("a waker"));
-        let (line, limit) = ("argv:/bin/cat /dev/zero".to_owned(), Duration::from_secs(1));
-        let loops = (poll.registry(), &waker);
-        let mut script = Script::start(
-            line,
-            Vec::new(),
-            Box::default(),
-            ([0, 1], None),
-            loops,
-            (Time::ZERO, Some(limit)),
-        )
-        .expect("starts");
+        let limit = Duration::from_secs(1);
+        let job = Job {
+            line: "argv:/bin/cat /dev/zero".to_owned(),
+            environment: Vec::new(),
+            input: Box::default(),
+            first_pipe: 0,
+            separates_errors: false,
+            limit: Some(limit),
+        };
+        let mut script = Script::start(job, Time::ZERO, poll.registry(), &waker).expect("starts");
         let killer = std::mem::take(&mut script.killer);
         let now = Time::ZERO + limit;
         assert!(script.turns_slow(now) && script.progress(now, 1, &mut [0]).is_none());
         assert_eq!(script.deadline(), Some(now + KILL_AGAIN));
         script.killer = killer;
         // Repeats the attempt until the thread has started the process.
-        while let Some(at) = script.kill_at {
+        while let Some(at) = script.timeout.next_signal_at() {
             script.kill_if_due(at);
             std::thread::yield_now();
         }
-        assert!(script.killed && script.deadline().is_none());
+        assert!(script.has_timed_out() && script.deadline().is_none());
     }
 }

@@ -13,22 +13,22 @@ use std::collections::VecDeque;
 use villein_core::RunId;
 
 use crate::handlers::event_script::EventKind;
-use crate::handlers::invocation::Occurrence;
+use crate::handlers::invocation::HandlerEvent;
 use crate::limits::{EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, USER_EVENTS_WAITING_MAX};
 
 #[derive(Default)]
 pub(super) struct Queue {
-    events: VecDeque<Occurrence>,
+    events: VecDeque<HandlerEvent>,
     bytes: usize,
     /// The number of member events, queries and runs.
     others: usize,
 }
 
-const fn is_member(event: &Occurrence) -> bool {
+const fn is_member(event: &HandlerEvent) -> bool {
     matches!(event.kind, EventKind::Members(_))
 }
 
-fn is_user(event: &Occurrence) -> bool {
+fn is_user(event: &HandlerEvent) -> bool {
     event.kind == EventKind::User
 }
 
@@ -46,43 +46,58 @@ impl Queue {
         self.len() <= EVENTS_WAITING_MAX / 2 && self.bytes <= EVENTS_WAITING_BYTES_MAX / 2
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Occurrence> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &HandlerEvent> {
         self.events.iter()
     }
 
     /// Returns the member events, queries and runs with their positions, without searching the user
     /// events behind them.
-    pub(super) fn others(&self) -> impl Iterator<Item = (usize, &Occurrence)> {
+    pub(super) fn others(&self) -> impl Iterator<Item = (usize, &HandlerEvent)> {
         let events = self.events.iter().enumerate();
         events.filter(|(_, it)| !is_user(it)).take(self.others)
     }
 
     /// Adds an event. Returns the events that are dropped for lack of room.
-    pub(super) fn push(&mut self, event: Occurrence) -> Vec<Occurrence> {
+    pub(super) fn push(&mut self, event: HandlerEvent) -> Vec<HandlerEvent> {
         let mut dropped = Vec::new();
-        loop {
-            let is_crowded = if is_user(&event) {
-                self.len() - self.others >= USER_EVENTS_WAITING_MAX
-            } else {
-                self.others >= EVENTS_WAITING_MAX
-            };
-            if !is_crowded && self.bytes + event.bytes() <= EVENTS_WAITING_BYTES_MAX {
-                self.insert(self.position_of(&event), event);
+        while !self.has_room_for(&event) {
+            let Some(evicted) = self.evict_for(&event) else {
+                dropped.push(event);
                 return dropped;
-            }
-            let makes_room = |it: &Occurrence| !(is_member(it) || (is_crowded && is_user(it)));
-            let victim = is_member(&event).then(|| self.events.iter().rposition(makes_room));
-            match victim.flatten().and_then(|at| self.remove(at)) {
-                Some(victim) => dropped.push(victim),
-                None => {
-                    dropped.push(event);
-                    return dropped;
-                }
-            }
+            };
+            dropped.push(evicted);
+        }
+        self.insert(self.position_of(&event), event);
+        dropped
+    }
+
+    fn has_room_for(&self, event: &HandlerEvent) -> bool {
+        !self.has_too_many_like(event) && self.bytes + event.bytes() <= EVENTS_WAITING_BYTES_MAX
+    }
+
+    /// User events and all others have separate limits on their number.
+    fn has_too_many_like(&self, event: &HandlerEvent) -> bool {
+        if is_user(event) {
+            self.len() - self.others >= USER_EVENTS_WAITING_MAX
+        } else {
+            self.others >= EVENTS_WAITING_MAX
         }
     }
 
-    fn position_of(&self, event: &Occurrence) -> usize {
+    /// Removes the newest event that must make room for `event`, if there is one.
+    fn evict_for(&mut self, event: &HandlerEvent) -> Option<HandlerEvent> {
+        if !is_member(event) {
+            return None;
+        }
+        // Dropping a user event frees bytes, but no place among the others.
+        let needs_place = self.has_too_many_like(event);
+        let makes_room = |it: &HandlerEvent| !(is_member(it) || (needs_place && is_user(it)));
+        let at = self.events.iter().rposition(makes_room)?;
+        self.remove(at)
+    }
+
+    /// Returns the place of a new event: behind the last one that it must not overtake.
+    fn position_of(&self, event: &HandlerEvent) -> usize {
         let last = if is_member(event) {
             self.others().take_while(|(_, it)| is_member(it)).last()
         } else if !is_user(event) && self.len() > EVENTS_WAITING_MAX {
@@ -93,13 +108,13 @@ impl Queue {
         last.map_or(0, |(at, _)| at + 1)
     }
 
-    pub(super) fn insert(&mut self, at: usize, event: Occurrence) {
+    pub(super) fn insert(&mut self, at: usize, event: HandlerEvent) {
         self.bytes += event.bytes();
         self.others += usize::from(!is_user(&event));
         self.events.insert(at, event);
     }
 
-    pub(super) fn remove(&mut self, at: usize) -> Option<Occurrence> {
+    pub(super) fn remove(&mut self, at: usize) -> Option<HandlerEvent> {
         let event = self.events.remove(at)?;
         self.bytes -= event.bytes();
         self.others -= usize::from(!is_user(&event));
@@ -111,7 +126,7 @@ impl Queue {
     }
 
     /// Removes the first run that `is_it` selects.
-    pub(super) fn remove_run(&mut self, is_it: impl Fn(RunId) -> bool) -> Option<Occurrence> {
+    pub(super) fn remove_run(&mut self, is_it: impl Fn(RunId) -> bool) -> Option<HandlerEvent> {
         let (at, _) = self
             .others()
             .find(|(_, it)| it.run_id().is_some_and(&is_it))?;

@@ -1,10 +1,22 @@
-//! The state of a run that has reached the head of the handlers' queue.
+//! The driver's side of `serf run`: a run that has reached the head of its queue.
+//!
+//! The core has no handler queue. It tells the driver with a `Note` when to queue, start or drop a
+//! run, and gets a `Request` back. `serf/run/mod.rs` in the core describes the other side.
+//!
+//! | The core says | The handlers | They answer |
+//! |---|---|---|
+//! | `RunOffered` | queue the run | `RunReady` at its turn, or `RunEnded` if they decline it |
+//! | `RunConfirmed` | start its scripts, one after another | `RunEnded` after the last, or the first that fails |
+//! | `RunWithdrawn` | drop the run | nothing |
+//!
+//! From `RunReady` on, the run is an [`ActiveRun`], which collects the result of its scripts.
 
 use std::time::Duration;
 
 use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
 use villein_core::{Request, RunId, RunResult, RunStatus, Time};
 
+use crate::handlers::pipes::Tail;
 use crate::handlers::process::Ended;
 use crate::handlers::succession::Succession;
 
@@ -31,6 +43,10 @@ impl ActiveRun {
         }
     }
 
+    pub(super) const fn is_confirmed(&self) -> bool {
+        self.until.is_some()
+    }
+
     /// Returns the time limit of the next script, given the `configured` one for all handlers.
     pub(super) fn limit(&self, now: Time, configured: Option<Duration>) -> Duration {
         let remaining = self.until.map_or(Duration::ZERO, |until| until.since(now));
@@ -38,38 +54,39 @@ impl ActiveRun {
     }
 
     /// Returns `true` until a script fails. The first failure decides.
-    pub(super) fn goes_on(&self) -> bool {
+    pub(super) fn is_ok(&self) -> bool {
         self.result.status == RunStatus::Ok
     }
 
     pub(super) fn fail(&mut self, status: RunStatus, reason: impl Into<String>) {
-        (self.result.status, self.result.reason) = (status, reason.into());
+        self.result.status = status;
+        self.result.reason = reason.into();
         self.result.exit_code = None;
     }
 
     /// Adds the result of a script.
     pub(super) fn add(&mut self, now: Time, ended: &Ended) {
-        let outputs = [
-            (&mut self.result.stdout, Some(&ended.output)),
-            (&mut self.result.stderr, ended.errors.as_ref()),
-        ];
-        for (all, tail) in outputs {
-            if let Some(tail) = tail {
-                all.extend(&tail.bytes);
-                self.result.truncated |= tail.total > RUN_OUTPUT_BYTES_MAX as u64;
-            }
+        let is_truncated = |tail: &Tail| tail.total > RUN_OUTPUT_BYTES_MAX as u64;
+        self.result.stdout.extend(&ended.output.bytes);
+        self.result.truncated |= is_truncated(&ended.output);
+        if let Some(errors) = &ended.errors {
+            self.result.stderr.extend(&errors.bytes);
+            self.result.truncated |= is_truncated(errors);
         }
-        match (&ended.problem, ended.code) {
-            (None, _) => (),
-            (Some(_), _) if ended.is_timeout && self.until.is_some_and(|until| now < until) => {
+        if let Some(problem) = &ended.problem {
+            let has_time_left = self.until.is_some_and(|until| now < until);
+            if ended.is_timeout && has_time_left {
                 self.fail(RunStatus::Timeout, "ended by event_handler_timeout");
+            } else if ended.is_timeout {
+                self.fail(RunStatus::Timeout, "");
+            } else if let Some(code) = ended.code {
+                self.fail(RunStatus::Failed, format!("exit {code}"));
+            } else {
+                self.fail(RunStatus::Failed, problem);
             }
-            (Some(_), _) if ended.is_timeout => self.fail(RunStatus::Timeout, ""),
-            (Some(_), Some(code)) => self.fail(RunStatus::Failed, format!("exit {code}")),
-            (Some(problem), None) => self.fail(RunStatus::Failed, problem),
         }
-        if let Some(cause) = &ended.cause {
-            self.result.reason.extend([": ", cause]);
+        if let Some(hint) = &ended.hint {
+            self.result.reason.extend([": ", hint]);
         }
         self.result.exit_code = ended.code;
     }

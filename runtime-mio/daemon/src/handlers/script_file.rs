@@ -1,5 +1,11 @@
-//! Finds out why the program file of an event handler cannot run. These functions can block, so the
-//! agent calls them only in threads of their own.
+//! Finds out why the program file of an event handler cannot run.
+//!
+//! The system's own errors mislead: a script with Windows line ends, or with a missing interpreter,
+//! is reported as "not found" although it exists. These functions read the file's first line to name
+//! the real cause. [`obstacle`] is for the warning when a handler is configured, and [`windows_file`]
+//! for the hint after one has failed.
+//!
+//! They can block, so the agent calls them only in threads of their own.
 
 #![expect(
     clippy::disallowed_methods,
@@ -49,9 +55,16 @@ pub(crate) fn obstacle(program: &str) -> Option<String> {
 /// does not look. A name without a dot may be built into the shell.
 pub(crate) fn lacks_directory(name: &str) -> Option<String> {
     let is_bare = name.trim_matches('.').contains('.') && !name.contains(std::path::is_separator);
-    let is_here = || check_access(Path::new(name), Access::Execute).is_ok();
-    (crate::sys::HAS_POSIX_SHELL && is_bare && is_here() && !is_in_path(name)?)
-        .then(|| format!("'{name}' is not in PATH. For the file in this directory, write ./{name}"))
+    if !crate::sys::HAS_POSIX_SHELL || !is_bare {
+        return None;
+    }
+    let is_here = check_access(Path::new(name), Access::Execute).is_ok();
+    if !is_here || is_in_path(name)? {
+        return None;
+    }
+    Some(format!(
+        "'{name}' is not in PATH. For the file in this directory, write ./{name}"
+    ))
 }
 
 /// Returns `None` if `PATH` is not set.
@@ -76,6 +89,7 @@ fn interpreter_problem(line: &str) -> Option<String> {
     } else {
         argument.trim_start()
     };
+    // An option, a path or an assignment is nothing that `env` looks up.
     if !interpreter.ends_with("/env")
         || name.is_empty()
         || name.starts_with('-')
@@ -83,7 +97,10 @@ fn interpreter_problem(line: &str) -> Option<String> {
     {
         return None;
     }
-    (!is_in_path(name)?).then(|| format!("'{name}' is in no directory of PATH"))
+    if is_in_path(name)? {
+        return None;
+    }
+    Some(format!("'{name}' is in no directory of PATH"))
 }
 
 /// Returns a sentence about a file with Windows line ends.

@@ -63,8 +63,10 @@ pub(super) struct StateFile {
     mailbox: Arc<Watched<Mailbox>>,
 }
 
+/// What the loop and the writing thread share.
 #[derive(Default)]
 struct Mailbox {
+    /// The state that waits to be written.
     next: Option<Vec<u8>>,
     is_writing: bool,
     /// Set once a write has reached the disk. Otherwise a power cut could bring back the
@@ -79,9 +81,12 @@ impl StateFile {
     /// Returns the file for a snapshot, or `None` if that is a device such as `/dev/null`.
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
     pub(super) fn beside(snapshot: &Path) -> Option<Self> {
+        if !snapshot.is_file() {
+            return None;
+        }
         let mut path = snapshot.as_os_str().to_owned();
         path.push(".handlers");
-        snapshot.is_file().then(|| Self {
+        Some(Self {
             path: PathBuf::from(path).into(),
             mailbox: Arc::default(),
         })
@@ -91,7 +96,8 @@ impl StateFile {
     pub(super) fn read(&self, journal: &mut Journal) -> State {
         read(&self.path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                let (path, error) = (self.path.display(), os_error(&error));
+                let path = self.path.display();
+let error = os_error(&error);
                 journal.warn(format_args!(
                     "agent: Ignoring {path}, so handlers of the previous agent are not adopted: {error}"
                 ));
@@ -107,8 +113,9 @@ impl StateFile {
         let mut mailbox = self.mailbox.lock();
         mailbox.next = Some(bytes);
         if !mailbox.is_writing {
-            let (path, theirs) = (Arc::clone(&self.path), Arc::clone(&self.mailbox));
-            match threads::spawn("handlers", STACK_BYTES, move || drain(&path, &theirs)) {
+            let path = Arc::clone(&self.path);
+            let shared = Arc::clone(&self.mailbox);
+            match threads::spawn("handlers", STACK_BYTES, move || drain(&path, &shared)) {
                 Ok(_) => mailbox.is_writing = true,
                 Err(error) => mailbox.on_result(Err(error)),
             }
@@ -117,7 +124,8 @@ impl StateFile {
 
     pub(super) fn log_error(&self, journal: &mut Journal) {
         if let Some(error) = self.mailbox.lock().error.take() {
-            let (path, error) = (self.path.display(), os_error(&error));
+            let path = self.path.display();
+            let error = os_error(&error);
             journal.warn(format_args!(
                 "agent: Failed to write {path}, so the next agent cannot adopt running handlers: {error}"
             ));

@@ -49,7 +49,7 @@ pub(crate) struct Succession {
 
 struct Adopted {
     handler: Handler,
-    /// When SIGKILL follows, once the handler has timed out.
+    /// When SIGKILL follows, as time since the boot. Set once the handler has timed out.
     kill_at: Option<Duration>,
 }
 
@@ -60,6 +60,7 @@ enum Fate {
     TimedOut,
     /// It has timed out, but runs as another user.
     Unstoppable,
+    /// It has no timeout, and has kept its place for [`ADOPTED_WAIT_MAX`].
     Released,
 }
 
@@ -73,14 +74,18 @@ fn is_awaiting(run: &InheritedRun, handler: &Handler) -> bool {
     handler.run == Some(run.id) && run.handlers == InheritedHandlers::Running
 }
 
-fn request(run: &InheritedRun) -> Request {
+/// Returns the request that tells the core of an inherited run.
+fn inherited(run: &InheritedRun) -> Request {
     Request::RunInherited(Box::new(run.clone()))
 }
 
 impl Succession {
     /// Adopts the handlers that the previous agent has recorded beside its snapshot.
     pub(crate) fn open(snapshot: Option<&Path>, journal: &mut Journal) -> Self {
-        let Some((file, boot_id)) = snapshot.and_then(StateFile::beside).zip(boot_id()) else {
+        let Some(file) = snapshot.and_then(StateFile::beside) else {
+            return Self::default();
+        };
+        let Some(boot_id) = boot_id() else {
             return Self::default();
         };
         let state = file.read(journal);
@@ -104,20 +109,23 @@ impl Succession {
                 succession.adopt(handler, journal);
             }
         }
-        succession.requests = succession.runs.iter().map(request).collect();
+        succession.requests = succession.runs.iter().map(inherited).collect();
         succession
     }
 
     fn adopt(&mut self, mut handler: Handler, journal: &mut Journal) {
-        let (line, pid) = (&handler.line, handler.process.pid);
+        let line = &handler.line;
+        let pid = handler.process.pid;
         journal.info(format_args!(
             "agent: Adopted script '{line}' (pid {pid}), which an earlier agent has started"
         ));
         let release = Limit::Release(uptime() + ADOPTED_WAIT_MAX);
         handler.limit = handler.limit.or(Some(release));
         self.is_dirty = true;
-        let kill_at = None;
-        self.adopted.push(Adopted { handler, kill_at });
+        self.adopted.push(Adopted {
+            handler,
+            kill_at: None,
+        });
     }
 
     /// Returns the adopted handlers that occupy a queue.
@@ -133,7 +141,9 @@ impl Succession {
     /// Checks on the adopted handlers, and ends those that have timed out. Returns `true` if a place
     /// in a queue has become free.
     pub(super) fn poll(&mut self, now: Time, journal: &mut Journal) -> bool {
-        self.file.iter().for_each(|file| file.log_error(journal));
+        if let Some(file) = &self.file {
+            file.log_error(journal);
+        }
         if self.deadline().is_none_or(|at| now < at) {
             return false;
         }
@@ -151,7 +161,10 @@ impl Succession {
 
     /// Returns when [`Self::poll`] has work.
     pub(super) fn deadline(&self) -> Option<Time> {
-        (!self.adopted.is_empty()).then(|| self.last_poll + POLL_INTERVAL)
+        if self.adopted.is_empty() {
+            return None;
+        }
+        Some(self.last_poll + POLL_INTERVAL)
     }
 
     fn end(&mut self, handler: &Handler, fate: Fate, journal: &mut Journal) {
@@ -188,7 +201,7 @@ impl Succession {
             Fate::TimedOut => timeout(""),
             Fate::Unstoppable | Fate::Released => timeout("the handler still runs"),
         };
-        self.requests.push(request(run));
+        self.requests.push(inherited(run));
     }
 
     /// Records the result of one of this agent's runs, in case it does not reach the asker.
@@ -229,29 +242,39 @@ impl Succession {
         self.is_dirty = false;
     }
 
-    fn write(&mut self, own: Vec<Handler>, has_stopped: bool) {
+    /// Forgets the oldest runs beyond the limit, except those that are still running.
+    fn forget_old_runs(&mut self) {
         let mut excess = self.runs.len().saturating_sub(RUNS_RECORDED_MAX);
         self.runs.retain(|run| {
             let is_dropped = excess > 0 && run.handlers != InheritedHandlers::Running;
             excess -= usize::from(is_dropped);
             !is_dropped
         });
+    }
+
+    fn write(&mut self, own: Vec<Handler>, has_stopped: bool) {
+        self.forget_old_runs();
         let Some(file) = &self.file else { return };
-        let running = own.iter().filter_map(|handler| handler.run);
-        // The stop has already ended a run whose handler is not its last one.
-        let running = running.filter(|&id| self.runs.iter().all(|run| run.id != id));
-        let running = running.map(|id| InheritedRun::new(id, true, InheritedHandlers::Running));
+        let mut runs = self.runs.clone();
+        for id in own.iter().filter_map(|handler| handler.run) {
+            // The stop has already ended a run whose handler is not its last one.
+            if self.runs.iter().all(|run| run.id != id) {
+                runs.push(InheritedRun::new(id, true, InheritedHandlers::Running));
+            }
+        }
         file.write(&State {
             boot_id: self.boot_id.clone(),
             has_stopped,
-            runs: self.runs.iter().cloned().chain(running).collect(),
+            runs,
             handlers: self.adopted().cloned().chain(own).collect(),
         });
     }
 
     /// Waits until the file is written, for `timeout` at most.
     pub(super) fn finish(&self, timeout: Duration) {
-        self.file.iter().for_each(|file| file.finish(timeout));
+        if let Some(file) = &self.file {
+            file.finish(timeout);
+        }
     }
 }
 
@@ -265,7 +288,8 @@ impl Adopted {
     }
 
     fn poll(&mut self) -> Option<Fate> {
-        let (process, now) = (self.handler.process, uptime());
+        let process = self.handler.process;
+        let now = uptime();
         if let Some(kill_at) = self.kill_at {
             // The shell dies at once, while the script that it has started may be cleaning up.
             if now < kill_at && process.has_survivors() {

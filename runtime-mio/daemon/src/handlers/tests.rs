@@ -1,10 +1,20 @@
 //! The queue of event handlers, and its limits.
 
+use std::io;
+use std::time::Duration;
+
+use super::invocation::Invocation;
+use super::pipes::{OutputPipe, Tail};
+use super::process::Ended;
+use super::running::ScriptSettings;
 use super::*;
 use crate::limits::{EVENTS_WAITING_BYTES_MAX, USER_EVENTS_WAITING_MAX};
+use crate::limits::{EVENTS_WAITING_MAX, OUTPUTS_LEFT_OPEN_MAX};
 use mio::{Poll, Token};
+use villein_core::Time;
 use villein_core::event::UserEvent;
 use villein_core::lamport::LamportTime;
+use villein_core::types::Tags;
 
 fn user(name: &str, payload: usize) -> Event {
     let payload = vec![b'\n'; payload].into();
@@ -25,6 +35,26 @@ fn make() -> (Handlers, Journal, Vec<EventScript>) {
         journal,
         EventScript::parse("user:a=x").expect("reads"),
     )
+}
+
+fn next(index: usize, line: &str) -> NextScript {
+    NextScript {
+        index,
+        kind: EventKind::User,
+        line: line.to_owned(),
+    }
+}
+
+fn start_script(handlers: &mut Handlers, next: &NextScript, poll: &Poll) {
+    let settings = ScriptSettings {
+        node: &"n1".into(),
+        tags: &Tags::new(),
+        limit: None,
+        response_bytes: 0,
+    };
+    handlers
+        .start(next, &settings, poll.registry(), Time::ZERO)
+        .expect("starts");
 }
 
 fn lines(journal: &Journal, part: &str) -> usize {
@@ -80,18 +110,18 @@ fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
         (USER_EVENTS_WAITING_MAX, 1)
     );
     assert_eq!(
-        handlers.next_line(&scripts, NonZeroUsize::MIN, &mut journal),
-        Some((0, "x".to_owned()))
+        handlers.next_script(&scripts, NonZeroUsize::MIN, &mut journal),
+        Some(next(0, "x"))
     );
     assert_eq!(lines(&journal, "agent: 3 events were dropped"), 1);
     // While the rate limit forbids the log line, the count is kept.
     let mut said = 0;
     for round in 1..=100 {
-        handlers.dropped += round;
+        handlers.unlogged_drops += round;
         let before = lines(&journal, "events were dropped");
-        handlers.say_dropped(&mut journal);
+        handlers.log_dropped(&mut journal);
         let is_said = lines(&journal, "events were dropped") > before;
-        assert_eq!(is_said, handlers.dropped == 0, "{round}");
+        assert_eq!(is_said, handlers.unlogged_drops == 0, "{round}");
         said += usize::from(is_said);
     }
     assert!((9..=11).contains(&said), "{said}");
@@ -108,48 +138,38 @@ fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
     }
     // This line starts no shell and fails at once. The result does not matter here.
     let start = |handlers: &mut Handlers, at| {
-        let line = (at, "argv:/nonexistent".to_owned());
-        let now = Time::ZERO;
-        handlers
-            .start(
-                line,
-                (&"n1".into(), &Tags::new()),
-                poll.registry(),
-                (now, None),
-                0,
-            )
-            .expect("starts");
+        start_script(handlers, &next(at, "argv:/nonexistent"), &poll);
     };
     for at in [0, 1] {
         assert_eq!(
-            handlers.next_line(&scripts, two, &mut journal),
-            Some((at, "x".to_owned()))
+            handlers.next_script(&scripts, two, &mut journal),
+            Some(next(at, "x"))
         );
         start(&mut handlers, at);
     }
     assert_eq!(
         (
-            handlers.next_line(&scripts, two, &mut journal),
+            handlers.next_script(&scripts, two, &mut journal),
             handlers.waiting.len()
         ),
         (None, 1)
     );
     // The first script of the second event has ended. Its second script runs before the queued
     // event.
-    handlers.current[1].script = None;
+    handlers.active[1].script = None;
     assert_eq!(
-        handlers.next_line(&scripts, two, &mut journal),
-        Some((1, "y".to_owned()))
+        handlers.next_script(&scripts, two, &mut journal),
+        Some(next(1, "y"))
     );
     start(&mut handlers, 1);
-    assert_eq!(handlers.next_line(&scripts, two, &mut journal), None);
-    handlers.current[0].script = None;
-    handlers.current[0].lines.clear();
+    assert_eq!(handlers.next_script(&scripts, two, &mut journal), None);
+    handlers.active[0].script = None;
+    handlers.active[0].lines.clear();
     assert_eq!(
-        handlers.next_line(&scripts, two, &mut journal),
-        Some((1, "x".to_owned()))
+        handlers.next_script(&scripts, two, &mut journal),
+        Some(next(1, "x"))
     );
-    assert_eq!((handlers.current.len(), handlers.waiting.len()), (2, 0));
+    assert_eq!((handlers.active.len(), handlers.waiting.len()), (2, 0));
 }
 
 #[test]
@@ -164,22 +184,13 @@ fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
     for _ in 0..=HANDLER_CONCURRENCY_MAX {
         handlers.add(&user("a", 0), &scripts, &mut journal);
     }
-    while let Some(line) = handlers.next_line(&scripts, NonZeroUsize::MAX, &mut journal) {
-        let limit = (Time::ZERO, None);
-        handlers
-            .start(
-                line,
-                (&"n1".into(), &Tags::new()),
-                poll.registry(),
-                limit,
-                0,
-            )
-            .expect("starts");
+    while let Some(line) = handlers.next_script(&scripts, NonZeroUsize::MAX, &mut journal) {
+        start_script(&mut handlers, &line, &poll);
         // A script holds three more files until its thread has tried to start the process.
         villein_testing::wait_for_events(&mut ended, &mut mio::Events::with_capacity(1));
     }
     assert_eq!(
-        (handlers.current.len(), handlers.waiting.len()),
+        (handlers.active.len(), handlers.waiting.len()),
         (HANDLER_CONCURRENCY_MAX, 1)
     );
 }
@@ -192,19 +203,20 @@ fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
     let mut writers = Vec::new();
     let mut leave = |handlers: &mut Handlers, journal: &mut Journal| {
         let (reader, writer) = crate::sys::process::pipe_from_child().expect("a pipe");
-        let output = Output::new(writers.len() as u64, reader, poll.registry()).expect("registers");
+        let output =
+            OutputPipe::new(writers.len() as u64, reader, poll.registry()).expect("registers");
         writers.push(writer);
         let ended = Ended {
             took: Duration::ZERO,
             problem: None,
-            cause: None,
+            hint: None,
             output: Tail::new(0),
             code: Some(0),
             is_timeout: false,
             errors: None,
             left_open: Vec::new(),
         };
-        let cause = Cause {
+        let cause = Invocation {
             line: "x".to_owned(),
             kind: EventKind::User,
             name: String::new(),
@@ -226,7 +238,7 @@ fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
         (OUTPUTS_LEFT_OPEN_MAX, 1)
     );
     let is_open = |handlers: &mut Handlers, pipe| {
-        handlers.ready(pipe);
+        handlers.on_ready(pipe);
         handlers.deadline(Time::ZERO).is_some()
     };
     assert_eq!(
@@ -245,12 +257,12 @@ fn events_that_wait_are_bounded_in_bytes_too() {
         &mut journal,
     );
     handlers.add(&user("a", 0), &scripts, &mut journal);
-    assert_eq!((handlers.waiting.len(), handlers.dropped), (1, 1));
+    assert_eq!((handlers.waiting.len(), handlers.unlogged_drops), (1, 1));
 }
 
-fn occurrence(kind: EventKind) -> Occurrence {
-    let event = Occurrence::of(&user("a", 0)).expect("it can have a handler");
-    Occurrence { kind, ..event }
+fn occurrence(kind: EventKind) -> HandlerEvent {
+    let event = HandlerEvent::of(&user("a", 0)).expect("it can have a handler");
+    HandlerEvent { kind, ..event }
 }
 
 const FAILED: EventKind = EventKind::Members(villein_core::MemberEventKind::Failed);

@@ -1,5 +1,11 @@
-//! HTTP server for monitoring systems: one request per connection, with limits on everything that a
-//! client decides.
+//! The HTTP server for monitoring systems and load balancers. Its pages are in `../pages.rs`, and
+//! `request.rs` parses a request.
+//!
+//! It runs in the poll loop, because the small server libraries need threads. Anybody who reaches
+//! the port can be a client, so everything that a client decides has a limit: the number of
+//! connections, their duration, the size of a request, and how often a page is computed.
+//!
+//! A connection serves one request, and goes through each [`Step`] once.
 
 mod request;
 
@@ -14,6 +20,7 @@ use mio::Registry;
 use mio::net::{TcpListener, TcpStream};
 use villein_core::Time;
 
+use crate::deadline::earliest;
 use crate::http::request::Request;
 use crate::limits::{HTTP_BODY_BYTES_MAX, HTTP_CLIENTS_MAX, HTTP_TIMEOUT};
 use crate::source::Source;
@@ -33,17 +40,42 @@ pub(crate) struct HttpServer {
     listener: Listener<(TcpStream, SocketAddr)>,
     clients: BTreeMap<u64, Client>,
     accepted: u64,
-    /// The last response for each path that exists, and the time at which it was made.
-    pages: BTreeMap<String, (Time, Response)>,
+    cache: Cache,
+}
+
+/// The last response for each path that exists.
+#[derive(Default)]
+struct Cache(BTreeMap<String, Cached>);
+
+struct Cached {
+    response: Response,
+    made_at: Time,
 }
 
 /// The content of a response.
 pub(crate) struct Page {
-    /// `false` for the status 503, which tells a load balancer or a supervisor that something is
-    /// wrong.
-    pub(crate) is_well: bool,
-    pub(crate) content_type: &'static str,
-    pub(crate) body: String,
+    status: &'static str,
+    content_type: &'static str,
+    body: String,
+}
+
+impl Page {
+    pub(crate) const fn ok(content_type: &'static str, body: String) -> Self {
+        Self {
+            status: "200 OK",
+            content_type,
+            body,
+        }
+    }
+
+    /// Creates a page that tells a load balancer or a supervisor that something is wrong.
+    pub(crate) const fn unavailable(content_type: &'static str, body: String) -> Self {
+        Self {
+            status: "503 Service Unavailable",
+            content_type,
+            body,
+        }
+    }
 }
 
 struct Client {
@@ -56,14 +88,20 @@ struct Client {
 
 /// The progress of a connection.
 enum Step {
-    /// The header of the request is incomplete. These bytes have arrived.
-    Request(Vec<u8>),
-    /// The response is sent. This many of its bytes are written.
-    Response(Response, usize),
+    /// The header of the request is incomplete.
+    Reading {
+        received: Vec<u8>,
+    },
+    Writing {
+        response: Response,
+        written: usize,
+    },
     /// The response is complete. The rest of the request is dropped until the client closes the
     /// connection. If it were closed with unread data, the system would send a reset, which can
-    /// destroy the response. This many bytes were dropped.
-    Rest(usize),
+    /// destroy the response.
+    Draining {
+        dropped: usize,
+    },
 }
 
 #[derive(Clone)]
@@ -90,7 +128,7 @@ impl HttpServer {
             listener,
             clients: BTreeMap::new(),
             accepted: 0,
-            pages: BTreeMap::new(),
+            cache: Cache::default(),
         })
     }
 
@@ -108,16 +146,27 @@ impl HttpServer {
 
     /// Returns the time at which the server needs attention even without socket events.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        self.clients
-            .values()
-            .map(|client| client.until)
-            .chain(self.listener.deadline(now))
-            .min()
+        let timeout = self.clients.values().map(|client| client.until).min();
+        earliest([timeout, self.listener.deadline(now)])
     }
 
     /// Accepts clients, reads their requests and writes the responses. `page` returns the page of a
     /// path, or `None` if there is none.
     pub(crate) fn serve(&mut self, now: Time, mut page: impl FnMut(&str) -> Option<Page>) {
+        self.accept(now);
+        let mut respond = |path: &str| self.cache.response(now, path, &mut page);
+        self.clients.retain(|_, client| {
+            if mem::take(&mut client.is_ready) {
+                let is_open = client.advance(&mut respond).unwrap_or(false);
+                if !is_open {
+                    return false;
+                }
+            }
+            now < client.until
+        });
+    }
+
+    fn accept(&mut self, now: Time) {
         self.listener.accept(now, |arrival| {
             // Failures need no log line: the client sees them, and the listener tries again.
             let Ok((mut socket, _)) = arrival else { return };
@@ -126,40 +175,46 @@ impl HttpServer {
                 return;
             }
             if self.clients.len() >= HTTP_CLIENTS_MAX {
+                // Closing the oldest keeps idle connections from locking out a health check.
                 self.clients.pop_first();
             }
             let client = Client {
                 socket,
                 until: now + HTTP_TIMEOUT,
                 is_ready: true,
-                step: Step::Request(Vec::new()),
+                step: Step::Reading {
+                    received: Vec::new(),
+                },
             };
             self.clients.insert(self.accepted, client);
             self.accepted += 1;
         });
-        let mut respond = |path: &str| {
-            if let Some((made, response)) = self.pages.get(path)
-                && now.since(*made) < PAGE_KEPT
-            {
-                return response.clone();
-            }
-            let Some(page) = page(path) else {
-                return Response::error("404 Not Found", "no such page\n");
-            };
-            let status = if page.is_well {
-                "200 OK"
-            } else {
-                "503 Service Unavailable"
-            };
-            let response = Response::new(status, page.content_type, &page.body);
-            self.pages.insert(path.to_owned(), (now, response.clone()));
-            response
+    }
+}
+
+impl Cache {
+    /// Returns the response for a path. Calls `page` only if there is no recent one.
+    fn response(
+        &mut self,
+        now: Time,
+        path: &str,
+        page: impl FnOnce(&str) -> Option<Page>,
+    ) -> Response {
+        if let Some(cached) = self.0.get(path)
+            && now.since(cached.made_at) < PAGE_KEPT
+        {
+            return cached.response.clone();
+        }
+        let Some(page) = page(path) else {
+            return Response::error("404 Not Found", "no such page\n");
         };
-        self.clients.retain(|_, client| {
-            let is_open =
-                !mem::take(&mut client.is_ready) || client.advance(&mut respond).unwrap_or(false);
-            is_open && now < client.until
-        });
+        let response = Response::new(page.status, page.content_type, &page.body);
+        let cached = Cached {
+            response: response.clone(),
+            made_at: now,
+        };
+        self.0.insert(path.to_owned(), cached);
+        response
     }
 }
 
@@ -170,28 +225,36 @@ impl Client {
         let mut buffer = [0; 4_096];
         loop {
             let moved = attempt(|| match &self.step {
-                Step::Response(response, written) => self.socket.write(&response.bytes[*written..]),
-                Step::Request(_) | Step::Rest(_) => self.socket.read(&mut buffer),
+                Step::Writing { response, written } => {
+                    self.socket.write(&response.bytes[*written..])
+                }
+                Step::Reading { .. } | Step::Draining { .. } => self.socket.read(&mut buffer),
             })?;
             let Some(bytes) = moved else { return Ok(true) };
             match &mut self.step {
-                Step::Request(received) if bytes == 0 && received.is_empty() => return Ok(false),
-                Step::Request(received) => {
+                Step::Reading { received } if bytes == 0 && received.is_empty() => {
+                    return Ok(false);
+                }
+                Step::Reading { received } => {
                     let seen = received.len();
                     received.extend(&buffer[..bytes]);
                     // Some clients close their side after the first line.
                     if bytes == 0 || request::is_complete(received, seen) {
-                        self.step = Step::Response(answer(received, &mut respond), 0);
+                        let response = answer(received, &mut respond);
+                        self.step = Step::Writing {
+                            response,
+                            written: 0,
+                        };
                     }
                 }
-                Step::Response(response, written) => {
+                Step::Writing { response, written } => {
                     *written += bytes;
                     if *written == response.bytes.len() {
                         self.socket.shutdown(Shutdown::Write)?;
-                        self.step = Step::Rest(0);
+                        self.step = Step::Draining { dropped: 0 };
                     }
                 }
-                Step::Rest(dropped) => {
+                Step::Draining { dropped } => {
                     *dropped += bytes;
                     if bytes == 0 || *dropped > HTTP_BODY_BYTES_MAX {
                         return Ok(false);
@@ -226,7 +289,8 @@ impl Response {
     }
 
     fn new(status: &str, content_type: &str, body: &str) -> Self {
-        let (length, methods) = (body.len(), METHODS.join(", "));
+        let length = body.len();
+        let methods = METHODS.join(", ");
         let mut text = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\nAllow: {methods}\r\n\
              Connection: close\r\n\r\n"

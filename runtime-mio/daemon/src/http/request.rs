@@ -1,4 +1,5 @@
-//! The first line of a request. The other lines make no difference to the response.
+//! Finds the end of an HTTP request's header, and parses its first line. The other lines make no
+//! difference to the response.
 
 use crate::limits::HTTP_REQUEST_BYTES_MAX;
 
@@ -16,17 +17,25 @@ pub(super) struct Request<'a> {
 /// A first line without a version has no further lines. That is HTTP/0.9, as some load balancers
 /// send it, or another protocol. Binary protocols, such as TLS, end with their first byte.
 pub(super) fn is_complete(received: &[u8], seen: usize) -> bool {
+    if received.len() >= HTTP_REQUEST_BYTES_MAX {
+        return true;
+    }
     let text = received.trim_ascii_start();
-    let line = text
-        .iter()
-        .position(|byte| *byte == b'\n')
-        .map(|end| &text[..end]);
+    if text.first().is_some_and(|byte| !byte.is_ascii_alphabetic()) {
+        return true;
+    }
+    if let Some(end) = text.iter().position(|byte| *byte == b'\n')
+        && !contains(&text[..end], b" HTTP/")
+    {
+        return true;
+    }
+    // The empty line may have begun in the last two bytes that were checked.
     let new = &received[seen.saturating_sub(2)..];
-    received.len() >= HTTP_REQUEST_BYTES_MAX
-        || text.first().is_some_and(|byte| !byte.is_ascii_alphabetic())
-        || line.is_some_and(|line| !line.windows(6).any(|word| word == b" HTTP/"))
-        || new.windows(2).any(|end| end == b"\n\n")
-        || new.windows(3).any(|end| end == b"\n\r\n")
+    contains(new, b"\n\n") || contains(new, b"\n\r\n")
+}
+
+fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    bytes.windows(part.len()).any(|window| window == part)
 }
 
 impl<'a> Request<'a> {
@@ -37,11 +46,14 @@ impl<'a> Request<'a> {
             .split(|byte| *byte == b'\n')
             .next()?;
         let mut words = str::from_utf8(line).ok()?.split_ascii_whitespace();
-        let (method, target) = (words.next()?, words.next()?);
-        let is_known = words
-            .next()
-            .is_none_or(|version| version.starts_with("HTTP/1."));
-        is_known.then(|| Self {
+        let method = words.next()?;
+        let target = words.next()?;
+        if let Some(version) = words.next()
+            && !version.starts_with("HTTP/1.")
+        {
+            return None;
+        }
+        Some(Self {
             method,
             path: path(target),
         })

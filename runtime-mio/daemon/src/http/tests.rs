@@ -63,10 +63,10 @@ impl Server {
                 _ => return None,
             };
             *made += 1;
-            Some(Page {
-                is_well: path == "/metrics",
-                content_type: "text/plain",
-                body,
+            Some(if path == "/metrics" {
+                Page::ok("text/plain", body)
+            } else {
+                Page::unavailable("text/plain", body)
             })
         });
     }
@@ -242,8 +242,8 @@ fn an_endless_request_is_read_up_to_its_limit() {
             .clients
             .values()
             .map(|client| match &client.step {
-                Step::Request(received) => received.len(),
-                Step::Response(..) | Step::Rest(_) => 0,
+                Step::Reading { received } => received.len(),
+                Step::Writing { .. } | Step::Draining { .. } => 0,
             });
         assert!(held.sum::<usize>() <= HTTP_REQUEST_BYTES_MAX + 4_096);
     }

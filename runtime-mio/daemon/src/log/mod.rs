@@ -1,4 +1,7 @@
-//! What the daemon adds to the driver's log: JSON, priorities for systemd's journal, and the syslog.
+//! What the daemon adds to the driver's log.
+//!
+//! [`OutputFormat`] chooses the form of standard output: Serf's text or JSON (`json.rs`), and with
+//! priorities if it goes to systemd's journal. `syslog.rs` sends a copy of each line to the syslog.
 
 mod json;
 pub(crate) mod syslog;

@@ -1,4 +1,8 @@
 //! Sends log lines to the host's syslog (cli.md 3.12).
+//!
+//! A syslog can be slow or restart, and the agent must not wait for it. So the loop only formats each
+//! line and puts it into a [`SyslogQueue`]. The queue's thread writes to the [`Syslog`], which blocks
+//! and reconnects until the line is sent.
 
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -69,10 +73,7 @@ impl Syslog {
         paths: impl IntoIterator<Item = impl Into<PathBuf>>,
     ) -> Result<Self, SyslogError> {
         let name = facility.to_uppercase();
-        let mut codes = (0..).zip(FACILITIES).chain((16..).zip(LOCAL_FACILITIES));
-        let (facility, _) = codes
-            .find(|(_, known)| *known == name)
-            .ok_or(SyslogError::Facility(name))?;
+        let facility = facility_code(&name).ok_or(SyslogError::Facility(name))?;
         let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
         let socket = connect(&paths).ok_or(SyslogError::Unreachable)?;
         Ok(Self {
@@ -135,7 +136,7 @@ impl SyslogQueue {
 
     /// Reports how many lines were dropped, if any. Returns `false` if there is no room for the
     /// report.
-    fn tell_dropped(&mut self, stamp: &Stamp) -> bool {
+    fn report_dropped(&mut self, stamp: &Stamp) -> bool {
         if self.dropped > 0 {
             let notice = format!(
                 "agent: {} lines were lost: the syslog did not take them",
@@ -169,7 +170,7 @@ impl Mirror for SyslogQueue {
     /// Queues a line. Reports dropped lines first.
     fn send(&mut self, level: Level, stamp: &Stamp, text: &str) {
         self.dropped += usize::from(self.outlet.failure().is_some());
-        if !self.tell_dropped(stamp) || !self.outlet.put(&self.record(level, stamp, text)) {
+        if !self.report_dropped(stamp) || !self.outlet.put(&self.record(level, stamp, text)) {
             self.dropped += 1;
         }
     }
@@ -177,10 +178,16 @@ impl Mirror for SyslogQueue {
     /// Waits until all lines are sent, for `remaining` at most. Dropped lines are reported when
     /// there is room.
     fn finish(&mut self, stamp: &Stamp, remaining: &dyn Fn() -> Duration) {
-        if self.outlet.finish(remaining()) && self.dropped > 0 && self.tell_dropped(stamp) {
+        if self.outlet.finish(remaining()) && self.dropped > 0 && self.report_dropped(stamp) {
             self.outlet.finish(remaining());
         }
     }
+}
+
+fn facility_code(name: &str) -> Option<u8> {
+    let mut codes = (0..).zip(FACILITIES).chain((16..).zip(LOCAL_FACILITIES));
+    let (code, _) = codes.find(|(_, known)| *known == name)?;
+    Some(code)
 }
 
 /// Returns the syslog severity of a level. As upstream does, it maps debug to informational and

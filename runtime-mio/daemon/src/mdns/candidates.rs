@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use super::Announcement;
+
 /// A bounded set of addresses from which each announcing host has the same chance. A host that
 /// invents thousands of addresses therefore cannot hide the others.
 #[derive(Debug)]
@@ -35,19 +37,24 @@ impl Candidates {
         }
         self.len += 1;
         if self.len > self.max {
-            let most = self.by_host.values().map(BTreeSet::len).max();
-            let greedy = self
-                .by_host
-                .iter()
-                .filter(|(_, named)| Some(named.len()) == most)
-                .map(|(host, _)| *host);
-            if let Some(host) = pick(greedy.collect::<Vec<_>>())
-                && let Some(addr) = self.pick_of(host)
-            {
-                self.remove(host, addr);
-            }
+            self.evict();
         }
         true
+    }
+
+    fn evict(&mut self) {
+        let most = self.by_host.values().map(BTreeSet::len).max();
+        let mut largest_hosts = Vec::new();
+        for (&host, addrs) in &self.by_host {
+            if Some(addrs.len()) == most {
+                largest_hosts.push(host);
+            }
+        }
+        if let Some(host) = pick(largest_hosts)
+            && let Some(addr) = self.pick_of(host)
+        {
+            self.remove(host, addr);
+        }
     }
 
     /// Removes and returns a random address: first a host is chosen, then one of its addresses.
@@ -62,10 +69,10 @@ impl Candidates {
     }
 
     /// Returns all addresses, each with the host that announced it.
-    pub(super) fn all(&self) -> Vec<(IpAddr, SocketAddr)> {
+    pub(super) fn all(&self) -> Vec<Announcement> {
         self.by_host
             .iter()
-            .flat_map(|(host, named)| named.iter().map(|addr| (*host, *addr)))
+            .flat_map(|(host, addrs)| addrs.iter().map(|&addr| Announcement { from: *host, addr }))
             .collect()
     }
 
@@ -74,11 +81,11 @@ impl Candidates {
     }
 
     fn remove(&mut self, host: IpAddr, addr: SocketAddr) {
-        let Some(named) = self.by_host.get_mut(&host) else {
+        let Some(addrs) = self.by_host.get_mut(&host) else {
             return;
         };
-        self.len -= usize::from(named.remove(&addr));
-        if named.is_empty() {
+        self.len -= usize::from(addrs.remove(&addr));
+        if addrs.is_empty() {
             self.by_host.remove(&host);
         }
     }

@@ -1,7 +1,12 @@
-//! Tracks which discovered agents have been joined and chooses the next ones.
+//! The poll loop's side of the discovery: starts the thread, and chooses which addresses to join.
+//!
+//! Every agent answers every query, so the same addresses arrive once a minute. Each should be
+//! joined once, and one that cannot be joined should be tried ever less often. An address waits in
+//! [`Discovery::waiting`], and then has a [`Host`] state: `Joining`, followed by `Joined` or `Failed`.
+//! Only one join is in progress at a time.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -15,7 +20,7 @@ use villein_core::types::Name;
 
 use super::candidates::Candidates;
 use super::links::Sockets;
-use super::{Found, MdnsOptions, Names, STACK_BYTES, WAKER, Worker};
+use super::{Announcement, Found, MdnsOptions, Names, STACK_BYTES, WAKER, Worker};
 use crate::limits::{
     MDNS_HOSTS_MAX, MDNS_JOIN_TARGETS_MAX, MDNS_JOINS_WAITING_MAX, MDNS_WAITING_MAX,
 };
@@ -50,6 +55,7 @@ pub(crate) struct Discovery {
     /// `true` while a join is in progress.
     pub(crate) is_joining: bool,
     pub(crate) found: Receiver<Found>,
+    /// Tells the thread to end, once `waker` has woken it.
     pub(crate) stopped: Arc<AtomicBool>,
     pub(crate) waker: Arc<Waker>,
     pub(crate) thread: Option<JoinHandle<()>>,
@@ -80,12 +86,12 @@ impl Discovery {
             poll,
             sockets: Sockets::default(),
             clock: Clock::start(),
-            ask_at: Time::ZERO,
-            quiet_at: None,
-            tell_at: Time::ZERO,
+            next_query: Time::ZERO,
+            report_at: None,
+            report_by: Time::ZERO,
             hosts: Candidates::new(JOIN_TARGETS_MAX),
             answers_left: 0,
-            answers_until: Time::ZERO,
+            answers_renewed_at: Time::ZERO,
             failures: 0,
             found: sender,
             loop_waker: Arc::clone(waker),
@@ -117,13 +123,13 @@ impl Discovery {
         }
     }
 
-    /// Queues the discovered addresses that should be joined, each with the host that announced it.
-    pub(crate) fn take_new(&mut self, found: Vec<(IpAddr, SocketAddr)>) {
-        for (host, addr) in found {
+    /// Queues the discovered addresses that should be joined.
+    pub(crate) fn enqueue(&mut self, found: Vec<Announcement>) {
+        for Announcement { from, addr } in found {
             match self.hosts.get_mut(&addr) {
                 Some(Host::Joined | Host::Joining { .. }) => (),
                 Some(Host::Failed { failures: _, wait }) if *wait > 0 => *wait -= 1,
-                Some(Host::Failed { .. }) | None => _ = self.waiting.insert(host, addr),
+                Some(Host::Failed { .. }) | None => _ = self.waiting.insert(from, addr),
             }
         }
     }
@@ -137,8 +143,11 @@ impl Discovery {
         let next: Vec<_> = std::iter::from_fn(|| self.next_host())
             .take(MDNS_JOIN_TARGETS_MAX)
             .collect();
-        self.is_joining = !next.is_empty();
-        self.is_joining.then_some(next)
+        if next.is_empty() {
+            return None;
+        }
+        self.is_joining = true;
+        Some(next)
     }
 
     /// Returns the next queued address. Skips addresses whose state cannot be stored because the
@@ -173,9 +182,11 @@ impl Discovery {
             Host::Failed { failures, .. } => Some((*failures, *addr)),
             Host::Joined | Host::Joining { .. } => None,
         });
-        failed
-            .max()
-            .is_some_and(|(_, addr)| self.hosts.remove(&addr).is_some())
+        let Some((_, addr)) = failed.max() else {
+            return false;
+        };
+        self.hosts.remove(&addr);
+        true
     }
 
     /// Stores the result of a join. A failed address is tried again at its next answer, then at
@@ -213,7 +224,7 @@ impl Drop for Discovery {
 
 /// Returns `true` if the error concerns this host. A contact error contains no port, so only the IP
 /// address is compared.
-pub(crate) fn is_of(error: &JoinError, host: &SocketAddr) -> bool {
+pub(crate) fn concerns(error: &JoinError, host: &SocketAddr) -> bool {
     match error {
         JoinError::Resolve { target, reason: _ } => *target == host.to_string(),
         JoinError::Contact { host: ip, .. } => *ip == host.ip().to_string(),

@@ -1,4 +1,7 @@
 //! The multicast DNS sockets: one for queries and one for answers on each link.
+//!
+//! A multicast packet leaves through one interface, so a host in several networks must ask in each
+//! of them. Interfaces come and go, so the thread adapts the sockets before each query.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,36 +32,48 @@ pub(crate) enum Link {
 /// Returns the links that the options and the host's interfaces allow. Loopback is used only if it
 /// is named or there is no other interface.
 pub(crate) fn links(options: &MdnsOptions, interfaces: &[Interface]) -> Vec<Link> {
-    let allowed = |found: &&Interface| match found.ip {
-        IpAddr::V4(_) => options.ipv4,
-        IpAddr::V6(_) => options.ipv6,
+    let is_allowed = |interface: &&Interface| {
+        let has_version = match interface.ip {
+            IpAddr::V4(_) => options.ipv4,
+            IpAddr::V6(_) => options.ipv6,
+        };
+        let wanted = options.interface.as_ref();
+        has_version && wanted.is_none_or(|name| interface.is_named(name))
     };
-    let named = |found: &&Interface| {
-        options
-            .interface
-            .as_ref()
-            .is_none_or(|name| found.is_named(name))
-    };
-    let all: Vec<&Interface> = interfaces.iter().filter(allowed).filter(named).collect();
-    let outside = all.iter().any(|found| !found.is_loopback);
+    let allowed: Vec<&Interface> = interfaces.iter().filter(is_allowed).collect();
+    let has_only_loopback = allowed.iter().all(|interface| interface.is_loopback);
     let mut seen = BTreeSet::new();
-    let first = |found: &&&Interface| seen.insert((found.index, found.ip.is_ipv4()));
-    let link = |found: &&Interface| match found.ip {
-        IpAddr::V4(ip) => Some(Link::V4(ip)),
-        IpAddr::V6(_) => found.index.map(Link::V6),
-    };
-    let used = all
-        .iter()
-        .filter(|found| !outside || !found.is_loopback)
-        .filter(first);
-    used.filter_map(link).take(MDNS_LINKS_MAX).collect()
+    let mut links = Vec::new();
+    for interface in allowed {
+        if interface.is_loopback && !has_only_loopback {
+            continue;
+        }
+        // An interface is listed once for each of its addresses.
+        if !seen.insert((interface.index, interface.ip.is_ipv4())) {
+            continue;
+        }
+        match (interface.ip, interface.index) {
+            (IpAddr::V4(ip), _) => links.push(Link::V4(ip)),
+            (IpAddr::V6(_), Some(index)) => links.push(Link::V6(index)),
+            (IpAddr::V6(_), None) => {}
+        }
+    }
+    links.truncate(MDNS_LINKS_MAX);
+    links
 }
 
 /// The open sockets. [`Sockets::follow`] adapts them to the host's links.
 #[derive(Debug, Default)]
 pub(crate) struct Sockets {
-    /// For each link, the socket for queries and the socket for answers.
-    open: BTreeMap<Link, [UdpSocket; 2]>,
+    open: BTreeMap<Link, LinkSockets>,
+}
+
+#[derive(Debug)]
+pub(crate) struct LinkSockets {
+    /// Sends our queries, and receives the answers to them.
+    pub(crate) asker: UdpSocket,
+    /// Receives the queries of others, and answers them.
+    pub(crate) answerer: UdpSocket,
 }
 
 impl Sockets {
@@ -78,7 +93,7 @@ impl Sockets {
                 && let Ok(asker) = asker(link).and_then(watch)
                 && let Ok(answerer) = answerer(link).and_then(watch)
             {
-                self.open.insert(link, [asker, answerer]);
+                self.open.insert(link, LinkSockets { asker, answerer });
             }
         }
     }
@@ -94,8 +109,8 @@ impl Sockets {
     /// Returns the last error if the query could not be sent on any link.
     pub(crate) fn ask(&self, question: &[u8]) -> io::Result<()> {
         let mut result = Err(io::ErrorKind::NetworkUnreachable.into());
-        for (link, [asker, _]) in &self.open {
-            let sent = asker.send_to(question, group(*link));
+        for (link, sockets) in &self.open {
+            let sent = sockets.asker.send_to(question, group(*link));
             if result.is_err() {
                 result = sent.map(drop);
             }
@@ -103,11 +118,9 @@ impl Sockets {
         result
     }
 
-    /// Returns every socket, with `true` for those that answer queries.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&UdpSocket, bool)> {
-        self.open
-            .values()
-            .flat_map(|[asker, answerer]| [(asker, false), (answerer, true)])
+    /// Returns the sockets of all links.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &LinkSockets> {
+        self.open.values()
     }
 }
 

@@ -1,9 +1,21 @@
-//! Discovery of the cluster's agents by multicast DNS (cli.md 3.10).
+//! Finds the cluster's agents on the same network by multicast DNS (cli.md 3.10).
 //!
-//! A thread sends a query every minute, answers queries of others and passes the discovered
-//! addresses to the poll loop. Like upstream it queries from its own port and answers by unicast,
-//! so both programs discover each other. This also avoids conflicts with other users of port 5353
-//! on the host.
+//! A thread sends a query every minute, answers the queries of others, and passes the discovered
+//! addresses to the poll loop. Like upstream it queries from its own port and answers by unicast, so
+//! both programs discover each other. This also avoids conflicts with other users of port 5353 on
+//! the host.
+//!
+//! Any host on the network can announce any address. So every collection here has a limit, and a
+//! host that invents agents cannot push out those of other hosts.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `mod.rs` | The thread ([`Worker`]) and our DNS records |
+//! | `links.rs` | Its sockets, two for each network interface and IP version |
+//! | `discovery.rs` | The loop's side: starts the thread, and chooses which addresses to join |
+//! | `candidates.rs` | A limited set of addresses that is fair to all announcing hosts |
+//!
+//! The part that sends the joins to the core is `../discovery.rs`.
 
 mod candidates;
 mod discovery;
@@ -23,7 +35,7 @@ use villein_core::limits;
 use villein_core::types::Name;
 
 use self::candidates::Candidates;
-pub(crate) use self::discovery::{Discovery, is_of};
+pub(crate) use self::discovery::{Discovery, concerns};
 use self::links::Sockets;
 use crate::limits::{MDNS_ANSWERS_PER_SECOND, MDNS_MESSAGE_BYTES_MAX, MDNS_MESSAGES_PER_TURN};
 use villein::internal::os::clock::Clock;
@@ -59,11 +71,18 @@ pub struct MdnsOptions {
 /// Message from the thread to the poll loop.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// Addresses of agents, each with the host that announced it. They may have been reported
-    /// before.
-    Hosts(Vec<(IpAddr, SocketAddr)>),
+    /// Addresses of agents. They may have been reported before.
+    Hosts(Vec<Announcement>),
     /// No query could be sent. Reported only for the first failure in a row.
     Problem(String),
+}
+
+/// The address of an agent, from an answer to a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Announcement {
+    /// The host that sent the answer, which need not be the agent's.
+    from: IpAddr,
+    addr: SocketAddr,
 }
 
 /// The names in our records.
@@ -99,7 +118,8 @@ impl Names {
 
     /// Returns the records of our answer, in upstream's order.
     fn records(&self, cluster: &str, addr: SocketAddr) -> [Record; 4] {
-        let (port, target) = (addr.port(), self.host.clone());
+        let port = addr.port();
+        let target = self.host.clone();
         let text = format!("Serf '{cluster}' cluster").into_bytes();
         [
             (&self.service, Data::Ptr(self.instance.clone())),
@@ -130,21 +150,23 @@ fn host_name() -> DomainName {
 struct Worker {
     names: Names,
     records: [Record; 4],
+    /// Our query, encoded.
     question: Vec<u8>,
     options: MdnsOptions,
     poll: Poll,
     sockets: Sockets,
     clock: Clock,
-    ask_at: Time,
+    next_query: Time,
     /// When the discovered addresses are reported, unless new ones arrive before.
-    quiet_at: Option<Time>,
+    report_at: Option<Time>,
     /// Latest time of that report.
-    tell_at: Time,
+    report_by: Time,
+    /// The addresses that have been discovered since the last report.
     hosts: Candidates,
-    /// The number of queries that may be answered until a time. The source of a query can be
-    /// forged.
+    /// The number of queries that may still be answered in this second. The source of a query can
+    /// be forged, so without a limit this agent could be used to flood another host.
     answers_left: u32,
-    answers_until: Time,
+    answers_renewed_at: Time,
     /// Number of consecutive failures to send a query.
     failures: u32,
     found: SyncSender<Found>,
@@ -159,13 +181,16 @@ impl Worker {
         let mut busy = false;
         while !self.stopped.load(Ordering::Relaxed) {
             let now = self.clock.now();
-            if now >= self.ask_at {
-                self.ask_at = now + self.ask();
+            if now >= self.next_query {
+                self.next_query = now + self.ask();
             }
-            if self.quiet_at.is_some_and(|at| at <= now) {
-                self.tell_hosts(now);
+            if self.report_at.is_some_and(|at| at <= now) {
+                self.report_hosts(now);
             }
-            let until = self.quiet_at.unwrap_or(self.ask_at).min(self.ask_at);
+            let until = self
+                .report_at
+                .unwrap_or(self.next_query)
+                .min(self.next_query);
             let timeout = if busy {
                 Duration::ZERO
             } else {
@@ -181,6 +206,7 @@ impl Worker {
         }
     }
 
+    /// Adapts the sockets to the interfaces that the host has now.
     fn follow_links(&mut self) {
         self.sockets.follow(
             &links::links(&self.options, &interfaces::all()),
@@ -206,29 +232,31 @@ impl Worker {
     /// Reads the received packets. Returns `true` if there may be more.
     fn read(&mut self, buffer: &mut [u8]) -> bool {
         let now = self.clock.now();
-        if now >= self.answers_until {
-            (self.answers_until, self.answers_left) =
-                (now + Duration::from_secs(1), MDNS_ANSWERS_PER_SECOND);
+        if now >= self.answers_renewed_at {
+            self.answers_renewed_at = now + Duration::from_secs(1);
+            self.answers_left = MDNS_ANSWERS_PER_SECOND;
         }
         let mut left = self.answers_left;
         let mut found = Vec::new();
         let mut busy = false;
-        for (socket, answers) in self.sockets.all() {
-            let allowed = if answers { &mut left } else { &mut 0 };
-            busy |= self.read_socket(socket, allowed, buffer, &mut found);
+        for link in self.sockets.all() {
+            // The socket for queries only collects answers, and gives none.
+            busy |= self.read_socket(&link.asker, &mut 0, buffer, &mut found);
+            busy |= self.read_socket(&link.answerer, &mut left, buffer, &mut found);
         }
         self.answers_left = left;
-        self.note_hosts(found, now);
+        self.gather(found, now);
         busy
     }
 
-    /// Reads from one socket and answers at most `answers_left` queries.
+    /// Reads from one socket and answers at most `answers_left` queries. Returns `true` if more
+    /// packets may wait.
     fn read_socket(
         &self,
         socket: &UdpSocket,
         answers_left: &mut u32,
         buffer: &mut [u8],
-        found: &mut Vec<(IpAddr, SocketAddr)>,
+        found: &mut Vec<Announcement>,
     ) -> bool {
         for _ in 0..MDNS_MESSAGES_PER_TURN {
             let (len, from) = match socket.recv_from(buffer) {
@@ -241,8 +269,12 @@ impl Worker {
                 continue;
             };
             if message.is_response {
-                let named = message.instances(&self.names.service).map(SocketAddr::from);
-                found.extend(named.map(|addr| (from.ip(), addr)));
+                for instance in message.instances(&self.names.service) {
+                    found.push(Announcement {
+                        from: from.ip(),
+                        addr: instance.into(),
+                    });
+                }
             } else if *answers_left > 0
                 && let Some(answer) = self.answer(&message)
             {
@@ -254,16 +286,18 @@ impl Worker {
         true
     }
 
-    fn note_hosts(&mut self, found: Vec<(IpAddr, SocketAddr)>, now: Time) {
-        for (host, addr) in found {
-            let is_first = self.hosts.is_empty();
-            let is_new =
-                addr.port() != 0 && !addr.ip().is_unspecified() && self.hosts.insert(host, addr);
+    /// Adds addresses to the next report. Each new one delays it by [`QUIET`], up to [`GATHER_MAX`].
+    fn gather(&mut self, found: Vec<Announcement>, now: Time) {
+        for Announcement { from, addr } in found {
+            if addr.port() == 0 || addr.ip().is_unspecified() {
+                continue;
+            }
+            if self.hosts.is_empty() {
+                self.report_by = now + GATHER_MAX;
+            }
+            let is_new = self.hosts.insert(from, addr);
             if is_new {
-                if is_first {
-                    self.tell_at = now + GATHER_MAX;
-                }
-                self.quiet_at = Some(self.tell_at.min(now + QUIET));
+                self.report_at = Some(self.report_by.min(now + QUIET));
             }
         }
     }
@@ -274,15 +308,19 @@ impl Worker {
         let all = questions().any(|one| one.name == self.names.service && one.wants_instances());
         let wanted = |record: &&Record| all || questions().any(|one| one.wants(record));
         let records: Vec<Record> = self.records.iter().filter(wanted).cloned().collect();
-        (!records.is_empty()).then(|| Message::answer(message.id, records).encode())
+        if records.is_empty() {
+            return None;
+        }
+        Some(Message::answer(message.id, records).encode())
     }
 
-    fn tell_hosts(&mut self, now: Time) {
-        self.quiet_at = None;
+    /// Passes the gathered addresses to the poll loop, or tries again later if that is busy.
+    fn report_hosts(&mut self, now: Time) {
+        self.report_at = None;
         if self.report(Found::Hosts(self.hosts.all())) {
             self.hosts = Candidates::new(limits::JOIN_TARGETS_MAX);
         } else {
-            self.quiet_at = Some(now + QUIET);
+            self.report_at = Some(now + QUIET);
         }
     }
 
@@ -293,7 +331,7 @@ impl Worker {
 }
 
 /// Parses a multicast DNS packet and encodes it again. Returns the new packet and the number of
-/// instances that it announces, or `None` if it is invalid.
+/// instances that it announces, or `None` if it is invalid. This is for the fuzzer.
 pub fn reread_mdns(packet: &[u8]) -> Option<(Vec<u8>, usize)> {
     let message = Message::parse(packet)?;
     let found = message

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 use villein_core::command::JoinError;
 
-use super::discovery::is_of;
+use super::discovery::concerns;
 use super::*;
 use crate::limits::{
     MDNS_HOSTS_MAX, MDNS_JOIN_TARGETS_MAX, MDNS_JOINS_WAITING_MAX, MDNS_WAITING_MAX,
@@ -29,7 +29,7 @@ impl Discovery {
     /// Reports addresses from one host, starts all joins at once and returns the joined addresses,
     /// sorted.
     fn join_new(&mut self, found: Vec<SocketAddr>) -> Vec<SocketAddr> {
-        self.take_new(named(found));
+        self.enqueue(named(found));
         let mut joined: Vec<_> = std::iter::from_fn(|| self.next_host()).collect();
         joined.sort_unstable();
         joined
@@ -37,10 +37,13 @@ impl Discovery {
 }
 
 /// Returns the addresses as announced by one host.
-fn named(addrs: Vec<SocketAddr>) -> Vec<(IpAddr, SocketAddr)> {
+fn named(addrs: Vec<SocketAddr>) -> Vec<Announcement> {
     addrs
         .into_iter()
-        .map(|addr| ([10, 0, 0, 1].into(), addr))
+        .map(|addr| Announcement {
+            from: [10, 0, 0, 1].into(),
+            addr,
+        })
         .collect()
 }
 
@@ -115,7 +118,7 @@ fn an_error_is_that_of_its_host() {
         host: "10.0.0.1".to_owned(),
         reason,
     };
-    assert!(is_of(&contact, &addr("10.0.0.1:7")) && !is_of(&contact, &addr("10.0.0.2:7")));
+    assert!(concerns(&contact, &addr("10.0.0.1:7")) && !concerns(&contact, &addr("10.0.0.2:7")));
 }
 
 #[test]
@@ -162,12 +165,12 @@ fn worker() -> (Worker, Receiver<Found>, Poll) {
         poll: Poll::new().expect("a poll"),
         sockets: Sockets::default(),
         clock: Clock::start(),
-        ask_at: Time::ZERO,
-        quiet_at: None,
-        tell_at: Time::ZERO,
+        next_query: Time::ZERO,
+        report_at: None,
+        report_by: Time::ZERO,
         hosts: Candidates::new(limits::JOIN_TARGETS_MAX),
         answers_left: 0,
-        answers_until: Time::ZERO,
+        answers_renewed_at: Time::ZERO,
         failures: 0,
         found: sender,
         loop_waker: Arc::new(Waker::new(poll.registry(), WAKER).expect("a waker")),
@@ -259,23 +262,23 @@ fn what_was_found_is_bounded_and_waits_for_a_loop_that_is_busy() {
     let host =
         |port: usize| SocketAddr::from(([10, 0, 0, 1], u16::try_from(port).expect("a port")));
     let hosts = |count: usize| named((1..=count).map(host).collect());
-    worker.note_hosts(hosts(limits::JOIN_TARGETS_MAX), Time::ZERO);
+    worker.gather(hosts(limits::JOIN_TARGETS_MAX), Time::ZERO);
     assert_eq!(worker.hosts.all().len(), limits::JOIN_TARGETS_MAX);
-    worker.note_hosts(hosts(limits::JOIN_TARGETS_MAX + 1), Time::ZERO);
+    worker.gather(hosts(limits::JOIN_TARGETS_MAX + 1), Time::ZERO);
     assert_eq!(worker.hosts.all().len(), limits::JOIN_TARGETS_MAX);
     for _ in 0..MDNS_WAITING_MAX {
-        worker.tell_hosts(Time::ZERO);
-        assert!(worker.hosts.is_empty() && worker.quiet_at.is_none());
-        worker.note_hosts(hosts(1), Time::ZERO);
+        worker.report_hosts(Time::ZERO);
+        assert!(worker.hosts.is_empty() && worker.report_at.is_none());
+        worker.gather(hosts(1), Time::ZERO);
     }
-    worker.tell_hosts(Time::ZERO);
+    worker.report_hosts(Time::ZERO);
     assert_eq!(
-        (worker.hosts.all().len(), worker.quiet_at),
+        (worker.hosts.all().len(), worker.report_at),
         (1, Some(Time::ZERO + QUIET)),
         "it is told later"
     );
     assert!(told.try_recv().is_ok());
-    worker.tell_hosts(Time::ZERO);
+    worker.report_hosts(Time::ZERO);
     assert_eq!(
         (worker.hosts.all().len(), told.try_iter().count()),
         (0, MDNS_WAITING_MAX)
@@ -287,23 +290,23 @@ fn who_repeats_an_answer_puts_nobody_off() {
     let (mut worker, told, _poll) = worker();
     let at = |millis: u64| Time::ZERO + Duration::from_millis(millis);
     let host = |port: u16| named(vec![SocketAddr::from(([10, 0, 0, 1], port))]);
-    worker.note_hosts(host(1), at(0));
-    worker.note_hosts(host(1), at(50));
-    assert_eq!(worker.quiet_at, Some(at(100)), "it is known");
-    worker.note_hosts(host(2), at(50));
-    assert_eq!(worker.quiet_at, Some(at(150)), "others may follow");
+    worker.gather(host(1), at(0));
+    worker.gather(host(1), at(50));
+    assert_eq!(worker.report_at, Some(at(100)), "it is known");
+    worker.gather(host(2), at(50));
+    assert_eq!(worker.report_at, Some(at(150)), "others may follow");
     for port in 3..40 {
-        worker.note_hosts(host(port), at(u64::from(port) * 50));
+        worker.gather(host(port), at(u64::from(port) * 50));
     }
     assert_eq!(
-        worker.quiet_at,
+        worker.report_at,
         Some(Time::ZERO + GATHER_MAX),
         "but not for ever"
     );
-    worker.tell_hosts(at(2_000));
+    worker.report_hosts(at(2_000));
     assert!(matches!(told.try_recv(), Ok(Found::Hosts(hosts)) if hosts.len() == 39));
-    worker.note_hosts(host(1), at(5_000));
-    assert_eq!(worker.quiet_at, Some(at(5_100)), "and anew");
+    worker.gather(host(1), at(5_000));
+    assert_eq!(worker.report_at, Some(at(5_100)), "and anew");
 }
 
 #[test]
@@ -312,7 +315,7 @@ fn hosts_are_joined_a_few_at_a_time_one_join_after_the_other() {
     let hosts: Vec<SocketAddr> = (1..=5)
         .map(|last| SocketAddr::from(([10, 0, 0, last], 7946)))
         .collect();
-    discovery.take_new(named(hosts.clone()));
+    discovery.enqueue(named(hosts.clone()));
     let mut joined = Vec::new();
     while let Some(next) = discovery.next_join() {
         assert!(
@@ -334,7 +337,7 @@ fn hosts_that_wait_to_be_joined_are_bounded() {
     let host =
         |port: usize| SocketAddr::from(([10, 0, 0, 1], u16::try_from(port).expect("a port")));
     let hosts = || named((1..=MDNS_JOINS_WAITING_MAX + 1).map(host).collect());
-    discovery.take_new(hosts());
+    discovery.enqueue(hosts());
     assert_eq!(discovery.waiting.all().len(), MDNS_JOINS_WAITING_MAX);
     let mut joined = 0;
     while let Some(next) = discovery.next_join() {
@@ -342,7 +345,7 @@ fn hosts_that_wait_to_be_joined_are_bounded() {
         joined += next.len();
     }
     assert_eq!(joined, MDNS_JOINS_WAITING_MAX);
-    discovery.take_new(hosts());
+    discovery.enqueue(hosts());
     assert_eq!(
         discovery.waiting.all().len(),
         1,
@@ -356,15 +359,19 @@ fn a_host_that_invents_thousands_of_agents_keeps_no_other_from_being_joined() {
     let (mut discovery, _sender, _poll) = discovery();
     let (liar, real) = (IpAddr::from([10, 0, 0, 66]), addr("10.0.0.99:7946"));
     // The real agent is among the invented ones, so it would be queued behind them.
-    let invented = (1..=5_000).map(|port| (liar, SocketAddr::from(([10, 0, 0, 1], port))));
-    worker.note_hosts(invented.clone().chain([(liar, real)]).collect(), Time::ZERO);
-    worker.note_hosts(vec![(real.ip(), real)], Time::ZERO);
-    worker.note_hosts(invented.collect(), Time::ZERO);
-    worker.tell_hosts(Time::ZERO);
+    let announce = |from, addr| Announcement { from, addr };
+    let invented = (1..=5_000).map(|port| announce(liar, SocketAddr::from(([10, 0, 0, 1], port))));
+    worker.gather(
+        invented.clone().chain([announce(liar, real)]).collect(),
+        Time::ZERO,
+    );
+    worker.gather(vec![announce(real.ip(), real)], Time::ZERO);
+    worker.gather(invented.collect(), Time::ZERO);
+    worker.report_hosts(Time::ZERO);
     let Ok(Found::Hosts(found)) = told.try_recv() else {
         panic!("hosts were found")
     };
-    discovery.take_new(found);
+    discovery.enqueue(found);
     let joins = std::iter::from_fn(|| {
         let next = discovery.next_join()?;
         discovery.joined(&next, |host| *host != real);

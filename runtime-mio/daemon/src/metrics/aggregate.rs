@@ -1,4 +1,5 @@
-//! Aggregated metric values.
+//! Summarises the values of one metric in constant space, and shows the summary as go-metrics does,
+//! the library that Serf uses.
 
 use villein_core::Time;
 
@@ -61,7 +62,8 @@ impl Aggregate {
     /// Formats the values as go-metrics does. `origin` is the Unix time of [`Time::ZERO`] in
     /// nanoseconds.
     pub(crate) fn shown(&self, origin: i128) -> String {
-        let (mean, deviation) = (self.sum / self.count(), self.deviation());
+        let mean = self.sum / self.count();
+        let deviation = self.deviation();
         let mut text = format!("Count: {}", self.count);
         if deviation > 0.0 {
             let Self { min, max, .. } = self;
@@ -80,6 +82,7 @@ fn go_time(origin: i128, time: Time) -> String {
     let fraction = format!(".{:09}", nanos.rem_euclid(1_000_000_000));
     let fraction = fraction.trim_end_matches(['0', '.']);
     let since = time.since(Time::ZERO);
-    let (seconds, nanos) = (since.as_secs(), since.subsec_nanos());
+    let seconds = since.as_secs();
+    let nanos = since.subsec_nanos();
     format!("{date}{fraction} +0000 UTC m=+{seconds}.{nanos:09}")
 }

@@ -1,24 +1,70 @@
-//! Prometheus' text format.
+//! Writes metrics in Prometheus' text format.
+//!
+//! Serf's names have dots, and some end with a word that a user chose, such as the name of an event.
+//! Here the dots become `_`, and such a word becomes a label: the counter `serf.events.deploy` is
+//! `serf_agent_serf_events_by_name_total{event="deploy"}`.
 
 use std::fmt::Write as _;
 
 use super::PREFIX;
 use villein::internal::log::text::{Breaks, LogText};
 
-/// Names that end with a word that somebody chose: the beginning, the name in Prometheus, and the
-/// label for the word.
-const LABELLED: [(&str, &str, &str); 4] = [
-    ("serf.contact.", "serf.contact", "state"),
-    ("serf.events.", "serf.events.by_name", "event"),
-    ("serf.queries.", "serf.queries.by_name", "query"),
-    ("agent.invoke.", "agent.invoke", "handler"),
+/// Metrics whose names in Serf differ only in their last part.
+struct Family {
+    /// The common beginning of Serf's names.
+    prefix: &'static str,
+    /// The one name that they have in Prometheus.
+    name: &'static str,
+    /// The label for the last part.
+    label: &'static str,
+}
+
+const FAMILIES: [Family; 4] = [
+    Family {
+        prefix: "serf.contact.",
+        name: "serf.contact",
+        label: "state",
+    },
+    Family {
+        prefix: "serf.events.",
+        name: "serf.events.by_name",
+        label: "event",
+    },
+    Family {
+        prefix: "serf.queries.",
+        name: "serf.queries.by_name",
+        label: "query",
+    },
+    Family {
+        prefix: "agent.invoke.",
+        name: "agent.invoke",
+        label: "handler",
+    },
 ];
+
+/// The value of a metric, with its type in Prometheus.
+#[derive(Clone, Copy)]
+pub(crate) enum Value {
+    Counter(f64),
+    Gauge(f64),
+    Summary { sum: f64, count: f64 },
+}
+
+impl Value {
+    const fn type_name(self) -> &'static str {
+        match self {
+            Self::Counter(_) => "counter",
+            Self::Gauge(_) => "gauge",
+            Self::Summary { .. } => "summary",
+        }
+    }
+}
 
 /// A page of metrics.
 #[derive(Default)]
 pub(crate) struct Exposition {
     pub(crate) text: String,
-    /// Name of the last metric.
+    /// Name of the last metric. All values of one name share a single `# TYPE` line.
     last: String,
 }
 
@@ -31,33 +77,40 @@ impl Exposition {
         let _ = writeln!(self.text, "# TYPE {name} gauge\n{name} {start}");
     }
 
-    /// Adds values of a metric, each with the suffix of its name.
-    pub(crate) fn add(&mut self, name: &str, kind: &str, values: &[(&str, f64)]) {
-        for (start, family, label) in LABELLED {
-            if let Some(word) = name.strip_prefix(start) {
-                return self.write(family, kind, &labelled(label, word), values);
+    /// Adds a metric under Serf's name.
+    pub(crate) fn add(&mut self, name: &str, value: Value) {
+        for family in FAMILIES {
+            if let Some(word) = name.strip_prefix(family.prefix) {
+                return self.write(family.name, &labelled(family.label, word), value);
             }
         }
-        self.write(name, kind, "", values);
+        self.write(name, "", value);
     }
 
-    /// Adds the value of a gauge with a label. All values of one metric must follow one another.
-    pub(crate) fn add_gauge(&mut self, name: &str, (label, word): (&str, &str), value: f64) {
-        self.write(name, "gauge", &labelled(label, word), &[("", value)]);
+    /// Adds the value of a gauge whose `label` is `word`. All values of one metric must follow one
+    /// another.
+    pub(crate) fn add_gauge(&mut self, name: &str, label: &str, word: &str, value: f64) {
+        self.write(name, &labelled(label, word), Value::Gauge(value));
     }
 
-    fn write(&mut self, name: &str, kind: &str, labels: &str, values: &[(&str, f64)]) {
+    fn write(&mut self, name: &str, labels: &str, value: Value) {
         let mut name =
             format!("{PREFIX}_{name}").replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        if kind == "counter" {
+        if matches!(value, Value::Counter(_)) {
             name.push_str("_total");
         }
         // Writing to a string cannot fail.
         if name != self.last {
-            let _ = writeln!(self.text, "# TYPE {name} {kind}");
+            let _ = writeln!(self.text, "# TYPE {name} {}", value.type_name());
         }
-        for (suffix, value) in values {
-            let _ = writeln!(self.text, "{name}{suffix}{labels} {value}");
+        match value {
+            Value::Counter(value) | Value::Gauge(value) => {
+                let _ = writeln!(self.text, "{name}{labels} {value}");
+            }
+            Value::Summary { sum, count } => {
+                let _ = writeln!(self.text, "{name}_sum{labels} {sum}");
+                let _ = writeln!(self.text, "{name}_count{labels} {count}");
+            }
         }
         self.last = name;
     }
@@ -78,14 +131,16 @@ mod tests {
     #[test]
     fn words_of_others_are_labels() {
         let mut page = Exposition::default();
-        page.add("serf.events", "counter", &[("", 3.0)]);
-        page.add("serf.events.deploy", "counter", &[("", 2.0)]);
-        page.add("serf.events.a\"b\\\n", "counter", &[("", 1.0)]);
-        page.add("serf.events.a\rb", "counter", &[("", 4.0)]);
+        page.add("serf.events", Value::Counter(3.0));
+        page.add("serf.events.deploy", Value::Counter(2.0));
+        page.add("serf.events.a\"b\\\n", Value::Counter(1.0));
+        page.add("serf.events.a\rb", Value::Counter(4.0));
         page.add(
             "agent.invoke.true",
-            "summary",
-            &[("_sum", 0.5), ("_count", 1.0)],
+            Value::Summary {
+                sum: 0.5,
+                count: 1.0,
+            },
         );
         let wanted = "# TYPE serf_agent_serf_events_total counter\n\
             serf_agent_serf_events_total 3\n\

@@ -1,16 +1,34 @@
-//! The agent's metrics, under upstream's names (cli.md 3.11).
+//! Aggregates the agent's metrics and delivers them (cli.md 3.11). `measure.rs` decides what is
+//! measured, under upstream's names.
 //!
-//! Values are aggregated in intervals of 10 seconds. The last minute is kept for SIGUSR1. An
-//! interval starts with its first value, so an idle agent does not wake up for metrics. Only if
-//! there is a sink does the poll loop wake once per second to send values.
+//! Each value goes to up to three destinations:
+//!
+//! | Destination | Gets | Exists |
+//! |---|---|---|
+//! | The dump after SIGUSR1 | the last minute, in intervals of 10 seconds | always |
+//! | Prometheus | the totals since the start | with an HTTP address |
+//! | The *sinks*, statsd and statsite | each value as a line, in one batch per second | with their addresses |
+//!
+//! An interval starts with its first value, so an idle agent does not wake up for metrics. Only if
+//! there is a sink does the poll loop wake once per second. Anybody can invent event names, which
+//! become names of metrics, so their number and length are limited.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `interval.rs` | The values of one interval, and their text in the dump |
+//! | `aggregate.rs` | Count, sum, minimum and maximum of one metric |
+//! | `exposition.rs` | Prometheus' text format |
+//! | `sinks.rs` | The threads that send to statsd and statsite |
+//! | `process.rs` | Memory, threads and start time of this process |
 
 mod aggregate;
 pub(crate) mod exposition;
+mod interval;
 mod process;
 mod sinks;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::mem;
 use std::time::Duration;
@@ -19,14 +37,13 @@ use villein_core::keyring::SEALED_MAX;
 use villein_core::text::prefix;
 use villein_core::{Contact, Node, Stats, Time};
 
-use self::aggregate::Aggregate;
-use self::exposition::Exposition;
+use self::exposition::{Exposition, Value};
+use self::interval::{Direction, Interval, add};
 use self::sinks::Sinks;
 use crate::limits::{
     METRIC_INTERVALS_MAX, METRIC_NAME_BYTES_MAX, METRIC_NAMES_MAX, METRIC_PENDING_BYTES_MAX,
 };
 use villein::internal::os::clock::Clock;
-use villein::internal::os::local_time::Zone;
 
 /// Servers that receive the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +65,24 @@ const INTERVAL_SECS: i64 = 10;
 /// Time between two transfers to the sinks.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The type of a metric in statsd's protocol.
+#[derive(Clone, Copy)]
+enum StatsdType {
+    Counter,
+    Timer,
+    Gauge,
+}
+
+impl StatsdType {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Counter => "c",
+            Self::Timer => "ms",
+            Self::Gauge => "g",
+        }
+    }
+}
+
 /// All metrics of the agent.
 pub(crate) struct Telemetry {
     /// Intervals, oldest first. The last one is in progress.
@@ -57,41 +92,26 @@ pub(crate) struct Telemetry {
     /// Set if Prometheus wants a metric for each member.
     pub(crate) lists_members: bool,
     sinks: Option<Sinks>,
+    /// The host name, for the names of gauges.
     host: String,
     /// Unix time of [`Time::ZERO`] in nanoseconds.
     origin: i128,
     /// End of the current interval.
     interval_ends: Time,
+    /// Time of the next transfer to the sinks.
     flush_at: Time,
 }
-
-/// The metrics of 10 seconds.
-struct Interval {
-    /// Start in seconds since 1970.
-    start: i64,
-    /// `true` once the values that are read once per interval have been read.
-    is_begun: bool,
-    gauges: BTreeMap<Cow<'static, str>, f64>,
-    counters: Series,
-    samples: Series,
-    /// Bytes of datagrams, sent and received. These are not in `counters`, because a map lookup per
-    /// datagram would be too slow.
-    udp: [Aggregate; 2],
-    /// The part of the `udp` sums that has been sent to the sinks.
-    udp_told: [f64; 2],
-}
-
-/// Aggregated values by name.
-type Series = BTreeMap<Cow<'static, str>, Aggregate>;
-
-const UDP: [&str; 2] = ["memberlist.udp.sent", "memberlist.udp.received"];
 
 impl Telemetry {
     /// Creates empty metrics and starts one thread for each sink.
     pub(crate) fn new(options: &TelemetryOptions, now: Time) -> Self {
         Self {
             intervals: VecDeque::new(),
-            total: (!options.http.is_empty()).then(Interval::total),
+            total: if options.http.is_empty() {
+                None
+            } else {
+                Some(Interval::total())
+            },
             lists_members: options.members,
             sinks: Sinks::start(options),
             host: gethostname::gethostname().to_string_lossy().into_owned(),
@@ -103,23 +123,24 @@ impl Telemetry {
 
     /// Adds to a counter. Except for Prometheus, blanks and separators in the name become `_`.
     pub(crate) fn count(&mut self, now: Time, name: impl Into<Cow<'static, str>>, n: u64) {
-        let (name, value) = (cut(name.into()), to_float(n));
+        let name = truncate(name.into());
+        let value = to_float(n);
         if let Some(total) = &mut self.total {
             add(&mut total.counters, name.clone(), now, value);
         }
-        let name = clean(name);
-        self.line(&name, value, "c");
+        let name = for_statsd(name);
+        self.queue_for_sinks(&name, value, StatsdType::Counter);
         add(&mut self.interval(now).counters, name, now, value);
     }
 
     /// Adds a value to a series, usually a duration in milliseconds.
     pub(crate) fn sample(&mut self, now: Time, name: impl Into<Cow<'static, str>>, value: f64) {
-        let name = cut(name.into());
+        let name = truncate(name.into());
         if let Some(total) = &mut self.total {
             add(&mut total.samples, name.clone(), now, value);
         }
-        let name = clean(name);
-        self.line(&name, value, "ms");
+        let name = for_statsd(name);
+        self.queue_for_sinks(&name, value, StatsdType::Timer);
         add(&mut self.interval(now).samples, name, now, value);
     }
 
@@ -132,11 +153,11 @@ impl Telemetry {
         // With a sink the name includes the host name, as upstream does, because a sink may collect
         // values from several hosts.
         let name = if self.sinks.is_some() {
-            clean(format!("{}.{name}", self.host).into())
+            for_statsd(format!("{}.{name}", self.host).into())
         } else {
             name
         };
-        self.line(&name, value, "g");
+        self.queue_for_sinks(&name, value, StatsdType::Gauge);
         let gauges = &mut self.interval(now).gauges;
         if gauges.len() < METRIC_NAMES_MAX || gauges.contains_key(&name) {
             gauges.insert(name, value);
@@ -145,19 +166,19 @@ impl Telemetry {
 
     /// Counts a sent datagram.
     pub(crate) fn udp_sent(&mut self, now: Time, bytes: usize) {
-        self.udp(now, 0, bytes);
+        self.udp(now, Direction::Sent, bytes);
     }
 
     /// Counts a received datagram.
     pub(crate) fn udp_received(&mut self, now: Time, bytes: usize) {
-        self.udp(now, 1, bytes);
+        self.udp(now, Direction::Received, bytes);
     }
 
-    fn udp(&mut self, now: Time, direction: usize, bytes: usize) {
+    fn udp(&mut self, now: Time, direction: Direction, bytes: usize) {
         let bytes = to_float(bytes as u64);
-        self.interval(now).udp[direction].add(now, bytes);
+        self.interval(now).add_datagram(now, direction, bytes);
         if let Some(total) = &mut self.total {
-            total.udp[direction].add(now, bytes);
+            total.add_datagram(now, direction, bytes);
         }
     }
 
@@ -172,8 +193,10 @@ impl Telemetry {
         &mut self.intervals[last]
     }
 
+    /// Begins the interval that contains `now`. Intervals start at multiples of 10 seconds of the
+    /// wall clock. `origin` is the Unix time of [`Time::ZERO`] in nanoseconds.
     fn begin_interval(&mut self, now: Time, origin: i128) {
-        self.tell_udp();
+        self.queue_udp_sums();
         self.origin = origin;
         let nanos = origin + i128::from(now.as_nanos());
         let second = i64::try_from(nanos.div_euclid(1_000_000_000)).unwrap_or(i64::MAX);
@@ -186,27 +209,28 @@ impl Telemetry {
         }
     }
 
-    fn line(&mut self, name: &str, value: f64, kind: &str) {
+    fn queue_for_sinks(&mut self, name: &str, value: f64, kind: StatsdType) {
         if let Some(sinks) = &mut self.sinks
             && sinks.pending.len() < METRIC_PENDING_BYTES_MAX
         {
+            let kind = kind.as_str();
             // Writing to a string cannot fail.
             let _ = writeln!(sinks.pending, "{PREFIX}.{name}:{value:.6}|{kind}");
         }
     }
 
     /// Queues the datagram bytes for the sinks, as one sum for many datagrams.
-    fn tell_udp(&mut self) {
+    fn queue_udp_sums(&mut self) {
         let Some(interval) = self.intervals.back_mut() else {
             return;
         };
-        let sums = [0, 1].map(|index| {
-            let sum = interval.udp[index].sum();
-            sum - mem::replace(&mut interval.udp_told[index], sum)
-        });
-        for (name, sum) in UDP.into_iter().zip(sums) {
+        let sums = interval
+            .udp
+            .each_mut()
+            .map(|udp| (udp.name, udp.take_unreported()));
+        for (name, sum) in sums {
             if sum > 0.0 {
-                self.line(name, sum, "c");
+                self.queue_for_sinks(name, sum, StatsdType::Counter);
             }
         }
     }
@@ -216,26 +240,26 @@ impl Telemetry {
         self.sinks.is_some().then_some(self.flush_at)
     }
 
-    /// Returns `true` if [`Self::mind`] has something to do.
+    /// Returns `true` if [`Self::poll`] has something to do.
     pub(crate) fn is_due(&self, now: Time) -> bool {
-        let begins = now >= self.interval_ends
+        let is_new_interval = now >= self.interval_ends
             || self
                 .intervals
                 .back()
-                .is_none_or(|interval| !interval.is_begun);
-        begins || self.deadline().is_some_and(|at| at <= now)
+                .is_none_or(|interval| !interval.has_periodic_values);
+        is_new_interval || self.deadline().is_some_and(|at| at <= now)
     }
 
     /// Reads the periodic values at the start of an interval and before each transfer to the sinks.
     /// Then feeds the sinks, if it is time.
-    pub(crate) fn mind(&mut self, now: Time, node: &Node) {
-        let begins = !mem::replace(&mut self.interval(now).is_begun, true);
-        let feeds = self.deadline().is_some_and(|at| at <= now);
-        if !begins && !feeds {
+    pub(crate) fn poll(&mut self, now: Time, node: &Node) {
+        let is_new_interval = !mem::replace(&mut self.interval(now).has_periodic_values, true);
+        let is_flush_due = self.deadline().is_some_and(|at| at <= now);
+        if !is_new_interval && !is_flush_due {
             return;
         }
         let stats = self.measure_node(now, node);
-        if begins {
+        if is_new_interval {
             for (name, len) in [
                 ("serf.queue.Intent", stats.intent_queue),
                 ("serf.queue.Event", stats.event_queue),
@@ -244,16 +268,23 @@ impl Telemetry {
                 self.sample(now, name, to_float(len as u64));
             }
         }
-        if feeds {
+        if is_flush_due {
             self.flush_at = now + FLUSH_INTERVAL;
-            self.tell_udp();
-            self.sinks.iter_mut().for_each(Sinks::flush);
+            self.queue_udp_sums();
+            if let Some(sinks) = &mut self.sinks {
+                sinks.flush();
+            }
         }
+    }
+
+    /// Returns `true` if the values have a destination besides the dump.
+    const fn is_monitored(&self) -> bool {
+        self.sinks.is_some() || self.total.is_some()
     }
 
     /// Sets the gauges about the process and the node.
     fn measure_node(&mut self, now: Time, node: &Node) -> Stats {
-        if self.sinks.is_some() || self.total.is_some() {
+        if self.is_monitored() {
             for (name, value) in process::gauges() {
                 self.gauge(now, name, value);
             }
@@ -290,16 +321,21 @@ impl Telemetry {
             page.add_start_time(start);
         }
         for (name, value) in &total.gauges {
-            page.add(name, "gauge", &[("", *value)]);
+            page.add(name, Value::Gauge(*value));
         }
-        for (name, aggregate) in named(&total.counters).chain(UDP.into_iter().zip(&total.udp)) {
-            page.add(name, "counter", &[("", aggregate.sum())]);
+        for (name, values) in &total.counters {
+            page.add(name, Value::Counter(values.sum()));
         }
-        for (name, aggregate) in &total.samples {
+        for udp in &total.udp {
+            page.add(udp.name, Value::Counter(udp.values.sum()));
+        }
+        for (name, values) in &total.samples {
             page.add(
                 name,
-                "summary",
-                &[("_sum", aggregate.sum()), ("_count", aggregate.count())],
+                Value::Summary {
+                    sum: values.sum(),
+                    count: values.count(),
+                },
             );
         }
         (page, stats)
@@ -307,7 +343,7 @@ impl Telemetry {
 
     /// Reads the process gauges for the last finished interval, before a dump. Without a sink they
     /// are read only here, because that takes longer than handling many packets.
-    pub(crate) fn ask_system(&mut self, now: Time, node: &Node) {
+    pub(crate) fn prepare_dump(&mut self, now: Time, node: &Node) {
         let current = self.interval(now).start;
 
         if self.intervals.len() > 1 && self.last_minute(current).next().is_none() {
@@ -320,12 +356,15 @@ impl Telemetry {
             };
             self.intervals.insert(self.intervals.len() - 1, before);
         }
+        if self.is_monitored() {
+            return;
+        }
         let finished = self
             .intervals
             .iter_mut()
             .rev()
             .find(|interval| interval.start < current);
-        if let Some(last) = finished.filter(|_| self.sinks.is_none() && self.total.is_none()) {
+        if let Some(last) = finished {
             last.gauges
                 .extend(process::gauges().map(|(name, value)| (Cow::Borrowed(name), value)));
         }
@@ -350,69 +389,8 @@ impl Telemetry {
     }
 }
 
-/// Counters that Prometheus sees from the start. It does not notice the first event of a counter
-/// that appears with it.
-const FROM_THE_START: [&str; 6] = [
-    "serf.member.join",
-    "serf.member.left",
-    "serf.member.failed",
-    "serf.member.flap",
-    "serf.missed_events",
-    "memberlist.degraded.probe",
-];
-
-impl Interval {
-    fn total() -> Self {
-        let counters = FROM_THE_START.map(|name| (Cow::Borrowed(name), Aggregate::NONE));
-        Self {
-            counters: counters.into(),
-            ..Self::new(0)
-        }
-    }
-
-    const fn new(start: i64) -> Self {
-        Self {
-            start,
-            is_begun: false,
-            gauges: BTreeMap::new(),
-            counters: BTreeMap::new(),
-            samples: BTreeMap::new(),
-            udp: [Aggregate::NONE; 2],
-            udp_told: [0.0; 2],
-        }
-    }
-
-    fn dump(&self, text: &mut String, origin: i128) {
-        let time = Zone::default().stamp(self.start).dashed();
-        // Writing to a string cannot fail.
-        for (name, value) in &self.gauges {
-            let _ = writeln!(text, "[{time} +0000 UTC][G] '{PREFIX}.{name}': {value:.3}");
-        }
-        let udp = UDP.into_iter().zip(&self.udp);
-        let udp = udp.filter(|(_, aggregate)| aggregate.is_used());
-        let counters: BTreeMap<_, _> = named(&self.counters).chain(udp).collect();
-        for (kind, series) in [('C', counters), ('S', named(&self.samples).collect())] {
-            for (name, aggregate) in series {
-                let all = aggregate.shown(origin);
-                let _ = writeln!(text, "[{time} +0000 UTC][{kind}] '{PREFIX}.{name}': {all}");
-            }
-        }
-    }
-}
-
-fn named(series: &Series) -> impl Iterator<Item = (&str, &Aggregate)> {
-    series.iter().map(|(name, values)| (&**name, values))
-}
-
-fn add(map: &mut Series, name: Cow<'static, str>, now: Time, value: f64) {
-    // Names that others invent must not keep out our own, which are literals.
-    if map.len() < METRIC_NAMES_MAX || matches!(name, Cow::Borrowed(_)) || map.contains_key(&name) {
-        map.entry(name).or_insert(Aggregate::NONE).add(now, value);
-    }
-}
-
 /// Truncates a metric name to the maximum length.
-fn cut(mut name: Cow<'static, str>) -> Cow<'static, str> {
+fn truncate(mut name: Cow<'static, str>) -> Cow<'static, str> {
     if name.len() > METRIC_NAME_BYTES_MAX {
         let end = prefix(&name, METRIC_NAME_BYTES_MAX).len();
         name.to_mut().truncate(end);
@@ -421,7 +399,7 @@ fn cut(mut name: Cow<'static, str>) -> Cow<'static, str> {
 }
 
 /// Returns a metric name that statsd accepts, with blanks and separators replaced by `_`.
-fn clean(name: Cow<'static, str>) -> Cow<'static, str> {
+fn for_statsd(name: Cow<'static, str>) -> Cow<'static, str> {
     let is_bad = |c: char| c.is_whitespace() || c.is_control() || matches!(c, ':' | '|');
     if name.contains(is_bad) {
         name.replace(is_bad, "_").into()
@@ -504,10 +482,10 @@ mod tests {
         let node = node.expect("a node");
         let mut telemetry = telemetry();
         let now = at(&mut telemetry, 1);
-        telemetry.ask_system(now, &node);
+        telemetry.prepare_dump(now, &node);
         assert_eq!(telemetry.dump(now), "");
         let now = at(&mut telemetry, 300);
-        telemetry.ask_system(now, &node);
+        telemetry.prepare_dump(now, &node);
         let text = telemetry.dump(now);
         assert!(
             text.contains(

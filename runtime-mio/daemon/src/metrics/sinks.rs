@@ -1,5 +1,8 @@
-//! Sends metrics to servers. Each server has a thread, because name resolution and connecting can
-//! block.
+//! Sends metrics to statsd (UDP) and statsite (TCP).
+//!
+//! The poll loop collects lines in [`Sinks::pending`], and passes them on as one batch. Each server
+//! has a thread, because name resolution and connecting can block. Nothing is retried or reported:
+//! a batch that cannot be queued or sent is lost.
 
 #![expect(
     clippy::disallowed_methods,
@@ -18,7 +21,7 @@ use crate::limits::{METRIC_BATCHES_MAX, METRIC_PACKET_BYTES_MAX};
 use villein::internal::os::{address, threads};
 
 /// Timeout for connecting to a server and for writing to it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const STACK_BYTES: usize = 256 << 10;
 
 /// The sending threads and the next batch.
@@ -32,10 +35,13 @@ impl Sinks {
     /// Starts the threads. Returns `None` if no server is configured. Unreachable servers are not
     /// reported.
     pub(crate) fn start(options: &TelemetryOptions) -> Option<Self> {
-        let statsite = start("statsite", &options.statsite, connect_tcp, write);
-        let statsd = start("statsd", &options.statsd, connect_udp, send);
-        let senders: Vec<_> = statsite.into_iter().chain(statsd).collect();
-        (!senders.is_empty()).then_some(Self {
+        let statsite = start("statsite", &options.statsite, connect_tcp, send_tcp);
+        let statsd = start("statsd", &options.statsd, connect_udp, send_udp);
+        let senders: Vec<_> = [statsite, statsd].into_iter().flatten().collect();
+        if senders.is_empty() {
+            return None;
+        }
+        Some(Self {
             pending: String::new(),
             senders,
         })
@@ -62,17 +68,25 @@ fn start<S: 'static>(
     connect: fn(SocketAddr) -> io::Result<S>,
     send: fn(&S, &str) -> io::Result<()>,
 ) -> Option<SyncSender<Arc<str>>> {
-    let server = (!server.is_empty()).then(|| server.to_owned())?;
+    if server.is_empty() {
+        return None;
+    }
+    let server = server.to_owned();
     let (sender, batches) = sync_channel::<Arc<str>>(METRIC_BATCHES_MAX);
     let started = threads::spawn(name, STACK_BYTES, move || {
-        let mut open = None;
+        let mut socket = None;
         for batch in batches {
-            open = open.or_else(|| {
-                let addr = address::resolve_with_port(&server).ok()?;
-                connect(address::connectable(addr)).ok()
-            });
-            // After any error, the next batch resolves the name again and opens a new socket.
-            open = open.filter(|socket| send(socket, &batch).is_ok());
+            if socket.is_none()
+                && let Ok(addr) = address::resolve_with_port(&server)
+            {
+                socket = connect(address::connectable(addr)).ok();
+            }
+            if let Some(open) = &socket
+                && send(open, &batch).is_err()
+            {
+                // The next batch resolves the name again, and opens a new socket.
+                socket = None;
+            }
         }
     });
     started.is_ok().then_some(sender)
@@ -91,7 +105,7 @@ fn connect_udp(addr: SocketAddr) -> io::Result<UdpSocket> {
 
 /// Sends a batch as UDP packets. `ConnectionRefused` refers to an earlier packet, so the current
 /// one is sent again.
-fn send(socket: &UdpSocket, batch: &str) -> io::Result<()> {
+fn send_udp(socket: &UdpSocket, batch: &str) -> io::Result<()> {
     for packet in packets(batch).map(str::as_bytes) {
         match socket.send(packet) {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -126,13 +140,13 @@ fn packets(batch: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Sends a batch over TCP.
-fn write(mut stream: &TcpStream, batch: &str) -> io::Result<()> {
+fn send_tcp(mut stream: &TcpStream, batch: &str) -> io::Result<()> {
     stream.write_all(batch.as_bytes())
 }
 
 fn connect_tcp(addr: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     Ok(stream)
 }
 

@@ -1,68 +1,93 @@
-//! Patterns of members-filtered requests (rpc.md 6.1).
+//! Compiles and matches the patterns of a `members-filtered` request (rpc.md 6.1).
+//!
+//! They are Go's regular expressions. A short pattern can compile to a huge program, so the patterns
+//! of one request share a size limit, and the caller charges their size to the turn (`budget.rs`).
 
 use villein_core::event::MemberInfo;
 use villein_core::go_regex::{GoRegex, GoRegexError, anchored};
 
 use crate::limits::REQUEST_PROGRAM_BYTES_MAX;
 
-/// The compiled patterns of one request or the error of the first invalid one, and the budget used
-/// in bytes.
-pub(crate) type Compiled = (Result<Filter, GoRegexError>, usize);
-
 /// The patterns of one request, anchored as upstream anchors them.
 pub(crate) struct Filter {
     name: Option<GoRegex>,
     status: Option<GoRegex>,
-    tags: Vec<(Vec<u8>, GoRegex)>,
+    tags: Vec<TagPattern>,
+}
+
+struct TagPattern {
+    key: Vec<u8>,
+    pattern: GoRegex,
+}
+
+/// The result of compiling the patterns of a request.
+pub(crate) struct Compiled {
+    /// The error is that of the first invalid pattern.
+    pub(crate) filter: Result<Filter, GoRegexError>,
+    /// What the attempt has cost, in bytes of compiled patterns.
+    pub(crate) bytes: usize,
 }
 
 impl Filter {
     /// Compiles the patterns. Together they may use [`REQUEST_PROGRAM_BYTES_MAX`]; beyond that, a
     /// pattern is too large.
-    pub(crate) fn new(tags: &[(Vec<u8>, Vec<u8>)], status: &[u8], name: &[u8]) -> Compiled {
-        let mut left = REQUEST_PROGRAM_BYTES_MAX;
-        match Self::within(&mut left, tags, status, name) {
-            Ok(filter) => (Ok(filter), REQUEST_PROGRAM_BYTES_MAX - left),
-            // Charge the whole budget, because a pattern that is too large is compiled until it
-            // reaches the limit.
-            Err(error) => (Err(error), REQUEST_PROGRAM_BYTES_MAX),
-        }
+    pub(crate) fn compile(tags: &[(Vec<u8>, Vec<u8>)], status: &[u8], name: &[u8]) -> Compiled {
+        let mut bytes_left = REQUEST_PROGRAM_BYTES_MAX;
+        let filter = Self::compile_within(&mut bytes_left, tags, status, name);
+        let bytes = match filter {
+            Ok(_) => REQUEST_PROGRAM_BYTES_MAX - bytes_left,
+            // A pattern that is too large is compiled until it reaches the limit.
+            Err(_) => REQUEST_PROGRAM_BYTES_MAX,
+        };
+        Compiled { filter, bytes }
     }
 
-    fn within(
-        left: &mut usize,
+    fn compile_within(
+        bytes_left: &mut usize,
         tags: &[(Vec<u8>, Vec<u8>)],
         status: &[u8],
         name: &[u8],
     ) -> Result<Self, GoRegexError> {
-        let mut pattern = |text: &[u8]| anchored(text, left);
-        let mut optional = |text: &[u8]| (!text.is_empty()).then(|| pattern(text)).transpose();
-        let (name, status) = (optional(name)?, optional(status)?);
-        let tags = tags
-            .iter()
-            .map(|(key, text)| Ok((key.clone(), pattern(text)?)));
-        Ok(Self {
-            name,
-            status,
-            tags: tags.collect::<Result<_, _>>()?,
-        })
+        let mut filter = Self {
+            name: None,
+            status: None,
+            tags: Vec::new(),
+        };
+        if !name.is_empty() {
+            filter.name = Some(anchored(name, bytes_left)?);
+        }
+        if !status.is_empty() {
+            filter.status = Some(anchored(status, bytes_left)?);
+        }
+        for (key, text) in tags {
+            filter.tags.push(TagPattern {
+                key: key.clone(),
+                pattern: anchored(text, bytes_left)?,
+            });
+        }
+        Ok(filter)
     }
 
     /// Returns `true` if a member matches. A missing tag counts as empty.
     pub(crate) fn matches(&self, member: &MemberInfo) -> bool {
-        let holds = |pattern: &Option<GoRegex>, text: &[u8]| {
-            pattern
-                .as_ref()
-                .is_none_or(|pattern| pattern.is_match(text))
-        };
-        holds(&self.name, member.name.as_bytes())
-            && holds(&self.status, member.status.to_string().as_bytes())
-            && (self.tags.is_empty() || {
-                let tags = member.tags();
-                self.tags.iter().all(|(key, pattern)| {
-                    pattern.is_match(tags.get(key).map_or(b"", Vec::as_slice))
-                })
-            })
+        if let Some(name) = &self.name
+            && !name.is_match(member.name.as_bytes())
+        {
+            return false;
+        }
+        if let Some(status) = &self.status
+            && !status.is_match(member.status.to_string().as_bytes())
+        {
+            return false;
+        }
+        // The member's tags are decoded only if a pattern needs them.
+        if self.tags.is_empty() {
+            return true;
+        }
+        let tags = member.tags();
+        self.tags.iter().all(|TagPattern { key, pattern }| {
+            pattern.is_match(tags.get(key).map_or(b"", Vec::as_slice))
+        })
     }
 }
 
@@ -74,7 +99,7 @@ mod tests {
         let tags: Vec<_> = (0..patterns)
             .map(|key| (key.to_string().into_bytes(), text.as_bytes().to_vec()))
             .collect();
-        let (filter, bytes) = Filter::new(&tags, b"", b"");
+        let Compiled { filter, bytes } = Filter::compile(&tags, b"", b"");
         (filter.is_ok(), bytes)
     }
 
@@ -104,7 +129,7 @@ mod tests {
     #[test]
     fn a_pattern_that_is_too_large_is_refused_in_the_words_of_one_that_go_refuses_as_too_large() {
         let pattern = ".{1000}".repeat(200);
-        let (filter, bytes) = Filter::new(&[], b"", pattern.as_bytes());
+        let Compiled { filter, bytes } = Filter::compile(&[], b"", pattern.as_bytes());
         let error = filter.err().map(|error| error.to_string());
         assert_eq!(
             error,

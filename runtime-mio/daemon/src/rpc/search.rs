@@ -1,5 +1,8 @@
-//! Member searches with patterns, limited to a time slice per turn. Matching a pattern against one
-//! member can take a thousand times as long as compiling it.
+//! Searches the members for a `members-filtered` request, in one time slice per turn.
+//!
+//! Matching a pattern against one member can take a thousand times as long as compiling it, and a
+//! large cluster has thousands of members. In one piece, that would delay the agent's probes and
+//! acks. So a [`Search`] keeps a copy of the member list, and goes on in the next turn.
 
 use std::time::Duration;
 use std::vec;
@@ -23,19 +26,25 @@ pub(crate) enum Work {
 /// A search through the members that existed when it began.
 pub(crate) struct Search {
     filter: Filter,
-    left: vec::IntoIter<MemberView>,
+    unchecked: vec::IntoIter<MemberView>,
     found: Vec<rpc::Member>,
     extras: Extras,
     /// Time spent so far.
     taken: Duration,
 }
 
+/// The result of one turn of a search.
+pub(crate) struct Slice {
+    pub(crate) progress: Progress,
+    pub(crate) taken: Duration,
+}
+
 /// Progress of a search.
-pub(crate) enum Stage {
+pub(crate) enum Progress {
     /// Members remain to be checked.
-    UnderWay(Box<Search>),
+    Unfinished(Box<Search>),
     /// The search is complete, with this reply.
-    Over(rpc::Reply),
+    Done(rpc::Reply),
     /// The search has taken longer than [`SEARCH_MAX`].
     TooLong,
 }
@@ -45,19 +54,18 @@ impl Search {
     pub(crate) fn new(filter: Filter, members: Vec<MemberView>, extras: Extras) -> Box<Self> {
         Box::new(Self {
             filter,
-            left: members.into_iter(),
+            unchecked: members.into_iter(),
             found: Vec::new(),
             extras,
             taken: Duration::ZERO,
         })
     }
 
-    /// Checks members for [`SEARCH_PER_TURN`], but at least one. Returns the progress and the time
-    /// this took.
-    pub(crate) fn go_on(mut self: Box<Self>, clock: impl Fn() -> Time) -> (Stage, Duration) {
+    /// Checks members for [`SEARCH_PER_TURN`], but at least one.
+    pub(crate) fn advance(mut self: Box<Self>, clock: impl Fn() -> Time) -> Slice {
         let begun = clock();
         let mut taken = Duration::ZERO;
-        for member in self.left.by_ref() {
+        for member in self.unchecked.by_ref() {
             if self.filter.matches(&member.info) {
                 self.found.push(views::listed(&member, self.extras));
             }
@@ -67,12 +75,12 @@ impl Search {
             }
         }
         self.taken += taken;
-        let stage = match self.left.len() {
-            0 => Stage::Over(rpc::Reply::with(Body::Members(self.found))),
-            _ if self.taken > SEARCH_MAX => Stage::TooLong,
-            _ => Stage::UnderWay(self),
+        let progress = match self.unchecked.len() {
+            0 => Progress::Done(rpc::Reply::with(Body::Members(self.found))),
+            _ if self.taken > SEARCH_MAX => Progress::TooLong,
+            _ => Progress::Unfinished(self),
         };
-        (stage, taken)
+        Slice { progress, taken }
     }
 }
 
@@ -107,8 +115,8 @@ pub(crate) mod tests {
 
     /// A search through this many members, of which every tenth matches.
     pub(crate) fn among(members: usize) -> Box<Search> {
-        let filter = Filter::new(&[], b"", b"[0-9]*7-a*")
-            .0
+        let filter = Filter::compile(&[], b"", b"[0-9]*7-a*")
+            .filter
             .expect("it can be compiled");
         Search::new(
             filter,
@@ -128,7 +136,11 @@ pub(crate) mod tests {
 
     #[test]
     fn a_search_takes_as_many_turns_as_it_needs_and_finds_the_same() {
-        let (Stage::Over(reply), _) = among(100).go_on(|| Time::ZERO) else {
+        let Slice {
+            progress: Progress::Done(reply),
+            ..
+        } = among(100).advance(|| Time::ZERO)
+        else {
             panic!("it takes no time")
         };
         let Body::Members(found) = &reply.body else {
@@ -136,13 +148,16 @@ pub(crate) mod tests {
         };
         assert_eq!(found.len(), 10);
         let clock = clock(SEARCH_PER_TURN / 8);
-        let (mut stage, mut turns) = (Stage::UnderWay(among(100)), 0);
-        while let Stage::UnderWay(search) = stage {
-            let (next, taken) = search.go_on(&clock);
+        let (mut stage, mut turns) = (Progress::Unfinished(among(100)), 0);
+        while let Progress::Unfinished(search) = stage {
+            let Slice {
+                progress: next,
+                taken,
+            } = search.advance(&clock);
             assert!(taken <= SEARCH_PER_TURN, "{taken:?}");
             (stage, turns) = (next, turns + 1);
         }
-        let Stage::Over(sliced) = stage else {
+        let Progress::Done(sliced) = stage else {
             panic!("it does not take too long")
         };
         assert_eq!((sliced, turns), (reply, 13), "eight in each");
@@ -151,13 +166,21 @@ pub(crate) mod tests {
     #[test]
     fn a_search_that_takes_too_long_is_given_up() {
         let clock = clock(SEARCH_MAX / 2);
-        let (Stage::UnderWay(search), taken) = among(4).go_on(&clock) else {
+        let Slice {
+            progress: Progress::Unfinished(search),
+            taken,
+        } = among(4).advance(&clock)
+        else {
             panic!("there are more")
         };
         assert_eq!(taken, SEARCH_MAX / 2);
-        let (Stage::UnderWay(search), _) = search.go_on(&clock) else {
+        let Slice {
+            progress: Progress::Unfinished(search),
+            ..
+        } = search.advance(&clock)
+        else {
             panic!("that is the bound")
         };
-        assert!(matches!(search.go_on(&clock).0, Stage::TooLong));
+        assert!(matches!(search.advance(&clock).progress, Progress::TooLong));
     }
 }

@@ -1,4 +1,5 @@
-//! RPC listener and connections: a TCP port, a socket file or none.
+//! The RPC listener, which is a TCP port, a socket file or none. The rest of the server sees each
+//! client only as a [`Connection`] and a [`Peer`].
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -84,9 +85,14 @@ impl RpcListener {
     pub(crate) fn open(addr: &str, registry: &Registry) -> io::Result<Self> {
         let token = source::Source::RpcListener.token();
         let failed = |error: io::Error| io::Error::new(error.kind(), os_error(&error));
-        let (socket, addr, file) = if addr == OFF {
-            (Ok(Listener::closed()), None, None)
-        } else if let Some(path) = addr.strip_prefix(UNIX) {
+        if addr == OFF {
+            return Ok(Self {
+                _file: None,
+                addr: None,
+                socket: Listener::closed(),
+            });
+        }
+        if let Some(path) = addr.strip_prefix(UNIX) {
             let (socket, file) = listen_at(Path::new(path)).map_err(|error| {
                 io::Error::new(error.kind(), format!("listen unix {path}: {error}"))
             })?;
@@ -94,18 +100,20 @@ impl RpcListener {
                 let (client, peer) = socket_file::accept(socket)?;
                 Ok((Box::new(client) as Box<dyn Connection>, Peer::Process(peer)))
             };
-            let socket = Listener::new(socket, accept, registry, token);
-            (socket, None, Some(file))
-        } else {
-            let socket = TcpListener::from_std(sockets::tcp_listener(addr)?);
-            let addr = socket.local_addr().map_err(failed)?;
-            let socket = Listener::new(socket, accept_by_tcp, registry, token);
-            (socket, Some(addr), None)
-        };
+            let socket = Listener::new(socket, accept, registry, token).map_err(failed)?;
+            return Ok(Self {
+                _file: Some(file),
+                addr: None,
+                socket,
+            });
+        }
+        let socket = TcpListener::from_std(sockets::tcp_listener(addr)?);
+        let addr = socket.local_addr().map_err(failed)?;
+        let socket = Listener::new(socket, accept_by_tcp, registry, token).map_err(failed)?;
         Ok(Self {
-            _file: file,
-            addr,
-            socket: socket.map_err(failed)?,
+            _file: None,
+            addr: Some(addr),
+            socket,
         })
     }
 }

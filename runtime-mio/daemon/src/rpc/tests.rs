@@ -1,8 +1,16 @@
+use std::io::{self, Read as _, Write as _};
+
 use super::*;
-use crate::rpc::protocol::{self as rpc, Request, SessionAction};
+use crate::limits::{
+    CLIENT_CLOSE_MAX, CLIENT_GREETING_BYTES_MAX, CLIENT_GREETING_MAX, CLIENT_STALL_MAX,
+    PROGRAM_BYTES_PER_TURN,
+};
+use crate::rpc::protocol::{self as rpc, Request, SessionAction, StreamEvent};
 use mio::{Events, Poll};
 use villein::internal::limits::LOG_LINES_MAX;
+use villein_core::event::QueryKey;
 use villein_core::lamport::LamportTime;
+use villein_core::limits;
 use villein_core::log::Level;
 use villein_core::types::QueryId;
 
@@ -114,26 +122,26 @@ fn where_all_places_are_taken_the_oldest_that_is_not_admitted_gives_way() {
         (vec![0, 3, 4], 1),
         "all are admitted"
     );
-    assert_eq!(server.rpc.take_left(), [1, 2]);
+    assert_eq!(server.rpc.take_disconnected(), [1, 2]);
 }
 
 #[test]
 fn after_patterns_of_a_turn_those_behind_their_client_come_first_in_the_next() {
     let mut server = Server::new();
     let _peers = [(); 4].map(|()| server.connect());
-    server.rpc.note_programs(0, PROGRAM_BYTES_PER_TURN - 1);
+    server.rpc.budget.charge(0, PROGRAM_BYTES_PER_TURN - 1);
     assert_eq!(
-        (server.rpc.has_compiled(), server.rpc.ids()),
+        (server.rpc.budget.is_spent(), server.rpc.ids()),
         (false, vec![0, 1, 2, 3])
     );
-    server.rpc.note_programs(1, 1);
-    assert!(server.rpc.has_compiled());
-    server.rpc.begin_turn();
+    server.rpc.budget.charge(1, 1);
+    assert!(server.rpc.budget.is_spent());
+    server.rpc.budget.renew();
     assert_eq!(
-        (server.rpc.has_compiled(), server.rpc.ids()),
+        (server.rpc.budget.is_spent(), server.rpc.ids()),
         (false, vec![2, 3, 0, 1])
     );
-    server.rpc.note_programs(3, PROGRAM_BYTES_PER_TURN);
+    server.rpc.budget.charge(3, PROGRAM_BYTES_PER_TURN);
     assert_eq!(server.rpc.ids(), [0, 1, 2, 3]);
 }
 
@@ -144,7 +152,7 @@ fn who_does_not_say_who_it_is_must_go_and_who_did_may_be_silent() {
     perform(server.rpc.client(0).expect("is connected"), &[HANDSHAKE]);
     let end = Time::ZERO + CLIENT_GREETING_MAX;
     assert_eq!(
-        server.rpc.client(1).expect("is connected").patience(),
+        server.rpc.client(1).expect("is connected").timeout_at(),
         Some(end)
     );
     for (now, left) in [
@@ -210,7 +218,7 @@ fn who_takes_nothing_for_long_must_go_and_who_takes_a_little_may_stay() {
     let fill = |client: &mut Client| {
         client.writable = true;
         client.flush().expect("is taken or waits");
-        while !client.is_owed() {
+        while !client.has_output() {
             client.session.query_record(7, &record);
             client.flush().expect("is taken or waits");
         }
@@ -256,7 +264,7 @@ fn a_slow_monitor_loses_lines_and_that_is_said_once() {
         for _ in 0..LOG_LINES_MAX - 2 {
             server.journal.info(format_args!("agent: noise"));
         }
-        server.rpc.pump_log(&mut server.journal);
+        server.rpc.feed_monitors(&mut server.journal);
         assert_eq!(
             server.lines("Dropping logs to ipc.client: 127.0.0.1:"),
             usize::from(round > 0),
@@ -266,10 +274,10 @@ fn a_slow_monitor_loses_lines_and_that_is_said_once() {
     let client = server.rpc.client(0).expect("is connected");
     while client.session.next_output().is_some() {}
     server.journal.info(format_args!("agent: back"));
-    server.rpc.pump_log(&mut server.journal);
+    server.rpc.feed_monitors(&mut server.journal);
     let client = server.rpc.client(0).expect("is connected");
     assert!(
-        client.session.has_output() && !client.drops_lines,
+        client.session.has_output() && !client.is_losing_lines,
         "it keeps up again"
     );
 }
@@ -289,7 +297,7 @@ fn a_slow_stream_loses_the_newest_events_and_each_is_said() {
         ],
     );
     let event = StreamEvent::Members {
-        kind: "member-join",
+        kind: villein_core::MemberEventKind::Join,
         members: Vec::new(),
     };
     // While its socket has room, a burst loses nothing.

@@ -1,4 +1,8 @@
-//! Converts values of the core to their RPC form (rpc.md 6).
+//! Converts values of the core to their RPC form (rpc.md 6): members, events, and the results of
+//! commands.
+//!
+//! Villein's own commands can ask for [`Extras`] in a member list. Those that need the node are added
+//! by [`complete`], because a search (`search.rs`) has only its copy of the list.
 
 use crate::rpc::protocol::{self as rpc, KeyOperation, StreamEvent};
 use serde_json::{Value, json};
@@ -10,7 +14,6 @@ use villein_core::time::nanos;
 use villein_core::wire::Encoding;
 use villein_core::{Diagnosis, Finding, Name, Node, Status, SwimState};
 
-use crate::handlers::event_script::EventKind;
 use villein::internal::os::clock::Clock;
 use villein::internal::os::local_time::rfc3339;
 
@@ -19,25 +22,28 @@ use villein::internal::os::local_time::rfc3339;
 pub(crate) struct Extras {
     /// The encoding and the last failure.
     pub(crate) encodings: bool,
+    /// What `serf status` shows: [`rpc::Details`].
     pub(crate) details: bool,
 }
 
 /// Converts an entry of the member list. [`complete`] adds the extras that need the node.
 pub(crate) fn listed(view: &MemberView, extras: Extras) -> rpc::Member {
-    let encoding = if view.native {
-        Encoding::Native
-    } else {
-        Encoding::Memberlist
-    };
-    let details = rpc::Details {
-        is_suspected: view.state == Some(SwimState::Suspect),
-        ..rpc::Details::default()
-    };
-    rpc::Member {
-        encoding: extras.encodings.then(|| encoding.name().into()),
-        details: extras.details.then_some(details),
-        ..member(&view.info)
+    let mut member = member(&view.info);
+    if extras.encodings {
+        let encoding = if view.native {
+            Encoding::Native
+        } else {
+            Encoding::Memberlist
+        };
+        member.encoding = Some(encoding.name().into());
     }
+    if extras.details {
+        member.details = Some(rpc::Details {
+            is_suspected: view.state == Some(SwimState::Suspect),
+            ..rpc::Details::default()
+        });
+    }
+    member
 }
 
 /// Fills in the extras of a member list.
@@ -49,7 +55,9 @@ pub(crate) fn complete(mut reply: rpc::Reply, node: &Node) -> rpc::Reply {
     for member in members.iter_mut().filter(has_extras) {
         let name = Name::new(&member.name);
         let failure = node.failure(&name);
-        if let Some((details, known)) = member.details.as_mut().zip(node.details(&name)) {
+        if let Some(details) = &mut member.details
+            && let Some(known) = node.details(&name)
+        {
             details.age = known.status_age.map(nanos);
             details.release = known
                 .release
@@ -104,7 +112,7 @@ pub(crate) fn member(info: &MemberInfo) -> rpc::Member {
 /// is replaced.
 pub fn member_json(member: &rpc::Member) -> Value {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let [least, most, spoken] = member.delegate;
+    let [min, max, version] = member.delegate;
     let mut json = json!({
         "name": text(&member.name),
         "addr": member.address(),
@@ -112,9 +120,9 @@ pub fn member_json(member: &rpc::Member) -> Value {
         "tags": member.tags.iter().map(|(key, value)| (text(key), text(value))).collect::<Value>(),
         "status": text(&member.status),
         "protocol": {
-            "max": most,
-            "min": least,
-            "version": spoken,
+            "max": max,
+            "min": min,
+            "version": version,
         },
     });
     if let Some(encoding) = &member.encoding {
@@ -164,37 +172,44 @@ pub(crate) fn coordinate(coordinate: Coordinate) -> rpc::Coordinate {
 
 /// Converts the result of a key operation. Includes only what the operation asked for.
 pub(crate) fn keys(outcome: KeyOutcome, operation: KeyOperation) -> rpc::KeyReport {
-    let messages = outcome.messages.into_iter();
-    let keys = outcome
-        .keys
-        .into_iter()
-        .map(|(key, count)| (key.into_bytes(), count.into()));
-    let bytes = |ring: Vec<String>| ring.into_iter().map(String::into_bytes).collect();
-    let rings = outcome
-        .rings
-        .into_iter()
-        .map(|(name, ring)| (name.as_bytes().to_vec(), Some(bytes(ring))));
-    let silent = outcome
-        .missing
-        .iter()
-        .map(|name| (name.as_bytes().to_vec(), None));
-    rpc::KeyReport {
-        messages: messages
-            .map(|(name, text)| (name.as_bytes().to_vec(), text.into_bytes()))
-            .collect(),
-        keys: operation.is_question().then(|| keys.collect()),
+    let mut report = rpc::KeyReport {
         nodes: outcome.nodes.into(),
         errors: outcome.errors.into(),
         responses: outcome.responses.into(),
-        rings: (operation == KeyOperation::Status).then(|| rings.chain(silent).collect()),
+        ..rpc::KeyReport::default()
+    };
+    for (name, text) in outcome.messages {
+        report
+            .messages
+            .push((name.as_bytes().to_vec(), text.into_bytes()));
     }
+    if operation.is_question() {
+        let counts = outcome.keys.into_iter();
+        report.keys = Some(
+            counts
+                .map(|(key, count)| (key.into_bytes(), count.into()))
+                .collect(),
+        );
+    }
+    if operation == KeyOperation::Status {
+        let mut rings = rpc::Rings::new();
+        for (name, ring) in outcome.rings {
+            let keys = ring.into_iter().map(String::into_bytes).collect();
+            rings.push((name.as_bytes().to_vec(), Some(keys)));
+        }
+        for name in &outcome.missing {
+            rings.push((name.as_bytes().to_vec(), None));
+        }
+        report.rings = Some(rings);
+    }
+    report
 }
 
 /// Converts an event for a stream. Returns `None` if streams do not show it.
 pub(crate) fn stream_event(event: &Event) -> Option<StreamEvent> {
     Some(match event {
         Event::Members { kind, members } => StreamEvent::Members {
-            kind: EventKind::Members(*kind).as_str(),
+            kind: *kind,
             members: members.iter().map(member).collect(),
         },
         Event::User(event) => StreamEvent::User {
@@ -215,5 +230,9 @@ pub(crate) fn stream_event(event: &Event) -> Option<StreamEvent> {
 /// Converts the payload of a record. An empty payload becomes nil, as upstream encodes it (rpc.md
 /// 2).
 pub(crate) fn payload(bytes: &[u8]) -> Option<Vec<u8>> {
-    (!bytes.is_empty()).then(|| bytes.to_vec())
+    if bytes.is_empty() {
+        None
+    } else {
+        Some(bytes.to_vec())
+    }
 }

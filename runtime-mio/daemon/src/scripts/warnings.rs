@@ -1,4 +1,8 @@
-//! Warnings about risky event handler configurations (U-69, U-70).
+//! Warns about risky event handler configurations (U-69, U-70), at the start and after each reload:
+//!
+//! - A shell that executes its input, while anybody can send events because gossip is unencrypted.
+//! - A program that is missing or cannot be executed.
+//! - Tags whose names give the same environment variable, so that handlers see only one of them.
 
 use villein_core::go_text::GoQuoted;
 use villein_core::types::Tags;
@@ -69,19 +73,21 @@ fn warn_of_shells(handlers: &[EventScript], journal: &mut Journal) {
     }
 }
 
+/// Returns a warning for each environment variable that several tags map to.
 fn shared_lines(tags: &Tags) -> Vec<String> {
-    let line = |(variable, tags): (String, Vec<&[u8]>)| {
-        let (last, others) = tags.split_last()?;
+    let mut lines = Vec::new();
+    for (variable, tags) in invocation::shared_variables(tags) {
+        let Some((last, others)) = tags.split_last() else {
+            continue;
+        };
+        let last = GoQuoted(last);
         let others: Vec<String> = others.iter().map(|tag| GoQuoted(tag).to_string()).collect();
-        let (last, others) = (GoQuoted(last), others.join(", "));
-        Some(format!(
+        let others = others.join(", ");
+        lines.push(format!(
             "The tags {others} and {last} are one variable for event handlers: {variable} is that of {last}"
-        ))
-    };
-    invocation::shared_variables(tags)
-        .into_iter()
-        .filter_map(line)
-        .collect()
+        ));
+    }
+    lines
 }
 
 #[cfg(test)]

@@ -5,6 +5,13 @@
 //! what only Linux offers, and `posix.rs` the portable counterpart, which the feature `posix`
 //! selects on Linux too, so that it can be tested there. A setting that a system cannot honour goes
 //! into its `UNSUPPORTED`.
+//!
+//! | File in both folders | Job |
+//! |---|---|
+//! | `process.rs` | Starts and ends child processes, and creates their pipes |
+//! | `signals.rs` | Receives the signals that `signal.rs` lists |
+//! | `socket_file.rs` | Unix sockets, for RPC and for systemd |
+//! | `files.rs` | Access rights, and what makes a file a script |
 
 mod signal;
 #[cfg(unix)]

@@ -1,37 +1,46 @@
-//! Executes the requests of RPC clients (rpc.md 6).
+//! Executes the requests of RPC clients (rpc.md 6). [`Clients`] is the part that the loop calls.
+//!
+//! Each turn of the loop has one *round*, in which every client is read once and has up to
+//! [`CLIENT_ACTIONS_PER_TURN`] requests executed. A request that only reads the node is answered at
+//! once. Any other becomes a command for the core, with a [`Pending`] as its ticket.
+//!
+//! The loop carries out commands only between two calls. So the round stops after each command, and
+//! the next call continues it. Most replies have arrived by then, and the client's next request is
+//! served in the same turn.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `mod.rs` | The round: which client and which request is next |
+//! | `requests.rs` | The effect of each request: a reply, a search, or a command for the core |
+//! | `replies.rs` | Passes the core's replies, records and events on to the clients |
+//! | `pacing.rs` | Pauses and ends the queries and runs of clients that are slow, silent or gone |
+//! | `stats.rs` | The reply to `stats`, which `serf info` and `serf health` show |
 
+mod pacing;
 mod replies;
+mod requests;
 pub(crate) mod stats;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use crate::rpc::protocol::{
-    self as rpc, Body, CloseReason, KeyOperation, Request, SessionAction, Stats,
-};
 use mio::Registry;
-use villein_core::command::{Command, KeyRequest, Question};
-use villein_core::go_text::GoQuoted;
-use villein_core::keyring::decode_base64;
-use villein_core::types::{JoinTarget, Name};
-use villein_core::{Cause, RequestId, Time, limits, wire};
+use villein::internal::driver::context::Asker;
+use villein::internal::log::Journal;
+use villein_core::{Cause, RequestId, Time};
 
+use crate::deadline::earliest;
 use crate::limits::CLIENT_ACTIONS_PER_TURN;
 use crate::measure::Metrics;
 use crate::parts::Context;
-use crate::parts::Ticket;
-use crate::rpc::filter::{Compiled, Filter};
-use crate::rpc::search::{Search, Stage, Work};
+use crate::rpc::protocol::{CloseReason, Request, SessionAction, Stats};
+use crate::rpc::search::Work;
 use crate::rpc::socket::RpcListener;
-use crate::rpc::views::Extras;
-use crate::rpc::{Client, Input, RpcServer, views};
+use crate::rpc::{Input, RpcServer};
 use crate::source::Source;
 use crate::start::StartError;
-use villein::internal::driver::context::Asker;
-use villein::internal::log::Journal;
 
 /// Serves the RPC clients.
 pub(crate) struct Clients {
@@ -47,29 +56,13 @@ pub(crate) struct Clients {
     heartbeat_due: Option<Time>,
 }
 
-/// A client's pending request.
+/// A client's request that waits for the core.
 #[derive(Debug)]
 pub(crate) struct Pending {
     client: u64,
     /// The request's sequence number, which query records carry.
     seq: u64,
     request: Request,
-}
-
-impl Pending {
-    const fn has_records(&self) -> bool {
-        matches!(self.request, Request::Query(_) | Request::Run(_))
-    }
-
-    /// Returns the silence of its client that pauses a run.
-    const fn heartbeat(&self) -> Option<Duration> {
-        if let Request::Run(run) = &self.request
-            && run.heartbeat > 0
-        {
-            return Some(Duration::from_nanos(run.heartbeat));
-        }
-        None
-    }
 }
 
 impl Clients {
@@ -98,11 +91,7 @@ impl Clients {
     }
 
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        self.rpc
-            .deadline(now)
-            .into_iter()
-            .chain(self.heartbeat_due)
-            .min()
+        earliest([self.rpc.deadline(now), self.heartbeat_due])
     }
 
     /// Accepts new clients, executes requests and sends queued data. Returns `true` if it has given
@@ -114,21 +103,7 @@ impl Clients {
         stats: &dyn Fn() -> Stats,
     ) -> bool {
         if self.round.is_empty() {
-            let accepted = self
-                .rpc
-                .accept(context.now, context.registry, context.journal);
-            if accepted > 0 {
-                metrics.count(context.now, "agent.ipc.accept", accepted);
-            }
-            if let Some(limit) = self.rpc.refused.take() {
-                let text = format!(
-                    "RPC clients are refused, because {limit} are connected. Look for a program that leaks connections, or raise LimitNOFILE."
-                );
-                let trouble = villein_core::Request::Trouble(Cause::RpcRefused, Some(text));
-                context.request(Asker::Nobody, trouble);
-            }
-            self.rpc.begin_turn();
-            self.round = self.rpc.ids().into();
+            self.begin_round(context, metrics);
         }
         while let Some(&id) = self.round.front() {
             if self.actions == 0 {
@@ -143,16 +118,34 @@ impl Clients {
                     return true;
                 }
             }
-            self.rpc.settle(id, context.journal);
+            self.rpc.limit_backlog(id, context.journal);
             self.round.pop_front();
             self.actions = 0;
         }
-        self.rpc.shed(context.journal);
-        self.rpc.tell_missed(context.journal);
+        self.rpc.limit_partial_requests(context.journal);
+        self.rpc.log_missed(context.journal);
         self.flush(context);
         self.end_queries(context);
         self.pace_queries(context);
         false
+    }
+
+    fn begin_round(&mut self, context: &mut Context<'_>, metrics: &mut Metrics) {
+        let accepted = self
+            .rpc
+            .accept(context.now, context.registry, context.journal);
+        if accepted > 0 {
+            metrics.count(context.now, "agent.ipc.accept", accepted);
+        }
+        if let Some(limit) = self.rpc.refused_at_limit.take() {
+            let text = format!(
+                "RPC clients are refused, because {limit} are connected. Look for a program that leaks connections, or raise LimitNOFILE."
+            );
+            let trouble = villein_core::Request::Trouble(Cause::RpcRefused, Some(text));
+            context.request(Asker::Nobody, trouble);
+        }
+        self.rpc.budget.renew();
+        self.round = self.rpc.ids().into();
     }
 
     /// Returns `true` if any client has a stream that can carry queries.
@@ -160,67 +153,16 @@ impl Clients {
         self.rpc.streams_queries()
     }
 
-    /// Lets the core fetch large responses only as fast as their clients read them, and start the
-    /// members of a run only while its client's heartbeats arrive.
-    fn pace_queries(&mut self, context: &mut Context<'_>) {
-        if self.heartbeat_due.take().is_none() && self.paused.is_empty() && !self.rpc.is_owed() {
-            return;
-        }
-        let mut paused = BTreeSet::new();
-        for (id, ticket) in context.tickets() {
-            let Ticket::Client(pending) = ticket else {
-                continue;
-            };
-            let heard = self.rpc.client(pending.client).map(|client| client.heard);
-            let due = heard
-                .zip(pending.heartbeat())
-                .map(|(heard, limit)| heard + limit);
-            let is_behind = pending.has_records() && self.rpc.is_behind(pending.client);
-            if is_behind || due.is_some_and(|due| due <= context.now) {
-                paused.insert(id);
-            } else {
-                self.heartbeat_due = self.heartbeat_due.into_iter().chain(due).min();
-            }
-        }
-        for &id in paused.difference(&self.paused) {
-            context.request(Asker::Nobody, villein_core::Request::PauseResponses(id));
-        }
-        for &id in self.paused.difference(&paused) {
-            context.request(Asker::Nobody, villein_core::Request::ResumeResponses(id));
-        }
-        self.paused = paused;
-    }
-
     /// Sends queued data. Returns `true` if some of it is left.
     pub(crate) fn flush(&mut self, context: &mut Context<'_>) -> bool {
-        self.rpc.pump_log(context.journal);
+        self.rpc.feed_monitors(context.journal);
         self.rpc.flush(context.now, context.journal);
-        self.rpc.is_owed()
+        self.rpc.has_output()
     }
 
     /// Logs at shutdown which events the clients have missed.
     pub(crate) fn log_missed(&mut self, journal: &mut Journal) {
-        self.rpc.tell_all_missed(journal);
-    }
-
-    /// Ends the queries and runs of disconnected clients. Otherwise queries would block others
-    /// until their timeout, which may be a year, and runs would start members that nobody watches.
-    fn end_queries(&mut self, context: &mut Context<'_>) {
-        let mut left = self.rpc.take_left();
-        if left.is_empty() {
-            return;
-        }
-        left.sort();
-        let is_gone = |ticket: &Ticket, is_kind: fn(&Request) -> bool| {
-            matches!(ticket, Ticket::Client(pending)
-                if is_kind(&pending.request) && left.binary_search(&pending.client).is_ok())
-        };
-        for id in context.forget(|it| is_gone(it, |request| matches!(request, Request::Query(_)))) {
-            context.end_query(id);
-        }
-        for id in context.forget(|it| is_gone(it, |request| matches!(request, Request::Run(_)))) {
-            context.request(Asker::Nobody, villein_core::Request::EndRun(id));
-        }
+        self.rpc.log_all_missed(journal);
     }
 
     /// Reads once from a client.
@@ -231,14 +173,14 @@ impl Clients {
         match client.read(context.buffer) {
             Input::Bytes(len) => {
                 let bytes = context.buffer.get_mut(..len).unwrap_or_default();
-                client.heard = context.now;
+                client.last_input = context.now;
                 client.receive(bytes);
                 // Wipe the buffer, because the bytes may contain a key or a token.
                 bytes.fill(0);
             }
             Input::End => client.session.end_of_input(),
             Input::Nothing => {}
-            Input::Gone => self.rpc.forget(id),
+            Input::Gone => self.rpc.remove(id),
             Input::TooMuch => self.rpc.reject(id, context.journal),
         }
     }
@@ -251,17 +193,17 @@ impl Clients {
         context: &mut Context<'_>,
         metrics: &mut Metrics,
     ) -> Option<Work> {
-        let has_compiled = self.rpc.has_compiled();
+        let is_budget_spent = self.rpc.budget.is_spent();
         let client = self.rpc.client(id)?;
         loop {
             // A request that was postponed in this turn waits for the next one.
             let waits = match client.postponed {
-                Some(Work::Request(_)) => has_compiled || self.actions > 0,
-                Some(Work::Search(_)) => has_compiled,
+                Some(Work::Request(_)) => is_budget_spent || self.actions > 0,
+                Some(Work::Search(_)) => is_budget_spent,
                 None => false,
             };
-            client.busy = waits || self.actions == CLIENT_ACTIONS_PER_TURN;
-            if client.busy {
+            client.has_more_work = waits || self.actions == CLIENT_ACTIONS_PER_TURN;
+            if client.has_more_work {
                 return None;
             }
             self.actions += 1;
@@ -271,18 +213,19 @@ impl Clients {
                 return client.postponed.take();
             }
             if client.flush().is_err() {
-                self.rpc.forget(id);
+                self.rpc.remove(id);
                 return None;
             }
-            if client.is_owed() {
+            if client.has_output() {
                 return None;
             }
             if client.postponed.is_some() {
                 return client.postponed.take();
             }
             let action = client.session.next_action();
-            if action.is_some() || client.is_owed() {
-                client.note_request();
+            // Output without an action is the reply to a request that the session handles itself.
+            if action.is_some() || client.has_output() {
+                client.on_request_read();
             }
             match action? {
                 SessionAction::Request(request) => {
@@ -303,119 +246,6 @@ impl Clients {
             }
         }
     }
-
-    /// Executes a request, or passes it to the core.
-    fn serve(
-        &mut self,
-        id: u64,
-        request: Request,
-        context: &mut Context<'_>,
-        stats: &dyn Fn() -> Stats,
-    ) {
-        let must_wait = matches!(request, Request::MembersFiltered { .. })
-            && (self.rpc.has_compiled() || self.rpc.is_searching());
-        let Some(client) = self.rpc.client(id) else {
-            return;
-        };
-        if must_wait {
-            client.postponed = Some(Work::Request(request));
-            return;
-        }
-        let body = match &request {
-            Request::MembersFiltered {
-                tags,
-                status,
-                name,
-                encodings,
-                details,
-            } => {
-                if let Some(names) = details.as_ref().filter(|it| !it.is_empty()) {
-                    let names = names.iter().take(limits::RELEASES_ASKED_MAX).map(Name::new);
-                    let ask = villein_core::Request::AskReleases(names.collect());
-                    context.request(Asker::Nobody, ask);
-                }
-                let extras = Extras {
-                    encodings: *encodings,
-                    details: details.is_some(),
-                };
-                return self.begin_search(id, Filter::new(tags, status, name), extras, context);
-            }
-            Request::Members => Body::Members(views::members(context.node).collect()),
-            Request::Stats => Body::Stats(stats()),
-            Request::GetCoordinate { node } => {
-                let coordinate = context.node.coordinate(&Name::new(node.as_slice()));
-                Body::Coordinate(coordinate.map(views::coordinate))
-            }
-            Request::Join { existing, .. } if existing.is_empty() => Body::Joined(0),
-            Request::Run(run) => match villein_core::Run::try_from(run.clone()) {
-                Ok(run) => {
-                    // `pace_queries` sets the real time at the end of this turn.
-                    self.heartbeat_due = Some(context.now);
-                    let asker = Asker::Part(ticket(id, client, request));
-                    return context.request(asker, villein_core::Request::Run(Box::new(run)));
-                }
-                Err(problem) => return client.session.reply(&rpc::Reply::error(&request, problem)),
-            },
-            Request::Ping { nodes } if nodes.len() > limits::PING_NODES_MAX => {
-                let (count, most) = (nodes.len(), limits::PING_NODES_MAX);
-                let problem = format!("{count} members: at most {most} are pinged at once");
-                return client.session.reply(&rpc::Reply::error(&request, problem));
-            }
-            Request::Ping { nodes } => {
-                let ping = villein_core::Request::Ping(nodes.iter().map(Name::new).collect());
-                return context.request(Asker::Part(ticket(id, client, request)), ping);
-            }
-            Request::StopRun { seq } => {
-                stop_run(id, *seq, context);
-                Body::None
-            }
-            _ => return pass_on(id, client, request, context),
-        };
-        client.session.reply(&rpc::Reply::with(body));
-    }
-
-    /// Starts a search for the members that match the filter.
-    fn begin_search(
-        &mut self,
-        id: u64,
-        compiled: Compiled,
-        extras: Extras,
-        context: &mut Context<'_>,
-    ) {
-        let (filter, bytes) = compiled;
-        self.rpc.note_programs(id, bytes);
-        match filter.map(|filter| Search::new(filter, context.node.members(), extras)) {
-            Ok(search) => self.search(id, search, context),
-            // As upstream does, refuse an invalid pattern without a reply.
-            Err(error) => self.refuse(id, &format!("Failed to compile regex: {error}"), context),
-        }
-    }
-
-    /// Continues a search until this turn's time for it is used up.
-    fn search(&mut self, id: u64, search: Box<Search>, context: &mut Context<'_>) {
-        let (stage, taken) = search.go_on(|| context.clock.now());
-        self.rpc.note_search(id, taken);
-        match (stage, self.rpc.client(id)) {
-            (Stage::Over(reply), Some(client)) => {
-                client.session.reply(&views::complete(reply, context.node))
-            }
-            (Stage::UnderWay(search), Some(client)) => {
-                client.postponed = Some(Work::Search(search))
-            }
-            (Stage::TooLong, _) => self.refuse(id, "the patterns take too long to match", context),
-            (_, None) => {}
-        }
-    }
-
-    /// Closes a connection without a reply, and logs why. Each caller has its own rate limit.
-    #[track_caller]
-    fn refuse(&mut self, id: u64, problem: &str, context: &mut Context<'_>) {
-        let line = format_args!("agent.ipc: Failed to evaluate request: {problem}");
-        context.journal.error(line);
-        if let Some(client) = self.rpc.client(id) {
-            client.close(context.now);
-        }
-    }
 }
 
 fn log_close(reason: &CloseReason, journal: &mut Journal) {
@@ -430,161 +260,5 @@ fn log_close(reason: &CloseReason, journal: &mut Journal) {
         CloseReason::BadBody(error) => journal.error(format_args!(
             "agent.ipc: Failed to evaluate request: decode failed: {error}"
         )),
-    }
-}
-
-/// Returns the ticket for a client's request in progress.
-fn ticket(id: u64, client: &Client, request: Request) -> Ticket {
-    Ticket::Client(Box::new(Pending {
-        client: id,
-        seq: client.session.outstanding().unwrap_or_default(),
-        request,
-    }))
-}
-
-/// Starts no more members of a client's run. One that is over needs no stop.
-fn stop_run(client: u64, seq: u64, context: &mut Context<'_>) {
-    let is_it = |ticket: &Ticket| matches!(ticket, Ticket::Client(it) if (it.client, it.seq) == (client, seq));
-    let run = context.tickets().find(|(_, ticket)| is_it(ticket));
-    if let Some(id) = run.map(|(id, _)| id) {
-        context.request(Asker::Nobody, villein_core::Request::StopRun(id));
-    }
-}
-
-/// Gives the command for a request to the core, or replies with an error.
-fn pass_on(id: u64, client: &mut Client, request: Request, context: &mut Context<'_>) {
-    let command = match command(&request, client, context.journal) {
-        Ok(command) => command,
-        Err(problem) => return client.session.reply(&rpc::Reply::error(&request, problem)),
-    };
-    let ticket = ticket(id, client, request);
-    match command {
-        // The agent stops after the leave.
-        Command::Leave => context.leave(Asker::Part(ticket)),
-        command => context.command(ticket, command),
-    }
-}
-
-/// Converts a request to a command of the core. The error is the text for the client. Log lines
-/// match upstream's (cli.md 8).
-fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<Command, String> {
-    Ok(match request {
-        Request::Join { existing, replay } => {
-            let (count, most) = (existing.len(), limits::JOIN_TARGETS_MAX);
-            if count > most {
-                return Err(format!(
-                    "{count} addresses: at most {most} are joined at once"
-                ));
-            }
-            let targets = existing.iter().map(Vec::as_slice).map(JoinTarget::new);
-            Command::Join {
-                targets: targets.collect(),
-                replay: *replay,
-            }
-        }
-        Request::Leave => {
-            journal.info(format_args!("agent.ipc: Graceful leave triggered"));
-            Command::Leave
-        }
-        Request::ForceLeave { node, prune } => {
-            let (node, prune) = (Name::new(node.as_slice()), *prune);
-            let how = if prune { " (prune)" } else { "" };
-            journal.info(format_args!("agent: Force leaving node{how}: {node}"));
-            Command::ForceLeave { node, prune }
-        }
-        Request::Event {
-            name,
-            payload,
-            coalesce,
-        } => {
-            let payload = payload.as_deref().unwrap_or_default();
-            journal.debug(format_args!(
-                "agent: Requesting user event send: {}. Coalesced: {coalesce}. Payload: {}",
-                String::from_utf8_lossy(name),
-                GoQuoted(payload)
-            ));
-            Command::UserEvent {
-                name: name.as_slice().into(),
-                payload: payload.into(),
-                coalesce: *coalesce,
-            }
-        }
-        Request::Query(query) => Command::Query(Box::new(question(query))),
-        Request::Respond { id, payload } => Command::Respond {
-            query: client.query(*id).ok_or(rpc::texts::NO_PENDING_QUERY)?,
-            payload: payload.as_deref().unwrap_or_default().into(),
-        },
-        Request::Tags { tags, delete } => Command::SetTags {
-            set: tags.iter().cloned().collect(),
-            delete: delete.clone(),
-        },
-        Request::Key { operation, key } => Command::Key(key_request(*operation, key, journal)?),
-        Request::Why { node } => Command::Why((!node.is_empty()).then(|| Name::new(node))),
-        // The session and `Clients::serve` handle the other requests themselves.
-        Request::Handshake { .. }
-        | Request::Auth { .. }
-        | Request::Members
-        | Request::MembersFiltered { .. }
-        | Request::Stream { .. }
-        | Request::Monitor { .. }
-        | Request::Stop { .. }
-        | Request::Stats
-        | Request::Run(_)
-        | Request::StopRun { .. }
-        | Request::Ping { .. }
-        | Request::GetCoordinate { .. } => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
-    })
-}
-
-/// Converts a key operation. The text of the key is checked here, before any member receives
-/// the request.
-fn key_request(
-    operation: KeyOperation,
-    key: &[u8],
-    journal: &mut Journal,
-) -> Result<KeyRequest, String> {
-    let task = match operation {
-        KeyOperation::Install => "key installation",
-        KeyOperation::Use => "primary key change",
-        KeyOperation::Remove => "key removal",
-        KeyOperation::List | KeyOperation::Status => "key listing",
-    };
-    journal.info(format_args!("agent: Initiating {task}"));
-    let key = || decode_base64(key).map(|key| key.as_slice().into());
-    let wanted = match operation {
-        KeyOperation::Install => key().map(KeyRequest::Install),
-        KeyOperation::Use => key().map(KeyRequest::Use),
-        KeyOperation::Remove => key().map(KeyRequest::Remove),
-        KeyOperation::List => Ok(KeyRequest::List),
-        KeyOperation::Status => Ok(KeyRequest::Status),
-    };
-    wanted.map_err(|error| error.to_string())
-}
-
-/// Converts a client's query to the core's type.
-fn question(query: &rpc::Query) -> Question {
-    let names = query
-        .filter_nodes
-        .iter()
-        .map(|name| Name::new(name.as_slice()))
-        .collect::<Vec<_>>();
-    let nodes = (!names.is_empty()).then_some(wire::Filter::Nodes(names));
-    let tags = query
-        .filter_tags
-        .iter()
-        .map(|(key, pattern)| wire::Filter::Tag {
-            key: key.as_slice().into(),
-            pattern: pattern.as_slice().into(),
-        });
-    Question {
-        name: query.name.as_slice().into(),
-        payload: query.payload.as_deref().unwrap_or_default().into(),
-        filters: nodes.into_iter().chain(tags).collect(),
-        // With a negative timeout, even this node's own ack would be late.
-        ack: query.request_ack && query.timeout >= 0,
-        relay_factor: query.relay_factor,
-        // Zero selects the default timeout. A negative timeout expires at once.
-        timeout: (query.timeout != 0)
-            .then(|| Duration::from_nanos(u64::try_from(query.timeout).unwrap_or(0))),
     }
 }

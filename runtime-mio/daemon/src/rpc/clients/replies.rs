@@ -1,7 +1,12 @@
-//! Sends replies, records of queries and runs, and events of the core to RPC clients.
+//! Passes on to RPC clients what the core has to say: replies, the progress of queries and runs, and
+//! events.
+//!
+//! A request gets exactly one *reply*, after which the client's next request is read. A query or a
+//! run then sends *records* under the number of its request, until the last one says `done`. The
+//! client may have disconnected meanwhile, and then nothing is sent.
 
 use crate::rpc::protocol::{
-    self as rpc, Body, QueryRecord, Request, RunRecord, RunSelection, texts,
+    self as rpc, Body, QueryRecord, Request, RunRecord, RunRequest, RunSelection, texts,
 };
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
@@ -17,14 +22,16 @@ use villein::internal::log::Journal;
 
 impl Clients {
     /// Handles the core's reply to a client's command.
-    pub(crate) fn answer(
+    pub(crate) fn on_reply(
         &mut self,
         context: &mut Context<'_>,
         metrics: &mut Metrics,
         pending: &Pending,
         reply: Reply,
     ) {
-        let (id, seq, request) = (pending.client, pending.seq, &pending.request);
+        let id = pending.client;
+        let seq = pending.seq;
+        let request = &pending.request;
         let mut record = |record| self.rpc.query_record(id, seq, &record, context.journal);
         let reply = match reply {
             Reply::Joined {
@@ -47,7 +54,8 @@ impl Clients {
             }
             Reply::QueryResponse { from, payload } => {
                 metrics.count(context.now, "serf.query_responses", 1);
-                let (from, payload) = (from.as_bytes().to_vec(), views::payload(&payload));
+                let from = from.as_bytes().to_vec();
+                let payload = views::payload(&payload);
                 return record(QueryRecord::Response { from, payload });
             }
             Reply::QueryDone => return record(QueryRecord::Done),
@@ -70,27 +78,29 @@ impl Clients {
             | Reply::QueryEnded
             | Reply::Stopping => rpc::Reply::ok(),
             Reply::Failed(error) => {
-                rpc::Reply::error(request, refusal(request, &error, context.journal))
+                rpc::Reply::error(request, log_failure(request, &error, context.journal))
             }
         };
         if let Some(client) = self.rpc.client(id) {
             client.session.reply(&reply);
         }
-        self.rpc.settle(id, context.journal);
+        self.rpc.limit_backlog(id, context.journal);
     }
 
     /// Passes the progress of a run on to its client.
-    pub(crate) fn report(
+    pub(crate) fn on_run_update(
         &mut self,
         context: &mut Context<'_>,
         pending: &Pending,
         update: RunUpdate,
     ) {
-        let (Some(client), Request::Run(run)) = (self.rpc.client(pending.client), &pending.request)
-        else {
+        let Some(client) = self.rpc.client(pending.client) else {
             return;
         };
-        let (session, seq) = (&mut client.session, pending.seq);
+        let Request::Run(run) = &pending.request else {
+            return;
+        };
+        let session = &mut client.session;
         match update {
             RunUpdate::Refused(error) => {
                 session.reply(&rpc::Reply::error(&pending.request, error.to_string()))
@@ -104,68 +114,50 @@ impl Clients {
                 ..
             } => {
                 if !run.dry_run {
-                    let (name, count) = (Name::new(&run.name), members.len());
+                    let name = Name::new(&run.name);
+                    let count = members.len();
                     let line =
                         format_args!("agent: Requesting run {id} of '{name}' on {count} members");
                     context.journal.info(line);
                 }
-                let bytes =
-                    |names: Vec<Name>| names.iter().map(|it| it.as_bytes().to_vec()).collect();
                 session.reply(&rpc::Reply::with(Body::Run(RunSelection {
                     id: id.to_string().into(),
-                    members: bytes(members),
-                    left: bytes(left),
+                    members: names(&members),
+                    left: names(&left),
                     process: format!("{process:016x}").into(),
                     inherited: Some(inherited.iter().map(Into::into).collect()),
                 })));
             }
             RunUpdate::Started(name) => {
                 let is_own = name == context.node.config().name;
-                session.run_record(seq, &RunRecord::Started(name));
+                session.run_record(pending.seq, &RunRecord::Started(name));
                 // The handler may kill this agent at once. The next flush finds an error again.
                 if is_own {
                     let _ = client.flush();
                 }
             }
-            // Clients of 0.2.0 may not expect other types of records.
-            RunUpdate::Interrupted(_)
-            | RunUpdate::Deferred(_)
-            | RunUpdate::Fetching(..)
-            | RunUpdate::AskerStops
-                if run.heartbeat == 0 => {}
-            RunUpdate::Deferred(name) => session.run_record(seq, &RunRecord::Deferred(name)),
-            RunUpdate::AskerStops => session.run_record(seq, &RunRecord::AskerStops),
-            RunUpdate::Interrupted(name) => session.run_record(seq, &RunRecord::Interrupted(name)),
-            // Given this, the command of 0.2.1 would drop the member, and exit with 0.
-            RunUpdate::Left(_) => {}
-            RunUpdate::Restarting(name, result) => {
-                session.run_record(seq, &RunRecord::Restarting(name, result))
+            update => {
+                if let Some(record) = run_record(update, run) {
+                    session.run_record(pending.seq, &record);
+                }
             }
-            RunUpdate::Fetching(name, result) => {
-                session.run_record(seq, &RunRecord::Fetching(name, result))
-            }
-            RunUpdate::AskerIsNext => session.run_record(seq, &RunRecord::AskerIsNext),
-            RunUpdate::Result(name, result) => {
-                session.run_record(seq, &RunRecord::Result(name, result))
-            }
-            RunUpdate::Done => session.run_record(seq, &RunRecord::Done),
-            _ => {}
         }
-        self.rpc.settle(pending.client, context.journal);
+        self.rpc.limit_backlog(pending.client, context.journal);
     }
 
     /// Tells a client which members have answered its pings.
-    pub(crate) fn report_pings(
+    pub(crate) fn on_pinged(
         &mut self,
         context: &mut Context<'_>,
         pending: &Pending,
         answered: &[Name],
     ) {
         if let Some(client) = self.rpc.client(pending.client) {
-            let names = answered.iter().map(|it| it.as_bytes().to_vec()).collect();
-            client.session.reply(&rpc::Reply::with(Body::Pinged(names)));
+            client
+                .session
+                .reply(&rpc::Reply::with(Body::Pinged(names(answered))));
         }
-        self.rpc.settle(pending.client, context.journal);
+        self.rpc.limit_backlog(pending.client, context.journal);
     }
 
     /// Sends an event to the subscribed clients.
@@ -178,7 +170,10 @@ impl Clients {
             Event::Query(query) => Some(query.key),
             Event::Members { .. } | Event::User(_) | Event::Shutdown(_) => None,
         };
-        views::stream_event(event).is_some_and(|it| self.rpc.publish(&it, key, context.journal))
+        match views::stream_event(event) {
+            Some(event) => self.rpc.publish(&event, key, context.journal),
+            None => false,
+        }
     }
 
     /// Tells the clients that have asked for it of user events that this agent has never received.
@@ -194,9 +189,41 @@ impl Clients {
     }
 }
 
-/// Returns the error text for a client whose command failed. Logs the same lines as upstream
-/// (cli.md 8).
-fn refusal(request: &Request, error: &CommandError, journal: &mut Journal) -> String {
+/// Returns the record for an update, or `None` if the client of this run must not get one.
+fn run_record(update: RunUpdate, run: &RunRequest) -> Option<RunRecord> {
+    // Clients of 0.2.0 send no heartbeat, and may not expect the newer types of records.
+    let is_old_client = run.heartbeat == 0;
+    Some(match update {
+        RunUpdate::Interrupted(_)
+        | RunUpdate::Deferred(_)
+        | RunUpdate::Fetching(..)
+        | RunUpdate::AskerStops
+            if is_old_client =>
+        {
+            return None;
+        }
+        RunUpdate::Interrupted(name) => RunRecord::Interrupted(name),
+        RunUpdate::Deferred(name) => RunRecord::Deferred(name),
+        RunUpdate::Fetching(name, result) => RunRecord::Fetching(name, result),
+        RunUpdate::AskerStops => RunRecord::AskerStops,
+        RunUpdate::Restarting(name, result) => RunRecord::Restarting(name, result),
+        RunUpdate::AskerIsNext => RunRecord::AskerIsNext,
+        RunUpdate::Result(name, result) => RunRecord::Result(name, result),
+        RunUpdate::Done => RunRecord::Done,
+        // Given this, the command of 0.2.1 would drop the member, and exit with 0.
+        RunUpdate::Left(_) => return None,
+        // The caller handles these.
+        RunUpdate::Refused(_) | RunUpdate::Selected { .. } | RunUpdate::Started(_) => return None,
+        _ => return None,
+    })
+}
+
+fn names(names: &[Name]) -> Vec<Vec<u8>> {
+    names.iter().map(|name| name.as_bytes().to_vec()).collect()
+}
+
+/// Logs a failed command as upstream does (cli.md 8), and returns the error text for its client.
+fn log_failure(request: &Request, error: &CommandError, journal: &mut Journal) -> String {
     match (request, error) {
         (Request::Event { .. }, error) => {
             journal.warn(format_args!("agent: failed to send user event: {error}"));

@@ -1,8 +1,11 @@
-//! Statistics for `serf info` (rpc.md 6.6).
+//! The reply to the request `stats` (rpc.md 6.6): named sections of keys and values, all as text.
+//!
+//! `serf info` prints them. `serf health` and users' scripts look values up by section and key, so
+//! these names must not change. Programs know upstream's sections, so most of our own exist only
+//! while there is something to see.
 
 use std::collections::BTreeMap;
 use std::thread;
-
 use std::time::Duration;
 
 use crate::rpc::protocol::{Pairs, Stats};
@@ -19,6 +22,34 @@ const SHOWN_MAX: usize = 5;
 /// Returns all sections of the statistics.
 pub(crate) fn sections(node: &Node, scripts: &[EventScript], load: &Load<'_>) -> Stats {
     let stats = node.stats();
+    let config = node.config();
+    let mut sections: Stats = vec![
+        ("agent".into(), pairs([("name", config.name.as_bytes())])),
+        ("runtime".into(), runtime()),
+        ("gossip".into(), gossip(node, &stats)),
+        ("serf".into(), serf(&stats)),
+        ("tags".into(), pairs(node.tags())),
+        ("event_handlers".into(), handlers(scripts)),
+    ];
+    for (name, entries) in [
+        (
+            "reachability",
+            reachability(&node.reach(), config.advertise.to_string()),
+        ),
+        ("pauses", pauses(node)),
+        ("catching_up", catching_up(node)),
+        ("troubles", troubles(node)),
+        ("running_handlers", running_handlers(load)),
+        ("failed_handlers", pairs(load.failed.clone())),
+    ] {
+        if !entries.is_empty() {
+            sections.push((name.into(), entries));
+        }
+    }
+    sections
+}
+
+fn serf(stats: &villein_core::Stats) -> Pairs {
     let mut serf = vec![
         ("members", stats.members.to_string()),
         ("failed", stats.failed.to_string()),
@@ -35,6 +66,10 @@ pub(crate) fn sections(node: &Node, scripts: &[EventScript], load: &Load<'_>) ->
     if let Some(resets) = stats.coordinate_resets {
         serf.push(("coordinate_resets", resets.to_string()));
     }
+    pairs(serf)
+}
+
+fn gossip(node: &Node, stats: &villein_core::Stats) -> Pairs {
     let config = node.config();
     let mut gossip = vec![
         ("contact", node.contact().to_string()),
@@ -51,83 +86,69 @@ pub(crate) fn sections(node: &Node, scripts: &[EventScript], load: &Load<'_>) ->
     if stats.encrypted {
         gossip.push(("key_budget", key_budget(stats.sealed, stats.sealed_by_all)));
     }
-    let mut sections: Stats = vec![
-        ("agent".into(), pairs([("name", config.name.as_bytes())])),
-        ("runtime".into(), runtime()),
-        ("gossip".into(), pairs(gossip)),
-        ("serf".into(), pairs(serf)),
-        ("tags".into(), pairs(node.tags())),
-        ("event_handlers".into(), handlers(scripts)),
-    ];
-    // Programs know upstream's sections, so these exist only while there is something to see.
-    let reach = reachability(&node.reach(), config.advertise.to_string());
-    if !reach.is_empty() {
-        sections.push(("reachability".into(), reach));
-    }
-    if let Some(pause) = node.longest_pause(PAUSE_SHOWN) {
-        sections.push((
-            "pauses".into(),
-            pairs([("longest_in_last_minute", About(pause).to_string())]),
-        ));
-    }
-    if node.waiting_events() > 0 {
-        let count = [("events_undelivered", node.waiting_events().to_string())];
-        sections.push(("catching_up".into(), pairs(count)));
-    }
-    let troubles = node.troubles();
-    if !troubles.is_empty() {
-        let entry = |it: &Trouble| (it.cause.name(), format!("{}: {}", it.member, it.text));
-        sections.push(("troubles".into(), pairs(troubles.iter().map(entry))));
-    }
-    if !load.running.is_empty() {
-        let mut busy = vec![
-            ("running", load.running.join("; ")),
-            ("events_waiting", load.waiting.to_string()),
-        ];
-        if load.waiting > 0 {
-            busy.push(("blocked_seconds", load.blocked.as_secs().to_string()));
-        }
-        if load.is_full {
-            busy.push(("queue_full", "true".to_owned()));
-        }
-        sections.push(("running_handlers".into(), pairs(busy)));
-    }
-    let failed = pairs(
-        load.failed
-            .iter()
-            .map(|(line, why)| (line.as_str(), why.as_str())),
-    );
-    if !failed.is_empty() {
-        sections.push(("failed_handlers".into(), failed));
-    }
-    sections
+    pairs(gossip)
 }
 
-/// Time for which a pause of the process is shown.
-const PAUSE_SHOWN: Duration = Duration::from_secs(60);
+fn pauses(node: &Node) -> Pairs {
+    match node.longest_pause(Duration::from_secs(60)) {
+        Some(pause) => pairs([("longest_in_last_minute", About(pause).to_string())]),
+        None => Pairs::new(),
+    }
+}
+
+fn catching_up(node: &Node) -> Pairs {
+    match node.waiting_events() {
+        0 => Pairs::new(),
+        count => pairs([("events_undelivered", count.to_string())]),
+    }
+}
+
+fn troubles(node: &Node) -> Pairs {
+    let entry = |it: &Trouble| (it.cause.name(), format!("{}: {}", it.member, it.text));
+    pairs(node.troubles().iter().map(entry))
+}
+
+fn running_handlers(load: &Load<'_>) -> Pairs {
+    if load.running.is_empty() {
+        return Pairs::new();
+    }
+    let mut entries = vec![
+        ("running", load.running.join("; ")),
+        ("events_waiting", load.waiting.to_string()),
+    ];
+    if load.waiting > 0 {
+        entries.push(("blocked_seconds", load.blocked.as_secs().to_string()));
+    }
+    if load.is_full {
+        entries.push(("queue_full", "true".to_owned()));
+    }
+    pairs(entries)
+}
 
 /// Returns the signs that this agent and its cluster do not reach each other. `serf health` turns
 /// them into warnings.
 fn reachability(reach: &Reach, address: String) -> Pairs {
-    let flag = |is_set: bool, key| is_set.then(|| (key, "true".to_owned()));
-    let list = |items: &[String], key| (!items.is_empty()).then(|| (key, shown(items)));
-    let names: Vec<String> = reach.silent.iter().map(ToString::to_string).collect();
-    let silent = (!names.is_empty()).then(|| ("silent", names.len().to_string()));
-    let same_address = reach
-        .same_address
-        .as_ref()
-        .map(|name| ("same_address", name.to_string()));
-    let signs = [
-        list(&reach.missed, "missed"),
-        flag(reach.is_unanswered, "no_answers"),
-        flag(reach.is_unpinged, "no_pings"),
-        same_address,
-        silent,
-        list(&names, "silent_members"),
-    ];
-    let signs: Vec<_> = signs.into_iter().flatten().collect();
-    let address = (!signs.is_empty()).then_some(("address", address));
-    pairs(address.into_iter().chain(signs))
+    let mut signs = Vec::new();
+    if !reach.missed.is_empty() {
+        signs.push(("missed", shown(&reach.missed)));
+    }
+    if reach.is_unanswered {
+        signs.push(("no_answers", "true".to_owned()));
+    }
+    if reach.is_unpinged {
+        signs.push(("no_pings", "true".to_owned()));
+    }
+    if let Some(name) = &reach.same_address {
+        signs.push(("same_address", name.to_string()));
+    }
+    if !reach.silent.is_empty() {
+        signs.push(("silent", reach.silent.len().to_string()));
+        signs.push(("silent_members", shown(&reach.silent)));
+    }
+    if !signs.is_empty() {
+        signs.insert(0, ("address", address));
+    }
+    pairs(signs)
 }
 
 /// Lists the first items and counts the rest.

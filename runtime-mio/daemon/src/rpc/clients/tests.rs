@@ -3,7 +3,8 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::rpc::protocol::{Incoming, QueryRecord};
+use crate::rpc::protocol::{self as rpc, Incoming, QueryRecord};
+use villein_core::limits;
 
 use super::*;
 use crate::limits::SEARCHES_MAX;
@@ -273,7 +274,9 @@ fn at_the_end_clients_have_a_moment_to_read_what_they_are_owed() {
     owe(&mut agent);
     let before = agent.now();
     agent.close_clients();
-    assert!(agent.now().since(before) >= CLIENT_GOODBYE_MAX && agent.parts.clients.rpc.is_owed());
+    assert!(
+        agent.now().since(before) >= CLIENT_GOODBYE_MAX && agent.parts.clients.rpc.has_output()
+    );
 }
 
 /// Queues more data for the first client than its socket accepts.
@@ -283,7 +286,7 @@ pub(crate) fn owe(agent: &mut TestAgent) {
         payload: Some(vec![b'x'; 1 << 20]),
     };
     let client = agent.parts.clients.rpc.client(0).expect("is connected");
-    while !client.is_owed() {
+    while !client.has_output() {
         client.session.query_record(7, &record);
         client.flush().expect("is taken or waits");
     }

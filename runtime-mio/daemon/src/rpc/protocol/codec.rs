@@ -1,5 +1,9 @@
-//! Encoding of headers and bodies. Struct fields are sorted by name (rpc.md 2).
-//! `formats/msgpack/structure.rs` explains the rows of the declarations.
+//! Encodes and decodes the headers and bodies of the RPC protocol (rpc.md 2 and 3).
+//!
+//! Each structure is declared once, for both directions. A row such as `1 b"Prune" prune:
+//! Reader::boolean` has the field's position in Go's struct, its key, its name here, and the function
+//! that reads it. A function after `=>` converts it for writing. The rows are sorted by name, because
+//! upstream writes the fields in that order. `formats/msgpack/structure.rs` in the core has the details.
 
 use super::{
     Body, Coordinate, Details, Inherited, KeyOperation, KeyReport, Member, Query, QueryRecord,
@@ -85,8 +89,11 @@ macro_rules! commands {
                     Self::Query => Request::Query(Query::read(reader)?),
                     Self::Run => Request::Run(RunRequest::read(reader)?),
                     Self::Key(operation) => {
-                        let key = self.has_body().then(|| reader.only_field(b"Key", text));
-                        let key = key.transpose()?.unwrap_or_default();
+                        let key = if self.has_body() {
+                            reader.only_field(b"Key", text)?
+                        } else {
+                            Vec::new()
+                        };
                         Request::Key { operation, key }
                     }
                 })
@@ -183,8 +190,11 @@ commands! {
 impl CommandName {
     /// Returns `true` if a request with this command has a body.
     pub(super) const fn has_body(self) -> bool {
-        !(matches!(self, Self::Members | Self::Leave | Self::Stats)
-            || matches!(self, Self::Key(operation) if operation.is_question()))
+        match self {
+            Self::Members | Self::Leave | Self::Stats => false,
+            Self::Key(operation) => !operation.is_question(),
+            _ => true,
+        }
     }
 }
 
@@ -348,7 +358,8 @@ pub(super) fn header(seq: u64, error: &[u8]) -> Writer {
 
 /// Reads the header of a reply: the request number and the error text.
 pub(super) fn read_header(reader: &mut Reader<'_>) -> Result<(u64, Vec<u8>), ReadError> {
-    let (mut seq, mut error) = (0, Vec::new());
+    let mut seq = 0;
+    let mut error = Vec::new();
     read_fields!(reader,
         0 b"Error" => error = text(reader)?,
         1 b"Seq" => seq = reader.uint()?,
@@ -361,9 +372,9 @@ pub(super) fn write_event(seq: u64, event: &StreamEvent, id: u64) -> Vec<u8> {
     let mut w = header(seq, &[]);
     let record = w.structure();
     match event {
-        StreamEvent::Members { kind, members } => {
-            record.field(b"Event", kind).field(b"Members", members)
-        }
+        StreamEvent::Members { kind, members } => record
+            .field(b"Event", kind.to_string().as_str())
+            .field(b"Members", members),
         StreamEvent::User {
             ltime,
             name,
@@ -479,7 +490,8 @@ impl BodyKind {
             Self::Run => Body::Run(RunSelection::read(reader)?),
             Self::Pinged => Body::Pinged(reader.only_field(b"Answered", |names| names.list(text))?),
             Self::Coordinate => {
-                let (mut coordinate, mut known) = (Coordinate::default(), false);
+                let mut coordinate = Coordinate::default();
+                let mut known = false;
                 read_fields!(reader,
                     0 b"Coord" => coordinate = Coordinate::read(reader)?,
                     1 b"Ok" => known = reader.boolean()?,
@@ -496,12 +508,11 @@ impl Body {
         match BodyKind::of(request) {
             BodyKind::Joined => Self::Joined(0),
             BodyKind::Keys => {
-                let list =
-                    matches!(request, Request::Key { operation, .. } if operation.is_question());
-                Self::Keys(KeyReport {
-                    keys: list.then(Vec::new),
-                    ..KeyReport::default()
-                })
+                let mut report = KeyReport::default();
+                if matches!(request, Request::Key { operation, .. } if operation.is_question()) {
+                    report.keys = Some(Vec::new());
+                }
+                Self::Keys(report)
             }
             BodyKind::Coordinate => Self::Coordinate(None),
             BodyKind::None
@@ -548,7 +559,10 @@ fn map<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Vec<(Vec<u8>
 
 /// Reads a value. Returns `None` if it is nil.
 fn unless_nil<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T>, ReadError> {
-    (!reader.nil()?).then(|| read(reader)).transpose()
+    if reader.nil()? {
+        return Ok(None);
+    }
+    read(reader).map(Some)
 }
 
 /// Reads a field that is `None` only if it is missing.

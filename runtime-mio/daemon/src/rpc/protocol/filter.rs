@@ -1,6 +1,9 @@
-//! Event filters of streams (rpc.md 6.2).
+//! The filter of a stream, such as `member-join,user:deploy`: which events the client gets (rpc.md
+//! 6.2).
 
 use std::collections::BTreeSet;
+
+use villein_core::MemberEventKind;
 
 use super::{FILTER_BYTES_MAX, FILTER_KINDS_MAX, StreamEvent};
 
@@ -12,19 +15,20 @@ pub struct StreamFilter(BTreeSet<Kind>);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     All,
-    Members(&'static str),
+    Members(MemberEventKind),
+    /// User events with this name, or all of them if it is empty. The same goes for queries.
     User(Vec<u8>),
     Query(Vec<u8>),
     /// Gaps in the stream. `All` leaves them out, because Serf's clients do not know the record.
     Missed,
 }
 
-const MEMBER_KINDS: [&str; 5] = [
-    "member-join",
-    "member-leave",
-    "member-failed",
-    "member-update",
-    "member-reap",
+const MEMBER_KINDS: [MemberEventKind; 5] = [
+    MemberEventKind::Join,
+    MemberEventKind::Leave,
+    MemberEventKind::Failed,
+    MemberEventKind::Update,
+    MemberEventKind::Reap,
 ];
 
 impl StreamFilter {
@@ -44,7 +48,10 @@ impl StreamFilter {
             .split(|&byte| byte == b',')
             .map(Kind::parse)
             .collect::<Option<_>>()?;
-        (kinds.len() <= FILTER_KINDS_MAX).then_some(Self(kinds))
+        if kinds.len() > FILTER_KINDS_MAX {
+            return None;
+        }
+        Some(Self(kinds))
     }
 
     /// Returns `true` if `event` matches the filter.
@@ -67,21 +74,21 @@ impl StreamFilter {
 
 impl Kind {
     fn parse(text: &[u8]) -> Option<Self> {
-        let named = |prefix: &[u8]| text.strip_prefix(prefix).map(<[u8]>::to_vec);
+        if let Some(name) = text.strip_prefix(b"user:") {
+            return Some(Self::User(name.to_vec()));
+        }
+        if let Some(name) = text.strip_prefix(b"query:") {
+            return Some(Self::Query(name.to_vec()));
+        }
         match text {
             b"*" => Some(Self::All),
             b"missed" => Some(Self::Missed),
             b"user" => Some(Self::User(Vec::new())),
             b"query" => Some(Self::Query(Vec::new())),
-            _ => named(b"user:")
-                .map(Self::User)
-                .or_else(|| named(b"query:").map(Self::Query))
-                .or_else(|| {
-                    MEMBER_KINDS
-                        .iter()
-                        .find(|kind| kind.as_bytes() == text)
-                        .map(|kind| Self::Members(kind))
-                }),
+            _ => MEMBER_KINDS
+                .into_iter()
+                .find(|kind| kind.to_string().as_bytes() == text)
+                .map(Self::Members),
         }
     }
 

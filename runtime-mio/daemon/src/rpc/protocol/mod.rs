@@ -4,6 +4,20 @@
 //! The records have their own types, because their field names are fixed by upstream and those of
 //! the core are not. Text is stored as bytes, because names, tags and event names need not be
 //! UTF-8.
+//!
+//! A client sends *requests*, each a header with a command and a sequence number, and for most
+//! commands a body. Each request gets one *reply* with the same number. After the reply to a stream,
+//! a monitor, a query or a run, any number of *records* follow under that number.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `mod.rs` | The requests, replies and records, and the limits of a connection |
+//! | `run.rs` | Those of the command `run` |
+//! | `codec.rs` | Their encoding in MessagePack, and the table of all commands |
+//! | `session/` | The server's side of a connection |
+//! | `filter.rs` | Which events a stream gets |
+//! | [`texts`] | The words of replies that clients act on |
+//! | `client.rs` | The client's side, which `serf`'s commands use |
 
 #![deny(
     clippy::unwrap_used,
@@ -435,8 +449,8 @@ pub struct Coordinate {
 pub enum StreamEvent {
     /// Members changed.
     Members {
-        /// member-join, member-leave, …
-        kind: &'static str,
+        /// What has happened to them.
+        kind: villein_core::MemberEventKind,
         /// The members.
         members: Vec<Member>,
     },

@@ -1,4 +1,9 @@
-//! The request, the reply and the records of the command `run`.
+//! The request, the reply and the records of the command `run`, and their conversion from and to the
+//! core's types.
+//!
+//! The client sends a [`RunRequest`]. The reply is a [`RunSelection`] with the members that will run
+//! the handler. [`RunRecord`]s then report each member's progress, up to `Done`. Client and agent may
+//! be of different releases, so a reader skips what it does not know.
 
 use std::time::Duration;
 
@@ -66,13 +71,6 @@ impl TryFrom<RunRequest> for villein_core::Run {
     type Error = String;
 
     fn try_from(request: RunRequest) -> Result<Self, String> {
-        let amount = |field: &str, text: &[u8]| {
-            let parsed =
-                (!text.is_empty()).then(|| String::from_utf8_lossy(text).parse::<Amount>());
-            parsed
-                .transpose()
-                .map_err(|error| format!("invalid {field}: {error}"))
-        };
         let mut run = Self::new(request.name);
         run.payload = request.payload.into();
         run.nodes = request
@@ -84,12 +82,25 @@ impl TryFrom<RunRequest> for villein_core::Run {
         run.dry_run = request.dry_run;
         run.exclude = request.exclude.iter().map(Name::new).collect();
         run.pause = Duration::from_nanos(request.pause);
-        run.wait_for_restart =
-            Some(Duration::from_nanos(request.wait_for_restart)).filter(|it| !it.is_zero());
+        run.wait_for_restart = match request.wait_for_restart {
+            0 => None,
+            nanos => Some(Duration::from_nanos(nanos)),
+        };
         if request.timeout > 0 {
             run.timeout = Duration::from_nanos(request.timeout);
         }
         Ok(run)
+    }
+}
+
+/// Parses a number of members, such as `5` or `10%`. Returns `None` if the field is empty.
+fn amount(field: &str, text: &[u8]) -> Result<Option<Amount>, String> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match String::from_utf8_lossy(text).parse() {
+        Ok(amount) => Ok(Some(amount)),
+        Err(error) => Err(format!("invalid {field}: {error}")),
     }
 }
 

@@ -1,4 +1,7 @@
-//! Linux, macOS and FreeBSD.
+//! The implementation of `sys/` for Linux, macOS and FreeBSD.
+//!
+//! Besides the files that `../mod.rs` lists, `descriptors.rs` raises the limit of open files, and
+//! `first_process.rs` takes over the duties of process 1 in a container.
 
 pub mod files;
 pub mod first_process;
@@ -44,7 +47,10 @@ pub(crate) fn is_unprivileged() -> bool {
 /// for root.
 #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
 pub fn unprivileged_user() -> Option<String> {
-    let number = is_unprivileged().then(|| geteuid().as_raw().to_string())?;
+    if !is_unprivileged() {
+        return None;
+    }
+    let number = geteuid().as_raw().to_string();
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let mut users = users.lines().map(|line| Vec::from_iter(line.split(':')));
     let own = users.find(|fields| fields.get(2) == Some(&&*number));

@@ -50,9 +50,13 @@ impl Signals {
 
     /// Returns the received signals, each once.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Signal> {
-        let known = |number| NUMBERS.into_iter().find(|known| known.1 == number);
-        self.0.pending().filter_map(known).map(|(signal, _)| signal)
+        self.0.pending().filter_map(signal_of)
     }
+}
+
+fn signal_of(number: i32) -> Option<Signal> {
+    let (signal, _) = NUMBERS.into_iter().find(|&(_, known)| known == number)?;
+    Some(signal)
 }
 
 /// Calls `act` in a new thread whenever one of these signals arrives. Each signal can have one such
@@ -60,14 +64,10 @@ impl Signals {
 ///
 /// # Errors
 /// Returns the system's error if no handler or thread can be created.
-pub fn on_signal(
-    wanted: &[Signal],
-    mut act: impl FnMut(Signal) + Send + 'static,
-) -> io::Result<()> {
+pub fn on_signal(wanted: &[Signal], act: impl FnMut(Signal) + Send + 'static) -> io::Result<()> {
     let numbers = NUMBERS.iter().filter(|(signal, _)| wanted.contains(signal));
     let mut signals = signal_hook::iterator::Signals::new(numbers.map(|(_, number)| number))?;
-    let known = |number| NUMBERS.into_iter().find(|known| known.1 == number);
-    let wait = move || signals.forever().filter_map(known).for_each(|it| act(it.0));
+    let wait = move || signals.forever().filter_map(signal_of).for_each(act);
     std::thread::Builder::new().spawn(wait).map(drop)
 }
 

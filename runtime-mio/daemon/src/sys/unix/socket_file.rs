@@ -131,7 +131,10 @@ pub fn check_path(path: &Path) -> Result<(), String> {
 }
 
 /// Sends datagrams to the service manager. It does not block, because that may not read.
-pub(crate) struct Notifier(UnixDatagram, SocketAddr);
+pub(crate) struct Notifier {
+    socket: UnixDatagram,
+    manager: SocketAddr,
+}
 
 impl Notifier {
     /// An address that begins with `@` is in the abstract namespace, not in a directory.
@@ -142,11 +145,11 @@ impl Notifier {
         };
         let socket = UnixDatagram::unbound().ok()?;
         socket.set_nonblocking(true).ok()?;
-        Some(Self(socket, manager))
+        Some(Self { socket, manager })
     }
 
     pub(crate) fn send(&self, message: &str) -> io::Result<usize> {
-        match self.0.send_to_addr(message.as_bytes(), &self.1) {
+        match self.socket.send_to_addr(message.as_bytes(), &self.manager) {
             Err(error) if is_queue_full(&error) => Err(ErrorKind::WouldBlock.into()),
             sent => sent,
         }

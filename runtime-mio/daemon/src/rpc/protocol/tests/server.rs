@@ -218,15 +218,15 @@ fn event(body: &Json) -> StreamEvent {
         },
         kind => {
             let kinds = [
-                "member-join",
-                "member-leave",
-                "member-failed",
-                "member-update",
-                "member-reap",
+                villein_core::MemberEventKind::Join,
+                villein_core::MemberEventKind::Leave,
+                villein_core::MemberEventKind::Failed,
+                villein_core::MemberEventKind::Update,
+                villein_core::MemberEventKind::Reap,
             ];
             let kind = kinds
                 .into_iter()
-                .find(|known| *known == kind)
+                .find(|known| known.to_string() == kind)
                 .expect("a kind");
             StreamEvent::Members {
                 kind,

@@ -464,12 +464,12 @@ fn records_that_are_dropped_are_the_newest_and_make_room_and_nothing_else_goes()
             from: b"n1".to_vec(),
         },
     );
-    let before = session.owed_bytes();
+    let before = session.queued_bytes();
     let dropped = session.drop_records(1);
     assert_eq!(
         dropped,
         Dropped {
-            words: 1,
+            query_records: 1,
             ..Dropped::default()
         },
         "the newest, and no more than is wanted"
@@ -480,7 +480,7 @@ fn records_that_are_dropped_are_the_newest_and_make_room_and_nothing_else_goes()
         Dropped {
             events: RECORDS_MAX,
             lines: RECORDS_MAX,
-            words: 0
+            query_records: 0
         }
     );
     assert_eq!(session.drop_records(usize::MAX), Dropped::default());
@@ -491,7 +491,7 @@ fn records_that_are_dropped_are_the_newest_and_make_room_and_nothing_else_goes()
         4,
         "the monitor's reply, the end of the query, and what came since"
     );
-    assert_eq!(session.owed_bytes(), 0);
+    assert_eq!(session.queued_bytes(), 0);
 }
 
 fn outputs(session: &mut Session) -> usize {

@@ -121,7 +121,7 @@ pub(super) fn started(auth_key: &str) -> Session {
 
 pub(super) fn joined() -> StreamEvent {
     StreamEvent::Members {
-        kind: "member-join",
+        kind: villein_core::MemberEventKind::Join,
         members: Vec::new(),
     }
 }

@@ -1,14 +1,27 @@
-//! The server side of one connection: decodes requests, and queues replies and records (rpc.md 3 to
-//! 6).
+//! The server's side of one connection, without its socket (rpc.md 3 to 6).
+//!
+//! This file reads requests, and `output.rs` queues the replies and records. A client must first
+//! send a handshake, and then its token if the agent has one. The session itself handles these, and
+//! the start and the end of *subscriptions*, which are streams and the monitor. It returns every
+//! other request to the driver as a [`SessionAction`].
+//!
+//! Invariants:
+//! - At most one request is *outstanding*. The next one is read after its reply, so replies keep the
+//!   order of their requests.
+//! - Input that has been processed is overwritten, because it may contain a key or a token.
+//! - After [`SessionAction::Close`], nothing more is read, and no subscription is left.
+
+mod output;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
+pub use self::output::Dropped;
+use self::output::OutputItem;
 use super::codec::{self, CommandName, Header};
 use super::{
-    Body, GapReason, QUERY_RECORD_BYTES_MAX, QueryRecord, RECORD_BYTES_MAX, RECORDS_MAX,
-    REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply, Request, RunRecord, SUBSCRIPTIONS_MAX, StreamEvent,
-    StreamFilter, USER_RECORD_BYTES_MAX, VERSION, texts,
+    RECORDS_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply, Request, SUBSCRIPTIONS_MAX,
+    StreamFilter, VERSION, texts,
 };
 use villein_core::log::Level;
 use villein_core::msgpack::{ReadError, Reader, Scan};
@@ -30,7 +43,7 @@ pub struct Session {
     /// The last header. A missing field of the next one keeps its value.
     header: Header,
     /// The command whose header has been read and whose body has not.
-    begun: Option<CommandName>,
+    awaited_body: Option<CommandName>,
     handshaken: bool,
     authenticated: bool,
     /// The number of the request in progress. Later ones wait.
@@ -43,7 +56,7 @@ pub struct Session {
     reply_bytes: usize,
     /// Total length of the queued stream and monitor records, in bytes.
     record_bytes: usize,
-    /// Total length of the queued query records, in bytes.
+    /// Total length of the queued records of queries and runs, in bytes.
     query_record_bytes: usize,
     streams: BTreeMap<u64, Stream>,
     monitor: Option<Monitor>,
@@ -51,32 +64,8 @@ pub struct Session {
     subscriptions: u64,
     /// Number of queued records whose subscription has ended.
     ended_records: usize,
+    /// Number of queries that the streams have shown. It is the id of the latest one.
     query_ids: u64,
-}
-
-#[derive(Clone, Debug)]
-struct OutputItem {
-    bytes: Vec<u8>,
-    source: Source,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
-    Reply,
-    Query,
-    /// The last record of a query, or a record of a run. It is never dropped.
-    Kept,
-    /// The record of a gap. It is never dropped, and follows at most each other record.
-    Gap,
-    /// A record of a stream. The stream may have ended, and another one may use its `seq`.
-    Stream {
-        seq: u64,
-        id: u64,
-        is_user: bool,
-    },
-    Monitor {
-        id: u64,
-    },
 }
 
 #[derive(Clone, Debug)]
@@ -84,22 +73,12 @@ struct Stream {
     /// A unique id, because `seq` may be reused after a stop.
     id: u64,
     filter: StreamFilter,
+    /// Number of its records in the queue.
     queued: usize,
-    /// How many of the queued records are user events, which have a limit of their own.
+    /// How many of those are user events, which have a limit of their own.
     queued_users: usize,
-    /// The records that were dropped since the client was last told.
+    /// Number of records that were dropped since the client was last told.
     gap: u64,
-}
-
-impl Stream {
-    /// Returns the record that tells the client of the current gap, if it has asked for that.
-    fn take_gap(&mut self, seq: u64) -> Option<OutputItem> {
-        let (count, reason) = (std::mem::take(&mut self.gap), GapReason::SlowClient);
-        (count > 0 && self.filter.has_gaps()).then(|| OutputItem {
-            bytes: codec::write_event(seq, &StreamEvent::Missed { count, reason }, 0),
-            source: Source::Gap,
-        })
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -107,18 +86,8 @@ struct Monitor {
     id: u64,
     seq: u64,
     level: Level,
+    /// Number of its records in the queue.
     queued: usize,
-}
-
-/// Numbers of queued records that were dropped.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dropped {
-    /// Records of streams.
-    pub events: usize,
-    /// Records of the monitor.
-    pub lines: usize,
-    /// Acks and responses of queries.
-    pub words: usize,
 }
 
 /// An action that the driver must perform.
@@ -229,7 +198,7 @@ impl Session {
                 }
                 Err(Stop::Incomplete) if self.unread().len() >= REQUEST_BYTES_MAX => {
                     let too_long = ReadError::Invalid("the request is too long");
-                    let reason = if self.begun.is_some() {
+                    let reason = if self.awaited_body.is_some() {
                         CloseReason::BadBody
                     } else {
                         CloseReason::BadHeader
@@ -256,7 +225,7 @@ impl Session {
     /// Reads one request, and performs it if it concerns only the session. Returns `None` if
     /// nothing is left to do for it.
     fn read_request(&mut self) -> Result<Option<SessionAction>, Stop> {
-        let name = match self.begun {
+        let name = match self.awaited_body {
             Some(name) => name,
             None => {
                 self.read_header()?;
@@ -267,7 +236,7 @@ impl Session {
                 }
             }
         };
-        self.begun = Some(name);
+        self.awaited_body = Some(name);
         let end = if name.has_body() {
             self.object_end(CloseReason::BadBody)?
         } else {
@@ -276,7 +245,7 @@ impl Session {
         let request = name
             .read_body(&mut Reader::new(self.unread(), codec::LIMITS))
             .map_err(|error| Stop::of(error, CloseReason::BadBody))?;
-        self.begun = None;
+        self.awaited_body = None;
         self.consume(end);
         Ok(self.begin(request))
     }
@@ -322,12 +291,12 @@ impl Session {
     /// read as the next header, because it may never arrive (rpc.md 4).
     fn admit(&mut self) -> Admission {
         let name = CommandName::parse(&self.header.command);
-        let early = matches!(name, Some(CommandName::Handshake | CommandName::Auth));
+        let is_greeting = matches!(name, Some(CommandName::Handshake | CommandName::Auth));
         if name != Some(CommandName::Handshake) && !self.handshaken {
             return self.refuse_and_close(texts::HANDSHAKE_REQUIRED, Refusal::NoHandshake);
         }
-        if !early && !self.authenticated && !self.auth_key.is_empty() {
-            self.answer(texts::AUTH_REQUIRED);
+        if !is_greeting && !self.authenticated && !self.auth_key.is_empty() {
+            self.answer(Err(texts::AUTH_REQUIRED));
             return Admission::Unauthenticated;
         }
         match name {
@@ -340,7 +309,7 @@ impl Session {
     }
 
     fn refuse_and_close(&mut self, text: &str, refusal: Refusal) -> Admission {
-        self.answer(text);
+        self.answer(Err(text));
         self.refusal = Some(refusal);
         Admission::Refused
     }
@@ -348,23 +317,14 @@ impl Session {
     /// Performs a request that concerns only the session, or returns it to the driver.
     fn begin(&mut self, request: Request) -> Option<SessionAction> {
         let seq = self.header.seq;
-        let error = match request {
-            Request::Handshake { version } if version != VERSION => texts::UNSUPPORTED_VERSION,
-            Request::Handshake { .. } if self.handshaken => texts::DUPLICATE_HANDSHAKE,
-            Request::Handshake { .. } => {
-                self.handshaken = true;
-                ""
-            }
-            Request::Auth { key } if constant_time_eq(&key, &self.auth_key) => {
-                self.authenticated = true;
-                ""
-            }
-            Request::Auth { .. } => texts::INVALID_TOKEN,
+        let result = match request {
+            Request::Handshake { version } => self.handshake(version),
+            Request::Auth { key } => self.authenticate(&key),
             Request::Stream { kind } => self.begin_stream(seq, &kind),
             Request::Monitor { level } => return self.begin_monitor(seq, &level),
             Request::Stop { seq: stopped } => {
                 self.stop(stopped);
-                ""
+                Ok(())
             }
             request @ (Request::Event { .. }
             | Request::ForceLeave { .. }
@@ -386,8 +346,27 @@ impl Session {
                 return Some(SessionAction::Request(request));
             }
         };
-        self.answer(error);
+        self.answer(result);
         None
+    }
+
+    const fn handshake(&mut self, version: i32) -> Result<(), &'static str> {
+        if version != VERSION {
+            return Err(texts::UNSUPPORTED_VERSION);
+        }
+        if self.handshaken {
+            return Err(texts::DUPLICATE_HANDSHAKE);
+        }
+        self.handshaken = true;
+        Ok(())
+    }
+
+    fn authenticate(&mut self, key: &[u8]) -> Result<(), &'static str> {
+        if !constant_time_eq(key, &self.auth_key) {
+            return Err(texts::INVALID_TOKEN);
+        }
+        self.authenticated = true;
+        Ok(())
     }
 
     /// Ends the stream and the monitor with this number. Their queued records are still sent, as in
@@ -409,15 +388,15 @@ impl Session {
         self.subscriptions
     }
 
-    fn begin_stream(&mut self, seq: u64, kind: &[u8]) -> &'static str {
+    fn begin_stream(&mut self, seq: u64, kind: &[u8]) -> Result<(), &'static str> {
         let Some(filter) = StreamFilter::parse(kind) else {
-            return texts::INVALID_FILTER;
+            return Err(texts::INVALID_FILTER);
         };
         if self.streams.contains_key(&seq) {
-            return texts::STREAM_EXISTS;
+            return Err(texts::STREAM_EXISTS);
         }
         if self.streams.len() >= SUBSCRIPTIONS_MAX {
-            return texts::TOO_MANY_STREAMS;
+            return Err(texts::TOO_MANY_STREAMS);
         }
         let id = self.subscription_id();
         self.streams.insert(
@@ -430,20 +409,20 @@ impl Session {
                 gap: 0,
             },
         );
-        ""
+        Ok(())
     }
 
     fn begin_monitor(&mut self, seq: u64, level: &[u8]) -> Option<SessionAction> {
         let shown = String::from_utf8_lossy(level).to_uppercase();
         let Some(level) = Level::from_name(&shown) else {
-            self.answer(&std::format!("Unknown log level: {shown}"));
+            self.answer(Err(&std::format!("Unknown log level: {shown}")));
             return None;
         };
         if self.monitor.is_some() {
-            self.answer(texts::MONITOR_EXISTS);
+            self.answer(Err(texts::MONITOR_EXISTS));
             return None;
         }
-        self.answer("");
+        self.answer(Ok(()));
         self.monitor = Some(Monitor {
             id: self.subscription_id(),
             seq,
@@ -465,127 +444,6 @@ impl Session {
         self.outstanding
     }
 
-    /// Queues a reply without a body to the last header. An empty `error` means success.
-    fn answer(&mut self, error: &str) {
-        self.queue_reply(self.header.seq, error.as_bytes(), &Body::None);
-    }
-
-    fn queue_reply(&mut self, seq: u64, error: &[u8], body: &Body) {
-        let bytes = codec::write_reply(seq, error, body);
-        self.reply_bytes = self.reply_bytes.saturating_add(bytes.len());
-        self.outputs.push_back(OutputItem {
-            bytes,
-            source: Source::Reply,
-        });
-    }
-
-    /// Queues a record for each stream whose filter matches `event`. Returns for how many streams
-    /// it was dropped, because the client is slow.
-    pub fn publish(&mut self, event: &StreamEvent) -> usize {
-        let mut dropped: usize = 0;
-        for (&seq, stream) in self
-            .streams
-            .iter_mut()
-            .filter(|(_, stream)| stream.filter.matches(event))
-        {
-            let is_user = matches!(event, StreamEvent::User { .. });
-            let is_full = if is_user {
-                self.record_bytes >= USER_RECORD_BYTES_MAX
-            } else {
-                stream.queued.saturating_sub(stream.queued_users) >= RECORDS_MAX
-                    || self.record_bytes >= RECORD_BYTES_MAX
-            };
-            if is_full {
-                dropped = dropped.saturating_add(1);
-                stream.gap = stream.gap.saturating_add(1);
-                continue;
-            }
-            self.outputs.extend(stream.take_gap(seq));
-            stream.queued = stream.queued.saturating_add(1);
-            stream.queued_users = stream.queued_users.saturating_add(is_user.into());
-            if matches!(event, StreamEvent::Query { .. }) {
-                self.query_ids = self.query_ids.saturating_add(1);
-            }
-            let bytes = codec::write_event(seq, event, self.query_ids);
-            self.record_bytes = self.record_bytes.saturating_add(bytes.len());
-            self.outputs.push_back(OutputItem {
-                bytes,
-                source: Source::Stream {
-                    seq,
-                    id: stream.id,
-                    is_user,
-                },
-            });
-        }
-        dropped
-    }
-
-    /// Tells a client that has read everything of the gaps at the end of its streams.
-    fn tell_last_gaps(&mut self) {
-        if self.outputs.is_empty() {
-            let streams = self.streams.iter_mut();
-            self.outputs
-                .extend(streams.filter_map(|(&seq, stream)| stream.take_gap(seq)));
-        }
-    }
-
-    /// Returns `true` if a stream has many records queued.
-    pub fn is_stream_behind(&self) -> bool {
-        self.streams.values().any(|it| it.queued >= RECORDS_MAX / 2)
-    }
-
-    /// Returns the number of query ids used so far. All streams of the connection share them, and
-    /// they count up from 1. A published query gets the ids from the number before plus 1 to the
-    /// number after.
-    pub const fn query_ids(&self) -> u64 {
-        self.query_ids
-    }
-
-    /// Queues a log line if the monitor includes its level. A line without a level always passes.
-    /// Returns `true` if the line was dropped, because the client is slow.
-    pub fn log_line(&mut self, level: Option<Level>, line: &[u8]) -> bool {
-        let Some(monitor) = &mut self.monitor else {
-            return false;
-        };
-        if level.is_some_and(|level| level < monitor.level) {
-            return false;
-        }
-        if monitor.queued >= RECORDS_MAX || self.record_bytes >= RECORD_BYTES_MAX {
-            return true;
-        }
-        monitor.queued = monitor.queued.saturating_add(1);
-        let bytes = codec::write_log(monitor.seq, line);
-        self.record_bytes = self.record_bytes.saturating_add(bytes.len());
-        self.outputs.push_back(OutputItem {
-            bytes,
-            source: Source::Monitor { id: monitor.id },
-        });
-        false
-    }
-
-    /// Queues a record of the query with this number. Returns `true` if it was dropped, because the
-    /// client is slow. The last record of a query is never dropped.
-    pub fn query_record(&mut self, seq: u64, record: &QueryRecord) -> bool {
-        let bytes = codec::write_query_record(seq, record);
-        let waiting = self.query_record_bytes.saturating_add(bytes.len());
-        let source = match record {
-            QueryRecord::Done => Source::Kept,
-            _ if waiting > QUERY_RECORD_BYTES_MAX => return true,
-            QueryRecord::Ack { .. } | QueryRecord::Response { .. } => Source::Query,
-        };
-        self.query_record_bytes = waiting;
-        self.outputs.push_back(OutputItem { bytes, source });
-        false
-    }
-
-    /// Queues a record of the run with this number. None is dropped, so the driver must pause a run
-    /// whose client is slow.
-    pub fn run_record(&mut self, seq: u64, record: &RunRecord) {
-        let (bytes, source) = (record.encode(seq), Source::Kept);
-        self.query_record_bytes = self.query_record_bytes.saturating_add(bytes.len());
-        self.outputs.push_back(OutputItem { bytes, source });
-    }
-
     /// Returns `true` if the client has completed the handshake, and has authenticated if a token
     /// is required.
     pub const fn is_admitted(&self) -> bool {
@@ -601,90 +459,6 @@ impl Session {
     pub fn streams_queries(&self) -> bool {
         self.streams.values().any(|it| it.filter.has_queries())
     }
-
-    /// Removes and returns the next reply or record, for one write to the socket.
-    pub fn next_output(&mut self) -> Option<Vec<u8>> {
-        let item = self.outputs.pop_front()?;
-        self.forget_output(&item);
-        self.tell_last_gaps();
-        Some(item.bytes)
-    }
-
-    /// Returns the memory that queued replies and records use, in bytes.
-    pub fn owed_bytes(&self) -> usize {
-        let items = self.outputs.len().saturating_mul(size_of::<OutputItem>());
-        let records = self.record_bytes.saturating_add(self.query_record_bytes);
-        self.reply_bytes
-            .saturating_add(records)
-            .saturating_add(items)
-    }
-
-    /// Drops queued records, newest first, until `bytes` bytes are free or none is left. Replies,
-    /// the last records of queries, and the records of runs are kept.
-    pub fn drop_records(&mut self, bytes: usize) -> Dropped {
-        let wanted = self.owed_bytes().saturating_sub(bytes);
-        let mut dropped = Dropped::default();
-        let mut kept = Vec::new();
-        while self.owed_bytes().saturating_add(kept_bytes(&kept)) > wanted
-            && let Some(item) = self.outputs.pop_back()
-        {
-            let count = match item.source {
-                Source::Reply | Source::Kept | Source::Gap => {
-                    kept.push(item);
-                    continue;
-                }
-                Source::Query => &mut dropped.words,
-                Source::Stream { seq, id, .. } => {
-                    if let Some(stream) = self.streams.get_mut(&seq).filter(|it| it.id == id) {
-                        stream.gap = stream.gap.saturating_add(1);
-                    }
-                    &mut dropped.events
-                }
-                Source::Monitor { .. } => &mut dropped.lines,
-            };
-            *count = count.saturating_add(1);
-            self.forget_output(&item);
-        }
-        self.outputs.extend(kept.into_iter().rev());
-        self.tell_last_gaps();
-        dropped
-    }
-
-    /// Subtracts a removed output from the counters.
-    fn forget_output(&mut self, item: &OutputItem) {
-        let bytes = match item.source {
-            Source::Gap => return,
-            Source::Reply => &mut self.reply_bytes,
-            Source::Query | Source::Kept => &mut self.query_record_bytes,
-            Source::Stream { .. } | Source::Monitor { .. } => &mut self.record_bytes,
-        };
-        *bytes = bytes.saturating_sub(item.bytes.len());
-        let queued = match item.source {
-            Source::Reply | Source::Query | Source::Kept | Source::Gap => return,
-            Source::Stream { seq, id, is_user } => match self.streams.get_mut(&seq) {
-                Some(stream) if stream.id == id => {
-                    stream.queued_users = stream.queued_users.saturating_sub(is_user.into());
-                    &mut stream.queued
-                }
-                Some(_) | None => &mut self.ended_records,
-            },
-            Source::Monitor { id } => match &mut self.monitor {
-                Some(monitor) if monitor.id == id => &mut monitor.queued,
-                Some(_) | None => &mut self.ended_records,
-            },
-        };
-        *queued = queued.saturating_sub(1);
-    }
-
-    /// Returns `true` if a reply or record is queued.
-    pub fn has_output(&self) -> bool {
-        !self.outputs.is_empty()
-    }
-}
-
-/// Returns the memory of kept items without their data, which is still counted.
-const fn kept_bytes(kept: &[OutputItem]) -> usize {
-    size_of_val(kept)
 }
 
 /// A free function, so that other fields of the session can be modified while the result is
@@ -693,12 +467,16 @@ fn unread(input: &[u8], consumed: usize) -> &[u8] {
     input.get(consumed..).unwrap_or_default()
 }
 
+/// Whether the command in a header may be performed. Unless it may, the reply is already queued.
 enum Admission {
     Command(CommandName),
+    /// The connection will be closed.
     Refused,
+    /// The client may still send its token.
     Unauthenticated,
 }
 
+/// Why no request can be read now.
 enum Stop {
     Incomplete,
     Close(CloseReason),

@@ -1,63 +1,76 @@
-//! An event or a run that has left its queue.
+//! An event or a run that has left its queue, and takes one place of the concurrency limit.
+//!
+//! Its scripts run one after another. A run differs in two ways: no script starts before the run is
+//! confirmed, and none after one has failed (`run.rs`). An event is done when it is idle and has no
+//! next command line.
 
 use std::collections::VecDeque;
 
 use villein_core::{RunStatus, Time};
 
-use crate::handlers::invocation::Occurrence;
+use crate::handlers::invocation::HandlerEvent;
 use crate::handlers::process::Script;
 use crate::handlers::run::ActiveRun;
 use crate::handlers::state_file::{Handler, Limit};
 use crate::handlers::succession::uptime;
 
 /// An event whose scripts are running.
-pub(super) struct Current {
-    pub(super) occurrence: Occurrence,
+pub(super) struct ActiveEvent {
+    pub(super) event: HandlerEvent,
     /// The command lines that have yet to start.
     pub(super) lines: VecDeque<String>,
+    /// The script that is running.
     pub(super) script: Option<Script>,
     pub(super) run: Option<ActiveRun>,
 }
 
-impl Current {
+impl ActiveEvent {
     /// Returns `true` if its next script can start, or none is left.
     pub(super) fn is_idle(&self) -> bool {
-        self.script.is_none() && self.run.as_ref().is_none_or(|run| run.until.is_some())
+        self.script.is_none() && self.run.as_ref().is_none_or(ActiveRun::is_confirmed)
+    }
+
+    /// Takes the next command line. Returns `None` if none is left, or if the run has failed.
+    pub(super) fn next_line(&mut self) -> Option<String> {
+        if self.run.as_ref().is_some_and(|run| !run.is_ok()) {
+            return None;
+        }
+        self.lines.pop_front()
     }
 
     /// Returns the event in the syntax of the configuration.
     pub(super) fn filter(&self) -> String {
-        let name = String::from_utf8_lossy(&self.occurrence.name);
+        let name = String::from_utf8_lossy(&self.event.name);
         let colon = if name.is_empty() { "" } else { ":" };
-        format!("{}{colon}{name:.60}", self.occurrence.kind.as_str())
+        format!("{}{colon}{name:.60}", self.event.kind.as_str())
     }
 
     /// Describes the script for the next agent, once its process is known.
-    pub(super) fn record(&self, now: Time) -> Option<Handler> {
+    pub(super) fn to_record(&self, now: Time) -> Option<Handler> {
         let script = self.script.as_ref()?;
         let timeout = script.times_out_at();
         Some(Handler {
             process: script.process?,
             filter: self.filter(),
             line: format!("{:.1000}", script.line),
-            run: self.occurrence.run_id(),
+            run: self.event.run_id(),
             limit: timeout.map(|at| Limit::Timeout(uptime() + at.since(now))),
         })
     }
 
-    /// Takes the run if the agent's stop decides its result. That leaves a run that has not been
-    /// confirmed, and one whose last script continues.
-    pub(super) fn take_cut_run(&mut self) -> Option<ActiveRun> {
+    /// Takes the run if the agent's stop decides its result. It does not for a run that has not been
+    /// confirmed, nor for one whose last script continues under the next agent.
+    pub(super) fn take_interrupted_run(&mut self) -> Option<ActiveRun> {
         let has_more = !self.lines.is_empty();
-        let run = self.run.as_mut().filter(|run| run.until.is_some())?;
+        let run = self.run.as_mut().filter(|run| run.is_confirmed())?;
         match &self.script {
-            Some(script) if script.killed => run.fail(RunStatus::Timeout, ""),
+            Some(script) if script.has_timed_out() => run.fail(RunStatus::Timeout, ""),
             Some(_) if has_more => {
                 let reason = "the agent stopped during a handler, so the later ones did not run";
                 run.fail(RunStatus::Unknown, reason);
             }
             Some(_) => return None,
-            None if has_more && run.goes_on() => {
+            None if has_more && run.is_ok() => {
                 let reason = "the agent stopped before it could start a handler";
                 run.fail(RunStatus::Failed, reason);
             }

@@ -1,9 +1,17 @@
-//! Limit on the data queued for all clients together.
+//! Limits the *backlog*: the output that all RPC clients together have not read yet.
+//!
+//! A session limits its own queue, but a thousand full sessions would take gigabytes. Above
+//! [`CLIENTS_BACKLOG_BYTES_MAX`], the client with the most output loses its newest records. Replies and
+//! the records of runs cannot be dropped, so a client that has only those is closed instead.
+//!
+//! Adding up all clients after each record would be slow. So the server keeps a total, and
+//! [`RpcServer::limit_backlog`] updates the share of the one client that has got output. The total
+//! can therefore include bytes that have been written since, and is counted again before any drop.
 
 use villein_core::log::Level;
 
-use super::{Client, RpcServer};
-use crate::limits::{CLIENT_BEHIND_BYTES, CLIENTS_OWED_BYTES_MAX};
+use super::{Eviction, RpcServer};
+use crate::limits::{CLIENT_BEHIND_BYTES, CLIENTS_BACKLOG_BYTES_MAX};
 use crate::rpc::socket::Peer;
 use villein::internal::log::Journal;
 use villein::internal::log::pace::Pace;
@@ -11,82 +19,77 @@ use villein::internal::log::pace::Pace;
 impl RpcServer {
     /// Updates the size of the data queued for a client. If the total exceeds the limit, the client
     /// with the most queued data loses records. If none of its data can be dropped, it is closed.
-    pub(crate) fn settle(&mut self, id: u64, journal: &mut Journal) {
+    pub(crate) fn limit_backlog(&mut self, id: u64, journal: &mut Journal) {
         if let Some(client) = self.clients.get_mut(&id) {
-            let now = client.owed_bytes();
-            self.owed = self.owed.saturating_sub(client.owed).saturating_add(now);
-            client.owed = now;
+            let of_others = self.queued_bytes.saturating_sub(client.counted_bytes);
+            client.counted_bytes = client.queued_bytes();
+            self.queued_bytes = of_others.saturating_add(client.counted_bytes);
         }
-        if self.owed > CLIENTS_OWED_BYTES_MAX {
-            self.make_room_for_records(journal);
+        if self.queued_bytes > CLIENTS_BACKLOG_BYTES_MAX {
+            self.shrink_backlog(journal);
         }
     }
 
     /// Returns `true` if a client has so much to read that no more large responses are fetched.
     pub(crate) fn is_behind(&self, id: u64) -> bool {
         let client = self.clients.get(&id);
-        client.is_some_and(|client| client.owed_bytes() > CLIENT_BEHIND_BYTES)
+        client.is_some_and(|client| client.queued_bytes() > CLIENT_BEHIND_BYTES)
     }
 
     /// Updates the size of the data queued for each client, and their sum.
-    pub(super) fn count_owed(&mut self) {
+    pub(super) fn recount_backlog(&mut self) {
         for client in self.clients.values_mut() {
-            client.owed = client.owed_bytes();
+            client.counted_bytes = client.queued_bytes();
         }
-        self.owed = self.clients.values().map(|client| client.owed).sum();
+        self.queued_bytes = self
+            .clients
+            .values()
+            .map(|client| client.counted_bytes)
+            .sum();
     }
 
-    fn make_room_for_records(&mut self, journal: &mut Journal) {
-        // Update the sizes first, because data may have been written since.
-        self.count_owed();
-        while self.owed > CLIENTS_OWED_BYTES_MAX
+    fn shrink_backlog(&mut self, journal: &mut Journal) {
+        self.recount_backlog();
+        while self.queued_bytes > CLIENTS_BACKLOG_BYTES_MAX
             && let Some((&id, client)) = self
                 .clients
                 .iter_mut()
-                .max_by_key(|(_, client)| client.owed)
+                .max_by_key(|(_, client)| client.counted_bytes)
         {
-            let before = client.owed;
+            let before = client.counted_bytes;
             let dropped = client
                 .session
-                .drop_records(self.owed - CLIENTS_OWED_BYTES_MAX);
-            client.owed = client.owed_bytes();
+                .drop_records(self.queued_bytes - CLIENTS_BACKLOG_BYTES_MAX);
+            client.counted_bytes = client.queued_bytes();
             client.missed += dropped.events as u64;
-            client.lost_lines |= dropped.lines > 0;
-            if dropped.words > 0 {
-                say_dropped_words(client.peer, dropped.words as u64, journal);
+            client.has_lost_lines |= dropped.lines > 0;
+            if dropped.query_records > 0 {
+                log_dropped_query_records(client.peer, dropped.query_records as u64, journal);
             }
-            self.owed -= before - client.owed;
-            if client.owed < before {
+            self.queued_bytes -= before - client.counted_bytes;
+            if client.counted_bytes < before {
                 continue;
             }
             // A single reply may exceed the limit.
-            if self.owed - client.owed <= CLIENTS_OWED_BYTES_MAX {
+            if self.queued_bytes - client.counted_bytes <= CLIENTS_BACKLOG_BYTES_MAX {
                 return;
             }
-            let problem = "there is no room for all that clients have not read";
-            self.dismiss(id, problem, journal);
+            self.evict(id, Eviction::Backlog, journal);
         }
     }
 }
 
-impl Client {
-    /// Returns the number of bytes queued for this client.
-    pub(super) fn owed_bytes(&self) -> usize {
-        self.session.owed_bytes() + self.unsent.as_ref().map_or(0, |(bytes, _)| bytes.len())
-    }
-}
-
-/// Logs that `words` query records were dropped.
-pub(super) fn say_dropped_words(peer: Peer, words: u64, journal: &mut Journal) {
+/// Logs that `count` query records were dropped.
+pub(super) fn log_dropped_query_records(peer: Peer, count: u64, journal: &mut Journal) {
     let line = format_args!("agent.ipc: Dropping query record to ipc.client: {peer}");
-    journal.log_at(Pace::of_level(Level::Warn).here(), Level::Warn, words, line);
+    journal.log_at(Pace::of_level(Level::Warn).here(), Level::Warn, count, line);
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::tests::{HANDSHAKE, Server, perform};
     use super::*;
-    use crate::rpc::Input;
+    use crate::rpc::connection::{Input, Unsent};
     use crate::rpc::protocol::{QueryRecord, Request, StreamEvent};
     use std::io::Write as _;
     use villein_testing::settle;
@@ -113,8 +116,8 @@ mod tests {
         }
     }
 
-    fn owed(server: &mut Server, id: u64) -> usize {
-        server.rpc.client(id).expect("is connected").owed_bytes()
+    fn queued(server: &mut Server, id: u64) -> usize {
+        server.rpc.client(id).expect("is connected").queued_bytes()
     }
 
     #[test]
@@ -132,7 +135,7 @@ mod tests {
                 .rpc
                 .ids()
                 .into_iter()
-                .map(|id| owed(server, id))
+                .map(|id| queued(server, id))
                 .sum::<usize>()
         };
         assert_eq!(
@@ -147,10 +150,10 @@ mod tests {
         }
         let held = all(&mut server);
         assert!(
-            held <= CLIENTS_OWED_BYTES_MAX && held > CLIENTS_OWED_BYTES_MAX - (2 << 20),
+            held <= CLIENTS_BACKLOG_BYTES_MAX && held > CLIENTS_BACKLOG_BYTES_MAX - (2 << 20),
             "{held}"
         );
-        assert_eq!(server.rpc.owed, held);
+        assert_eq!(server.rpc.queued_bytes, held);
         let told = server.lines("Dropping event to ipc.client: 127.0.0.1:");
         assert_eq!(
             told,
@@ -161,7 +164,7 @@ mod tests {
             .rpc
             .ids()
             .into_iter()
-            .map(|id| owed(&mut server, id) >> 20)
+            .map(|id| queued(&mut server, id) >> 20)
             .collect();
         assert!(
             each.iter().all(|mebibytes| (4..=7).contains(mebibytes)),
@@ -195,12 +198,12 @@ mod tests {
         let mut server = Server::new();
         let _peers = subscribers(&mut server, 3);
         let unsent = |server: &mut Server, id, bytes| {
-            server.rpc.client(id).expect("is connected").unsent = Some((vec![0; bytes], 0));
-            server.rpc.settle(id, &mut server.journal);
+            server.rpc.client(id).expect("is connected").unsent = Some(Unsent::new(vec![0; bytes]));
+            server.rpc.limit_backlog(id, &mut server.journal);
         };
-        unsent(&mut server, 0, CLIENTS_OWED_BYTES_MAX + 1);
+        unsent(&mut server, 0, CLIENTS_BACKLOG_BYTES_MAX + 1);
         assert_eq!(server.rpc.ids(), [0, 1, 2], "one may be longer");
-        unsent(&mut server, 1, CLIENTS_OWED_BYTES_MAX);
+        unsent(&mut server, 1, CLIENTS_BACKLOG_BYTES_MAX);
         assert_eq!(
             (server.rpc.ids(), server.lines("Closing client")),
             (vec![0, 1, 2], 0),
@@ -211,7 +214,7 @@ mod tests {
             (server.rpc.ids(), server.lines("have not read")),
             (vec![1, 2], 1)
         );
-        assert_eq!(server.rpc.owed, CLIENTS_OWED_BYTES_MAX + 1);
+        assert_eq!(server.rpc.queued_bytes, CLIENTS_BACKLOG_BYTES_MAX + 1);
     }
 
     #[test]
@@ -221,7 +224,7 @@ mod tests {
         peer.write_all(b"a request").expect("is sent");
         settle();
         let client = server.rpc.client(0).expect("is connected");
-        client.unsent = Some((b"a reply".to_vec(), 0));
+        client.unsent = Some(Unsent::new(b"a reply".to_vec()));
         assert!(matches!(client.read(&mut [0; 64]), Input::Nothing));
         client.flush().expect("it is taken");
         assert!(matches!(client.read(&mut [0; 64]), Input::Bytes(9)));
@@ -239,13 +242,16 @@ mod tests {
         server
             .rpc
             .query_record(0, 7, &QueryRecord::Done, &mut server.journal);
-        server.rpc.client(1).expect("is connected").unsent = Some((vec![0; 1 << 19], 0));
+        server.rpc.client(1).expect("is connected").unsent = Some(Unsent::new(vec![0; 1 << 19]));
         let client = server.rpc.client(0).expect("is connected");
-        let before = client.session.owed_bytes();
+        let before = client.session.queued_bytes();
         let dropped = client.session.drop_records(1);
-        assert_eq!((dropped.words, dropped.events, dropped.lines), (1, 0, 0));
-        assert!(client.session.owed_bytes() < before - (1 << 20));
-        assert_eq!(client.session.drop_records(1).words, 0);
+        assert_eq!(
+            (dropped.query_records, dropped.events, dropped.lines),
+            (1, 0, 0)
+        );
+        assert!(client.session.queued_bytes() < before - (1 << 20));
+        assert_eq!(client.session.drop_records(1).query_records, 0);
         assert!(client.session.next_output().is_some() && client.session.next_output().is_none());
     }
 }
