@@ -6,7 +6,7 @@
 //! client may have disconnected meanwhile, and then nothing is sent.
 
 use crate::rpc::protocol::{
-    self as rpc, Body, QueryRecord, Request, RunRecord, RunRequest, RunSelection, texts,
+    self as rpc, Body, QueryRecord, Request, RunRecord, RunSelection, texts,
 };
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
@@ -101,6 +101,7 @@ impl Clients {
             return;
         };
         let session = &mut client.session;
+        let mut send = |record| session.run_record(pending.seq, &record);
         match update {
             RunUpdate::Refused(error) => {
                 session.reply(&rpc::Reply::error(&pending.request, error.to_string()))
@@ -130,17 +131,29 @@ impl Clients {
             }
             RunUpdate::Started(name) => {
                 let is_own = name == context.node.config().name;
-                session.run_record(pending.seq, &RunRecord::Started(name));
+                send(RunRecord::Started(name));
                 // The handler may kill this agent at once. The next flush finds an error again.
                 if is_own {
                     let _ = client.flush();
                 }
             }
-            update => {
-                if let Some(record) = run_record(update, run) {
-                    session.run_record(pending.seq, &record);
-                }
-            }
+            // Clients of 0.2.0 send no heartbeat, and may not expect these types of records.
+            RunUpdate::Interrupted(_)
+            | RunUpdate::Deferred(_)
+            | RunUpdate::Fetching(..)
+            | RunUpdate::AskerStops
+                if run.heartbeat == 0 => {}
+            RunUpdate::Interrupted(name) => send(RunRecord::Interrupted(name)),
+            RunUpdate::Deferred(name) => send(RunRecord::Deferred(name)),
+            RunUpdate::Fetching(name, result) => send(RunRecord::Fetching(name, result)),
+            RunUpdate::AskerStops => send(RunRecord::AskerStops),
+            RunUpdate::Restarting(name, result) => send(RunRecord::Restarting(name, result)),
+            RunUpdate::AskerIsNext => send(RunRecord::AskerIsNext),
+            RunUpdate::Result(name, result) => send(RunRecord::Result(name, result)),
+            RunUpdate::Done => send(RunRecord::Done),
+            // Given this, the command of 0.2.1 would drop the member, and exit with 0.
+            RunUpdate::Left(_) => {}
+            _ => {}
         }
         self.rpc.limit_backlog(pending.client, context.journal);
     }
@@ -187,35 +200,6 @@ impl Clients {
             self.rpc.publish(&gap, None, context.journal);
         }
     }
-}
-
-/// Returns the record for an update, or `None` if the client of this run must not get one.
-fn run_record(update: RunUpdate, run: &RunRequest) -> Option<RunRecord> {
-    // Clients of 0.2.0 send no heartbeat, and may not expect the newer types of records.
-    let is_old_client = run.heartbeat == 0;
-    Some(match update {
-        RunUpdate::Interrupted(_)
-        | RunUpdate::Deferred(_)
-        | RunUpdate::Fetching(..)
-        | RunUpdate::AskerStops
-            if is_old_client =>
-        {
-            return None;
-        }
-        RunUpdate::Interrupted(name) => RunRecord::Interrupted(name),
-        RunUpdate::Deferred(name) => RunRecord::Deferred(name),
-        RunUpdate::Fetching(name, result) => RunRecord::Fetching(name, result),
-        RunUpdate::AskerStops => RunRecord::AskerStops,
-        RunUpdate::Restarting(name, result) => RunRecord::Restarting(name, result),
-        RunUpdate::AskerIsNext => RunRecord::AskerIsNext,
-        RunUpdate::Result(name, result) => RunRecord::Result(name, result),
-        RunUpdate::Done => RunRecord::Done,
-        // Given this, the command of 0.2.1 would drop the member, and exit with 0.
-        RunUpdate::Left(_) => return None,
-        // The caller handles these.
-        RunUpdate::Refused(_) | RunUpdate::Selected { .. } | RunUpdate::Started(_) => return None,
-        _ => return None,
-    })
 }
 
 fn names(names: &[Name]) -> Vec<Vec<u8>> {
