@@ -56,7 +56,7 @@ impl Joiner {
             }
         }
         // Do not start joins during a leave.
-        while !context.leaves()
+        while !context.has_requested_leave()
             && let Some(hosts) = self.discovery.next_join()
         {
             let targets = hosts
@@ -70,7 +70,7 @@ impl Joiner {
 
     /// Returns the current time if there are agents to join.
     pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Time> {
-        if context.leaves() || !self.discovery.has_next_join() {
+        if context.has_requested_leave() || !self.discovery.has_next_join() {
             return None;
         }
         Some(context.now)

@@ -53,6 +53,7 @@ pub mod sys;
 
 pub use crate::handlers::event_script::{EventKind, EventScript};
 pub use crate::handlers::invocation::member_line;
+pub use crate::handlers::received::Received;
 pub use crate::limits::EVENTS_WAITING_MAX;
 pub use crate::log::LogFormat;
 pub use crate::log::syslog::{Syslog, SyslogError};

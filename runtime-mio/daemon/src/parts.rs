@@ -246,7 +246,7 @@ impl DaemonParts {
         let stats = || stats::sections(node, handlers, &self.scripts.load(now));
         let awaits_reply = self.clients.poll(context, &mut self.metrics, &stats);
         if awaits_reply {
-            Polled::GoesOn
+            Polled::AwaitsReply
         } else {
             Polled::Done(Step::RpcClients.name())
         }

@@ -152,7 +152,7 @@ impl<Ticket> Context<'_, Ticket> {
     }
 
     /// Returns `true` once a leave has been requested.
-    pub const fn leaves(&self) -> bool {
+    pub const fn has_requested_leave(&self) -> bool {
         self.commands.has_requested_leave
     }
 
@@ -168,7 +168,7 @@ impl<Ticket> Context<'_, Ticket> {
     pub fn leave_and_stop(&mut self, asker: Asker<Ticket>) {
         *self.stage = Stage::Leaving(LeaveDeadline::new(self.now));
         // If a leave has already been requested, wait for that one.
-        if !self.leaves() {
+        if !self.has_requested_leave() {
             self.leave(asker);
         }
     }

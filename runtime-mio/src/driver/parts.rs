@@ -153,7 +153,7 @@ pub trait Parts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Polled {
     /// It has given a command and goes on after the reply.
-    GoesOn,
+    AwaitsReply,
     /// The part with this name has nothing more to do.
     Done(&'static str),
 }

@@ -64,13 +64,13 @@ impl Pace {
         burst: 10,
     };
     /// Lines that others can cause at will. One minute's worth may be written at once.
-    pub const CAUSED: Self = Self {
+    pub const PEER_TRIGGERED: Self = Self {
         per_second: 1,
         burst: 60,
     };
     /// Connecting clients. Upstream logs each one, and a script may connect 10 times per second for
     /// a minute.
-    pub const VISIT: Self = Self {
+    pub const CONNECTION: Self = Self {
         per_second: 1,
         burst: 600,
     };
@@ -108,7 +108,9 @@ impl Pace {
     pub const fn of(log: &Log) -> Self {
         match log.level() {
             Level::Info => Self::MEMBER_CHANGE,
-            Level::Trace | Level::Debug if matches!(log, Log::StreamFrom(_)) => Self::CAUSED,
+            Level::Trace | Level::Debug if matches!(log, Log::StreamFrom(_)) => {
+                Self::PEER_TRIGGERED
+            }
             level => Self::of_level(level),
         }
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use villein_core::MemberEventKind;
 use villein_core::log::MemberLine;
+use villein_daemon::Received;
 
 /// The indexes of the agents.
 pub(super) const N1: usize = 0;
@@ -36,12 +37,10 @@ impl<'a> News<'a> {
             }
             return Some(Self::Member { kind, name });
         }
-        let event = text.strip_prefix("agent: Received event: ")?;
-        match event.split_once(": ")? {
-            ("user-event", name) => Some(Self::Event(name)),
-            ("query", name) => Some(Self::Query(name)),
-            _ => None,
-        }
+        Some(match Received::read(text)? {
+            Received::UserEvent(name) => Self::Event(name),
+            Received::Query(name) => Self::Query(name),
+        })
     }
 
     /// Returns `true` if this is a change of that agent.

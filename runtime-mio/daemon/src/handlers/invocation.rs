@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt;
 use std::io;
 use std::net::IpAddr;
 
@@ -57,19 +56,6 @@ pub(crate) struct Invocation {
     pub(crate) query: Option<QueryKey>,
     /// `true` for output that other processes have written after the end of the script.
     pub(crate) is_late: bool,
-}
-
-/// The name of the event in log lines, worded as in upstream's log.
-impl fmt::Display for HandlerEvent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = String::from_utf8_lossy(&self.name);
-        match self.kind {
-            EventKind::User => write!(f, "user-event: {name}"),
-            EventKind::Query if self.run.is_some() => write!(f, "run: {name}"),
-            EventKind::Query => write!(f, "query: {name}"),
-            EventKind::Any | EventKind::Members(_) => f.write_str(self.kind.as_str()),
-        }
-    }
 }
 
 impl HandlerEvent {

@@ -22,6 +22,7 @@
 //! | `shutdown.rs` | What happens to all of them when the agent stops |
 //! | `event_script.rs` | A configured handler: `[FILTER=]SCRIPT` |
 //! | `invocation.rs` | An event as its scripts see it: environment and input |
+//! | `received.rs` | The log line about an event |
 //! | `queue.rs` | The order and the limits of waiting events |
 //! | `active_event.rs`, `run.rs` | An active event, and what a run adds to it |
 //! | `process.rs`, `pipes.rs` | One script: its process and timeout, and its input and output |
@@ -39,6 +40,7 @@ pub(crate) mod left_open;
 pub(crate) mod pipes;
 pub(crate) mod process;
 mod queue;
+pub(crate) mod received;
 pub(crate) mod run;
 pub(crate) mod running;
 mod script_file;
@@ -286,7 +288,7 @@ impl Handlers {
     fn enqueue(&mut self, event: HandlerEvent, scripts: &[EventScript], journal: &mut Journal) {
         if !scripts.iter().any(|script| event.matches(script)) {
             self.give_up(&event, RunStatus::NoHandler, "");
-            log_received(&event, journal);
+            received::log(&event, journal);
             return log_unmatched(&event, scripts, journal);
         }
         if self.lane_of(event.run_id()) == Lane::Runs {
@@ -384,7 +386,7 @@ impl Handlers {
             self.has_overflowed = false;
         }
         self.log_dropped(journal);
-        log_received(&event, journal);
+        received::log(&event, journal);
         let matching = scripts.iter().filter(|script| event.matches(script));
         let lines: VecDeque<_> = matching.map(|script| script.script.clone()).collect();
         // A reload may have removed the handlers while the event waited.
@@ -419,19 +421,6 @@ impl Handlers {
     /// Returns `true` while an event is handled or waits.
     pub(crate) fn is_busy(&self) -> bool {
         !(self.active.is_empty() && self.waiting.is_empty())
-    }
-}
-
-/// Logs the start of handling as upstream does. Each kind has its own rate limit, so that a flood
-/// of one kind does not hide the others. The limit goes by the place in the code, hence the three
-/// equal arms.
-fn log_received(event: &HandlerEvent, journal: &mut Journal) {
-    match event.kind {
-        EventKind::Members(_) | EventKind::Any => {
-            journal.info(format_args!("agent: Received event: {event}"));
-        }
-        EventKind::User => journal.info(format_args!("agent: Received event: {event}")),
-        EventKind::Query => journal.info(format_args!("agent: Received event: {event}")),
     }
 }
 

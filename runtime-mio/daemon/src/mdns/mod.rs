@@ -3,7 +3,7 @@
 //! A thread sends a query every minute, answers the queries of others, and passes the discovered
 //! addresses to the poll loop. Like upstream it queries from its own port and answers by unicast, so
 //! both programs discover each other. This also avoids conflicts with other users of port 5353 on
-//! the host.
+//! the host. The library `mdns-sd` would limit the names of clusters to 30 bytes, where Serf allows 57.
 //!
 //! Any host on the network can announce any address. So every collection here has a limit, and a
 //! host that invents agents cannot push out those of other hosts.

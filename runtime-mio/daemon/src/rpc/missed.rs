@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The rate limit of these log lines.
 const RATE_LIMIT: RateLimit = RateLimit {
     kind: Kind::MissedEvent,
-    pace: Pace::CAUSED,
+    pace: Pace::PEER_TRIGGERED,
 };
 
 /// Events that a client has missed, and that have not been logged yet.

@@ -178,7 +178,7 @@ impl RpcServer {
                         .error(format_args!("agent.ipc: Failed to accept client: {error}"));
                 }
                 let line = format_args!("agent.ipc: Accepted client: {peer}");
-                journal.log_at(Pace::VISIT.here(), Level::Info, 1, line);
+                journal.log_at(Pace::CONNECTION.here(), Level::Info, 1, line);
                 clients.insert(self.accepted, Client::new(socket, peer, &self.auth, now));
                 self.accepted += 1;
             }

@@ -17,7 +17,7 @@ use villein_testing::settle;
 /// Lets the clients have their turn.
 pub(crate) fn serve(agent: &mut TestAgent) {
     let now = agent.now();
-    while agent.call(now, |parts, context| parts.serve_clients(context)) == Polled::GoesOn {}
+    while agent.call(now, |parts, context| parts.serve_clients(context)) == Polled::AwaitsReply {}
 }
 
 /// Returns the number of commands that wait for a reply.
