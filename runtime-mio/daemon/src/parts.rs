@@ -317,8 +317,7 @@ impl Parts for DaemonParts {
             Ticket::Start => self.on_start_join(context, reply),
             Ticket::Signal => signals::on_leave_reply(context, &reply),
             Ticket::Client(request) => {
-                self.clients
-                    .on_reply(context, &mut self.metrics, request, reply);
+                self.clients.on_reply(context, request, reply);
             }
             Ticket::Reload => reload::on_tags_reply(context, &reply),
             Ticket::Discovery(hosts) => {

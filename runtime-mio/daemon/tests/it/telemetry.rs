@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, UdpSocket};
 
 use villein_daemon::sys::Signal;
-use villein_testing::{Output, PATIENCE, poll};
+use villein_testing::{Output, PATIENCE, Value, map, poll, text};
 
 use crate::support::Running;
 
@@ -23,8 +23,11 @@ fn what_was_measured_is_written_once_its_interval_is_over() {
     agent
         .output
         .wait_for("[INFO] agent: Received event: member-join");
-    agent.client().members();
+    let mut client = agent.client();
+    let query = map([("Name", text("load")), ("RequestAck", Value::Bool(true))]);
+    assert_eq!(client.call("query", Some(query)), "");
     let wanted = [
+        "[C] 'serf-agent.serf.query_acks': Count: 1 Sum: 1.000 LastUpdated: ",
         "[C] 'serf-agent.agent.ipc.accept': Count: 1 Sum: 1.000 LastUpdated: ",
         "[C] 'serf-agent.agent.ipc.command': Count: ",
         "[C] 'serf-agent.serf.member.join': Count: 1 Sum: 1.000 LastUpdated: ",

@@ -13,7 +13,6 @@ use villein_core::event::Event;
 use villein_core::go_text::GoQuoted;
 use villein_core::{Loss, Missed, Name, RunUpdate};
 
-use crate::measure::Metrics;
 use crate::parts::Context;
 use crate::rpc::clients::{Clients, Pending};
 use crate::rpc::views;
@@ -22,13 +21,7 @@ use villein::internal::log::Journal;
 
 impl Clients {
     /// Handles the core's reply to a client's command.
-    pub(crate) fn on_reply(
-        &mut self,
-        context: &mut Context<'_>,
-        metrics: &mut Metrics,
-        pending: &Pending,
-        reply: Reply,
-    ) {
+    pub(crate) fn on_reply(&mut self, context: &mut Context<'_>, pending: &Pending, reply: Reply) {
         let id = pending.client;
         let seq = pending.seq;
         let request = &pending.request;
@@ -48,12 +41,10 @@ impl Clients {
                 rpc::Reply::ok()
             }
             Reply::QueryAck { from } => {
-                metrics.count(context.now, "serf.query_acks", 1);
                 let from = from.as_bytes().to_vec();
                 return record(QueryRecord::Ack { from });
             }
             Reply::QueryResponse { from, payload } => {
-                metrics.count(context.now, "serf.query_responses", 1);
                 let from = from.as_bytes().to_vec();
                 let payload = views::payload(&payload);
                 return record(QueryRecord::Response { from, payload });
