@@ -242,7 +242,7 @@ fn ask(rpc: &RpcArgs) -> Result<Answer, ErrorMessage> {
     let stats = client.stats()?;
     let failed = client.members_filtered(&Request::MembersFiltered {
         tags: Vec::new(),
-        status: b"failed".to_vec(),
+        status: villein_core::Status::Failed.to_string().into_bytes(),
         name: Vec::new(),
         encodings: false,
         details: None,

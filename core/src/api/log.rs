@@ -237,6 +237,19 @@ impl fmt::Display for Retrying {
     }
 }
 
+/// A record as a driver logs it: with the reason of a member's failure, if it knows one.
+#[derive(Clone, Copy, Debug)]
+pub struct WithReason<'a>(pub &'a Log, pub Option<&'a str>);
+
+impl fmt::Display for WithReason<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self(record, Some(reason)) => write!(f, "{record} ({reason})"),
+            Self(record, None) => write!(f, "{record}"),
+        }
+    }
+}
+
 /// A record about a member event, as read from the log of another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberLine<'a> {
@@ -255,7 +268,7 @@ impl<'a> MemberLine<'a> {
             "Join" => (MemberEventKind::Join, before_address(rest)?),
             "Leave" => (MemberEventKind::Leave, before_address(rest)?),
             "Failed" => {
-                // A driver may add the reason of the failure in parentheses.
+                // `WithReason` may have added parentheses.
                 let rest = rest.rsplit_once(" (").map_or(rest, |(before, _)| before);
                 (MemberEventKind::Failed, before_address(rest)?)
             }
@@ -289,7 +302,7 @@ mod tests {
             let text = record.to_string();
             assert_eq!(MemberLine::read(&text), Some(MemberLine { kind, name }));
         }
-        let text = alloc::format!("{} (no answer)", Log::MemberFailed(name.into(), addr));
+        let text = WithReason(&Log::MemberFailed(name.into(), addr), Some("no answer")).to_string();
         assert_eq!(MemberLine::read(&text).map(|line| line.name), Some(name));
     }
 

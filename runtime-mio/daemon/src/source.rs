@@ -43,7 +43,7 @@ impl Source {
 
     #[expect(
         clippy::cast_possible_truncation,
-        reason = "an id names a live socket: fewer than 2^31 have existed"
+        reason = "ids count connections, and a token has 64 bits on all supported systems"
     )]
     const fn number(self) -> usize {
         match self {

@@ -96,7 +96,6 @@ impl Answer {
 }
 
 /// Sends a query.
-/// Starts a query.
 pub(super) fn ask(controls: &Controls, question: Question) -> Pending<Feed<Answer>> {
     for filter in &question.0.filters {
         // Members ignore a query with an invalid expression.

@@ -125,7 +125,6 @@ pub struct RunResult {
 }
 
 /// Starts a run.
-/// Starts a run.
 pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
     let (started, pending) = pending(controls.simulation());
     let (results, feed) = feed(controls.simulation(), None);

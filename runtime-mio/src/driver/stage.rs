@@ -4,8 +4,10 @@
 //! Starting --> Running --> Leaving --> Finishing --> Stopping
 //! ```
 //!
-//! An agent that stops without a leave skips `Leaving`, and one that must stop at once also skips
-//! `Finishing`. `shutdown.rs` ends the stages whose time is over. The simulated driver of `testing/`
+//! A leave over RPC skips `Leaving`, because its client waits for the reply. A stop without a leave
+//! skips `Finishing` too.
+//!
+//! `shutdown.rs` ends the stages whose time is over. The simulated driver of `testing/`
 //! has no parts to start or finish, but shares the deadline of a leave and the log lines.
 
 use std::time::Duration;

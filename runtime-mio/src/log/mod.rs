@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::Waker;
-use villein_core::log::{Level, Log};
+use villein_core::log::{Level, Log, WithReason};
 
 use crate::limits::{LOG_GATED_BYTES_MAX, OUTPUT_END_MAX};
 use crate::log::format::{Entry, Format, Mirror, Plain};
@@ -181,13 +181,10 @@ impl Journal {
     /// Same as [`Journal::log`], for a log record of the core.
     /// A `reason` follows in brackets.
     pub fn log_record(&mut self, log: &Log, reason: Option<String>) {
-        let reason = match reason {
-            Some(reason) => format!(" ({reason})"),
-            None => String::new(),
-        };
+        let record = WithReason(log, reason.as_deref());
         let is_list = matches!(log, Log::JoinFailed(_) | Log::RetryJoinFailed(..));
         let breaks = if is_list { Breaks::List } else { Breaks::None };
-        let text = LogText(format_args!("{log}{reason}"), breaks);
+        let text = LogText(format_args!("{record}"), breaks);
         let limit = self.limiter.limit_for(log, Clock::wall());
         self.log_text(limit, log.level(), 1, text, Some(log));
     }

@@ -39,11 +39,11 @@ pub fn keep_alive(socket: &impl AsSocket) {
 /// The TCP and UDP sockets for gossip, on the same port.
 pub(crate) struct Gossip {
     /// For gossip streams.
-    pub tcp: TcpListener,
+    pub(crate) tcp: TcpListener,
     /// For gossip datagrams.
-    pub udp: UdpSocket,
+    pub(crate) udp: UdpSocket,
     /// The common port.
-    pub port: u16,
+    pub(crate) port: u16,
 }
 
 impl Gossip {

@@ -28,12 +28,9 @@ const FIRST_NUMBERED: usize = 3;
 
 impl Source {
     /// Returns the token for this source.
-    ///
-    /// A token has as many bits as a pointer. Ids count up from zero, so 64 bits are never
-    /// exhausted.
     #[expect(
         clippy::cast_possible_truncation,
-        reason = "an id names a live socket: fewer than 2^31 have existed"
+        reason = "ids count connections, and a token has 64 bits on all supported systems"
     )]
     pub const fn token(self) -> Token {
         Token(match self {

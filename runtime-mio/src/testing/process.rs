@@ -9,6 +9,7 @@ use std::fmt;
 use std::mem;
 use std::path::PathBuf;
 
+use villein_core::log::WithReason;
 use villein_core::{
     Command, Event, Input, Level, Log, Node, Note, Output, Persist, Reply, Request, RequestId,
     Stimulus, Time,
@@ -348,10 +349,8 @@ impl Process {
     }
 
     fn log_record(&self, env: &mut Env, record: &Log) {
-        match failure_reason(&self.node, record) {
-            Some(reason) => self.log(env, record.level(), format_args!("{record} ({reason})")),
-            None => self.log(env, record.level(), record),
-        }
+        let reason = failure_reason(&self.node, record);
+        self.log(env, record.level(), WithReason(record, reason.as_deref()));
     }
 
     fn log(&self, env: &mut Env, level: Level, text: impl fmt::Display) {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use villein_core::msgpack::Value;
 use villein_core::{Status, Time};
-use villein_daemon::rpc::protocol::texts::KnownError;
+use villein_daemon::rpc::protocol::texts::{KnownError, read_status};
 use villein_daemon::rpc::protocol::{self as rpc, Request};
 
 use super::mailbox::Mailbox;
@@ -296,7 +296,7 @@ fn pruned_members(event: &Value) -> Vec<Name> {
     };
     let left = members
         .iter()
-        .filter(|it| bytes_field(it, "Status") == Some(b"left"));
+        .filter(|it| bytes_field(it, "Status").map(read_status) == Some(Status::Left));
     left.filter_map(|it| Some(bytes_field(it, "Name")?.to_vec()))
         .collect()
 }

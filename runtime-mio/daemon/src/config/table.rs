@@ -400,6 +400,32 @@ mod tests {
     }
 
     #[test]
+    fn a_program_has_the_other_keys_and_the_shortest_times_of_the_daemon() {
+        let accepts = |key: &str, text: &str| {
+            let addr = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
+            let config = &mut Config::new("a".into(), addr.into(), Profile::Lan);
+            let options = &mut villein_core::Options::default();
+            villein::internal::apply_setting(key, text, config, options).is_ok()
+        };
+        for (key, text) in [
+            ("retry_interval", "1s"),
+            ("disable_direct_send", "true"),
+            ("disable_runs", "true"),
+        ] {
+            assert!(Setting::all().any(|setting| setting.key == key), "{key}");
+            assert!(accepts(key, text), "{key}");
+        }
+        for setting in Setting::all().filter(|setting| accepts(&setting.path(), "1s")) {
+            let key = setting.path();
+            assert_eq!(
+                accepts(&key, "500ms"),
+                !setting.is(Mark::AtLeastASecond),
+                "{key}"
+            );
+        }
+    }
+
+    #[test]
     fn every_tunable_has_a_sentence_and_a_range_that_fits_its_type() {
         for tunable in Tunable::all() {
             let (name, value) = (tunable.name, tunable.lan_default());

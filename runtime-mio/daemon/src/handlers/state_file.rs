@@ -97,7 +97,7 @@ impl StateFile {
         read(&self.path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 let path = self.path.display();
-let error = os_error(&error);
+                let error = os_error(&error);
                 journal.warn(format_args!(
                     "agent: Ignoring {path}, so handlers of the previous agent are not adopted: {error}"
                 ));

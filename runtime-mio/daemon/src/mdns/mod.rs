@@ -166,7 +166,7 @@ struct Worker {
     /// The number of queries that may still be answered in this second. The source of a query can
     /// be forged, so without a limit this agent could be used to flood another host.
     answers_left: u32,
-    answers_renewed_at: Time,
+    renew_answers_at: Time,
     /// Number of consecutive failures to send a query.
     failures: u32,
     found: SyncSender<Found>,
@@ -232,8 +232,8 @@ impl Worker {
     /// Reads the received packets. Returns `true` if there may be more.
     fn read(&mut self, buffer: &mut [u8]) -> bool {
         let now = self.clock.now();
-        if now >= self.answers_renewed_at {
-            self.answers_renewed_at = now + Duration::from_secs(1);
+        if now >= self.renew_answers_at {
+            self.renew_answers_at = now + Duration::from_secs(1);
             self.answers_left = MDNS_ANSWERS_PER_SECOND;
         }
         let mut left = self.answers_left;

@@ -80,26 +80,26 @@ pub(crate) trait Disk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Attributes {
     /// `true` for a regular file, `false` for a device, pipe or directory.
-    pub regular: bool,
+    pub(crate) regular: bool,
     /// Permission bits.
-    pub mode: u32,
+    pub(crate) mode: u32,
     /// User id of the owner.
-    pub uid: u32,
+    pub(crate) uid: u32,
     /// Group id.
     pub(crate) gid: u32,
     /// Length in bytes.
-    pub len: u64,
+    pub(crate) len: u64,
 }
 
 /// A step that failed.
 #[derive(Debug)]
 pub(crate) struct DurableError {
     /// The operation that failed.
-    pub operation: Operation,
+    pub(crate) operation: Operation,
     /// The file or directory concerned.
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The system's error.
-    pub source: io::Error,
+    pub(crate) source: io::Error,
 }
 
 impl fmt::Display for DurableError {

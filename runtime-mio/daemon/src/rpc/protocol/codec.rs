@@ -74,6 +74,18 @@ macro_rules! commands {
                 }
             }
 
+            /// Returns `true` if a request with this command has a body.
+            pub(super) const fn has_body(self) -> bool {
+                match self {
+                    $(Self::$variant => {
+                        let keys: &[&[u8]] = &[$($($key),*)?];
+                        !keys.is_empty()
+                    })*
+                    Self::Query | Self::Run => true,
+                    Self::Key(operation) => !operation.is_question(),
+                }
+            }
+
             /// Reads the body for the command. A nil body means that all fields are zero.
             pub(super) fn read_body(self, reader: &mut Reader<'_>) -> Result<Request, ReadError> {
                 Ok(match self {
@@ -185,17 +197,6 @@ commands! {
     "ping" => Ping {
         0 b"Nodes" nodes: Reader::list(text),
     },
-}
-
-impl CommandName {
-    /// Returns `true` if a request with this command has a body.
-    pub(super) const fn has_body(self) -> bool {
-        match self {
-            Self::Members | Self::Leave | Self::Stats => false,
-            Self::Key(operation) => !operation.is_question(),
-            _ => true,
-        }
-    }
 }
 
 structure! {

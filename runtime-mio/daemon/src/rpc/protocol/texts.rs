@@ -96,16 +96,17 @@ pub fn read_runtime_version(text: &[u8]) -> Option<&[u8]> {
     text.strip_prefix(b"villein")
 }
 
+/// Reads the status of a member. A word that only a newer agent knows is [`Status::None`].
+pub fn read_status(word: &[u8]) -> Status {
+    let mut known = [Status::Alive, Status::Leaving, Status::Left, Status::Failed].into_iter();
+    let status = known.find(|status| status.to_string().as_bytes() == word);
+    status.unwrap_or(Status::None)
+}
+
 impl Member {
-    /// Returns the member's status. A word that only a newer agent knows is [`Status::None`].
+    /// Returns the member's status.
     pub fn read_status(&self) -> Status {
-        match &self.status[..] {
-            b"alive" => Status::Alive,
-            b"leaving" => Status::Leaving,
-            b"left" => Status::Left,
-            b"failed" => Status::Failed,
-            _ => Status::None,
-        }
+        read_status(&self.status)
     }
 }
 
