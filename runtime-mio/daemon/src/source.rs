@@ -43,7 +43,7 @@ impl Source {
 
     #[expect(
         clippy::cast_possible_truncation,
-        reason = "ids count connections, and a token has 64 bits on all supported systems"
+        reason = "ids count connections, and even a 32-bit token has room for 2^30 of each kind"
     )]
     const fn number(self) -> usize {
         match self {

@@ -23,22 +23,25 @@ pub enum Source {
     Part(usize),
 }
 
-/// The first token of the sources with a number. Streams and parts take turns from here on.
-const FIRST_NUMBERED: usize = 3;
+/// The first token of the parts. They get three quarters of all tokens, because the daemon has three
+/// kinds of connections.
+const FIRST_PART: usize = 3;
+/// The first token of the gossip streams.
+const FIRST_STREAM: usize = usize::MAX / 4 * 3;
 
 impl Source {
     /// Returns the token for this source.
     #[expect(
         clippy::cast_possible_truncation,
-        reason = "ids count connections, and a token has 64 bits on all supported systems"
+        reason = "ids count connections, and even a 32-bit token has room for 2^30 of each kind"
     )]
     pub const fn token(self) -> Token {
         Token(match self {
             Self::Waker => 0,
             Self::Udp => 1,
             Self::Listener => 2,
-            Self::Stream(StreamId(id)) => FIRST_NUMBERED + 2 * id as usize,
-            Self::Part(number) => FIRST_NUMBERED + 2 * number + 1,
+            Self::Stream(StreamId(id)) => FIRST_STREAM + id as usize,
+            Self::Part(number) => FIRST_PART + number,
         })
     }
 
@@ -54,13 +57,8 @@ impl Source {
             0 => Self::Waker,
             1 => Self::Udp,
             2 => Self::Listener,
-            numbered => {
-                let index = numbered - FIRST_NUMBERED;
-                match index % 2 {
-                    0 => Self::Stream(StreamId((index / 2) as u64)),
-                    _ => Self::Part(index / 2),
-                }
-            }
+            part @ FIRST_PART..FIRST_STREAM => Self::Part(part - FIRST_PART),
+            stream => Self::Stream(StreamId((stream - FIRST_STREAM) as u64)),
         }
     }
 }
