@@ -91,7 +91,7 @@ impl Discovery {
             report_by: Time::ZERO,
             hosts: Candidates::new(JOIN_TARGETS_MAX),
             answers_left: 0,
-            answers_renewed_at: Time::ZERO,
+            renew_answers_at: Time::ZERO,
             failures: 0,
             found: sender,
             loop_waker: Arc::clone(waker),

@@ -170,7 +170,7 @@ fn worker() -> (Worker, Receiver<Found>, Poll) {
         report_by: Time::ZERO,
         hosts: Candidates::new(limits::JOIN_TARGETS_MAX),
         answers_left: 0,
-        answers_renewed_at: Time::ZERO,
+        renew_answers_at: Time::ZERO,
         failures: 0,
         found: sender,
         loop_waker: Arc::new(Waker::new(poll.registry(), WAKER).expect("a waker")),
