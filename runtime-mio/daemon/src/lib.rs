@@ -3,12 +3,17 @@
 //! the package `villein`.
 //!
 //! The daemon runs the poll loop of `villein` and adds its own *parts* to it. A part is a type that
-//! owns its fields and never waits. `parts.rs` has them all, and calls each one in turn.
+//! owns its fields and never waits. `parts.rs` has them all, and calls each one in turn. A *turn*
+//! is one iteration of the loop.
+//!
+//! In the comments of this crate, "the driver" is the code in `villein` that runs this loop, and
+//! "upstream" or "the original" is HashiCorp's Serf. `cli.md`, `rpc.md` and ids such as U-69 refer
+//! to the documents in `docs/internals/serf/`. A *run* is one `serf run`.
 //!
 //! | Module | Job |
 //! |---|---|
 //! | `config/` | Turns the command line and the files into [`Options`] |
-//! | `start.rs`, `options.rs` | Starts a [`Daemon`] with these |
+//! | `start.rs`, `options.rs` | Starts a [`Daemon`], and defines its options |
 //! | `parts.rs`, `source.rs`, `deadline.rs` | Connects the parts with the loop |
 //! | `rpc/` | Serves RPC clients. `rpc/protocol/` is also what `serf`'s commands speak |
 //! | `handlers/`, `scripts/` | Selects, queues and runs event handlers, and connects them with the node |

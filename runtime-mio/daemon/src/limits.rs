@@ -9,7 +9,7 @@ use villein_core::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
 /// Time from a signal to the exit, unless the operator allows more. Container runtimes kill an agent
 /// after 10 seconds.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(8);
-/// File descriptors reserved for gossip, files and scripts if the process may open only a few.
+/// File descriptors that RPC clients must leave for gossip, files and scripts (`rpc/bounds.rs`).
 pub(crate) const DESCRIPTORS_KEPT: u64 = 256;
 
 // RPC clients.
@@ -67,21 +67,23 @@ pub(crate) const SEARCHES_MAX: usize = 8;
 /// pipes.
 pub(crate) const HANDLER_CONCURRENCY_MAX: usize = 64;
 
-/// Time for which an adopted handler without a timeout keeps its place in the queue. Restarting the
-/// agent is the only way to get past a handler that hangs, so the wait must end.
+/// Time for which a handler that was adopted from the previous agent, and has no timeout, counts
+/// towards the concurrency limit. Restarting the agent is the only way to get past a handler that
+/// hangs, so the wait must end.
 pub(crate) const ADOPTED_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Runs that are recorded for the next agent. Those that are running are kept even beyond that.
 pub(crate) const RUNS_RECORDED_MAX: usize = 16;
 
-/// Bytes that are read from the file of handlers, which is far shorter.
+/// Bytes read from the handlers' state file (`handlers/state_file.rs`). A valid one is far shorter.
 pub(crate) const HANDLER_STATE_BYTES_MAX: u64 = 1 << 20;
 
 /// Member events, queries and runs waiting for their scripts. Upstream has this limit for all events
 /// together (cli.md 4.4), so a queue with more counts as long.
 pub const EVENTS_WAITING_MAX: usize = 1_024;
 
-/// User events waiting for their scripts: as many as the members remember.
+/// User events waiting for their scripts: the largest number of past user events that fits into a
+/// member's store of them.
 pub(crate) const USER_EVENTS_WAITING_MAX: usize = EVENTS_KEPT_BYTES_MAX / EVENT_OVERHEAD_BYTES;
 
 /// Names of waiting events in one log line at shutdown.
@@ -146,8 +148,7 @@ pub(crate) const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Addresses of discovered agents that are remembered.
 pub(crate) const MDNS_HOSTS_MAX: usize = 4_096;
-/// Discovered agents waiting to be joined. Those that find no place are found again by the next
-/// query.
+/// Discovered agents waiting to be joined. Those that do not fit are found again by the next query.
 pub(crate) const MDNS_JOINS_WAITING_MAX: usize = 256;
 /// Agents per join. An unreachable agent takes 10 seconds, and an operator's join can run between
 /// two of these joins.

@@ -158,7 +158,8 @@ impl Metrics {
     }
 
     /// Records how long a record of the snapshot waited for the disk. `id` is the record that has
-    /// just been written. Earlier ones that still wait were refused.
+    /// just been written. Earlier records that are still listed here were never written, and get no
+    /// sample.
     pub(super) fn on_persisted(&mut self, id: PersistId, now: Time) {
         while let Some(&write) = self.snapshot_writes.front()
             && write.id <= id

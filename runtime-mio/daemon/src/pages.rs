@@ -28,7 +28,7 @@ pub(super) fn page(
     Some(match path {
         "/" => Page::ok(PLAIN, INDEX.to_owned()),
         "/metrics" => Page::ok(EXPOSITION, metrics.page(context)),
-        // Only a running poll loop gets here.
+        // The poll loop serves this page, so any response shows that it is running.
         "/healthz" => Page::ok(PLAIN, "ok\n".to_owned()),
         "/readyz" => {
             let status = readiness.status(context);

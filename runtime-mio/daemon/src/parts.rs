@@ -4,8 +4,9 @@
 //! passing each call on to the parts that it concerns, with what they need of the others. In every
 //! turn of the loop, the parts work in the order of [`Step::ORDER`].
 //!
-//! A part never calls the node. It lists commands in its [`Context`], and the loop carries them out
-//! after the call. Each reply comes back with a [`Ticket`], which says who waits for it.
+//! A part only reads the node, and never changes it directly. It lists commands in its [`Context`],
+//! and the loop carries them out after the call. Each reply comes back with a [`Ticket`], which
+//! says who waits for it.
 
 use std::mem;
 use std::net::SocketAddr;
@@ -399,7 +400,8 @@ impl Parts for DaemonParts {
         // No event may arrive after the last report.
         context.request(Asker::Nobody, Request::PauseEvents);
         self.report_events(context);
-        // The core ignores these fields, because `report_events` tells it of each handled event.
+        // Completes the snapshot, so that the next agent gets the unhandled user events. The core
+        // ignores the two fields, because `report_events` tells it of each handled event.
         let record = Request::RecordUnhandled {
             started: LamportTime(0),
             waiting: Vec::new(),

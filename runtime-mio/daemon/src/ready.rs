@@ -127,7 +127,7 @@ struct Sent {
     at: Time,
 }
 
-/// Tells systemd, if it expects that, that a command has started.
+/// Tells systemd, if it expects that, that a CLI command has finished starting up.
 #[expect(clippy::disallowed_methods, reason = "only commands call it")]
 pub fn notify_ready() {
     let Some(supervisor) = Supervisor::find() else {

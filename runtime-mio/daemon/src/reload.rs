@@ -25,7 +25,7 @@ use villein::internal::os::errors::os_error;
 /// A configuration that was read, or the problems with it, line by line.
 type ReadResult = Result<Reload, Vec<String>>;
 
-/// The settings that a reload can change. Reads the configuration in a thread, once at a time.
+/// The settings that a reload can change. Reads the configuration in a thread, one read at a time.
 pub(super) struct Configuration {
     live: LiveOptions,
     reloader: Option<Arc<Mutex<Reloader>>>,

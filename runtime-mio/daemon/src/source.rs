@@ -1,7 +1,11 @@
 //! Numbers the daemon's sockets and pipes, so that the driver's loop can tell which one is ready.
 //!
 //! The loop reports a source of a part as a single number. The three fixed sources have 0 to 2. The
-//! three kinds that have an id share all further numbers in turn, so that no kind runs out of them.
+//! three kinds that have an id are interleaved from 3 on, so that none needs a fixed range:
+//! `Client(0)` is 3, `Script(0)` is 4, `HttpClient(0)` is 5, `Client(1)` is 6. Ids are counters,
+//! and are not reused.
+//!
+//! `tokens::Source` is the loop's own list of sources, in which all of these are `Part(number)`.
 
 use std::io;
 
@@ -25,7 +29,7 @@ pub(crate) enum Source {
     HttpClient(u64),
 }
 
-/// The first number of the sources with an id. Their kinds take turns from here on.
+/// The first number of the sources with an id. Their kinds are interleaved from here on.
 const FIRST_WITH_ID: usize = 3;
 /// Number of kinds of sources that have an id.
 const KINDS: usize = 3;

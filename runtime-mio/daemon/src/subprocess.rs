@@ -1,4 +1,5 @@
-//! Runs a process to its end, with a time limit. This is for commands: the agent must not wait.
+//! Runs a process to its end, with a time limit. It blocks, so it is only for the CLI's commands,
+//! and not for the agent.
 
 #![expect(clippy::disallowed_methods, reason = "only commands call it")]
 

@@ -12,11 +12,11 @@ use super::values::{Settings, Slot};
 /// A parsed command line. The agent keeps it, because each reload merges it with the files again.
 #[derive(Clone, Debug, Default)]
 pub struct CommandLine {
-    /// The flags that count.
+    /// The flags that take effect: those before the first positional argument.
     pub flags: Flags,
     /// The parser's warnings about them, for the log.
     pub notes: Vec<String>,
-    /// What follows the flags.
+    /// The first positional argument and the flags after it, which are ignored (`ignored.rs`).
     pub ignored: Option<IgnoredArguments>,
 }
 
@@ -40,7 +40,8 @@ impl Source for Flags {
                 let merged = settings.slot(&setting).merge(value);
                 merged.map_err(|error| format!("Error: {error}"))?;
             }
-            // The flag of a toggle is the opposite of its key.
+            // The flag of a toggle negates its key: `-disable-compression` sets
+            // `enable_compression` to `false`.
             if let Slot::Toggle(place) = settings.slot(&setting) {
                 *place = !*place;
             }

@@ -28,7 +28,7 @@ pub(super) enum Sources {
 pub(super) struct Found {
     /// The file itself, or all `.json` files of a directory in byte order of their names.
     pub(super) files: Vec<PathBuf>,
-    /// A warning if the directory's files have other names.
+    /// A warning about files that were skipped because their names do not end in `.json`.
     pub(super) warning: Option<String>,
 }
 
@@ -51,7 +51,7 @@ pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
         if entry.file_name().as_encoded_bytes().ends_with(b".json") {
             files.push(path.join(entry.file_name()));
         } else if !files::is_executable(&entry.path()) {
-            // Event handlers often lie beside the configuration, and are no mistake.
+            // Executables get no warning, because event handlers are often kept in this directory.
             others.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
@@ -60,7 +60,8 @@ pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
     Ok(Found { files, warning })
 }
 
-/// Returns a warning if files of a directory are not read that were probably meant to be.
+/// Returns a warning about skipped files that were probably meant as configuration: `a.JSON`, or
+/// any file except documentation and hidden files if the directory has no `.json` file at all.
 fn unread(directory: &Path, is_nothing_read: bool, mut others: Vec<String>) -> Option<String> {
     let is_document = |name: &str| {
         name.starts_with('.')

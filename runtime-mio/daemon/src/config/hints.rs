@@ -129,8 +129,8 @@ fn of_entry(
     notes
 }
 
-/// Returns the entry that counts among those that spell a setting in upper or lower case: the one
-/// with the spelling of the table, or else the first.
+/// Returns the entry that takes effect if a key appears in several spellings, such as `bind` and
+/// `Bind`: the one that matches `table.rs` exactly, or else the first.
 fn used_spelling<'e, 't>(setting: &Setting, entries: &'e [Entry<'t>]) -> Option<&'e Entry<'t>> {
     let name = setting.name();
     let exact = entries.iter().find(|entry| entry.key == name);
@@ -141,8 +141,8 @@ fn used_spelling<'e, 't>(setting: &Setting, entries: &'e [Entry<'t>]) -> Option<
     })
 }
 
-/// Returns the key that was probably meant: one with the name of a flag, a similar one, or one of
-/// another object.
+/// Returns the key that was probably meant: the key for a flag of that name (`start_join` for
+/// `join`), a similarly spelled key, or a key that belongs in another object.
 fn meant(object: &str, key: &str) -> Option<String> {
     let wrong = key.to_ascii_lowercase().replace('-', "_");
     let in_object = Vec::from_iter(Setting::all().filter(|setting| setting.object() == object));
@@ -231,7 +231,7 @@ fn as_list<'a>(elements: impl Iterator<Item = &'a str>) -> Option<String> {
 /// Examples that are made from the user's value are shorter than this.
 const EXAMPLE_BYTES_MAX: usize = 60;
 
-/// Returns a number or a boolean as text.
+/// Puts a JSON number or boolean in quotes: `5` becomes `"5"`. Returns `None` for a list or object.
 fn as_text(written: &str) -> Option<String> {
     let is_plain = written.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '-');
     is_plain.then(|| format!("\"{written}\""))

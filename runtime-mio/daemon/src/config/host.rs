@@ -28,12 +28,13 @@ use crate::sys::{Access, files, socket_file};
 /// advertise, if it has to choose one.
 ///
 /// # Errors
-/// Returns the error of a start.
+/// Returns the error with which the agent would fail to start.
 pub fn check_node(
     settings: &Settings,
     plan: &StartPlan,
 ) -> Result<Option<DefaultAddress>, StartError> {
-    // A start announces the free port that it gets, so the check needs any number but 0.
+    // With port 0, a real start advertises the port that the system assigns. No socket is opened
+    // here, so 1 stands in for it.
     let (advertise, chosen) = advertised(plan.bind, plan.advertise, plan.bind.port().max(1))?;
     let config = Config {
         advertise,
@@ -171,7 +172,8 @@ fn directory_problem(file: &Path) -> Option<String> {
     ))
 }
 
-/// Returns why nothing can be created at a path. Missing directories are created.
+/// Returns why nothing can be created at a path. The agent creates missing directories, so this
+/// checks the nearest ancestor that exists.
 fn nearest_problem(path: &Path) -> Option<String> {
     let found = path
         .ancestors()

@@ -1,5 +1,6 @@
-//! Arguments that are no flags. HashiCorp's agent ignores them and all flags behind them, and so
-//! does this one (U-109).
+//! Positional arguments of `serf agent`. HashiCorp's agent ignores the first one and all flags
+//! after it, and so does this one (U-109). In `serf agent -rejoin true -join=a`, both `true` and
+//! `-join` are ignored.
 
 use std::path::Path;
 
@@ -9,14 +10,14 @@ use super::json_file::JsonFile;
 use super::merge::Source as _;
 use super::values::Settings;
 
-/// The first argument that is no flag, and the flags behind it.
+/// The first positional argument, and the flags after it.
 #[derive(Clone, Debug)]
 pub struct IgnoredArguments {
     /// The argument that ended the flags.
     pub first: String,
-    /// The names of the flags behind it, with their dash.
+    /// The names of the flags after it, with their dash.
     pub names: Vec<String>,
-    /// Each valid one of these flags.
+    /// The valid flags among them, each parsed on its own.
     pub flags: Vec<Flags>,
 }
 
@@ -24,7 +25,8 @@ impl IgnoredArguments {
     /// Returns the warning about them.
     ///
     /// # Errors
-    /// Returns an error if gossip would be encrypted with these flags, and is not with `settings`.
+    /// Returns an error if the ignored flags would have enabled encryption, and `settings` does
+    /// not.
     pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
         let word = self.first.as_str();
         let remedy = match word {

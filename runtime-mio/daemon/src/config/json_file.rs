@@ -1,4 +1,4 @@
-//! JSON files as people save and type them. Messages name the line, the cause and the remedy.
+//! Diagnoses mistakes in hand-written JSON files. Messages name the line, the cause and the remedy.
 //!
 //! serde_json decides whether a file is valid. This module adds what it does not tell: the line of
 //! each entry, entries that have no effect, and the likely cause of a syntax error.
@@ -20,7 +20,7 @@ pub struct JsonFile<'a> {
     pub text: Cow<'a, str>,
 }
 
-/// An entry of an object, or an element of a list, whose key is empty.
+/// An entry of an object, or an element of a list. An element has an empty key.
 pub struct Entry<'a> {
     /// The key without its quotes and escapes.
     pub key: String,
@@ -53,8 +53,8 @@ impl<'a> JsonFile<'a> {
         format!("{}:{line}: {message}", self.path)
     }
 
-    /// Returns the entries of an object or a list that is a part of the text. Returns none for
-    /// other values.
+    /// Returns the entries of the object or list in `part`, which must be a slice of `self.text`.
+    /// Returns none for other values.
     pub fn entries<'t>(&'t self, part: &'t str) -> Vec<Entry<'t>> {
         let mut values = serde_json::Deserializer::from_str(part).into_iter();
         let Some(Ok(Parts(parts))) = values.next() else {
@@ -74,7 +74,7 @@ impl<'a> JsonFile<'a> {
         entries
     }
 
-    /// Returns the position of a part of the text.
+    /// Returns the byte offset of `part`, which must be a slice of `self.text`.
     fn offset(&self, part: &str) -> usize {
         part.as_ptr()
             .addr()
@@ -82,8 +82,8 @@ impl<'a> JsonFile<'a> {
             .min(self.text.len())
     }
 
-    /// Returns a message for everything in a valid file that has no effect: only the first JSON
-    /// value counts, and the last one of each key.
+    /// Returns a message for everything in a valid file that has no effect: text after the first
+    /// JSON value, and all but the last entry of a repeated key. Also reports invalid UTF-8.
     pub fn losses(&self) -> Vec<String> {
         let mut losses: Vec<String> = self.invalid_letter().into_iter().collect();
         let root = self.entries(&self.text);
@@ -120,8 +120,7 @@ impl<'a> JsonFile<'a> {
         notes
     }
 
-    /// Returns a message if the text is not UTF-8. The letters concerned have been replaced by
-    /// U+FFFD.
+    /// Returns a message if the text is not UTF-8. The invalid bytes have been replaced by U+FFFD.
     fn invalid_letter(&self) -> Option<String> {
         let line = self.invalid_line()?;
         Some(self.note(
@@ -137,7 +136,7 @@ impl<'a> JsonFile<'a> {
         Some(line_after(&String::from_utf8_lossy(valid)))
     }
 
-    /// Returns a message about the first text behind the first `end` bytes, if there is one.
+    /// Returns a message if anything but whitespace follows the byte offset `end`.
     fn rest(&self, end: usize) -> Option<String> {
         let rest = self.text.get(end..)?;
         let ignored = rest.trim_start();
@@ -158,7 +157,7 @@ impl<'a> JsonFile<'a> {
         Some(self.note(line, message))
     }
 
-    /// Explains why the text is no JSON, on a line of its own. Returns an empty text if the
+    /// Explains why the text is not valid JSON, on a line of its own. Returns an empty text if the
     /// parser's message is all there is to say. `sample` is a valid content of such a file.
     pub fn explain(&self, error: Option<&serde_json::Error>, sample: &str) -> String {
         let note = match self.cause_of_the_file(sample) {
@@ -170,13 +169,13 @@ impl<'a> JsonFile<'a> {
 
     /// Returns a message about the line in which the parser stopped.
     fn note_about(&self, error: &serde_json::Error) -> Option<String> {
-        // The parser counts a line break to the next line.
+        // The parser reports an error at a line break as column 0 of the next line.
         let line = if error.column() == 0 {
             error.line().saturating_sub(1).max(1)
         } else {
             error.line()
         };
-        // In some encodings, a part of a letter looks like a quote or a backslash.
+        // In some encodings, one byte of a multi-byte character looks like a quote or a backslash.
         if self.invalid_line() == Some(line) {
             return self.invalid_letter();
         }
@@ -243,7 +242,7 @@ impl<'a> JsonFile<'a> {
     fn cause_by_characters(&self, line: usize, column: usize) -> Option<&'static str> {
         let text = self.text.lines().nth(line - 1)?;
         let at = column.checked_sub(1).unwrap_or(text.len());
-        // Columns count bytes, so this one may be inside a letter.
+        // Columns count bytes, so this one may be inside a multi-byte character.
         let rest = text
             .get(at..)
             .or_else(|| text.get(at.saturating_sub(1)..))

@@ -252,7 +252,7 @@ fn concurrency(key: &'static str, set: i64, least: usize) -> Result<Option<NonZe
     }
 }
 
-/// Refuses a time that has no room for the handlers of this agent's own leave.
+/// Refuses a `stop_timeout` that is too short to run the handlers of this agent's own leave.
 fn check_stop_timeout(nanos: i64) -> Result<(), Refusal> {
     if duration(nanos) >= STOP_TIMEOUT {
         return Ok(());

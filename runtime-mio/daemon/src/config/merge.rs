@@ -34,11 +34,12 @@ pub(super) trait Source {
     /// Merges its values into `settings`. The error is a complete message.
     fn merge_into(&self, settings: &mut Settings) -> Result<(), String>;
 
-    /// Returns where it sets a setting, or an element of its list. Returns `None` if it does not.
+    /// Returns the line or flag with which this source sets `setting`, or the list element with the
+    /// index `element`. Returns `None` if it does not set it.
     fn origin(&self, setting: &Setting, element: Option<usize>) -> Option<Origin>;
 }
 
-/// A warning that ends when a later source sets its key.
+/// A warning that is discarded if a later source sets the same key.
 #[derive(Debug)]
 struct Provisional {
     key: &'static str,

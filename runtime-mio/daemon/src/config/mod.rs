@@ -10,9 +10,11 @@
 //! | The files with tags and keys | `kept.rs` |
 //! | The options of the start, and those of each reload | `start.rs`, `banner.rs`, `reloader.rs` |
 //! | What `serf agent -check` adds | `host.rs` |
+//! | Errors, how to fix them, and "did you mean" | `refusal.rs`, `remedies.rs`, `nearest.rs` |
 //!
-//! The checks are in the order of HashiCorp's agent, so that the first error is the same (cli.md 3.3).
-//! `refusal.rs` adds the file or flag that caused it, and `remedies.rs` what would be right.
+//! The checks are in the order of HashiCorp's agent, so that the first error is the same
+//! (cli.md 3.3). `refusal.rs` adds the file or flag that caused it, and `remedies.rs` suggests a
+//! fix.
 //!
 //! [`Options`]: crate::Options
 

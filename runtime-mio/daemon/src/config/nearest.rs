@@ -9,7 +9,8 @@ pub fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Opt
     let mut known = Vec::from_iter(known);
     known.sort_by_cached_key(|&word| (distance(word), word));
 
-    // Two edits turn anything into a word of two letters.
+    // The distance must also be less than the word's length. Otherwise a two-letter word would
+    // match input with which it has nothing in common.
     let closest = *known.first()?;
     if distance(closest) <= 2 && distance(closest) < closest.len() {
         return Some(closest);
@@ -33,7 +34,7 @@ fn first_part(word: &str) -> Option<&str> {
     word.split_once(['-', '_']).map(|(first, _)| first)
 }
 
-/// Shorter words begin too many others.
+/// Minimum length for a match by prefix. Shorter words are a prefix of too many others.
 const FORM_BYTES_MIN: usize = 3;
 
 #[cfg(test)]

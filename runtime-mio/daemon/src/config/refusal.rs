@@ -1,7 +1,8 @@
 //! The error with which an agent refuses to start.
 //!
 //! The message is that of HashiCorp's agent, because scripts may look for it. Below it,
-//! [`Refusal::explain`] adds the file or flag that caused it, and what would be right.
+//! [`Refusal::explain`] adds the file or flag that caused it, and a *remedy*: a hint on how to fix
+//! it.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -91,7 +92,7 @@ impl Refusal {
         self
     }
 
-    /// Puts a text before the message.
+    /// Prepends `prefix` to the message.
     pub(super) fn after(mut self, prefix: &str) -> Self {
         self.message.insert_str(0, prefix);
         self
@@ -144,7 +145,8 @@ impl Refusal {
             };
             match cause.remedy {
                 Some(remedy) => self.message += &line(Some(origin), &remedy),
-                // The message names the setting, so only a line in a file is news.
+                // The message names the setting, so the origin is only worth adding if it is a line
+                // in a file.
                 None if origin.line.is_some() => {
                     self.message += &line(Some(origin), "change this value")
                 }

@@ -36,8 +36,8 @@ pub(crate) fn of_handler(refusal: String, handler: &str, origin: Option<&Origin>
     refusal + &line(origin, &remedy)
 }
 
-/// Returns a warning if a handler has an event without an equals sign behind it. It would then run
-/// for all events, and fail.
+/// Returns a warning if a handler starts with an event name but has no `=`, as in
+/// `member-join:./x.sh`. It would then run for all events, and fail.
 pub(crate) fn without_equals_sign(handler: &str, origin: Option<&Origin>) -> Option<String> {
     if handler.contains('=') {
         return None;

@@ -5,8 +5,10 @@
 //! Zero and empty text mean "not set", so they never replace a default. In files, `mdns_x` is the
 //! key `x` of the object `mdns`.
 //!
-//! `=> tunable` names a row of core/src/api/settings/protocol.rs, which has the default, the range and the usual help. A
-//! switch turns that default around. Keys of the object `gossip` need no row here.
+//! `=> tunable` links the setting to a *tunable*: a protocol parameter in the table in
+//! `core/src/api/settings/protocol.rs`, which has the default, the range and the usual help.
+//! Setting a `Switch` inverts the tunable's default, so `disable_coordinates` turns `coordinates`
+//! off. Keys of the object `gossip` need no row here.
 
 use villein_core::settings::{Range, Tunable, Value};
 use villein_core::time::nanos;
@@ -172,7 +174,7 @@ pub const OBJECTS: [&str; 2] = ["mdns", "gossip"];
 /// A setting of an agent.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// Its key, behind the name of its object if it is in one: `mdns_interface`.
+    /// Its key, prefixed with the name of its object if it is in one: `mdns_interface`.
     pub key: &'static str,
     /// Its flag with the placeholder for the value; empty if there is none.
     pub flag: &'static str,
@@ -189,7 +191,7 @@ pub enum Mark {
     Reloaded,
     /// Its value must not be shown.
     Secret,
-    /// HashiCorp's Serf 0.9.4 refuses files with this key.
+    /// It is Villein's own: HashiCorp's Serf 0.9.4 refuses files with this key.
     Own,
     /// It has no effect in HashiCorp's Serf (U-75), so a replaced agent may behave differently.
     IgnoredBySerf,
@@ -257,8 +259,9 @@ impl Setting {
         }
     }
 
-    /// Returns the number that is used instead of one that is out of range, because HashiCorp's Serf
-    /// starts with it. Numbers in the object `gossip` are refused instead.
+    /// Clamps an out-of-range number, because HashiCorp's Serf starts with such values. Returns
+    /// `None` if the number is in range, or is refused instead: in the object `gossip`, and above
+    /// the range of a `Capped` setting.
     pub fn moved_into_range(&self, value: i64) -> Option<i64> {
         let tunable = self.tunable().filter(|_| !self.is_in_gossip())?;
         let Range::Within(min, max) = tunable.range else {
@@ -296,7 +299,8 @@ impl Setting {
         let number = match tunable.lan_default() {
             Value::Flag(default) => u64::from(!default),
             Value::Time(_) if self.is_in_gossip() => positive,
-            // HashiCorp's Serf has no longest time for its keys.
+            // HashiCorp's Serf accepts any duration for these keys, so clamp it instead of
+            // refusing.
             Value::Time(_) => positive.min(nanos(limits::DURATION_MAX)),
             Value::Number(_) | Value::Unset => {
                 let value = self.moved_into_range(value).unwrap_or(value);

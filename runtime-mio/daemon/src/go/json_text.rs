@@ -1,4 +1,4 @@
-//! Makes JSON texts readable for serde_json that Go accepts but serde_json does not.
+//! Repairs JSON that Go accepts but serde_json rejects, so that serde_json can parse it.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! An event or a run that has left its queue, and takes one place of the concurrency limit.
+//! An event or a run that has left its queue, and counts towards the concurrency limit.
 //!
 //! Its scripts run one after another. A run differs in two ways: no script starts before the run is
 //! confirmed, and none after one has failed (`run.rs`). An event is done when it is idle and has no
@@ -45,7 +45,8 @@ impl ActiveEvent {
         format!("{}{colon}{name:.60}", self.event.kind.as_str())
     }
 
-    /// Describes the script for the next agent, once its process is known.
+    /// Returns the script's entry for the state file, from which the next agent adopts it
+    /// (`succession.rs`). Returns `None` until its process is known.
     pub(super) fn to_record(&self, now: Time) -> Option<Handler> {
         let script = self.script.as_ref()?;
         let timeout = script.times_out_at();
@@ -58,8 +59,9 @@ impl ActiveEvent {
         })
     }
 
-    /// Takes the run if the agent's stop decides its result. It does not for a run that has not been
-    /// confirmed, nor for one whose last script continues under the next agent.
+    /// Called when the agent stops. Takes the run and sets its final result. Returns `None` if the
+    /// run has not been confirmed, or if its last script is still running and so continues under
+    /// the next agent.
     pub(super) fn take_interrupted_run(&mut self) -> Option<ActiveRun> {
         let has_more = !self.lines.is_empty();
         let run = self.run.as_mut().filter(|run| run.is_confirmed())?;

@@ -27,7 +27,7 @@ impl HandlerCheck {
         }
     }
 
-    /// Checks these handlers after the current check. Replaces other handlers that wait for it.
+    /// Checks these handlers after the current check. Replaces any list that is still waiting.
     pub(crate) fn request(&mut self, handlers: Vec<EventScript>) {
         self.next = handlers;
         self.start();
@@ -56,7 +56,7 @@ impl HandlerCheck {
                 handler.obstacle()?
             ))
         };
-        // Without a thread, only the warnings are missing.
+        // If the thread cannot be started, only the warnings are lost.
         let _ = self
             .check
             .start(move || handlers.iter().filter_map(problem).collect());

@@ -110,7 +110,7 @@ impl EventScript {
     }
 
     /// Returns the path of the program that the script begins with. Returns `None` if only a shell
-    /// can tell which program runs, or if the script has a substitute for it after `||`.
+    /// can tell which program runs, or if the line has a fallback, as in `./a.sh || ./b.sh`.
     fn program(&self) -> Option<&str> {
         let (line, has_shell) = match self.script.strip_prefix(ARGV) {
             Some(words) => (words, false),
@@ -173,7 +173,8 @@ const SHELLS: [&str; 11] = [
     "sh", "bash", "dash", "ash", "ksh", "mksh", "zsh", "rbash", "csh", "tcsh", "fish",
 ];
 
-/// Characters in a word that a shell interprets, here also those of `~/x`, `A=/x` and `#/x`.
+/// Characters that a shell may interpret in a word. `~`, `=` and `#` are included because of words
+/// such as `~/x`, `A=/x` and `#/x`, which are not literal paths.
 const INTERPRETED: &[char] = &[
     '|', '&', ';', '<', '>', '(', ')', '$', '`', '\\', '"', '\'', '*', '?', '[', '{', '~', '=', '#',
 ];

@@ -71,8 +71,8 @@ impl ProcessId {
         lineage.any(|it| it.id == self || it.group == self.pid)
     }
 
-    /// Returns `true` while the process or the rest of its group runs. The caller must have seen
-    /// that a moment ago: the id of a group is only safe from reuse while the group has members.
+    /// Returns `true` while the process or the rest of its group runs. Call it only if they were
+    /// seen running a moment ago, because the system may reuse the id of a group once it is empty.
     pub(super) fn has_survivors(self) -> bool {
         let is_reused = Self::of(self.pid).is_some_and(|other| other != self);
         self.is_running() || (!is_reused && process::has_group(self.pid))
@@ -83,7 +83,8 @@ impl ProcessId {
         self.is_running() && process::end_group(self.pid, Ending::Terminate)
     }
 
-    /// Kills what [`Self::terminate`] has left running. Returns `true` if there was any that it could.
+    /// Kills what [`Self::terminate`] has left running. Returns `true` if something was still
+    /// running and could be signalled.
     pub(super) fn kill(self) -> bool {
         self.has_survivors() && process::end_group(self.pid, Ending::Kill)
     }

@@ -236,7 +236,8 @@ pub(crate) fn shared_variables(tags: &Tags) -> Vec<(String, Vec<&[u8]>)> {
         .collect()
 }
 
-/// Returns the variable name for a tag: the name in capitals, with `_` for every other character.
+/// Returns the variable name for a tag: `SERF_TAG_` and the name in upper case, with `_` for
+/// anything but A-Z and 0-9. `my-tag` becomes `SERF_TAG_MY_TAG`.
 fn variable_of(tag: &[u8]) -> String {
     let mut variable = String::from("SERF_TAG_");
     for chunk in tag.utf8_chunks() {

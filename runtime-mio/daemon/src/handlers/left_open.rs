@@ -55,7 +55,8 @@ impl LeftOpen {
         let before = self.capture.tail.total;
         self.capture.read(reads, buffer);
         let Capture { pipe, tail } = &mut self.capture;
-        // A process that never pauses is not waited for once its first output would be lost.
+        // New output extends the wait, but only until the buffer overflows. Otherwise a process
+        // that writes constantly would never get its response sent.
         let may_wait = self.complete_at.is_none() || !tail.is_truncated();
         if tail.total > before && may_wait {
             self.complete_at = Some(now + LATE_OUTPUT_MAX);

@@ -1,16 +1,16 @@
 //! Event handlers: decides which script runs when, and runs it (cli.md 4).
 //!
 //! An event that some handler matches waits in the queue. It becomes *active* when the concurrency
-//! limit has a place for it, which by default is one event at a time. Its scripts then run one after
+//! limit allows it, which by default is one event at a time. Its scripts then run one after
 //! another, in the order of the configuration. A script is a process whose pipes are served by the
 //! poll loop, so nothing here blocks. Other events do not wait for processes that a script leaves
 //! running.
 //!
 //! Runs (`serf run`) wait among the events, unless `run_concurrency` gives them a [`Lane`] of their
-//! own. The core has no handler queue: it tells the driver when to queue, start or drop a run.
+//! own. The core has no handler queue: it tells this module when to queue, start or drop a run.
 //!
-//! Handlers outlive their agent. So the next agent adopts them, counts them against the same limits,
-//! and tells its core which runs it has inherited.
+//! A running handler is not killed when its agent stops. The next agent process *adopts* it: it
+//! counts the handler against the same limits, and tells its core which runs it has inherited.
 //!
 //! Nothing here knows the node. [`Handlers`] collects what the core must learn, and `../scripts/`
 //! takes it from there and passes it on.
@@ -94,14 +94,14 @@ pub(crate) struct Handlers {
     /// Set from a dropped event until the queue is short again.
     has_overflowed: bool,
 
-    // The rest is for the core, and is kept until it is taken.
+    // The remaining fields collect reports for the core, until a `take_*` method fetches them.
     /// The user events whose scripts have started, that have none, or that were dropped.
     handled: Vec<EventId>,
     /// The user events that were dropped.
     dropped_times: Vec<LamportTime>,
     /// Queries whose scripts have all ended, or that have none.
     finished_queries: Vec<QueryKey>,
-    /// The news about runs.
+    /// Requests that tell the core about the progress of runs.
     requests: Vec<Request>,
     /// The handler that keeps runs waiting, as the core was last told.
     blocker: Option<String>,
@@ -243,7 +243,7 @@ impl Handlers {
         self.waiting.remove_run(|run| run == id);
     }
 
-    /// Takes the news about runs.
+    /// Takes the requests that tell the core about the progress of runs.
     pub(crate) fn take_requests(&mut self) -> Vec<Request> {
         let blocker = self.find_blocker();
         if blocker != self.blocker {

@@ -40,9 +40,9 @@ const KILL_AGAIN: Duration = Duration::from_millis(100);
 /// Time for which a stop waits for a process that is being started.
 const LAUNCH_WAIT: Duration = Duration::from_millis(500);
 
-/// Variables with which systemd invites only the agent to report its state (sd_notify(3),
-/// sd_watchdog_enabled(3)). A container runtime that inherits `NOTIFY_SOCKET` waits until its
-/// container reports that it is ready.
+/// Variables that systemd sets for the agent's status reports (sd_notify(3),
+/// sd_watchdog_enabled(3)). Scripts must not inherit them. A container runtime that inherits
+/// `NOTIFY_SOCKET` waits until its container reports that it is ready.
 pub(crate) const SUPERVISOR_VARIABLES: [&str; 3] =
     ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
@@ -446,7 +446,7 @@ fn write_input(input: &mut Option<InputPipe>) {
 }
 
 fn set_environment(command: &mut Command, environment: Environment) {
-    // An agent that a run has restarted may have inherited them.
+    // If a run's handler started this agent, the agent has inherited that run's variables.
     for name in RUN_VARIABLES {
         command.env_remove(name);
     }

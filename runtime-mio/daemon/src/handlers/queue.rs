@@ -1,12 +1,12 @@
 //! The events that wait for their scripts.
 //!
-//! The queue holds as many user events as the members remember, so that slow scripts lose none of a
-//! burst and delay no other reader. Such a backlog must not hold up the other kinds of events. So
-//! member events go first, and queries and runs overtake the user events once more than
-//! [`EVENTS_WAITING_MAX`] events wait.
+//! The queue holds as many user events as a member stores for others to catch up on
+//! (`USER_EVENTS_WAITING_MAX`), so that slow scripts lose none of a burst and delay no other
+//! reader. Such a backlog must not hold up the other kinds of events. So member events go first,
+//! and queries and runs overtake the user events once more than [`EVENTS_WAITING_MAX`] events wait.
 //!
-//! Each kind keeps its own order. In a full queue, a member event takes the place of the newest
-//! others, because a missed failure leaves lasting damage.
+//! Each kind keeps its own order. In a full queue, a member event evicts the newest events of other
+//! kinds, because a missed failure leaves lasting damage.
 
 use std::collections::VecDeque;
 
@@ -89,7 +89,7 @@ impl Queue {
         if !is_member(event) {
             return None;
         }
-        // Dropping a user event frees bytes, but no place among the others.
+        // If the count of non-user events is at its limit, evicting a user event does not help.
         let needs_place = self.has_too_many_like(event);
         let makes_room = |it: &HandlerEvent| !(is_member(it) || (needs_place && is_user(it)));
         let at = self.events.iter().rposition(makes_room)?;

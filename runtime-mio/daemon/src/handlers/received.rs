@@ -1,4 +1,5 @@
-//! The log line `agent: Received event: …`, and its reader. `serf demo` follows its agents by it.
+//! The log line `agent: Received event: …`, and its parser. `serf demo` parses these lines to see
+//! what its agents receive.
 
 use std::fmt;
 
@@ -25,8 +26,8 @@ impl fmt::Display for HandlerEvent {
 }
 
 /// Logs the start of handling as upstream does. Each kind has its own rate limit, so that a flood
-/// of one kind does not hide the others. The limit goes by the place in the code, hence the three
-/// equal arms.
+/// of one kind does not hide the others. The log is rate-limited per call site, hence the three
+/// identical arms.
 pub(super) fn log(event: &HandlerEvent, journal: &mut Journal) {
     match event.kind {
         EventKind::Members(_) | EventKind::Any => {

@@ -1,6 +1,6 @@
-//! The driver's side of `serf run`: a run that has reached the head of its queue.
+//! The handlers' side of `serf run`: a run that has reached the head of its queue.
 //!
-//! The core has no handler queue. It tells the driver with a `Note` when to queue, start or drop a
+//! The core has no handler queue. It tells the daemon with a `Note` when to queue, start or drop a
 //! run, and gets a `Request` back. `serf/run/mod.rs` in the core describes the other side.
 //!
 //! | The core says | The handlers | They answer |
@@ -23,7 +23,7 @@ use crate::handlers::succession::Succession;
 /// A run that waits for its confirmation, or whose scripts are running.
 pub(super) struct ActiveRun {
     pub(super) id: RunId,
-    /// The time by which its scripts must have ended. `None` until it is confirmed.
+    /// The deadline for all its scripts. `None` until the core has confirmed the run.
     pub(super) until: Option<Time>,
     /// The result of the scripts so far.
     result: RunResult,
@@ -53,7 +53,8 @@ impl ActiveRun {
         configured.map_or(remaining, |limit| limit.min(remaining))
     }
 
-    /// Returns `true` until a script fails. The first failure decides.
+    /// Returns `true` until a script fails. No further script starts after that
+    /// (`ActiveEvent::next_line`), so the first failure is the result of the run.
     pub(super) fn is_ok(&self) -> bool {
         self.result.status == RunStatus::Ok
     }
@@ -64,7 +65,8 @@ impl ActiveRun {
         self.result.exit_code = None;
     }
 
-    /// Adds the result of a script.
+    /// Adds the output and the result of a script. A hint about a failure is appended to the
+    /// reason, as in `exit 127: the first line of './x.sh' ends in a carriage return`.
     pub(super) fn add(&mut self, now: Time, ended: &Ended) {
         let is_truncated = |tail: &Tail| tail.total > RUN_OUTPUT_BYTES_MAX as u64;
         self.result.stdout.extend(&ended.output.bytes);
@@ -78,6 +80,8 @@ impl ActiveRun {
             if ended.is_timeout && has_time_left {
                 self.fail(RunStatus::Timeout, "ended by event_handler_timeout");
             } else if ended.is_timeout {
+                // The run's own deadline has passed. The status alone says so; the reason stays
+                // empty.
                 self.fail(RunStatus::Timeout, "");
             } else if let Some(code) = ended.code {
                 self.fail(RunStatus::Failed, format!("exit {code}"));
@@ -91,7 +95,9 @@ impl ActiveRun {
         self.result.exit_code = ended.code;
     }
 
-    /// Records the result, and returns the request that reports it.
+    /// Returns the request that reports the result to the core. Also records it in `succession`,
+    /// the state that is saved for the next agent process, in case this one stops before the result
+    /// reaches the member that asked for the run.
     pub(super) fn end(self, succession: &mut Succession) -> Request {
         succession.on_run_end(self.id, &self.result);
         Request::RunEnded(self.id, Box::new(self.result))

@@ -1,8 +1,8 @@
 //! Starts the scripts of active events, and follows them to their end.
 //!
-//! `mod.rs` has chosen a script, and `process.rs` knows a single one. This file has what concerns all
-//! of them: it passes readiness events on, shares the reads of a turn among their pipes, collects
-//! those that have ended, and finds the next time at which one needs attention.
+//! `mod.rs` chooses the next script, and `process.rs` manages a single one. This file has what
+//! concerns all of them: it passes readiness events on, shares the reads of a turn among their
+//! pipes, collects those that have ended, and finds the next time at which one needs attention.
 
 use std::time::Duration;
 use std::{io, mem};
@@ -189,7 +189,8 @@ impl Handlers {
         (SCRIPT_READS_PER_TURN / (self.active.len() + self.left_open.len()).max(1)).max(1)
     }
 
-    /// Checks on the adopted handlers. Returns `true` if one has made room in its queue.
+    /// Checks on the handlers adopted from the previous agent (`succession.rs`). Returns `true` if
+    /// one has made room in its queue.
     pub(crate) fn poll_adopted(&mut self, now: Time, journal: &mut Journal) -> bool {
         self.succession.poll(now, journal)
     }

@@ -32,7 +32,8 @@ pub(super) struct State {
     /// Set by an orderly stop. A crash leaves the state of the running agent behind.
     pub(super) has_stopped: bool,
     pub(super) handlers: Vec<Handler>,
-    /// The latest runs. Their `is_orderly` covers the stops before that of the writer.
+    /// The latest runs. Their `is_orderly` only says whether earlier agents stopped without
+    /// crashing. For the agent that wrote this file, the reader combines it with `has_stopped`.
     pub(super) runs: Vec<InheritedRun>,
 }
 
@@ -70,7 +71,7 @@ struct Mailbox {
     next: Option<Vec<u8>>,
     is_writing: bool,
     /// Set once a write has reached the disk. Otherwise a power cut could bring back the
-    /// predecessor's `has_stopped`, and so pass for an orderly stop.
+    /// predecessor's `has_stopped`, and this agent would seem to have stopped gracefully.
     has_synced: bool,
     is_failing: bool,
     /// The first error since the last success, until it is logged.
@@ -155,7 +156,8 @@ fn read(path: &Path) -> io::Result<State> {
     let mut bytes = Vec::new();
     let file = files::open_own(path)?;
     file.take(HANDLER_STATE_BYTES_MAX).read_to_end(&mut bytes)?;
-    // An agent that was killed before the truncation has left the end of a longer state behind.
+    // Read only the first line. If an agent was killed between writing and truncating the file, the
+    // tail of an older, longer state follows it.
     let line = bytes.split(|&byte| byte == b'\n').next();
     serde_json::from_slice(line.unwrap_or_default()).map_err(|_| io::Error::other("it is damaged"))
 }

@@ -6,8 +6,8 @@
 //! polling, and its exit code is unknown.
 //!
 //! Invariants:
-//! - A process is adopted only if `identity.rs` proves that it is the handler itself. Once that has
-//!   exited in time, its background processes are neither awaited nor signalled.
+//! - A process is adopted only if `identity.rs` proves that it is the handler itself. If it exits
+//!   before its timeout, its background processes are neither awaited nor signalled.
 //! - A handler that has started this agent is not adopted. It may last as long as the agent, and its
 //!   timeout would end both.
 //! - A handler keeps its limit through any number of restarts, and then frees its place in any case.
@@ -30,7 +30,7 @@ use villein::internal::os::sys::time_with_sleep;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What an agent has taken over from its predecessor, and passes on to its successor. The default
-/// is for an agent that can do neither.
+/// value has no state file and does neither. It is used without a snapshot file or without `/proc`.
 #[derive(Default)]
 pub(crate) struct Succession {
     file: Option<StateFile>,
@@ -43,7 +43,7 @@ pub(crate) struct Succession {
     /// When the adopted handlers were first and last checked.
     first_poll: Option<Time>,
     last_poll: Time,
-    /// The news about inherited runs for the core.
+    /// Requests that tell the core about inherited runs.
     requests: Vec<Request>,
 }
 
@@ -204,7 +204,8 @@ impl Succession {
         self.requests.push(inherited(run));
     }
 
-    /// Records the result of one of this agent's runs, in case it does not reach the asker.
+    /// Records the result of one of this agent's runs, in case it does not reach the member that
+    /// asked for the run.
     pub(super) fn on_run_end(&mut self, id: RunId, result: &RunResult) {
         let mut summary = RunResult::new(result.status, result.reason.clone());
         summary.exit_code = result.exit_code;
@@ -257,7 +258,7 @@ impl Succession {
         let Some(file) = &self.file else { return };
         let mut runs = self.runs.clone();
         for id in own.iter().filter_map(|handler| handler.run) {
-            // The stop has already ended a run whose handler is not its last one.
+            // If a run had more handlers to start, the shutdown has already recorded its result.
             if self.runs.iter().all(|run| run.id != id) {
                 runs.push(InheritedRun::new(id, true, InheritedHandlers::Running));
             }

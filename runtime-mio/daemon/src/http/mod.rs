@@ -30,8 +30,7 @@ use villein::internal::os::sockets;
 
 /// Methods that get a page. Load balancers check with each of them.
 const METHODS: [&str; 3] = ["GET", "HEAD", "OPTIONS"];
-/// Time for which a page is sent again instead of a new one, so that many requests cost no more
-/// than one.
+/// Time for which a page is cached, so that many requests cost no more than one.
 const PAGE_KEPT: Duration = Duration::from_secs(1);
 
 /// The listener and its clients.

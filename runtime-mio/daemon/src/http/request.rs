@@ -11,11 +11,12 @@ pub(super) struct Request<'a> {
     pub(super) path: &'a str,
 }
 
-/// Returns `true` if the received bytes contain the whole header, or as much of it as is read. The
-/// first `seen` bytes were checked before.
+/// Returns `true` if the received bytes contain the whole header, or have reached the size limit.
+/// The first `seen` bytes were checked before.
 ///
 /// A first line without a version has no further lines. That is HTTP/0.9, as some load balancers
-/// send it, or another protocol. Binary protocols, such as TLS, end with their first byte.
+/// send it, or another protocol. Input that does not start with a letter, such as a TLS handshake,
+/// counts as complete at once.
 pub(super) fn is_complete(received: &[u8], seen: usize) -> bool {
     if received.len() >= HTTP_REQUEST_BYTES_MAX {
         return true;

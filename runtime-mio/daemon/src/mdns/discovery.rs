@@ -222,8 +222,8 @@ impl Drop for Discovery {
     }
 }
 
-/// Returns `true` if the error concerns this host. A contact error contains no port, so only the IP
-/// address is compared.
+/// Returns `true` if a join error is about this host. A contact error contains no port, so only the
+/// IP address is compared.
 pub(crate) fn concerns(error: &JoinError, host: &SocketAddr) -> bool {
     match error {
         JoinError::Resolve { target, reason: _ } => *target == host.to_string(),

@@ -1,4 +1,5 @@
-//! The multicast DNS sockets: one for queries and one for answers on each link.
+//! The multicast DNS sockets: one for queries and one for answers on each *link*, which is a
+//! network interface in one IP version.
 //!
 //! A multicast packet leaves through one interface, so a host in several networks must ask in each
 //! of them. Interfaces come and go, so the thread adapts the sockets before each query.

@@ -138,8 +138,8 @@ fn labels(name: &[u8]) -> impl Iterator<Item = &[u8]> {
     name.split(|byte| *byte == b'.')
 }
 
-/// Returns the host name without a domain, as upstream does. It only links the records of one
-/// answer.
+/// Returns the host name without a domain, as upstream does. It only serves to connect the SRV
+/// record of an answer with its address record.
 fn host_name() -> DomainName {
     let name = DomainName::new(labels(gethostname::gethostname().as_encoded_bytes()));
     name.or_else(|| DomainName::new([&b"localhost"[..]]))
@@ -240,7 +240,7 @@ impl Worker {
         let mut found = Vec::new();
         let mut busy = false;
         for link in self.sockets.all() {
-            // The socket for queries only collects answers, and gives none.
+            // The `asker` socket never answers queries, so its allowance is 0.
             busy |= self.read_socket(&link.asker, &mut 0, buffer, &mut found);
             busy |= self.read_socket(&link.answerer, &mut left, buffer, &mut found);
         }

@@ -11,8 +11,8 @@ use super::aggregate::Aggregate;
 use crate::limits::METRIC_NAMES_MAX;
 use villein::internal::os::local_time::Zone;
 
-/// Counters that Prometheus sees from the start. It does not notice the first event of a counter
-/// that appears with it.
+/// Counters that are exported as 0 from the start. If a counter first appeared with the value 1,
+/// Prometheus would not see that as an increase.
 const FROM_THE_START: [&str; 6] = [
     "serf.member.join",
     "serf.member.left",
@@ -122,7 +122,8 @@ impl Interval {
 
 /// Adds a value, unless its name is new and the series has too many names.
 pub(super) fn add(series: &mut Series, name: Cow<'static, str>, now: Time, value: f64) {
-    // Names that others invent must not keep out our own, which are literals.
+    // Names that come from outside, such as those of events, must not crowd out the built-in
+    // metrics. The built-in names are string literals, and so `Cow::Borrowed`.
     let is_own = matches!(name, Cow::Borrowed(_));
     if series.len() < METRIC_NAMES_MAX || is_own || series.contains_key(&name) {
         series

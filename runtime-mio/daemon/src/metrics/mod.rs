@@ -87,7 +87,7 @@ impl StatsdType {
 pub(crate) struct Telemetry {
     /// Intervals, oldest first. The last one is in progress.
     intervals: VecDeque<Interval>,
-    /// All values since the start. `None` if nobody asks for them.
+    /// All values since the start. `None` without an HTTP server for Prometheus.
     total: Option<Interval>,
     /// Set if Prometheus wants a metric for each member.
     pub(crate) lists_members: bool,

@@ -24,8 +24,8 @@ pub(crate) fn gauges() -> impl Iterator<Item = (&'static str, f64)> {
 /// Returns the start time of this process in seconds since 1970. Returns `None` if there is no
 /// /proc.
 ///
-/// It comes from the kernel's boot time, which follows the clock when that is set. A time noted at
-/// the start would stay wrong.
+/// It comes from the kernel's boot time, which follows the clock when that is set. A timestamp
+/// taken at start-up would stay wrong after the clock is corrected.
 pub(crate) fn start_time() -> Option<u64> {
     let kernel = read_proc("stat")?;
     let booted: u64 = kernel

@@ -30,7 +30,8 @@ impl RpcServer {
         }
     }
 
-    /// Returns `true` if a client has so much to read that no more large responses are fetched.
+    /// Returns `true` if a client has so much to read that its queries and runs must pause
+    /// (`clients/pacing.rs`).
     pub(crate) fn is_behind(&self, id: u64) -> bool {
         let client = self.clients.get(&id);
         client.is_some_and(|client| client.queued_bytes() > CLIENT_BEHIND_BYTES)

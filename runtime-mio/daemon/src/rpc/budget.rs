@@ -1,9 +1,10 @@
-//! Limits the time that clients' patterns take from one turn of the loop.
+//! Limits the time that the regular expressions (*patterns*) of `members-filtered` requests take in
+//! one turn of the loop.
 //!
 //! A client chooses its patterns, and so how long they take to compile and to match. All clients
-//! share one budget per turn, counted in bytes of compiled patterns. Once it is spent, requests with
-//! patterns wait for the next turn. That turn starts behind the client that has spent it, so that
-//! one client cannot keep the others waiting.
+//! share one budget per turn, counted in bytes of compiled patterns. Once it is spent, requests
+//! with patterns wait for the next turn. That turn starts with the client after the one that used
+//! up the budget, so that one client cannot keep the others waiting.
 
 use std::time::Duration;
 

@@ -49,7 +49,8 @@ pub(crate) struct Client {
     pub(super) partial_bytes: usize,
     /// Set if requests are left for the next turn.
     pub(super) has_more_work: bool,
-    /// A request or search that is postponed until a turn has pattern budget left.
+    /// A `members-filtered` request, or its unfinished search, that waits for a later turn
+    /// (`budget.rs`, `search.rs`).
     pub(super) postponed: Option<Work>,
 
     pub(super) writable: bool,
@@ -66,7 +67,7 @@ pub(crate) struct Client {
     pub(super) missed: u64,
     /// Number of the next log line for the monitor. `None` if the client has no monitor.
     pub(super) next_log_line: Option<u64>,
-    /// Set if queued lines of the monitor were dropped to free memory, until it is next fed.
+    /// Set if `backlog.rs` has dropped queued log lines to free memory. `feed_monitors` clears it.
     pub(super) has_lost_lines: bool,
     /// Set from the warning about lost lines until the monitor has caught up.
     pub(super) is_losing_lines: bool,
@@ -84,7 +85,7 @@ impl Unsent {
     }
 }
 
-/// A time in which a client has output, but its socket takes none.
+/// A period in which a client has output waiting, but its socket accepts no bytes.
 #[derive(Clone, Copy)]
 struct Stall {
     since: Time,
@@ -180,7 +181,7 @@ impl Client {
         self.partial_bytes = 0;
     }
 
-    /// Returns the query that this client's streams have shown with this id.
+    /// Returns the query that was sent to one of this client's streams with this id.
     pub(super) fn query(&self, id: u64) -> Option<QueryKey> {
         self.queries.get(&id).copied()
     }
@@ -234,7 +235,7 @@ impl Client {
         Ok(())
     }
 
-    /// Begins or ends a stall after a flush. Any progress makes it begin anew.
+    /// Begins or ends a stall after a flush. Writing any byte restarts its timeout.
     pub(super) fn track_stall(&mut self, now: Time) {
         if !self.has_output() {
             self.stall = None;

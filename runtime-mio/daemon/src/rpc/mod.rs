@@ -19,7 +19,7 @@
 //! | `bounds.rs` | Limits the number of clients, and their incomplete requests |
 //! | `backlog.rs` | Limits the output that clients have not read yet |
 //! | `missed.rs` | Logs how many events slow clients have missed |
-//! | `filter.rs`, `search.rs` | Matches members against patterns, in slices, so that no client delays a probe |
+//! | `filter.rs`, `search.rs` | Matches members against patterns, a time slice per turn |
 //! | `budget.rs` | Limits that work in each turn, and shares it fairly |
 //! | `views.rs` | Converts the core's values to those of the protocol |
 
@@ -67,7 +67,8 @@ pub(crate) struct RpcServer {
     clients_max: usize,
     /// Number of clients so far. It is the id of the next one, so ids are never reused.
     accepted: u64,
-    /// The limit at which a client was refused, until `clients/` reports it to the core.
+    /// Set to `clients_max` when a client is refused because that many are connected. `clients/`
+    /// takes the value and reports the problem to the core.
     refused_at_limit: Option<usize>,
     budget: PatternBudget,
     /// Id of the client whose missed events were logged last.
@@ -83,9 +84,11 @@ pub(crate) struct RpcServer {
 /// Why the agent closes a client. `Display` writes the end of the log line.
 #[derive(Clone, Copy)]
 enum Eviction {
-    /// It has used up its time or its bytes for the handshake and the token.
+    /// It has not completed the handshake and authentication within `CLIENT_GREETING_MAX` or
+    /// `CLIENT_GREETING_BYTES_MAX`, or before a new client needed its slot.
     Unauthenticated,
-    /// It has long read none of its output.
+    /// It has output waiting, and has read none of it for `CLIENT_STALL_MAX`. The log words this as
+    /// "it takes nothing".
     Stalled,
     /// Incomplete requests take too much memory, and this client's is the largest.
     PartialRequests,
@@ -194,7 +197,8 @@ impl RpcServer {
         self.evict(id, Eviction::Unauthenticated, journal);
     }
 
-    /// Removes a client and logs the reason. Each caller has its own rate limit.
+    /// Removes a client and logs the reason. The log is rate-limited per call site, hence
+    /// `track_caller`.
     #[track_caller]
     fn evict(&mut self, id: u64, reason: Eviction, journal: &mut Journal) {
         if let Some(Client { peer, .. }) = self.clients.get(&id) {
@@ -218,7 +222,7 @@ impl RpcServer {
     }
 
     /// Returns the ids of all clients in the order in which they connected. The list starts after
-    /// the client that last used up the pattern budget, and wraps around.
+    /// the client that last used up the pattern budget (`budget.rs`), and wraps around.
     pub(crate) fn ids(&self) -> Vec<u64> {
         let mut ids: Vec<u64> = self.clients.keys().copied().collect();
         let next = ids.partition_point(|&id| id < self.budget.first_served());

@@ -1,8 +1,8 @@
 //! Searches the members for a `members-filtered` request, in one time slice per turn.
 //!
 //! Matching a pattern against one member can take a thousand times as long as compiling it, and a
-//! large cluster has thousands of members. In one piece, that would delay the agent's probes and
-//! acks. So a [`Search`] keeps a copy of the member list, and goes on in the next turn.
+//! large cluster has thousands of members. Matching them all at once would delay the agent's probes
+//! and acks. So a [`Search`] keeps a copy of the member list, and goes on in the next turn.
 
 use std::time::Duration;
 use std::vec;

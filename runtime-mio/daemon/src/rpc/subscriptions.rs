@@ -100,7 +100,8 @@ impl RpcServer {
 impl Client {
     /// Queues an event for the streams that match it. Returns `true` if one had no room for it.
     fn publish(&mut self, event: &StreamEvent, query: Option<QueryKey>) -> bool {
-        // One turn can bring more events than a stream holds. The next flush finds an error again.
+        // One turn can bring more events than a stream's queue holds, so write some out now. A
+        // write error can be ignored here, because the next flush runs into it again.
         if self.session.is_stream_behind() {
             let _ = self.flush();
         }

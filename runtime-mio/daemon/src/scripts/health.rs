@@ -1,10 +1,10 @@
 //! Reports how the event handlers are doing.
 //!
-//! Slow and failing handlers do their damage silently, so three readers are told:
+//! Slow and failing handlers do their damage silently, so their state is reported in three places:
 //!
 //! - The core learns while a handler is *stuck*: it has long kept events waiting, or the queue is
 //!   long or full. `serf why` and `serf health` show that.
-//! - The metrics get the numbers of runs, failures, and dropped and waiting events.
+//! - The metrics get the numbers of script executions, failures, and dropped and waiting events.
 //! - `serf info` gets the current [`Load`].
 
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub(super) struct Health {
     /// The command lines whose last run for a member event has failed, each with the event and the
     /// error. What such a script maintains is out of date until it runs again.
     failed: BTreeMap<String, String>,
-    /// What the metrics have. `None` until there are handlers.
+    /// The values last passed to the metrics. `None` until there are handlers.
     measured: Option<Measured>,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! `../handlers/` queues events and runs scripts, but knows neither the node nor the configuration.
 //! This part gives it the core's events and runs, with the settings that apply at that moment, and
-//! carries the results back. Once the agent waits for its last handlers, no more events are queued.
+//! carries the results back. Once a stopping agent is waiting for its last handlers to finish, no
+//! more events are queued.
 //!
 //! | File | Job |
 //! |---|---|
@@ -148,7 +149,7 @@ impl Scripts {
         self.health.load(&self.handlers, now)
     }
 
-    /// Passes the news about runs on to the core.
+    /// Tells the core about the progress of runs.
     pub(super) fn report_runs(&mut self, context: &mut Context<'_>) {
         for request in self.handlers.take_requests() {
             context.request(Asker::Nobody, request);

@@ -1,9 +1,9 @@
 //! What becomes of a script's output: log lines, and the response to a query (cli.md 4.4).
 //!
 //! Serf keeps the last [`SCRIPT_OUTPUT_BYTES_MAX`] bytes of the output. Our agent can send longer
-//! responses, but only the core knows whether one fits: the limit depends on the encoding and on the
-//! asker. So the whole output is tried first. If the core refuses it as too long, the part that Serf
-//! would have sent follows.
+//! responses, but only the core knows whether one fits: the limit depends on the encoding and on
+//! the member that sent the query. So the whole output is tried first. If the core refuses it as
+//! too long, the part that Serf would have sent follows.
 //!
 //! A script that fails, or writes nothing, does not respond.
 

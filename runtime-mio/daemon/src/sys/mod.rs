@@ -1,10 +1,10 @@
 //! Everything of the daemon and of `serf` that differs between operating systems: processes,
 //! signals, socket files and access rights.
 //!
-//! `unix/` and `windows/` have the same modules with the same interface. In `unix/`, `linux.rs` has
-//! what only Linux offers, and `posix.rs` the portable counterpart, which the feature `posix`
-//! selects on Linux too, so that it can be tested there. A setting that a system cannot honour goes
-//! into its `UNSUPPORTED`.
+//! `unix/` and `windows/` have the same interface. In `unix/`, `linux.rs` has what only Linux
+//! offers, and `posix.rs` the portable counterpart, which the feature `posix` selects on Linux too,
+//! so that it can be tested there. A setting that a system cannot honour goes into its
+//! `UNSUPPORTED`.
 //!
 //! | File in both folders | Job |
 //! |---|---|
@@ -83,8 +83,9 @@ fn wildcard(addr: SocketAddr) -> SocketAddr {
 
 /// Waits until a read from a socket does not block.
 ///
-/// A read timeout on the socket can lose data: on Windows, what arrives as it expires, and on macOS,
-/// what has arrived before the peer closed, because it cannot be set any more.
+/// This replaces a read timeout on the socket, which can lose data. Windows can drop bytes that
+/// arrive just as it expires. On macOS, setting it fails once the peer has closed, although
+/// received bytes are still unread.
 ///
 /// # Errors
 /// Returns `TimedOut` after `timeout`, and `Interrupted` after a signal.

@@ -2,11 +2,12 @@
 //!
 //! Each turn of the loop has one *round*, in which every client is read once and has up to
 //! [`CLIENT_ACTIONS_PER_TURN`] requests executed. A request that only reads the node is answered at
-//! once. Any other becomes a command for the core, with a [`Pending`] as its ticket.
+//! once. Any other becomes a command for the core, with a [`Pending`] as its *ticket*: the value
+//! that the loop hands back with the core's reply.
 //!
-//! The loop carries out commands only between two calls. So the round stops after each command, and
-//! the next call continues it. Most replies have arrived by then, and the client's next request is
-//! served in the same turn.
+//! The loop carries out commands only after `Clients::poll` has returned. So the round stops after
+//! each command, and the next call continues it. Most replies have arrived by then, and the
+//! client's next request is served in the same turn.
 //!
 //! | File | Job |
 //! |---|---|
@@ -48,11 +49,12 @@ pub(crate) struct Clients {
     /// The clients that are still to be served in this turn. Empty, except while the round waits
     /// for the reply to a command.
     round: VecDeque<u64>,
-    /// Number of requests that the first of them has had.
+    /// Number of actions taken in this turn for the client at the front of `round`.
     actions: usize,
-    /// The queries and runs that are paused, because their client is behind or silent.
+    /// The queries and runs that are paused, because their client has much unread output or has
+    /// missed its heartbeat (`pacing.rs`).
     paused: BTreeSet<RequestId>,
-    /// When the next client of a run counts as silent.
+    /// The earliest time at which the client of a run misses its heartbeat.
     heartbeat_due: Option<Time>,
 }
 
@@ -185,8 +187,9 @@ impl Clients {
         }
     }
 
-    /// Returns a client's next request or search, if it reads its replies. Handles the other
-    /// actions of its session on the way. Returns `None` if the other clients are next.
+    /// Returns a client's next request or search, and handles the other actions of its session on
+    /// the way. Returns `None` when the round should move on: the client has no more work, has used
+    /// up its share of the turn, or has not read its earlier replies.
     fn next_work(
         &mut self,
         id: u64,

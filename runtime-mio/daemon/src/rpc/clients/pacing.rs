@@ -5,11 +5,15 @@
 //!
 //! | The client | Its queries | Its runs |
 //! |---|---|---|
-//! | has much unread output | fetch no large responses | do the same, and start no members |
-//! | misses the heartbeat of a run | go on | the same pause, for that run |
+//! | has much unread output | fetch no large responses | the same, and start on no more members |
+//! | misses the heartbeat of a run | continue | that run pauses in the same way |
 //! | disconnects | end | end |
 //!
-//! The loop's tickets are the only record of who has started what.
+//! A client with much unread output is *behind*. One that has sent nothing for the `heartbeat` of
+//! its run request is *silent*.
+//!
+//! Who has started what is recorded only in the tickets (`parts.rs`) that the loop keeps for
+//! requests in progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,7 +70,8 @@ impl Clients {
     }
 
     /// Ends the queries and runs of disconnected clients. Otherwise queries would block others
-    /// until their timeout, which may be a year, and runs would start members that nobody watches.
+    /// until their timeout, which may be a year, and runs would keep starting on members with
+    /// nobody watching.
     pub(super) fn end_queries(&mut self, context: &mut Context<'_>) {
         let disconnected = BTreeSet::from_iter(self.rpc.take_disconnected());
         if disconnected.is_empty() {

@@ -123,7 +123,8 @@ impl Clients {
             RunUpdate::Started(name) => {
                 let is_own = name == context.node.config().name;
                 send(RunRecord::Started(name));
-                // The handler may kill this agent at once. The next flush finds an error again.
+                // The handler may kill this agent at once, so send the record now. A write error
+                // can be ignored here, because the next flush runs into it again.
                 if is_own {
                     let _ = client.flush();
                 }
@@ -142,7 +143,8 @@ impl Clients {
             RunUpdate::AskerIsNext => send(RunRecord::AskerIsNext),
             RunUpdate::Result(name, result) => send(RunRecord::Result(name, result)),
             RunUpdate::Done => send(RunRecord::Done),
-            // Given this, the command of 0.2.1 would drop the member, and exit with 0.
+            // Not forwarded: on this record, `serf run` 0.2.1 would drop the member and exit with
+            // 0.
             RunUpdate::Left(_) => {}
             _ => {}
         }
@@ -180,9 +182,11 @@ impl Clients {
         }
     }
 
-    /// Tells the clients that have asked for it of user events that this agent has never received.
+    /// Tells the streams whose filter includes `missed` about user events that this agent never
+    /// received.
     pub(crate) fn publish_missed(&mut self, context: &mut Context<'_>, missed: &Missed) {
-        // The other losses concern only the handlers, or a stream that counts its own.
+        // The other losses concern only the handlers, or a slow stream, whose session reports that
+        // gap itself.
         if matches!(missed.loss, Loss::Forgotten | Loss::Unavailable) {
             let gap = rpc::StreamEvent::Missed {
                 count: missed.count,

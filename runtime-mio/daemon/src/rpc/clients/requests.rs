@@ -126,7 +126,8 @@ impl Clients {
         }
     }
 
-    /// Closes a connection without a reply, and logs why. Each caller has its own rate limit.
+    /// Closes a connection without a reply, and logs why. The log is rate-limited per call site,
+    /// hence `track_caller`.
     #[track_caller]
     fn refuse(&mut self, id: u64, problem: &str, context: &mut Context<'_>) {
         let line = format_args!("agent.ipc: Failed to evaluate request: {problem}");
@@ -157,7 +158,7 @@ fn ask_for_releases(names: &[Vec<u8>], context: &mut Context<'_>) {
     }
 }
 
-/// Starts no more members of a client's run. One that is over needs no stop.
+/// Stops a client's run from starting on any further member. Does nothing if the run is over.
 fn stop_run(client: u64, seq: u64, context: &mut Context<'_>) {
     let is_it = |ticket: &Ticket| matches!(ticket, Ticket::Client(it) if it.client == client && it.seq == seq);
     let run = context.tickets().find(|(_, ticket)| is_it(ticket));

@@ -1,8 +1,8 @@
 //! The reply to the request `stats` (rpc.md 6.6): named sections of keys and values, all as text.
 //!
 //! `serf info` prints them. `serf health` and users' scripts look values up by section and key, so
-//! these names must not change. Programs know upstream's sections, so most of our own exist only
-//! while there is something to see.
+//! these names must not change. Existing programs expect upstream's sections, so most of Villein's
+//! additional sections are omitted while they are empty.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -157,7 +157,7 @@ fn shown<T: ToString>(items: &[T]) -> String {
 }
 
 /// Returns how much of a key's message limit has been used, in percent. The estimate assumes that
-/// every member has sealed as many messages as this agent.
+/// every member has encrypted ("sealed") as many messages as this agent.
 fn key_budget(sealed: u64, all: u64) -> String {
     let hundredths = u128::from(all) * 10_000 / u128::from(SEALED_MAX);
     format!(

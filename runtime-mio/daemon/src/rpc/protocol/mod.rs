@@ -12,11 +12,11 @@
 //! | File | Job |
 //! |---|---|
 //! | `mod.rs` | The requests, replies and records, and the limits of a connection |
-//! | `run.rs` | Those of the command `run` |
+//! | `run.rs` | The request, reply and records of the command `run` |
 //! | `codec.rs` | Their encoding in MessagePack, and the table of all commands |
 //! | `session/` | The server's side of a connection |
 //! | `filter.rs` | Which events a stream gets |
-//! | [`texts`] | The words of replies that clients act on |
+//! | [`texts`] | The error messages and other strings that clients act on |
 //! | `client.rs` | The client's side, which `serf`'s commands use |
 
 #![deny(
@@ -53,7 +53,9 @@ pub const RECORDS_MAX: usize = 512;
 /// Maximum bytes of stream and monitor records queued for one client. The last record may exceed
 /// it.
 pub const RECORD_BYTES_MAX: usize = 8 << 20;
-/// The part of that from which user events are dropped. All that the members remember fit into it.
+/// New user events are dropped once this many bytes of stream and monitor records are queued, which
+/// leaves the rest of `RECORD_BYTES_MAX` for other records. It is more than the 4 MiB of past user
+/// events that a member stores (`EVENTS_KEPT_BYTES_MAX` in the core).
 pub const USER_RECORD_BYTES_MAX: usize = 5 << 20;
 /// Maximum bytes of one header or body, and of requests that wait behind an unanswered one.
 /// The largest response to a query fits.
@@ -179,7 +181,7 @@ pub enum Request {
     },
     /// Runs a handler on many members. Only our agents support this command.
     Run(RunRequest),
-    /// Starts no more members of a run.
+    /// Stops a run from starting on any further member.
     StopRun {
         /// The number of the request that started it.
         seq: u64,
@@ -366,7 +368,8 @@ pub struct Member {
     /// The best encoding that the member supports, by name. `None` if it was not requested or is
     /// not known.
     pub encoding: Option<Vec<u8>>,
-    /// Time and reason of its last failure. It is sent with the encoding, if there was one.
+    /// Time and reason of its last failure. Only sent if `encodings` was requested and the member
+    /// has failed before.
     pub failure: Option<Vec<u8>>,
     /// `None` if they were not requested, or if the agent is older than 0.2.2.
     pub details: Option<Details>,
@@ -377,13 +380,15 @@ pub struct Member {
 pub struct Details {
     /// For how many nanoseconds it has had its status, if that is known.
     pub age: Option<u64>,
-    /// Its version, `<0.2.2` or `serf`. Empty if unknown.
+    /// Its Villein version, or `<0.2.2` for an older one, or `serf` for HashiCorp's Serf. Empty if
+    /// unknown.
     pub release: Vec<u8>,
     /// Why it has failed. Empty if it has not, or if that is unknown.
     pub reason: Vec<u8>,
     /// Set if it is alive, but has missed a probe.
     pub is_suspected: bool,
-    /// Set while it makes sense to name it in a further request, so that it is asked for its release.
+    /// Set if asking the member for its release may bring a newer result. To ask, a client lists it
+    /// in the `details` of another `members-filtered` request.
     pub is_pending: bool,
 }
 
@@ -476,7 +481,7 @@ pub enum StreamEvent {
     },
     /// A gap in the stream, for a client whose filter has the kind `missed`.
     Missed {
-        /// The number of missing records, at least.
+        /// A lower bound for the number of missing records.
         count: u64,
         /// Why they are missing.
         reason: GapReason,

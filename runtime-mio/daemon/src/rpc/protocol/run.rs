@@ -115,7 +115,8 @@ pub struct RunSelection {
     pub left: Vec<Vec<u8>>,
     /// The id of the agent's process. It is empty in 0.2.0.
     pub process: Vec<u8>,
-    /// The runs that the agent has inherited from its predecessors. `None` before 0.2.2.
+    /// The runs that were started under earlier agent processes on its host
+    /// (`handlers/succession.rs`). `None` before 0.2.2.
     pub inherited: Option<Vec<Inherited>>,
 }
 
@@ -124,6 +125,7 @@ pub struct RunSelection {
 pub struct Inherited {
     /// The id of the run.
     pub id: Vec<u8>,
+    /// Set if the agent process that started the run, and all later ones, stopped without crashing.
     pub(super) is_orderly: bool,
     /// `running`, `ended`, or the status of the handlers' result.
     pub(super) state: Vec<u8>,
@@ -177,9 +179,10 @@ pub enum RunRecord {
     Restarting(Name, RunResult),
     /// The result of a member, whose output is still being fetched.
     Fetching(Name, RunResult),
-    /// Only the asking agent has yet to start.
+    /// All other members have their results. The agent that the client is connected to runs the
+    /// handlers next.
     AskerIsNext,
-    /// The asking agent is stopping in order.
+    /// The agent that the client is connected to is shutting down gracefully, or leaving.
     AskerStops,
     /// The run is over.
     Done,
@@ -226,7 +229,7 @@ impl RunRecord {
         w.finish()
     }
 
-    /// Reads a record. Returns `None` for a type of a newer agent.
+    /// Reads a record. Returns `None` for an unknown type, which a newer agent may send.
     pub fn read(record: &Value) -> Option<Self> {
         let bytes = |field| match record.get(field) {
             Some(Value::Text(bytes) | Value::Blob(bytes)) => bytes.as_slice(),

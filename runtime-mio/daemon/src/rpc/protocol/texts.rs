@@ -96,7 +96,8 @@ pub fn read_runtime_version(text: &[u8]) -> Option<&[u8]> {
     text.strip_prefix(b"villein")
 }
 
-/// Reads the status of a member. A word that only a newer agent knows is [`Status::None`].
+/// Reads the status of a member. An unknown status, which a newer agent may send, becomes
+/// [`Status::None`].
 pub fn read_status(word: &[u8]) -> Status {
     let mut known = [Status::Alive, Status::Leaving, Status::Left, Status::Failed].into_iter();
     let status = known.find(|status| status.to_string().as_bytes() == word);

@@ -50,18 +50,19 @@ pub(crate) fn descriptor_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Starts a process with the limit that this one was given. `newest` is a descriptor that was
-/// opened just before.
+/// Starts a process with the limit of open files that the agent had before raising it. `newest` is
+/// a descriptor that was just opened, whose number hints at how many are in use.
 ///
-/// A process inherits its limit, so that of the agent is lowered meanwhile. Open files are not
-/// affected. The limit stays if the agent has almost as many.
+/// A child inherits the limit, so the agent lowers its own while it spawns. Open files are not
+/// affected. It keeps the raised limit if it has nearly as many files open as the lower one allows.
 #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
 pub(super) fn spawn(command: &mut Command, newest: RawFd) -> io::Result<Child> {
     {
         let mut limit = LIMIT.lock();
         limit.starting += 1;
         if let Some(given) = limit.given.filter(|given| given.current != given.maximum) {
-            // Starts that overlap must not keep the limit low while more files are opened.
+            // A concurrent spawn may have lowered the limit. Raise it again if descriptors are
+            // running short.
             if limit.retrying == 0 && given.current.is_some_and(|most| has_room(newest, most)) {
                 let _ = setrlimit(Resource::Nofile, given);
             } else {
@@ -104,7 +105,8 @@ fn has_room(newest: RawFd, most: u64) -> bool {
     if !u64::try_from(newest).is_ok_and(is_low) {
         return false;
     }
-    // `newest` may have filled a gap. The list shows that, but not every host has it.
+    // `newest` may be a low number that was reused while many higher ones are open. So count the
+    // entries of `/dev/fd`, if the host has it.
     match std::fs::read_dir("/dev/fd") {
         Ok(open) => is_low(open.count() as u64),
         Err(error) => Errno::from_io_error(&error) != Some(Errno::MFILE),

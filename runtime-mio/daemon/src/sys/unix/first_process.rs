@@ -1,7 +1,7 @@
-//! Runs the agent below process 1 of a container.
+//! If `serf` is process 1 of a container, runs the agent as its child and acts as a minimal init.
 //!
-//! Process 1 becomes the parent of each process whose own parent has ended, and has to collect it
-//! when it ends (pid_namespaces(7)). Event handlers that start something in the background would
+//! Process 1 becomes the parent of each process whose own parent has ended, and has to reap it when
+//! it ends (pid_namespaces(7)). Event handlers that start something in the background would
 //! otherwise fill the process table.
 
 use std::os::unix::process::CommandExt as _;

@@ -26,7 +26,8 @@ use villein::internal::os::threads::Watched;
 /// The program that runs command lines.
 pub(crate) const SHELL: &str = "/bin/sh";
 
-/// Interval of the checks on a stopped process or a terminated group, for which no call waits.
+/// Interval of the checks on a stopped process or a terminated group, for which there is no
+/// blocking system call.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the command that runs a line in the shell.
@@ -85,7 +86,8 @@ pub(crate) fn drain_after_exit(output: Reader) -> io::Result<()> {
     spawn_cat(OwnedFd::from(output).into(), Stdio::null())
 }
 
-/// Returns a pipe whose content such a process copies to a child's input.
+/// Returns a pipe whose content a `cat` process, which outlives this one, copies to a child's
+/// input.
 pub(crate) fn feed_after_exit(input: Writer) -> io::Result<Writer> {
     input.set_nonblocking(false)?;
     let (ours, theirs) = pipe_to_child()?;
@@ -162,7 +164,7 @@ fn has_ended(child: Pid, options: WaitIdOptions) -> bool {
 /// Sends SIGTERM as [`signal`] does, and returns whether that worked.
 fn terminate(process: Pid) -> bool {
     let is_sent = signal(process, Signal::TERM);
-    // A stopped process could not clean up.
+    // Resume the process in case it is stopped, so that it can handle SIGTERM.
     signal(process, Signal::CONT);
     is_sent
 }
@@ -186,7 +188,7 @@ pub(crate) fn has_group(leader: u32) -> bool {
     group_of(leader).is_some_and(|group| test_kill_process_group(group).is_ok())
 }
 
-/// Signals such a process and its group. Returns `true` if that has worked.
+/// Signals a process that is not our child, and its group. Returns `true` if that has worked.
 pub(crate) fn end_group(leader: u32, ending: Ending) -> bool {
     let Some(leader) = group_of(leader) else {
         return false;

@@ -130,7 +130,8 @@ pub fn check_path(path: &Path) -> Result<(), String> {
     }
 }
 
-/// Sends datagrams to the service manager. It does not block, because that may not read.
+/// Sends datagrams to the service manager. It does not block, because the manager may not be
+/// reading.
 pub(crate) struct Notifier {
     socket: UnixDatagram,
     manager: SocketAddr,

@@ -32,7 +32,7 @@ const NO_UNIX_SOCKETS: &str =
 
 /// The first process of a container.
 pub mod first_process {
-    /// Returns `None`, because no process has to collect others.
+    /// Returns `None`, because Windows has no zombie processes to reap.
     pub const fn run_below() -> Option<std::process::ExitCode> {
         None
     }

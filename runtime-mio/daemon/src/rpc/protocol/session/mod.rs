@@ -1,14 +1,17 @@
 //! The server's side of one connection, without its socket (rpc.md 3 to 6).
 //!
-//! This file reads requests, and `output.rs` queues the replies and records. A client must first
-//! send a handshake, and then its token if the agent has one. The session itself handles these, and
-//! the start and the end of *subscriptions*, which are streams and the monitor. It returns every
-//! other request to the driver as a [`SessionAction`].
+//! This file reads requests. `output.rs` queues the replies, and the *records* that follow the
+//! reply to a subscription, a query or a run. A request's *number* is the `Seq` in its header,
+//! which its reply and its records repeat. A client must first send a handshake, and then its token
+//! if the agent has one. The session itself handles these, and the start and the end of
+//! *subscriptions*, which are streams (of events) and the monitor (of log lines). It returns every
+//! other request as a [`SessionAction`] to its caller, which in the agent is `rpc/clients/`.
 //!
 //! Invariants:
 //! - At most one request is *outstanding*. The next one is read after its reply, so replies keep the
 //!   order of their requests.
-//! - Input that has been processed is overwritten, because it may contain a key or a token.
+//! - Processed input is overwritten when it is removed from the buffer, because it may contain a
+//!   key or a token.
 //! - After [`SessionAction::Close`], nothing more is read, and no subscription is left.
 
 mod output;
@@ -26,9 +29,9 @@ use super::{
 use villein_core::log::Level;
 use villein_core::msgpack::{ReadError, Reader, Scan};
 
-/// One client connection. The driver passes in received bytes and performs each [`SessionAction`]
-/// in order. It takes a [`Session::next_output`], which is one whole reply or record, whenever its
-/// socket accepts more.
+/// One client connection. The caller passes in received bytes and performs each [`SessionAction`]
+/// in order. Whenever the socket accepts more data, it calls [`Session::next_output`] for the next
+/// whole reply or record.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
     /// The required token; empty if none is required.
@@ -40,7 +43,8 @@ pub struct Session {
     /// Scan position in the next header or body of `input`.
     scan: Scan,
     input_ended: bool,
-    /// The last header. A missing field of the next one keeps its value.
+    /// The last header. If the next header omits `Command` or `Seq`, that field keeps its value
+    /// from this one, as in Serf (rpc.md 3).
     header: Header,
     /// The command whose header has been read and whose body has not.
     awaited_body: Option<CommandName>,
@@ -64,7 +68,7 @@ pub struct Session {
     subscriptions: u64,
     /// Number of queued records whose subscription has ended.
     ended_records: usize,
-    /// Number of queries that the streams have shown. It is the id of the latest one.
+    /// Number of query records that the streams have queued. It is the id of the latest one.
     query_ids: u64,
 }
 
@@ -75,7 +79,8 @@ struct Stream {
     filter: StreamFilter,
     /// Number of its records in the queue.
     queued: usize,
-    /// How many of those are user events, which have a limit of their own.
+    /// How many of those are user events. They are limited only by size (`USER_RECORD_BYTES_MAX`),
+    /// and do not count towards `RECORDS_MAX`.
     queued_users: usize,
     /// Number of records that were dropped since the client was last told.
     gap: u64,
@@ -90,7 +95,7 @@ struct Monitor {
     queued: usize,
 }
 
-/// An action that the driver must perform.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionAction {
     /// Perform a request and pass its result to [`Session::reply`]. No other request is read until
@@ -98,7 +103,7 @@ pub enum SessionAction {
     Request(Request),
     /// A monitor has started. Pass the recent log lines to [`Session::log_line`].
     MonitorStarted,
-    /// A client sent a command without authentication. The driver should log this.
+    /// A client sent a command without authentication. The caller should log this.
     Unauthenticated,
     /// Send what is queued, then close.
     Close(CloseReason),
@@ -287,8 +292,11 @@ impl Session {
         unread(&self.input, self.consumed)
     }
 
-    /// Checks whether the command in the header may be performed. The body of a refused command is
-    /// read as the next header, because it may never arrive (rpc.md 4).
+    /// Checks whether the command in the header may be performed.
+    ///
+    /// The session does not wait for the body of a refused command, because it may never arrive. If
+    /// the connection stays open and a body does arrive, it is parsed as the next header
+    /// (rpc.md 4).
     fn admit(&mut self) -> Admission {
         let name = CommandName::parse(&self.header.command);
         let is_greeting = matches!(name, Some(CommandName::Handshake | CommandName::Auth));
@@ -314,7 +322,7 @@ impl Session {
         Admission::Refused
     }
 
-    /// Performs a request that concerns only the session, or returns it to the driver.
+    /// Performs a request that concerns only the session, or returns it to the caller.
     fn begin(&mut self, request: Request) -> Option<SessionAction> {
         let seq = self.header.seq;
         let result = match request {
@@ -461,13 +469,14 @@ impl Session {
     }
 }
 
-/// A free function, so that other fields of the session can be modified while the result is
-/// borrowed.
+/// Returns the unprocessed input. It is a free function, so that other fields of the session can be
+/// modified while the result is borrowed.
 fn unread(input: &[u8], consumed: usize) -> &[u8] {
     input.get(consumed..).unwrap_or_default()
 }
 
-/// Whether the command in a header may be performed. Unless it may, the reply is already queued.
+/// Whether the command in a header may be performed. If not, the error reply has already been
+/// queued.
 enum Admission {
     Command(CommandName),
     /// The connection will be closed.

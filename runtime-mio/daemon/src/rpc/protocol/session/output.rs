@@ -6,10 +6,10 @@
 //! | Output | At its limit |
 //! |---|---|
 //! | Replies | No further request is read |
-//! | Events of a stream | New ones are dropped. A client that has asked for it gets a record of the *gap* |
+//! | Events of a stream | New ones are dropped. With the filter `missed`, a *gap* record counts them |
 //! | Lines of the monitor | New ones are dropped |
 //! | Acks and responses of a query | New ones are dropped. The end of the query never is |
-//! | Records of a run | There is none: the driver pauses the run |
+//! | Records of a run | No limit: `rpc/clients/pacing.rs` pauses the run instead |
 //!
 //! Invariant: the session's counters of bytes and records describe exactly what is in the queue.
 //! [`Session::uncount`] keeps that true for each item that leaves it.
@@ -39,7 +39,8 @@ enum Source {
     QueryEnd,
     /// A record of a run. It is never dropped.
     Run,
-    /// The record of a gap. It is never dropped, and follows at most each other record.
+    /// A record that tells the client how many events were dropped. It is never dropped itself, and
+    /// its bytes are not counted.
     Gap,
     /// A record of a stream. The stream may have ended, and another one may use its `seq`.
     Stream {
@@ -139,7 +140,8 @@ impl Session {
         dropped
     }
 
-    /// Tells a client that has read everything of the gaps at the end of its streams.
+    /// Once the queue is empty, queues the gap records that are still due. Otherwise the client
+    /// would learn of dropped events only with the next event.
     fn queue_last_gaps(&mut self) {
         if self.outputs.is_empty() {
             let streams = self.streams.iter_mut();
@@ -154,8 +156,8 @@ impl Session {
     }
 
     /// Returns the number of query ids used so far. All streams of the connection share them, and
-    /// they count up from 1. A published query gets the ids from the number before plus 1 to the
-    /// number after.
+    /// they count up from 1. A query gets one id for each stream that queues it: if `publish`
+    /// raises this number from 4 to 6, the query has the ids 5 and 6.
     pub const fn query_ids(&self) -> u64 {
         self.query_ids
     }
@@ -197,7 +199,7 @@ impl Session {
         false
     }
 
-    /// Queues a record of the run with this number. None is dropped, so the driver must pause a run
+    /// Queues a record of the run with this number. None is dropped, so the caller must pause a run
     /// whose client is slow.
     pub fn run_record(&mut self, seq: u64, record: &RunRecord) {
         let bytes = record.encode(seq);
@@ -267,7 +269,8 @@ impl Session {
             Source::Stream { .. } | Source::Monitor { .. } => &mut self.record_bytes,
         };
         *bytes = bytes.saturating_sub(item.bytes.len());
-        // The record of a subscription is also counted there, or as ended if that is gone.
+        // The record is also counted in its stream or monitor, or in `ended_records` if that
+        // subscription has ended.
         let queued = match item.source {
             Source::Reply | Source::Query | Source::QueryEnd | Source::Run | Source::Gap => return,
             Source::Stream { seq, id, is_user } => match self.streams.get_mut(&seq) {
