@@ -16,7 +16,8 @@ use crate::go::number::parse_bool;
 use crate::output::shown;
 use villein_daemon::sys::os_string;
 
-/// The placeholder of every boolean flag, by which clap's errors show that a flag is one.
+/// The value placeholder of every boolean flag. clap's errors contain it, which lets `in_go_words`
+/// recognise an error about a boolean flag.
 const BOOLEAN: &str = "BOOL";
 
 /// Error for an invalid command line. `Display` is Go's message.
@@ -110,7 +111,7 @@ pub(crate) struct Flag<'a> {
     pub(crate) arg: &'a Arg,
     /// The name as it was typed, which may be an alias.
     pub(crate) name: String,
-    /// `true` for a boolean flag without a value.
+    /// The flag's value. For a boolean flag without one, it is the string `true`.
     pub(crate) value: OsString,
     pub(crate) has_equals_sign: bool,
 }
@@ -155,8 +156,8 @@ pub(crate) fn flag_named<'a>(command: &'a Command, word: &str) -> Option<&'a str
         .find(|it| *it == name)
 }
 
-/// Returns the flags among arguments that Go's parser would not reach, in the form `--flag=value`.
-/// Unknown flags are returned as they are.
+/// Returns the flags among `words`, skipping the operands at which Go's parser would stop. Each has
+/// the form `--flag=value`. Unknown flags are returned as they are.
 pub(crate) fn flags_in(command: &Command, words: &[OsString]) -> Vec<OsString> {
     let mut flags = Vec::new();
     let mut words = words.iter();

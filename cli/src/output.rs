@@ -30,7 +30,8 @@ impl Form {
     }
 }
 
-/// The id of the flag in [`OutputArgs`]. It tells that flag from a `-format` with further values.
+/// The clap id of the flag in [`OutputArgs`]. Hints use it to tell this flag from the `-format` of
+/// commands such as `run`, which accepts more than text and json.
 pub(crate) const TEXT_OR_JSON: &str = "text_or_json";
 
 /// The flag `-format`. Its value is parsed only when a command needs it, because Serf reports some

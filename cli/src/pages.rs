@@ -59,7 +59,7 @@ pub(crate) fn all() -> Vec<Page> {
     pages
 }
 
-/// Returns the text as roff prints it.
+/// Escapes backslashes and hyphens for roff, the format of manual pages.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\e").replace('-', "\\-")
 }
@@ -124,8 +124,8 @@ A key such as gossip.probe_interval is in an object, as in the example. Duration
 const SETTINGS_END: &str =
     ".SH SEE ALSO\n\\fBserf\\-agent\\fR(1), and the documents in /usr/share/doc/serf\n";
 
-/// Returns a manual page with a help text as it is. The text starts in the first column, because
-/// its lines have up to 80.
+/// Returns a manual page that shows a help text verbatim. The text is not indented, because its
+/// lines are already up to 80 columns wide.
 fn manual(name: &str, about: &str, text: &str) -> String {
     let lines: String = text
         .lines()

@@ -26,7 +26,7 @@ pub(crate) fn columns(rows: &[Vec<Vec<u8>>]) -> Vec<u8> {
     lines.trim_ascii().to_vec()
 }
 
-/// Returns the width in characters, not bytes, as the original does.
+/// Returns the width in characters, not bytes, as HashiCorp's Serf does.
 fn width(cell: &[u8]) -> usize {
     cell.utf8_chunks()
         .map(|chunk| chunk.valid().chars().count() + chunk.invalid().len())

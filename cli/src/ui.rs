@@ -1,4 +1,4 @@
-//! Console output. Results and errors go to stdout, as in the original; help, usage, warnings
+//! Console output. Results and errors go to stdout, as in HashiCorp's Serf; help, usage, warnings
 //! and hints go to stderr.
 
 use std::io::{self, IsTerminal as _, Write};

@@ -34,15 +34,16 @@ pub(super) fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
     }
 }
 
-/// Returns the agent's contact with its cluster. HashiCorp's agents and 0.2.1 do not tell it.
+/// Returns whether the agent is in contact with its cluster. HashiCorp's agents and Villein 0.2.1
+/// do not report that.
 pub(super) fn contact(stats: &Stats) -> Option<Contact> {
     let name = statistic(stats, "gossip", "contact")?;
     let mut all = Contact::ALL.iter().copied();
     all.find(|contact| contact.name().as_bytes() == name)
 }
 
-/// Warns on stderr if the agent's member list cannot be trusted. A refusal is left to the command's
-/// own request, which follows.
+/// Warns on stderr if the agent's member list cannot be trusted. If the agent refuses to send its
+/// statistics, that is ignored here: the command's own request follows and reports the error.
 pub(super) fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
     let contact = match client.try_stats() {
         Err(RpcError::Refused(_)) => None,

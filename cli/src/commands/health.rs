@@ -353,7 +353,8 @@ fn judge(answer: &Answer, checks: Checks) -> Verdict {
             line: problems.join("; "),
         };
     }
-    // An agent that does not tell its contact does not tell of failed handlers either.
+    // An agent that does not report its contact (HashiCorp's, or Villein before 0.2.2) does not
+    // report failed handlers either.
     if checks.handlers && contact(&answer.stats).is_none() {
         let line = "-check-handlers needs an agent of Villein 0.2.2 or later".to_owned();
         return Verdict {

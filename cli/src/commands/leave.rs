@@ -2,6 +2,10 @@
 //!
 //! It stops the agent that it connects to, and takes no name. People type `serf leave web3` all the
 //! same, which in Serf stops the local agent. Most of this file refuses such a command line.
+//!
+//! Flags end at the first operand, as in Go. So in `serf leave web3 -rpc-addr=10.0.0.3:7373`,
+//! `-rpc-addr` is an operand too, and the command would stop the agent at the default address. That
+//! is refused as well.
 
 use std::ffi::OsString;
 
@@ -63,7 +67,8 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
         .iter()
         .filter_map(named)
         .find(|member| member.name != own);
-    // With a further domain, the word may mean a host that is not a member.
+    // A word is unclear if it names no member, or if it is this agent's name plus a domain: on the
+    // agent `web1`, `web1.example.org` may mean another host that is not a member.
     let is_unclear =
         |word: &OsString| named(word).is_none() || extends(word.as_encoded_bytes(), own);
     let own = shown(own);
@@ -84,9 +89,10 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns the member that a word stands for. Names can differ only in case, and members can share
-/// an IP address. So the exact name wins, then the longest name that the word extends by a domain,
-/// and then the agent's `own` name.
+/// Returns the member that a word stands for. Several can match, because names can differ only in
+/// case and members can share an IP address. The exact name wins. Next comes the longest name that
+/// the word extends by a domain: `web1.eu.example.org` means `web1.eu` rather than `web1`. A
+/// remaining tie goes to the agent's `own` name.
 fn meant_member<'a>(word: &[u8], members: &'a [Member], own: &[u8]) -> Option<&'a Member> {
     let candidates = members.iter().filter(|member| stands_for(word, member));
     candidates.max_by_key(|member| {
@@ -115,7 +121,7 @@ fn stands_for(word: &[u8], member: &Member) -> bool {
         .any(|it| it.eq_ignore_ascii_case(word))
 }
 
-/// Returns `true` if one host name is another with a domain.
+/// Returns `true` if `long` is `short` followed by a domain, as `web1.example.org` is for `web1`.
 fn extends(long: &[u8], short: &[u8]) -> bool {
     long.get(short.len()) == Some(&b'.') && long[..short.len()].eq_ignore_ascii_case(short)
 }

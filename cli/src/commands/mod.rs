@@ -91,7 +91,8 @@ pub(crate) struct Entry {
     pub(crate) name: &'static str,
     pub(crate) definition: fn() -> Command,
     main: EntryPoint,
-    /// What `mistakes/` needs to check the command line. `None` if `main` sees to that.
+    /// How `mistakes/` should check the command line. `None` if the command needs no check, or if
+    /// `main` calls `point_out` itself.
     operands: Option<Operands>,
 }
 
@@ -230,7 +231,8 @@ fn name_and_payload(
     Ok((name, payload))
 }
 
-/// Returns the current time, for the person who waits for a command.
+/// Returns the current time, for timeouts and elapsed times. It wraps `Instant::now`, which
+/// `clippy.toml` forbids elsewhere.
 #[expect(clippy::disallowed_methods, reason = "no rule depends on it")]
 fn stopwatch() -> Instant {
     Instant::now()

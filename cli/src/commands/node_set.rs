@@ -58,7 +58,8 @@ pub(super) fn expand<'a>(
             RangeError::TooMany => invalid(too_many()),
             other => invalid(other.to_string()),
         })?;
-        // An unset shell variable must not select all members. A list of exceptions may be all comments.
+        // An empty set is an error, so that an unset shell variable does not select all members.
+        // Only `-exclude` may be a file that has nothing but comments.
         if names.len() == before && !(flag == SetFlag::Exclude && set.contains(&b'#')) {
             return Err(invalid("it has no name".into()));
         }

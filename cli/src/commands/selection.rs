@@ -45,8 +45,9 @@ impl SelectionArgs {
         sets.any(|set| node_set::is_ambiguous(set.as_encoded_bytes()))
     }
 
-    /// Returns the members if a set is malformed, because it may be the odd name of one. Without an
-    /// agent there are none, so that the error is about the set.
+    /// Fetches the member list if a set does not parse, because a text such as `web[1` may be a
+    /// member's literal name. Returns an empty list if the agent is unreachable, so that the user
+    /// sees the error about the set.
     pub(super) fn members_if_malformed(&self, rpc: &RpcArgs) -> Vec<Member> {
         if !self.is_ambiguous() || self.names(&[]).is_ok() {
             return Vec::new();
@@ -104,7 +105,8 @@ impl Selection {
         })
     }
 
-    /// Lets the names of the current members win over ranges.
+    /// Expands the sets again if the members with range-like names have changed. A member that is
+    /// named `n1..2` takes precedence over the range.
     pub(super) fn update(&mut self, members: &[Member]) {
         let names = members.iter().map(|member| &member.name);
         let ambiguous = Vec::from_iter(names.filter(|it| node_set::is_ambiguous(it)).cloned());
@@ -132,7 +134,8 @@ impl Selection {
         names.filter(|name| !known.contains(name)).collect()
     }
 
-    /// Returns the keys of `-tag` that none of the members has, unless they select its absence.
+    /// Returns the keys of `-tag` that none of the members has. A pattern that matches the empty
+    /// string is exempt, because it selects members without the tag.
     pub(super) fn unknown_keys(&self, members: &[Member]) -> Vec<Vec<u8>> {
         let is_unknown = |TagFilter { key, pattern }: &&TagFilter| {
             !pattern.is_match(b"") && members.iter().all(|it| tag_of(it, key).is_empty())

@@ -36,7 +36,8 @@ pub(crate) struct Why {
     rpc: RpcArgs,
 }
 
-/// Number of findings with one cause that the text shows. It only names the members of the others.
+/// Number of findings with the same cause that are printed in full. For further ones, only the
+/// members are named.
 const SAME_CAUSE_SHOWN: usize = 5;
 
 impl ClientCommand for Why {

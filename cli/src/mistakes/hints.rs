@@ -48,7 +48,8 @@ pub(super) fn for_flag(command: &Command, wrong: &str) -> Option<String> {
     Some(format!("did you mean -{meant}?"))
 }
 
-/// Typos rarely change the first letter, while opposites do: `-unset` does not mean `-set`.
+/// Returns the closest known word with the same first letter. Typos rarely change that letter,
+/// while opposites do: `-unset` does not mean `-set`.
 fn similar<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
     let first = wrong.chars().next()?.to_ascii_lowercase();
     nearest(

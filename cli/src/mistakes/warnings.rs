@@ -157,7 +157,7 @@ pub(crate) fn meant_flag<'a>(command: &'a Command, word: &str) -> Option<&'a str
 
 /// Returns the warning about operands that the command ignores. `word` is the first of them.
 fn ignored(command: &Command, word: &str, has_more: bool, advice: &str) -> String {
-    // Standard error often ends up in a log.
+    // Do not repeat a key or a flag's value, because stderr often ends up in a log.
     let what = match Key::from_base64(word) {
         Ok(_) => "a key without a flag".to_owned(),
         Err(_) if word.replace(DASHES, "-").starts_with('-') => {

@@ -242,7 +242,8 @@ impl Client {
         self.protocol.unanswered()
     }
 
-    /// Returns `true` if anything has arrived since the last request or call.
+    /// Returns `true` if any bytes have arrived since the last request was sent, or since the last
+    /// call of this function.
     pub(crate) fn take_heard(&mut self) -> bool {
         std::mem::take(&mut self.received_bytes) > 0
     }

@@ -59,7 +59,8 @@ pub struct Builder {
     replay: bool,
 }
 
-/// A function, so that only programs with settings contain the table of them.
+/// One call of `Builder::setting`. It is a closure, so that the table of settings is linked only
+/// into programs that call that method.
 type Setting = Arc<dyn Fn(&mut Config, &mut NodeOptions) -> Result<(), String> + Send + Sync>;
 
 /// The distances between the members. All members of a cluster need the same.
@@ -390,8 +391,8 @@ impl Builder {
                 replay: self.replay,
             });
         }
-        // A program that stops leaves the cluster, and its next start must find the others
-        // nevertheless.
+        // Set `rejoin_after_leave`: an embedded agent leaves whenever its program stops, and must
+        // still find the others at its next start.
         config.serf.snapshot = if self.snapshot.is_some() {
             Some(SnapshotConfig {
                 rejoin_after_leave: true,
@@ -433,7 +434,8 @@ impl Setup for Embedded {
     }
 }
 
-/// Returns the error without the words of the command line.
+/// Converts a start error for the library's API, without the prefixes that `serf agent` prints,
+/// such as `Failed to start the Serf agent`.
 fn failure(error: StartError) -> Error {
     match error {
         StartError::Address(ErrorKind::AddrInUse, problem) => Error::AddressInUse(problem),

@@ -91,8 +91,9 @@ impl From<JoinError> for Error {
     }
 }
 
-/// Turns the outcome of a join into the result of its request: [`flat`], or `Ok` to keep the type of
-/// the error.
+/// Turns the outcome of a join into the result of its request. It is [`flat`] for `join` and
+/// `joined`, which return a `JoinError` as an `Error`. It is `Ok` for `try_join` and `try_joined`,
+/// which return it as a nested result.
 type Wrap<T, R> = fn(Result<T, JoinError>) -> Result<R, Error>;
 
 pub(super) fn flat<T>(outcome: Result<T, JoinError>) -> Result<T, Error> {
@@ -181,7 +182,8 @@ impl<R: Send + 'static> Waiter<R> {
 
     fn join_once_more(self, attempt: Command) {
         let controls = self.controls.clone();
-        // A join has one reply, but the function for replies must be callable more often.
+        // A join has only one reply, but the callback is an `FnMut`, so it cannot consume `self`
+        // directly.
         let mut waiter = Some(self);
         request::<()>(&controls, attempt, move |reply| {
             waiter.take()?.on_last_attempt(reply);

@@ -424,7 +424,8 @@ impl Agent {
     fn subscribe(&self, only_query: Option<String>) -> Feed<Event> {
         let (reader, feed) = Reader::new(self.0.controls.simulation(), only_query);
         let readers = self.0.readers.clone();
-        // This waits, because an event that is sent right after the call must not pass the feed.
+        // Wait until the driver has added the reader, so that the feed cannot miss an event that is
+        // sent right after this call.
         self.inspect(move |node, _| readers.add(reader, &node.members()));
         feed
     }

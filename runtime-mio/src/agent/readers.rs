@@ -49,7 +49,8 @@ pub(super) struct Reader {
     only_query: Option<String>,
 }
 
-/// Counts a user event as the members do, so that a feed holds all that they remember.
+/// Returns the size of a user event, counted as in the members' buffer of recent events. So a feed
+/// has room for everything that they can replay.
 fn bytes_of(event: &Event) -> usize {
     let Event::User(event) = event else { return 0 };
     event.name.len() + event.payload.len() + EVENT_OVERHEAD_BYTES

@@ -128,7 +128,8 @@ pub struct RunResult {
 pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
     let (started, pending) = pending(controls.simulation());
     let (results, feed) = feed(controls.simulation(), None);
-    // Dropping the sender frees the feed if the program has dropped the pending result.
+    // The feed is in the `started` channel after the first update. If the program has dropped the
+    // pending result, dropping that sender drops the feed too, which ends the run.
     let mut start = Some((started, feed));
     // The member that has left, which the core reports before its result.
     let mut left = None;

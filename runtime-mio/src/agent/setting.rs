@@ -12,7 +12,8 @@ use crate::go::{duration, number};
 /// What a setting changes.
 #[derive(Clone, Copy)]
 enum Target {
-    /// The [`Tunable`] of the core with this name. A switch inverts its default.
+    /// The [`Tunable`] of the core with this name. For a boolean, `true` selects the opposite of
+    /// the default: `disable_coordinates` turns `coordinates` off.
     Tunable(&'static str),
     RetryInterval,
     DisableDirectSend,

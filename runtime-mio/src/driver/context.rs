@@ -1,4 +1,5 @@
-//! The things that a part of the agent may use while the loop calls it.
+//! The things that a part of the agent may use while the loop calls it. A *part* is a component
+//! that the daemon adds to the loop, such as the RPC server (see `parts.rs`).
 //!
 //! [`Driver::call`] lends a part a [`Context`]: the node to read, the log, the time, and a queue for
 //! its commands. The part cannot change the node itself, because the loop may be in the middle of the
@@ -182,7 +183,8 @@ impl<Ticket> Context<'_, Ticket> {
         }
     }
 
-    /// Makes the agent exit within `timeout`, and leave early enough for its own handlers of that.
+    /// Makes the agent exit within `timeout`. With `has_leave_handlers`, the leave is cut short
+    /// early enough for the handlers of this agent's own leave event to run.
     pub fn limit_stop(&mut self, timeout: Duration, has_leave_handlers: bool) {
         *self.stop_limit = Some(StopLimit::new(self.now, timeout, has_leave_handlers));
     }

@@ -77,7 +77,8 @@ use crate::os::tokens::Source;
 const ENTROPY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Interval at which the stack is wiped if the node has keys.
 const STACK_WIPED_EVERY: Duration = Duration::from_secs(1);
-/// Interval for checking the events that hold up a leave, whose end causes no housekeeping.
+/// Interval at which a leaving agent checks whether its last user events have been sent. It has to
+/// poll, because the end of that sending does not trigger housekeeping.
 const EVENTS_CHECKED_EVERY: Duration = Duration::from_millis(10);
 /// Smallest change of the suspended time that counts as a suspend.
 const SUSPENDED_MIN: Duration = Duration::from_secs(1);
@@ -342,7 +343,8 @@ impl<P: Parts> Driver<P> {
             if let Arrival::Bytes(_, len) = arrival {
                 stream_bytes += len;
             }
-            // Stamped before the next deadline, so that a waiting ack counts before its probe times out.
+            // Give the input a time just before the core's next deadline. An ack that has been
+            // waiting in the socket then counts before its probe times out.
             let at = match self.core_deadline() {
                 Some(deadline) => deadline.previous().min(now),
                 None => now,

@@ -1,4 +1,4 @@
-//! Start options and exit status of a driver.
+//! Start options and exit status of a driver. *Upstream* is HashiCorp's Serf.
 
 use std::fmt;
 use std::io::{self, ErrorKind};

@@ -4,6 +4,10 @@
 //! at once or has to wait, the core gets feedback after the remaining outputs. Events go to the
 //! program and to the parts. A reply goes to the part that has given the command, and otherwise to
 //! the program, which ignores ids that are not its own.
+//!
+//! A *note* is a report of the core that is not an `Output`, such as the progress of a run. The
+//! *program* embeds the agent (`program.rs`), and the *parts* are the daemon's components
+//! (`parts.rs`).
 
 use villein_core::command::Reply;
 use villein_core::event::{Event, ShutdownReason};
@@ -62,7 +66,8 @@ impl<P: Parts> Driver<P> {
     pub(crate) fn on_note(&mut self, note: Note) {
         self.needs_housekeeping = true;
         match note {
-            // Of the updates only results are logged, which have their own note.
+            // Updates of a run are not logged here. Only results are logged, and they arrive as a
+            // separate note.
             Note::Run(id, update) => return self.on_run_update(id, *update),
             Note::Pinged(id, answered) => {
                 if let Some(Asker::Part(ticket)) = &self.commands.take_asker(id) {

@@ -110,7 +110,7 @@ pub trait Parts {
         None
     }
 
-    /// Returns `true` if there is work although nothing has happened.
+    /// Returns `true` if the parts have work to do even though no socket or input has triggered it.
     fn is_due(&self, _now: Time) -> bool {
         false
     }

@@ -27,7 +27,8 @@ const SHUTDOWN_RESERVED: Duration = Duration::from_millis(500);
 /// The part of that which is reserved for the exit itself.
 const EXIT_RESERVED: Duration = Duration::from_millis(100);
 
-/// The time that a leave needs after its wait for user events, with the slowest profile.
+/// The time that a leave needs to announce itself after it stops waiting for user events, with the
+/// slowest profile.
 const ANNOUNCING: Duration = Duration::from_millis(2_250);
 
 /// The deadlines of a stop by signal.

@@ -16,7 +16,8 @@ use villein_core::{Node, Time};
 
 use crate::driver::options::Exit;
 
-/// Maximum duration of a leave before the agent stops, from when its user events are sent.
+/// How long a stopping agent waits for its leave. The time starts once its last user events have
+/// been sent.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 /// Upstream's log line at the start.

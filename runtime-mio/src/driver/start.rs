@@ -36,8 +36,9 @@ use crate::os::sockets::Gossip;
 use crate::os::tokens::Source;
 use crate::os::{address, interfaces};
 
-/// Size of the read buffer in bytes. A datagram needs one third of it, but the allocator maps a
-/// buffer of this size separately. Pages that no packet touches then take no memory.
+/// Size of the read buffer in bytes. A datagram needs only a third of it. But the allocator gives a
+/// buffer of this size its own memory mapping, in which pages that no packet touches take no
+/// memory.
 const BUFFER_BYTES: usize = 3 * limits::DATAGRAM_BYTES_MAX;
 
 impl<P: Parts> Driver<P> {
@@ -181,7 +182,7 @@ pub fn advertised(
         return Ok((SocketAddr::new(bind.ip(), port).into(), None));
     }
     let chosen = interfaces::default_address().ok_or(StartError::NoPrivateAddress)?;
-    // Like upstream's, it has 16 bytes even for IPv4 (rpc.md 6).
+    // As in HashiCorp's Serf, this address is encoded in 16 bytes even for IPv4 (rpc.md 6).
     let addr = GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port));
     Ok((addr, Some(chosen)))
 }

@@ -148,9 +148,8 @@ impl Network {
         buffer: &mut [u8],
         reads_streams: bool,
     ) -> Option<Arrival> {
-        // The requests of accepted streams are read before more are accepted. The core would
-        // otherwise take them for silent connections, of which it closes the oldest when there are
-        // too many.
+        // Read the accepted streams before accepting more. Otherwise the core would consider them
+        // idle, and it closes the oldest idle connections when there are too many.
         if self.stream_events.is_empty() && !self.streams.has_unread() {
             self.accept(now, registry);
         }

@@ -4,10 +4,10 @@
 //! powered off waits three seconds for ARP, and direct sends to a few such hosts fill the socket.
 //! Probes, and the datagrams for all other members, would then have to wait.
 //!
-//! So these datagrams use the gossip socket only while it is at most half full, and otherwise a spare
-//! socket. If that is full too, they wait, which slows the sender down for a narrow link. A spare
-//! socket that takes nothing for [`STUCK_AFTER`] is not behind a narrow link. It is replaced, and the
-//! system drops its datagrams in due course.
+//! So these datagrams use the gossip socket only while it is at most half full, and otherwise a
+//! spare socket. If that is full too, they wait, which slows the sender down to the speed of a slow
+//! link. If the spare socket accepts nothing for [`STUCK_AFTER`], the link is not merely slow: the
+//! socket is stuck. It is replaced, and the system drops its datagrams in due course.
 
 use std::io;
 use std::net::SocketAddr;
@@ -73,8 +73,8 @@ impl Overflow {
     }
 }
 
-/// Opens a socket with the IP address of `gossip` and half its buffer, so that a narrow link has no
-/// longer a queue than with one full socket.
+/// Opens a socket with the IP address of `gossip` and half its send buffer. Together with the half
+/// of `gossip` that is used, no more data queues up for a slow link than with one full socket.
 fn open_spare(gossip: &UdpSocket) -> io::Result<UdpSocket> {
     let mut addr = gossip.local_addr()?;
     addr.set_port(0);

@@ -99,7 +99,8 @@ impl Refusals {
     }
 }
 
-/// Returns `None` unless the cause is on this host. Some systems also report a neighbour that is down.
+/// Classifies a send error for the core. Returns `None` unless it points to a fault on this host:
+/// some systems also return an error when the receiver is down.
 fn kind_of(error: &io::Error) -> Option<SendError> {
     Some(match error.kind() {
         io::ErrorKind::PermissionDenied => SendError::NotPermitted,

@@ -4,8 +4,9 @@
 //! for that delay, so it gets `Stalled` when the first datagram of an activity has to wait, and
 //! `Resumed` when the last one is sent (ARCHITECTURE.md: the contract, 5).
 //!
-//! There are two queues, one per [`Lane`], so that events and queries cannot hold up probes. Within a
-//! lane, datagrams leave in order.
+//! There are two queues, one per [`Lane`], so that events and queries cannot hold up probes. Within
+//! a lane, datagrams leave in order. An `Activity` is the core's label for the purpose of a
+//! datagram, such as a probe.
 
 use std::collections::VecDeque;
 use std::io;
@@ -46,7 +47,7 @@ pub(crate) struct Udp {
     pub(super) refusals: Refusals,
 }
 
-/// The way that a datagram takes.
+/// The queue and the socket through which a datagram is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lane {
     /// The gossip socket. The poll reports when it has room again.
@@ -261,7 +262,8 @@ fn receive(
         }
         match read() {
             Ok((len, from)) => return Some((len, canonical(from))),
-            // Another error is that of an earlier send, and this call has cleared it.
+            // Any error but `WouldBlock` is left over from an earlier send. This call has cleared
+            // it, so read again.
             Err(error) => *is_readable = error.kind() != io::ErrorKind::WouldBlock,
         }
     }

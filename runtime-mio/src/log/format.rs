@@ -10,7 +10,7 @@ use villein_core::text::prefix;
 use crate::limits::LOG_LINE_BYTES_MAX;
 use crate::os::local_time::Stamp;
 
-/// Indentation of log lines in upstream's output.
+/// Indentation of log lines in the output of HashiCorp's Serf.
 pub(super) const INDENT: &str = "    ";
 
 /// A line on its way to the output.
@@ -75,7 +75,7 @@ pub trait Format: Send {
     }
 }
 
-/// The form of upstream's output.
+/// The text format of HashiCorp's Serf.
 pub struct Plain;
 
 impl Format for Plain {

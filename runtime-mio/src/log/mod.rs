@@ -189,7 +189,8 @@ impl Journal {
         self.log_text(limit, log.level(), 1, text, Some(log));
     }
 
-    /// Same as [`Journal::log`], with an explicit rate limit. The line stands for `count` lines.
+    /// Same as [`Journal::log`], with an explicit rate limit. `count` is the number of occurrences
+    /// that the line reports: with 3, it ends in `(and 2 more like it)`.
     pub fn log_at(&mut self, limit: RateLimit, level: Level, count: u64, text: fmt::Arguments<'_>) {
         self.log_text(limit, level, count, LogText(text, Breaks::None), None);
     }
@@ -208,8 +209,9 @@ impl Journal {
         }
     }
 
-    /// Logs a line that contains a sum, unless it would be held back. In that case it returns
-    /// `false`, and the caller keeps the sum.
+    /// Logs a line with a running total, such as `dropped 12 packets`. If the rate limit would hold
+    /// it back, logs nothing and returns `false`, so that the caller keeps counting and tries again
+    /// later.
     #[track_caller]
     pub fn log_sum(&mut self, level: Level, text: fmt::Arguments<'_>) -> bool {
         let limit = Pace::of_level(level).here();
@@ -301,7 +303,8 @@ impl Journal {
 
     /// Queues text for the output, or counts its lines as lost.
     fn put(&mut self, text: &str) {
-        // The report stands where the lines are missing, so no text may pass it.
+        // The warning about lost lines must appear where they are missing, so queue no text until
+        // the warning has been queued.
         let is_queued = self.report_lost_lines() && self.outlet.put(text);
         if !is_queued {
             self.lost_lines = self.lost_lines.saturating_add(text.matches('\n').count());

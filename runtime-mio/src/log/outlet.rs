@@ -50,8 +50,8 @@ struct State {
     /// Number and total bytes of unwritten texts, including the one being written.
     texts: usize,
     bytes: usize,
-    /// Set when a text finds no room, and cleared when half of the room is free. Otherwise each
-    /// lost line would cause a notice.
+    /// Set when a text finds no room, and cleared when the queue is half empty. Without that gap, a
+    /// slow reader would get a warning about lost lines after almost every line.
     is_full: bool,
     has_thread: bool,
     is_closing: bool,
@@ -61,7 +61,7 @@ struct State {
 
 impl State {
     const fn has_room_for(&self, bytes: usize) -> bool {
-        // A single text may exceed the limit, as measurements do.
+        // An empty queue takes a text of any size, such as the metrics that SIGUSR1 prints.
         self.texts == 0
             || !self.is_full
                 && self.texts < OUTPUT_TEXTS_MAX

@@ -5,6 +5,9 @@
 //! bucket empty is held back until the next second refills it. Further lines of its kind are only
 //! counted, and the held-back line reports their number. So a flood is never dropped silently.
 //!
+//! A `RateLimit` identifies a bucket, and its `Pace` is the size and refill rate of that bucket. A
+//! *record* is a `Log` value of the core, and *upstream* is HashiCorp's Serf.
+//!
 //! All times here are seconds of the wall clock, which can be set back.
 
 use std::collections::HashMap;
@@ -80,14 +83,15 @@ impl Pace {
         per_second: 100,
         burst: 6_000,
     };
-    /// Member changes. All members of a large cluster may change at once, and each change is a
-    /// line. The burst has a limit because anybody can invent members.
+    /// Member changes, and the core's other records of level INFO. All members of a large cluster
+    /// may change at once, and each change is a line. The burst has a limit because anybody can
+    /// invent members.
     const MEMBER_CHANGE: Self = Self {
         per_second: 100,
         burst: 100_000,
     };
 
-    /// Returns the rate limit for the driver's own lines of this level.
+    /// Returns the pace for the driver's own lines of this level.
     pub const fn of_level(level: Level) -> Self {
         match level {
             Level::Trace | Level::Debug | Level::Info => Self::ACTIVITY,
@@ -104,7 +108,9 @@ impl Pace {
         }
     }
 
-    /// Returns the rate limit for a log record of the core.
+    /// Returns the pace for a log record of the core. All records of level INFO get that of member
+    /// changes, even those about something else. `StreamFrom` reports an incoming TCP connection,
+    /// which any peer can cause.
     pub const fn of(log: &Log) -> Self {
         match log.level() {
             Level::Info => Self::MEMBER_CHANGE,
@@ -132,7 +138,9 @@ struct Bucket {
     /// The number of lines that may be written now.
     tokens: u32,
     refilled_at: i64,
-    /// Boxed, because the unused bytes of a `None` would keep data of the stack, such as a key.
+    /// Boxed, so that `None` is just a null pointer. An inline `None` has uninitialised bytes, and
+    /// moving the bucket to the heap would copy whatever the stack held there, such as a removed
+    /// encryption key, which would then stay in memory.
     held: Option<Box<HeldLine>>,
 }
 
@@ -163,7 +171,8 @@ impl LinesPerMember {
     }
 }
 
-/// The token buckets of all limits seen so far, which are at most as many as places that write lines.
+/// The token buckets of all limits seen so far. Their number is bounded, because a limit depends
+/// only on the call site or record type, and never on what a peer sends.
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
     buckets: Vec<Bucket>,
@@ -173,8 +182,9 @@ pub(super) struct Limiter {
 }
 
 impl Limiter {
-    /// Returns the limit for a log record of the core. A member that changes again and again gets a
-    /// slower pace, because anybody can invent one.
+    /// Returns the limit for a log record of the core. If it reports a change of a member (see
+    /// `changed_member`) that has had too many such lines in this minute, it gets the slow pace of
+    /// warnings. Anybody can invent a member and make it flap.
     pub(super) fn limit_for(&mut self, log: &Log, now: i64) -> RateLimit {
         let pace = match changed_member(log) {
             Some(member) if self.lines_per_member.count(member, now) => Pace::WARNING,
@@ -186,8 +196,10 @@ impl Limiter {
         }
     }
 
-    /// Returns `true` if a line must be written now. Otherwise it is held back or only counted. The
-    /// line stands for `count` lines of its kind.
+    /// Returns `true` if a line must be written now. Otherwise it is held back or only counted.
+    ///
+    /// `count` is the number of occurrences that the line reports. It is 1, except where the daemon
+    /// logs one line for several events or query records that it has dropped for a slow RPC client.
     pub(super) fn admit(
         &mut self,
         limit: RateLimit,
@@ -274,7 +286,8 @@ impl Bucket {
     }
 }
 
-/// Returns the member that a record about a change names.
+/// Returns the member's name if the record reports a change of one member, such as a join, a leave
+/// or a suspicion. Only these records count towards the limit per member.
 const fn changed_member(log: &Log) -> Option<&Name> {
     match log {
         Log::MemberJoin(name, _)

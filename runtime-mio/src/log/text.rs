@@ -8,15 +8,19 @@ use std::fmt::{self, Write as _};
 pub enum Breaks {
     /// No line breaks.
     None,
-    /// Line breaks of an error list in upstream's format. The text after them cannot be mistaken
-    /// for a log line.
+    /// Tabs, and the line breaks of an error list in the format of HashiCorp's Serf. The text after
+    /// them cannot be mistaken for a log line.
     List,
     /// All line breaks, for the output of commands.
     All,
 }
 
 impl Breaks {
-    /// Returns `true` if a control character before `next` is kept.
+    /// Returns `true` if a control character is printed as it is. `next` is the one after it.
+    ///
+    /// An error list looks like `1 error occurred:\n\t* reason\n\n`, and a failed join may append
+    /// `, retrying in 30s`. So `List` keeps a newline only before a tab, another newline, that
+    /// comma, or the end of the text.
     const fn keep(self, character: char, next: Option<char>) -> bool {
         match (self, character) {
             (Self::All, '\n' | '\t') | (Self::List, '\t') => true,
@@ -27,8 +31,8 @@ impl Breaks {
 }
 
 /// Returns one line that is safe to print on a terminal. Control characters appear as `\n` or
-/// `\x1b`, bidirectional controls as `\u202e`. Bytes that are not UTF-8 stay, except for 0x80 to
-/// 0x9f. On Windows, none of them stays.
+/// `\x1b`, bidirectional controls as `\u202e`. Bytes that are not UTF-8 are passed through, except
+/// that 0x80 to 0x9f are escaped. On Windows, all such bytes are escaped.
 pub fn escape_line(text: &[u8]) -> Vec<u8> {
     escape(text, Breaks::None)
 }
@@ -47,7 +51,7 @@ fn escape(text: &[u8], breaks: Breaks) -> Vec<u8> {
                 .into_bytes(),
         );
         for &byte in chunk.invalid() {
-            // Terminals that are not set to UTF-8 treat lower bytes as control characters.
+            // Terminals that are not set to UTF-8 treat 0x80 to 0x9f as control characters.
             if byte > 0x9f && crate::os::sys::PRINTS_ANY_BYTES {
                 escaped.push(byte);
             } else {

@@ -278,8 +278,8 @@ impl Message {
 /// none.
 pub fn addresses(answer: &[u8], id: u16) -> Vec<IpAddr> {
     let mut answer = answer.to_vec();
-    // The last two sections have addresses of other hosts, such as name servers. Without their
-    // numbers they are not read.
+    // The authority and additional sections have addresses of other hosts, such as name servers.
+    // Set their counts in the header to zero, so that they are not parsed.
     if let Some(others) = answer.get_mut(8..12) {
         others.fill(0);
     }

@@ -1,4 +1,4 @@
-//! System errors: their texts in Go's words, and those that only ask for another attempt.
+//! Words system errors as Go does, and handles those that only mean "try again".
 
 use std::io::{self, ErrorKind};
 

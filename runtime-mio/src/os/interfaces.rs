@@ -104,9 +104,9 @@ fn default_source() -> Option<IpAddr> {
 /// Chooses among the private addresses of interfaces that are up. The interface with the default
 /// route comes first, then IPv4, then the largest network.
 ///
-/// Upstream knows only default routes with a gateway. A default route without one, and `lo`, decide
-/// where upstream takes whatever the system lists first. `routes` is the content of
-/// /proc/net/route.
+/// HashiCorp's Serf considers only default routes with a gateway, and breaks a tie by the system's
+/// order. Here a tie goes to the interface with a default route without a gateway, and then to one
+/// that is not loopback. `routes` is the content of /proc/net/route.
 fn choose(interfaces: Vec<Interface>, routes: &str) -> Option<DefaultAddress> {
     let routes = DefaultRoutes {
         via_gateway: default_route(routes, true),

@@ -46,7 +46,8 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
     }
 }
 
-/// Looks up a name that the system must not resolve: in the hosts file, and as a padded address.
+/// Looks up a name that must not be passed to the system's resolver. It may be in the hosts file,
+/// or be an IPv4 address with leading zeros, such as `10.0.0.001`.
 fn look_up_locally(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
     let mut ips = in_hosts_file(host);
     let mut hint = "";
@@ -142,7 +143,7 @@ fn can_be_asked(host: &str) -> bool {
     };
     host.len() <= NAME_BYTES_MAX
         && !host.split('.').all(is_number)
-        // The last two are those of addresses with a zone, such as `fe80::1%eth0`.
+        // `:` and `%` occur in addresses with a zone, such as `fe80::1%eth0`.
         && host.chars().all(|char| char.is_alphanumeric() || ['.', '-', '_', ':', '%'].contains(&char))
 }
 

@@ -178,7 +178,7 @@ fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, SyscallError> {
         .send_buffer_size()
         .is_ok_and(|bytes| bytes < SEND_BUFFER_BYTES_MIN)
     {
-        // If this fails, only sends above the default size limits do, and are logged.
+        // If this fails, small datagrams still work. Only those above the default limit fail.
         let _ = socket.set_send_buffer_size(SEND_BUFFER_BYTES_MIN);
     }
     Ok(socket.into())

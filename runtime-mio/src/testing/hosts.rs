@@ -88,7 +88,8 @@ impl Hosts {
             .or_else(any_case)
             .map(|it| self.all[it].addrs)
         {
-            // Nobody can know the port that was chosen.
+            // The agent has bound port 0, so the caller cannot know its port. Ignore the requested
+            // one.
             Some(addrs) if addrs.bind_port == 0 => Ok(addrs.bound),
             Some(addrs) => Ok(SocketAddr::new(addrs.bound.ip(), port)),
             None if name == "localhost" => Ok((Ipv4Addr::LOCALHOST, port).into()),

@@ -16,14 +16,15 @@ use villein_core::{Stimulus, StreamAction, StreamError, StreamEvent, StreamId, T
 
 use crate::testing::hosts::{HostId, Hosts};
 
-// These are the values of the scenario files.
+// These match the values that the simulator in `sim/` uses for its scenario files.
 const DEFAULT_DELAY: Duration = Duration::from_micros(200);
 const FIRST_RETRANSMIT: Duration = Duration::from_millis(200);
 /// The last one is sent after 25 s.
 const RETRANSMITS_MAX: u32 = 7;
 
-/// The two pipes of a connection differ in the lowest bit. That of the accepting side is odd, so
-/// it also serves as the id of its stream.
+/// Identifies one direction of a connection. The ids of its two pipes differ only in the lowest
+/// bit. The accepting side's id is odd, as the id of an accepted stream must be, so it serves as
+/// both.
 type PipeId = u64;
 
 /// Returns the other pipe of a connection.

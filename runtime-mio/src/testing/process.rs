@@ -115,7 +115,8 @@ impl Process {
     pub(super) fn resume(&mut self, env: &mut Env) {
         let arrivals = self.backlog.take().unwrap_or_default().arrivals;
         for (index, arrival) in arrivals.iter().enumerate() {
-            // Waiting acks count before the timeouts of their probes.
+            // As in the real driver, the first inputs get a time just before the node's next
+            // deadline, so that waiting acks count before their probes time out.
             let at = if index < INPUTS_PER_TURN {
                 self.node_deadline().previous().min(env.now)
             } else {
@@ -307,7 +308,8 @@ impl Process {
                         .change(env.now, host, member.name.to_string(), *kind);
                 }
             }
-            // A builder sets no limit for join attempts, which is the only other reason.
+            // The cause must be a name conflict. The only other one is running out of join
+            // attempts, for which a builder sets no limit.
             Event::Shutdown(_) => {
                 env.timeline
                     .step(env.now, format!("{host}: stops, because its name is taken"));

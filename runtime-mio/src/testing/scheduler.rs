@@ -39,7 +39,8 @@ const LINES_SHOWN: usize = 40;
 pub(super) struct Scheduler {
     pub(super) seed: u64,
     state: Watched<State>,
-    /// The receiver of each waiting control message. These are also sent while the state is locked.
+    /// For each waiting control message, the host that it is for. This has its own lock, because
+    /// messages are also sent while `state` is locked.
     woken: Watched<VecDeque<HostId>>,
 }
 
@@ -53,10 +54,12 @@ pub(super) struct State {
     /// The message of a panic while the cluster advanced. Async runtimes hide those, so the test's
     /// next call repeats it.
     panic: Option<String>,
-    /// The thread that has last advanced the cluster on purpose, or has created it.
+    /// The only thread that may block on the cluster: the last one to call `run_for`, or else the
+    /// one that created it.
     owner: ThreadId,
-    /// The end of the current sleep of `drive`, which cannot tell how much of it has passed. Calls
-    /// in the meantime take effect at its end, so that no timeout expires early.
+    /// The simulated time at which the current sleep of `Cluster::drive` ends. There is no way to
+    /// tell how much of that sleep has passed, so calls during it take effect at its end. That way
+    /// no timeout expires early.
     horizon: Time,
     /// When the program last got something.
     active_at: Time,
@@ -116,7 +119,8 @@ impl Scheduler {
         if state.world.env.now < horizon {
             while state.world.step(horizon) {}
         }
-        // A function, so that the queue is unlocked while a message is handled, which may send more.
+        // Use a closure, so that the lock is released before the loop's body runs. Handling a
+        // message may send more.
         let next = || self.woken.lock().pop_front();
         while let Some(host) = next() {
             state
@@ -147,7 +151,8 @@ impl Scheduler {
             quiet if quiet < IDLE_AFTER => 10 * MILLISECOND,
             _ => 100 * MILLISECOND,
         };
-        // Tests mostly act at round times, and then need not wait.
+        // End the sleep at a multiple of the step. Tests mostly act at round times, and their
+        // requests then need not wait.
         let end = (now.as_nanos() / step + 1) * step;
         let nanos = end
             .min(state.world.next().at.as_nanos())

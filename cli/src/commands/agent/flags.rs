@@ -67,7 +67,7 @@ fn flag(setting: Setting) -> Arg {
     let default = Some(setting.default()).filter(|default| !default.is_empty());
     match Settings::default().slot(&setting) {
         Slot::Switch(_) => arg.value_parser(parse_bool),
-        // The flag is the opposite of its key.
+        // The flag has the opposite meaning of its configuration key.
         Slot::Toggle(_) => arg
             .value_parser(parse_bool)
             .help(format!("Disable {}", setting.help().to_lowercase())),
@@ -114,7 +114,8 @@ impl Arguments {
             names: Vec::new(),
             flags: Vec::new(),
         };
-        // Only `--` lets a flag be the first operand.
+        // The first operand can look like a flag only if `--` came before it, so name that as the
+        // cause.
         if ignored.first.len() > 1 && ignored.first.starts_with('-') {
             ignored.first = "--".to_owned();
         }
@@ -199,8 +200,8 @@ pub(crate) fn hint(wrong: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Returns a warning for each value that is probably the next flag, because the variable for the
-/// value is unset.
+/// Returns a warning for each value that is probably the next flag. That happens with an unset
+/// shell variable: `-node $NAME -bind=10.0.0.1` names the node `-bind=10.0.0.1`.
 fn swallowed(matches: &ArgMatches) -> Vec<String> {
     let command = command();
     let is_flag = |value: &str| flag_named(&command, value).is_some();

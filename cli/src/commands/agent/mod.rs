@@ -66,7 +66,7 @@ fn refuse_flags(error: &FlagError) -> ExitCode {
         ui::print(format!("==> {}", help::command(&command())));
         return ExitCode::FAILURE;
     };
-    // No usage, which would hide the cause in a service's log.
+    // Do not print the usage text, which would bury the error in a service's log.
     let mut hint = match error {
         FlagError::Undefined(flag) => flags::hint(flag),
         FlagError::Invalid(_) | FlagError::Help => String::new(),
@@ -189,7 +189,7 @@ fn check_start(config: AgentConfig, plan: &StartPlan, kept: Kept) -> ExitCode {
     if !problems.is_empty() {
         return ExitCode::FAILURE;
     }
-    // Scripts read the settings from standard output.
+    // This goes to stderr, because scripts read the settings from stdout.
     ui::complain("OK: the configuration is valid");
     ExitCode::SUCCESS
 }

@@ -25,7 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// outgoing connections.
 const PORTS: std::ops::Range<u16> = 17_940..18_940;
 const BLOCK: u16 = 10;
-/// The first gossip port and the first RPC port in a block. Its very first port reserves it.
+/// The offsets of the first gossip port and the first RPC port in a block. The demo binds the port
+/// at offset 0 to reserve the block.
 const GOSSIP_OFFSET: usize = 1;
 const RPC_OFFSET: usize = 4;
 
@@ -133,7 +134,7 @@ impl Cluster {
         if agent != N1 {
             command.args(["-join", &self.address(GOSSIP_OFFSET + N1)]);
         }
-        // Ctrl-C is meant for the demo.
+        // Detach the agent, so that Ctrl-C reaches only the demo.
         detach(&mut command)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
@@ -155,7 +156,8 @@ impl Cluster {
     /// Returns a command that talks to an agent.
     fn client(&self, agent: usize) -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
-        // The demo's agents have no token, and the retry line is shorter without the flag.
+        // The demo's agents have no token. The address goes into the environment, because
+        // `serf run` would repeat `-rpc-addr` in the `Retry:` line of its report.
         detach(&mut command)
             .env_remove("SERF_RPC_AUTH")
             .env_remove("SERF_RPC_AUTH_FILE")

@@ -6,6 +6,8 @@
 //!
 //! The first Ctrl-C asks the agent to start no more members, and the command goes on. Any other
 //! signal ends it after [`STOP_WAIT`]. Members without a result are then reported as `unknown`.
+//!
+//! The *asking agent* is the one that this command is connected to, and that coordinates the run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +30,7 @@ use crate::rpc::Client;
 
 /// Interval at which the command looks for signals and updates its progress.
 const TICK: Duration = Duration::from_millis(50);
-/// The silence after which the agent pauses the run. A needless pause does no harm.
+/// The agent pauses the run if it gets no heartbeat for this long. A needless pause does no harm.
 pub(super) const HEARTBEAT_LIMIT: Duration = Duration::from_secs(1);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A request without effect that every agent answers.
@@ -39,7 +41,8 @@ const UNANSWERED_MAX: usize = 16;
 const WARN_AFTER: Duration = Duration::from_secs(15);
 /// Time for the agent to report the skipped members when the command has to end.
 const STOP_WAIT: Duration = Duration::from_millis(500);
-/// Time for the report after a signal, in case standard error is blocked too.
+/// Time to print the report after a signal. Then the process exits anyway, in case both stdout and
+/// stderr are blocked.
 const EXIT_WAIT: Duration = Duration::from_secs(30);
 
 /// Handles the signals that would end the process without a report. All but the first Ctrl-C set
@@ -101,7 +104,7 @@ pub(super) struct Follower<'a> {
     signal: Option<Signal>,
     /// When a signal has asked the command to end.
     ending: Option<Instant>,
-    /// The asking member, once only its restart remains.
+    /// The name of the asking agent, once all other members are done and its own turn has come.
     own: Option<Vec<u8>>,
     stop: Stop,
     /// The results whose output has yet to arrive.
@@ -155,14 +158,15 @@ impl<'a> Follower<'a> {
         signal.map_or(code, exit_code)
     }
 
-    /// Reads records for as long as there is a point, and then closes the connection, which also
-    /// stops the run. Returns why results may be missing.
+    /// Reads records until the run is over, a signal ends the command or the agent is lost. Then
+    /// closes the connection, which also stops the run. Returns why results may be missing.
     fn collect(&mut self, mut client: Client, seq: u64) -> Loss {
         let mut last_heartbeat = stopwatch();
         loop {
             if self.take_signal() {
                 client.post(&Request::StopRun { seq });
-                // Its reply comes after the results of the skipped members.
+                // The reply to this heartbeat comes after the results of the skipped members, so it
+                // shows that they have all arrived.
                 client.post(&HEARTBEAT);
             } else if last_heartbeat.elapsed() >= HEARTBEAT_INTERVAL
                 && client.unanswered() < UNANSWERED_MAX
@@ -247,7 +251,8 @@ impl<'a> Follower<'a> {
     fn gives_up_after(&mut self, waited: Duration) -> bool {
         let before = self.silence;
         let limit = self.printer.report.run.timeout.max(WARN_AFTER);
-        // After a longer wait, it is this process that was suspended or blocked.
+        // Count at most two ticks. A longer wait means that this process was suspended or blocked,
+        // which says nothing about the agent.
         self.silence += waited.min(2 * TICK);
         if before < WARN_AFTER && self.silence >= WARN_AFTER {
             self.printer.say(&format!(

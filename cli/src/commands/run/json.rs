@@ -16,7 +16,8 @@ use super::results::{Details, Results};
 use crate::go::json::escape;
 use crate::output::lossy;
 
-/// Writes the document one member at a time, because equal outputs are in memory only once.
+/// Writes the document one member at a time. Members with equal outputs share one copy in memory,
+/// and building the whole document first would duplicate it for each.
 pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Result<()> {
     let results = &report.results;
     writeln!(out, "{{")?;
@@ -105,7 +106,8 @@ fn names(names: &[Vec<u8>]) -> Value {
     names.iter().map(|name| lossy(name)).collect()
 }
 
-/// Lists the matching members that have left, before the run or their turn, unless they are named.
+/// Lists the members that match the filters but have left: before the run, or before their turn.
+/// The latter are included only if the run does not select by `-node`.
 fn left(Report { run, results, .. }: &Report<'_>) -> Value {
     let mut all = Vec::from_iter(&results.left);
     if run.nodes.is_none() {

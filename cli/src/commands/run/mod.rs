@@ -1,9 +1,10 @@
 //! The `serf run` command.
 //!
 //! The agent does the work: it selects the members, starts them in batches and collects their
-//! results (`serf/run/` in the core). This command checks the flags, sends one request, and turns
-//! the agent's records into a report. Exit code 1 promises that nothing was sent, so everything
-//! that can fail comes before that request.
+//! results (`serf/run/` in the core). The agent that this command connects to is called the *asking
+//! agent*. This command checks the flags, sends one request, and turns the agent's records into a
+//! report. Exit code 1 promises that nothing was sent, so everything that can fail comes before
+//! that request.
 //!
 //! | File | Job |
 //! |---|---|
@@ -131,7 +132,7 @@ fn execute(words: &[OsString]) -> Result<u8, ErrorMessage> {
 
     let mut client = Client::connect(&args.rpc)?;
     warn_without_contact(&mut client).map_err(not_started)?;
-    // A valid range may be the name of a member too.
+    // A valid range such as `n1..2` may also be a member's name, which takes precedence.
     if members.is_empty() && args.selection.is_ambiguous() {
         let members = client.members().map_err(not_started)?;
         args.set_names(&mut run, &members).map_err(usage)?;
@@ -255,7 +256,7 @@ fn check_support(client: &mut Client, run: &Run) -> Result<(), ErrorMessage> {
     Ok(())
 }
 
-/// Later agents send the id of their process with each selection.
+/// Recognises an agent of Villein 0.2.0: later ones send their process id with each selection.
 const fn is_from_0_2_0(selection: &RunSelection) -> bool {
     selection.process.is_empty()
 }
@@ -270,7 +271,8 @@ fn adopt_named(selection: &mut RunSelection) -> Vec<Vec<u8>> {
     std::mem::take(&mut selection.left)
 }
 
-/// Flags end at the first operand, so `serf run deploy -dry-run` would deploy with that payload.
+/// Fails if an operand looks like a flag. Flags end at the first operand, so
+/// `serf run deploy -dry-run` would really deploy, with the payload `-dry-run`.
 fn reject_late_flags(operands: &[OsString]) -> Result<(), String> {
     let command = RunArgs::command();
     for word in operands {
@@ -368,7 +370,8 @@ fn read_payload() -> Result<Box<[u8]>, String> {
     let mut input = io::stdin().take(RUN_PAYLOAD_BYTES_MAX as u64 + 1);
     let read = input.read_to_end(&mut payload);
     read.map_err(|error| format!("cannot read the payload: {error}"))?;
-    // A pasted retry line would otherwise deploy nothing, and succeed.
+    // The report's `Retry:` command repeats the `-`, but not the pipe before it. Pasted as it is,
+    // it would otherwise run with an empty payload, and succeed.
     if payload.is_empty() {
         return Err("standard input is empty: pipe the payload in, or leave out '-'".into());
     }

@@ -1,5 +1,6 @@
-//! Waits for the restart of the asking agent, which cannot report that itself. The core's
-//! [`Restart`] decides, as it does for other members, from answers that are polled over RPC.
+//! With `-wait-for-restart`, waits for the restart of the asking agent: the one that this command
+//! is connected to, and that cannot report its own restart. The core's [`Restart`] decides, as it
+//! does for other members, from answers that are polled over RPC.
 //!
 //! Each poll is a new connection with a dry run. Its reply has the id of the agent's process, which
 //! shows a restart, and the runs whose handlers that process has inherited from the old one.
@@ -39,7 +40,7 @@ pub(super) fn alive_members(client: &mut Client) -> Result<Vec<Vec<u8>>, RpcErro
     Ok(members.into_iter().map(|member| member.name).collect())
 }
 
-/// When the agent has said that it stops in order.
+/// Whether the agent has announced an orderly stop, and if so, whether its handlers had ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
     Unannounced,
@@ -88,7 +89,8 @@ impl OwnRestart {
     ) -> Self {
         let old = answer(selection, &selection.id);
         let mut restart = Restart::new(Time::ZERO, run, &old);
-        // An agent before 0.2.2 does not say how it stops, and accepts any restart of the others.
+        // An agent before 0.2.2 never announces its stop. It accepts any restart of another member
+        // as orderly, so treat its own restart the same way.
         if !old.can_adopt {
             restart.on_announced_end(Time::ZERO);
         }

@@ -149,8 +149,8 @@ impl<'a> Printer<'a> {
         self.trace(name, "started");
     }
 
-    /// Announces a pause. That waits until no more records arrive, because the result before the
-    /// pause may also have stopped the run.
+    /// Announces a pending `-pause` once no more records arrive. Announcing it with the result
+    /// would be too early, because that result may also have stopped the run.
     pub(super) fn on_idle(&mut self) {
         if let Some(name) = self.pausing.take()
             && self.report.results.has_waiting()
@@ -216,8 +216,9 @@ impl<'a> Printer<'a> {
         self.on_result(name, result);
     }
 
-    /// Prints the report so far, because only the asking member is left and its reboot ends this
-    /// process. Standard output must stay one JSON document, and have one summary.
+    /// Prints the report so far, because only the asking agent (the one that this command is
+    /// connected to) is left, and a reboot of its host may end this process. The interim summary
+    /// and JSON go to stderr, so that stdout still has one summary or one JSON document.
     pub(super) fn on_own_turn(&mut self, own: &[u8]) {
         self.report.took = self.began.elapsed();
         self.clear_progress();

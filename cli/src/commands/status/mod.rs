@@ -152,13 +152,15 @@ fn statuses(list: Option<&str>) -> Result<Vec<&'static str>, String> {
     list.split([',', '|']).map(parse).collect()
 }
 
-/// Prints the view again and again. It outlasts the agent, which a maintenance may restart too.
+/// Prints the view again and again. It reconnects if the agent is lost, because the maintenance
+/// that is being watched may restart this agent too.
 fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format: Format) -> ! {
     let mut screen = Screen::new(format);
     screen.show(Ok(first));
     let mut client = Some(client);
     let mut pause = WATCH_INTERVAL;
     loop {
+        // A plain sleep: nothing unparks this thread. `clippy.toml` forbids `thread::sleep`.
         thread::park_timeout(pause);
         let began = stopwatch();
         let view = match &mut client {
@@ -168,7 +170,8 @@ fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format:
                 Err(error) => Err(error.into()),
             },
         };
-        // The list of a large cluster must not keep the agent busy.
+        // Pause ten times as long as the request took, within limits, so that listing a large
+        // cluster does not keep the agent busy.
         let busy = (stopwatch() - began) * 10;
         pause = busy.clamp(WATCH_INTERVAL, 4 * WATCH_INTERVAL);
         if view.is_err() {

@@ -87,7 +87,8 @@ impl Poller {
     /// Waits until each selected member has been asked for its release.
     pub(super) fn settled(&mut self, client: &mut Client) -> Result<View, ErrorMessage> {
         let began = stopwatch();
-        // The result of one member can become outdated again while another is still asked.
+        // Remember who has been settled once. Otherwise the wait might not end, because one member
+        // can become pending again while another is still being asked.
         let mut settled = BTreeSet::new();
         loop {
             let mut view = self.fetch(client)?;
@@ -98,6 +99,7 @@ impl Poller {
             if !view.is_partial || stopwatch() - began >= SETTLE_MAX {
                 return Ok(view);
             }
+            // A plain sleep: nothing unparks this thread. `clippy.toml` forbids `thread::sleep`.
             thread::park_timeout(POLL_INTERVAL);
         }
     }
@@ -208,7 +210,8 @@ impl Row {
     }
 }
 
-/// Returns the release as far as an agent without details shows it.
+/// Guesses a member's release from the statistics and its encoding, for an agent that does not
+/// report releases.
 fn guess_release(member: &Member, agent: &[u8], stats: &Stats) -> Option<String> {
     if member.name == agent {
         let version = statistic(stats, "runtime", "version")?;

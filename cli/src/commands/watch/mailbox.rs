@@ -13,12 +13,12 @@ pub(super) struct Mailbox {
     posted: Condvar,
 }
 
-/// What the observer and the signals tell the main thread.
+/// What the observer thread (`observer.rs`) and the signal handler tell the main thread.
 #[derive(Default)]
 pub(super) struct Mail {
     /// A new list.
     pub(super) list: Option<Vec<Member>>,
-    /// Whether somebody has answered the last pings.
+    /// Whether a member has answered the last pings, which makes it a witness (see `roster.rs`).
     pub(super) has_witness: bool,
     /// The message of an error that ends the watcher.
     pub(super) fatal: Option<ErrorMessage>,

@@ -3,6 +3,10 @@
 //! Member events can be late or dropped, so the roster only ever gets whole member lists. They are
 //! read at an interval, and an event or the answer to a ping brings the next read forward. A lost
 //! connection is opened again without end, because the agent may only be restarting.
+//!
+//! The roster decides who is listed. It removes a failed member only if a *witness* (a selected
+//! member on another host) answers a ping, which proves that the agent is not cut off. Otherwise it
+//! *holds* the member in the list. The header of `roster.rs` has the rules.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -120,7 +124,8 @@ impl Observer {
                             is HashiCorp's or older than Villein 0.2.2: upgrade and restart it"
                         .into();
                 }
-                // Later, a token may be refused only because it is being replaced.
+                // A refusal, such as a wrong token, is fatal only at the start. Once the watcher
+                // has been accepted, it may just mean that the token is being replaced.
                 Err(error @ ConnectError::Rpc(RpcError::Refused(_))) if !self.was_accepted => {
                     return error.into();
                 }
@@ -133,13 +138,15 @@ impl Observer {
             }
             self.roster.on_agent_lost();
             self.report();
+            // A plain sleep: nothing unparks this thread. `clippy.toml` forbids `thread::sleep`.
             thread::park_timeout(RECONNECT_PAUSE);
         }
     }
 
     fn connect(&mut self) -> Result<Session, ConnectError> {
         let mut pinger = Client::connect(&self.rpc)?;
-        // An agent without this command is noticed now, and not at the first failure.
+        // Ping nobody, so that an agent without the command `ping` is noticed now, and not when the
+        // first member fails.
         pinger.ask(&Request::Ping { nodes: Vec::new() })?;
         let mut client = Client::connect(&self.rpc)?;
         let stats = client.try_stats()?;
@@ -161,7 +168,8 @@ impl Observer {
     /// Feeds the roster until the connection fails.
     fn follow(&mut self, mut session: Session) -> Result<Infallible, RpcError> {
         let mut pruned = BTreeSet::new();
-        // The time for one more read after a change, so that a batch of changes is complete.
+        // After a change, read the list once more at this time, so that one run of the command
+        // covers all changes within `BATCH_TIME`.
         let mut batch_end = None;
         loop {
             let members = session.client.members()?;
@@ -186,8 +194,9 @@ impl Observer {
         }
     }
 
-    /// Sends pings and reads events until `next_read`. The answer to a ping ends the wait at once,
-    /// and an event at `read_after_event`. Returns the members that were pruned meanwhile.
+    /// Sends pings and reads events until it is time to read the member list again. That is at
+    /// `next_read`, or as soon as a ping is answered. A member event also ends the wait, but not
+    /// before `read_after_event`. Returns the members that were pruned meanwhile.
     fn wait_for_read(
         &mut self,
         session: &mut Session,
@@ -203,7 +212,8 @@ impl Observer {
             }
             let next_ping = self.roster.next_ping().unwrap_or(Time::MAX);
             let mut wait = next_read.min(next_ping).since(now);
-            // The thread can block on only one connection, and the one with an open ping wins.
+            // The thread can block on only one connection. While a ping is unanswered, it blocks on
+            // that one, and only polls the other for events.
             if session.pinger.unanswered() > 0 {
                 let reply = session.pinger.ping_reply(wait.min(EVENT_CHECK_INTERVAL))?;
                 if let Some(answered) = reply {
@@ -286,8 +296,9 @@ fn read_interval(members: usize) -> Duration {
     Duration::from_millis(millis.min(5_000))
 }
 
-/// Returns the members of a `member-reap` event that had left. The others had failed, which may have
-/// been an error of a cut-off agent.
+/// Returns the members of a `member-reap` event whose status is `left`, as after
+/// `serf force-leave -prune`. The roster removes these without a witness. Reaped members that had
+/// failed are omitted, because the agent may have been cut off and wrong about them.
 fn pruned_members(event: &Value) -> Vec<Name> {
     let (Some(b"member-reap"), Some(Value::Array(members))) =
         (bytes_field(event, "Event"), event.get("Members"))

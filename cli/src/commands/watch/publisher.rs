@@ -102,7 +102,9 @@ impl Publisher {
         let deadline = Time::ZERO + self.target.timeout;
         loop {
             let is_late = self.clock.now() >= deadline;
-            // Witnesses that answer at the deadline get the rest of their `-grace`.
+            // `-timeout` limits only the wait for a first answer. If witnesses (see `roster.rs`)
+            // are answering at the deadline, keep waiting until `-grace` is over or they fall
+            // silent.
             let mail = if is_late {
                 let is_decided = |mail: &Mail| mail.has_news() || !mail.has_witness;
                 self.mailbox.take(Duration::MAX, is_decided)
@@ -206,7 +208,8 @@ impl Publisher {
     }
 }
 
-/// With `-once`, exit code 0 promises that the list was handled.
+/// Returns the error for a signal during `-once`, where exit code 0 would promise that the list was
+/// handled.
 fn interrupted() -> Error {
     Error::Fatal("Error: interrupted before the list was written".into())
 }

@@ -13,9 +13,13 @@
 //!    +------ a witness answers outside a hold, or it is pruned ---+
 //! ```
 //!
-//! Members come back one by one after an outage, and the first must not testify against the others.
-//! So a *hold* begins when somebody is missing and no witness answers, or when the agent is lost. It
-//! ends when nobody is missing, or when witnesses have answered for `grace`.
+//! A member is *drained* when it is no longer selected, for example because it has changed a tag.
+//! It is *pruned* when the agent forgets it after it has left, as with `serf force-leave -prune`.
+//!
+//! Members come back one by one after an outage, and the first one's answer must not cause the
+//! others to be removed. So a *hold* begins when somebody is missing and no witness answers, or
+//! when the agent is lost. It ends when nobody is missing, or when witnesses have answered for
+//! `grace`.
 //!
 //! # Invariants
 //!
@@ -52,7 +56,8 @@ pub(super) enum FirstList {
     AfterGrace,
     /// When a witness answers, because there is no file to lose.
     AtFirstAnswer,
-    /// Likewise, or `grace` after the start, because other programs wait for the file.
+    /// When a witness answers, or `grace` after the start if none does, because other programs wait
+    /// for the file.
     AtFirstAnswerOrAfterGrace,
 }
 
@@ -238,7 +243,7 @@ impl Roster {
             let (change, removable_from) = match statuses.get(name) {
                 _ if entry.missing.is_some() => continue,
                 Some(Status::Alive) => continue,
-                // An agent leaves at every restart.
+                // An agent leaves at every restart, so give it `grace` to come back.
                 Some(Status::Leaving | Status::Left) => (Change::Left, now + self.grace),
                 Some(Status::Failed) => (Change::Failed, now),
                 Some(Status::None) | None => (Change::Unknown, now),
@@ -251,7 +256,8 @@ impl Roster {
         }
     }
 
-    /// Ends the start, the hold, and the time of missing members, as far as the answers allow.
+    /// Acts on the witnesses' answers: allows the first list, ends a hold, and removes the missing
+    /// members that are due.
     fn apply_witnesses(&mut self) {
         let Some(streak) = self.witnesses.streak() else {
             return;
@@ -306,8 +312,8 @@ impl Roster {
 
 /// Returns the members that would be witnesses if they answered.
 fn candidates(view: &[Sighting]) -> Vec<Name> {
-    // A member on this host answers even while the host is cut off. But a cluster on localhost is
-    // somebody's trial, and has no other hosts.
+    // A member on this host answers even while the host is cut off. The exception is a test cluster
+    // on localhost, which has no other hosts.
     const LOCALHOST: [IpAddr; 2] = [
         IpAddr::V4(Ipv4Addr::LOCALHOST),
         IpAddr::V6(Ipv6Addr::LOCALHOST),

@@ -10,7 +10,8 @@ use villein_core::Time;
 
 /// Changes within this time cause one run of the command.
 pub(super) const BATCH_TIME: Duration = Duration::from_secs(1);
-/// The delay of a run. It leaves the observer time for a last read at the end of the batch.
+/// The delay between installing an output and running the command. It is a little longer than
+/// `BATCH_TIME`, so that the observer's last read of the member list in a batch is included.
 const RUN_DELAY: Duration = BATCH_TIME.saturating_add(Duration::from_millis(200));
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -43,7 +44,7 @@ struct Task {
     due: Option<Time>,
     /// The delay after the last failure. `None` after a success.
     backoff: Option<Duration>,
-    /// Whether the step has not been tried with the newest output.
+    /// Set until the step has been tried with the newest output.
     is_untried: bool,
 }
 

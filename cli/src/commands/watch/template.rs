@@ -1,8 +1,9 @@
 //! Turns a list into text.
 //!
 //! Names and tags come from other hosts, and the text often configures a privileged program. So a
-//! template sees only *plain* names and tags, unless it asks for `raw_tags`, and one member that it
-//! cannot render is left out instead of blocking the file.
+//! template sees only *plain* names and tags, which consist of ASCII letters, digits and `._-:/@+`,
+//! unless it asks for `raw_tags`. A member that it cannot render is left out instead of blocking
+//! the file.
 
 mod jinja;
 
@@ -36,7 +37,7 @@ pub(super) struct Rendering {
 
 /// The format of the output.
 pub(super) enum Renderer {
-    /// The lines that member handlers read.
+    /// No template: one line per member, as handlers of member events get on standard input.
     Lines,
     Template(PathBuf, Box<Template>),
 }
@@ -109,7 +110,9 @@ impl Renderer {
     }
 }
 
-/// Returns a remark about the tags that `tags` omits, because they may be the undefined value.
+/// Returns a remark to append to a rendering error. It names the member's tags that are not plain.
+/// A template does not find those in `tags`, which may be the cause: with `role="web 1"`,
+/// `m.tags.role` fails as undefined although the member has that tag.
 fn hidden_tags(member: &Member) -> String {
     let is_hidden = |(key, value): &(&Vec<u8>, &Vec<u8>)| !is_plain(key) || !is_plain(value);
     let hidden = member.tags.iter().filter(is_hidden);
@@ -134,7 +137,8 @@ fn read_source(path: &Path) -> Result<String, String> {
     let text = decode(&bytes)
         .map_err(|line| format!("{file}:{line}: the text is not UTF-8: save it as UTF-8"))?;
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    // An editor may be about to write it. Its output would empty the file.
+    // An editor may have truncated the file in the middle of saving it. Rendering that would empty
+    // the output file.
     if text.trim().is_empty() {
         return Err(format!("{file}:1: the template is empty"));
     }

@@ -1,7 +1,8 @@
 //! Chooses the members to ping, and remembers since when they have answered.
 //!
-//! The rounds follow each other while the roster asks for them. A *streak* is a series of rounds in
-//! each of which somebody has answered.
+//! A *witness* is a member on another host whose answer proves that the agent is not cut off (see
+//! `roster.rs`). Rounds of pings follow each other while the roster asks for them. A *streak* is a
+//! series of rounds in each of which somebody has answered.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! All views together would grow with the square of the cluster. So the document has the most
 //! frequent belief about each member, and for each observer only where it differs.
+//!
+//! `picture.rs` defines *picture*, *observer* and *side*. A *belief* is the status that one member
+//! lists for another.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +48,8 @@ pub(super) fn render(survey: &Survey<'_>, picture: &Picture, links: Option<&Link
             tested.push(link(survey, from, to, result));
         }
     }
-    // A seed that is not the address of a member is no further member.
+    // Do not count an answer from an address that no member advertises, such as a forwarded port.
+    // It is a second way to some member, not one more member.
     let aliases = survey.views().filter(|(_, view)| view.me.is_none()).count();
     json!({
         "asked": survey.answers.len() - aliases,
@@ -68,8 +72,9 @@ fn name(survey: &Survey<'_>, member: Member) -> String {
     lossy(survey.members[member].name.as_bytes())
 }
 
-/// Returns the members about which an observer differs from most, by its belief, such as `suspect@3`.
-/// `usual` has an item for each listed member.
+/// Returns the members that this observer sees differently from the majority, grouped by its belief
+/// and incarnation, such as `suspect@3`. `usual` has the majority's opinion about each listed
+/// member.
 fn differences(
     survey: &Survey<'_>,
     picture: &Picture,

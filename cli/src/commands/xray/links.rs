@@ -1,9 +1,10 @@
 //! Tests from outside who reaches whom by UDP. Indirect probes hide a broken link, so the member
 //! lists do not show it.
 //!
-//! Each member that has answered is a [`Prober`], and gets one request per round. A member of Serf
-//! forwards a query to another one, which acknowledges it here. That tests one direction and takes
-//! no gossip. Any other member is asked for an indirect ping, which tests both.
+//! Each member that has answered is a [`Prober`], and gets one request per round. A member that
+//! runs Serf is asked to forward a query to another one (a *relay*), which sends its ack straight
+//! to this process. That tests one direction and causes no gossip. Any other member is asked for an
+//! indirect ping, which tests both.
 //!
 //! 1. A query for each prober itself shows which of them acknowledge queries.
 //! 2. Each prober tries its targets in turn: with relays if it can, and then with pings.
@@ -84,7 +85,7 @@ enum Forwards {
 enum Answer {
     /// With the time since the request.
     Ack(Duration),
-    /// The prober has pinged its target in vain.
+    /// The prober has pinged its target and got no answer.
     Nack,
 }
 
@@ -333,7 +334,8 @@ impl<'s> Prober<'s> {
                 continue;
             }
             let problem = if tries.has_nack {
-                // Lost relays show a direction only if the member forwards others.
+                // Lost relays prove a loss in this direction only if the prober is known to forward
+                // queries at all.
                 let is_one_way = tries.relays == RELAYS && self.forwards == Forwards::Yes;
                 let took = None;
                 links.insert((from, to), Link { is_one_way, took });
@@ -470,8 +472,8 @@ impl<'s> Socket<'s> {
         })
     }
 
-    /// Returns a query for a member of Serf. Its time is one before the member's own, so that it moves
-    /// no clock.
+    /// Returns a query for a member that runs Serf. Its Lamport time is one below the member's
+    /// query clock, so that receiving it does not advance that clock.
     fn query(&self, member: &Observer<'_>, id: u32) -> Query {
         let time = member.view.query_time.map_or(0, |time| time.0);
         let time = LamportTime(time.saturating_sub(1));
@@ -536,7 +538,8 @@ impl<'s> Socket<'s> {
                 request,
                 at: stopwatch(),
             });
-            // A member without a route does not answer, which is its result.
+            // Ignore send errors. An unreachable member simply never answers, and is reported as
+            // silent.
             _ = self.socket.send_to(&packet, own.addr);
         }
         if self.sent.len() > sent_before {

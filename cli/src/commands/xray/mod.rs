@@ -277,7 +277,8 @@ fn test_links(
     Ok(links)
 }
 
-/// Waits for a time, or until `is_over`.
+/// Waits for `time`, or until `is_over`. `park_timeout` serves as a plain sleep, because
+/// `clippy.toml` forbids `thread::sleep`.
 fn wait(time: Duration, is_over: impl Fn() -> bool) {
     const STEP: Duration = Duration::from_millis(50);
     let began = stopwatch();

@@ -127,7 +127,8 @@ impl ProductArgs {
     }
 }
 
-/// Parses a keyring file, or a file with one key. An agent's errors would advise a new key.
+/// Parses a keyring file, or a file with one key. The parser's own error is replaced, because it is
+/// worded for an agent and would advise generating a new key.
 fn keys_in(bytes: &[u8], path: &str) -> Result<Vec<Key>, String> {
     let text = String::from_utf8_lossy(bytes);
     if let Ok(key) = Key::from_base64(text.trim_start_matches('\u{feff}').trim()) {
@@ -141,7 +142,7 @@ fn keys_in(bytes: &[u8], path: &str) -> Result<Vec<Key>, String> {
     }
 }
 
-/// Returns the key for a secret. Its bytes count as they are, also a line feed.
+/// Derives MetalLB's key from a secret. The secret is not trimmed, so a final newline counts.
 fn metallb_key(secret: &[u8]) -> Key {
     Key::new(&[secret, &EMPTY_HASH].concat()[..EMPTY_HASH.len()]).expect("32 bytes are a key")
 }

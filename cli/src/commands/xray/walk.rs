@@ -1,4 +1,5 @@
-//! Walks from the first member to all that anybody names, and keeps their answers in compact form.
+//! Asks a *seed* (an address from the command line) for its member list, then every member that any
+//! answer lists, and keeps the answers in compact form.
 //!
 //! Each of n members answers with n entries, so the [`Survey`] stores every name and address once.
 //! An answer becomes a [`View`]: a row with a small [`Cell`] for each member. Names and addresses
@@ -46,7 +47,8 @@ pub(super) struct Limits {
 /// A name that some member lists.
 pub(super) struct Listed {
     pub(super) name: Name,
-    /// Its best entry. `None` if only Serf's lists have the name, which they keep without an address.
+    /// The best entry that any answer has for it, by `Rank`. `None` if the name appears only in
+    /// Serf's lists of failed and left members, which have no addresses.
     pub(super) entry: Option<Alive>,
     pub(super) server: Option<Server>,
     rank: Rank,
@@ -73,7 +75,7 @@ enum Next {
 pub(super) struct Cell {
     pub(super) belief: Belief,
     pub(super) incarnation: u32,
-    /// An index in [`Survey::addrs`] plus one, or 0.
+    /// An index in [`Survey::addrs`] plus one, or 0 if the entry has no address.
     addr: u32,
 }
 
@@ -91,7 +93,7 @@ pub(super) struct View {
     pub(super) shared: Vec<Shared>,
     /// Its query clock, if it is built on Serf.
     pub(super) query_time: Option<LamportTime>,
-    /// Its member clock, likewise.
+    /// Its Lamport clock for joins and leaves, if it is built on Serf.
     member_time: Option<LamportTime>,
     pub(super) took: Duration,
     /// `true` if it was asked without the key.
@@ -326,7 +328,8 @@ impl<'a> Survey<'a> {
         }
         match self.addr_of(member).and_then(|at| self.answers.get(&at)) {
             Some(Ok(_)) => true,
-            // It still runs. The members that have dropped it cannot read it either.
+            // The member still runs, but with another key or label. The others may have dropped it
+            // only because they cannot read it either.
             Some(Err(silence)) if silence.is_mismatch() => false,
             Some(Err(_)) | None => self.views().any(|(at, view)| {
                 matches!(before.get(&at), Some(Ok(old)) if view.has_dropped(member, old))
@@ -505,10 +508,11 @@ impl<'a> Survey<'a> {
         Some(member)
     }
 
-    /// Likewise returns the number of an address for a [`Cell`], and notes if its member is too old.
+    /// Returns the number of an address for a [`Cell`], and adds the address if it is new. Also
+    /// notes if its member is too old to be asked. Returns `None` beyond `NAMES_MAX`.
     fn intern_addr(&mut self, alive: &Alive) -> Option<u32> {
         let addr = alive.addr.socket_addr();
-        // Zeros are versions that the entry does not have.
+        // A version of 0 means that the entry has no versions, not that the member is old.
         if (1..PROTOCOL_MIN).contains(&alive.versions.protocol_max())
             && self.too_old.len() < NAMES_MAX
         {

@@ -67,7 +67,8 @@ pub(super) fn watch(
 
     let picture = super::confirmed(&mut survey);
     let mut printed = Printed::default();
-    // The first scan is printed in full instead.
+    // Record the first scan as printed, and discard the lines about its changes: the full report
+    // follows.
     printed.changes(&survey, &picture, style.all);
     if style.form == Form::Text {
         ui::print(text::render(&survey, &picture, None, style.all) + "\n");
@@ -146,7 +147,8 @@ impl Watch<'_> {
         let Some(page) = &mut self.page else {
             return Ok(());
         };
-        // The page keeps the first text of a finding, and has a chart of the views.
+        // The page keeps the first text of a finding, so remove the part that soon goes stale: how
+        // the others list the member. The page's chart shows that.
         for finding in &mut self.picture.findings {
             finding.omit_views();
         }

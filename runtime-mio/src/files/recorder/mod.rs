@@ -27,8 +27,8 @@ const PARTS: u64 = 8;
 /// Delay before recording continues after a write error; the same as for a snapshot.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// If a segment has this number or a higher one, no recording starts. Lower numbers leave more than
-/// will ever be used.
+/// No recording starts if an existing segment has this number or a higher one. That leaves enough
+/// numbers for the counter never to overflow.
 const NUMBER_MAX: u64 = u64::MAX / 2;
 
 /// Configuration of a recording.

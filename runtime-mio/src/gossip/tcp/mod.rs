@@ -34,7 +34,8 @@ pub(crate) struct Streams {
     open: BTreeMap<StreamId, Stream>,
     /// Streams whose sockets may have data to read.
     ready: VecDeque<StreamId>,
-    /// Number of entries of `ready` up to the newest accepted stream, which has not been read yet.
+    /// Number of entries at the front of `ready` that must be read before every accepted stream has
+    /// had its first read.
     unread: usize,
     /// The number of streams accepted so far.
     accepted: u64,
@@ -205,7 +206,8 @@ impl Streams {
             if stream.finish_by.is_none_or(|by| now < by) {
                 return true;
             }
-            // The system reports a socket as writable only when much of its buffer is free.
+            // Try to write even without a readiness event, because the system reports a socket as
+            // writable only when much of its buffer is free.
             let is_intact = stream.flush().is_ok();
             if stream.frames.is_empty() {
                 stream.close();

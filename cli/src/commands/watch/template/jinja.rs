@@ -66,7 +66,8 @@ impl Template {
         Ok(output.0)
     }
 
-    /// The engine looks up names only when it renders, and the first real list may be far away.
+    /// Renders a made-up member to find mistakes now. The engine looks up names only when it
+    /// renders, and the first real list may come much later.
     fn try_out(&self) -> Result<(), Error> {
         let Err(error) = self.render_sample(UnknownNames::Undefined) else {
             return Ok(());
@@ -190,7 +191,8 @@ fn require_defined(state: &mut State, value: &Value) -> Result<(), Error> {
             ValueKind::Undefined => return Err(ErrorKind::UndefinedError.into()),
             ValueKind::Map => true,
             ValueKind::Seq | ValueKind::Iterable => false,
-            // A list can hold one long string many times, for which the engine has charged once.
+            // Charge fuel for the length of each string. A list can hold one long string many
+            // times, and the engine has charged for it only once.
             _ => {
                 state.consume_fuel(value.as_str().map_or(0, str::len) as u64 / 16)?;
                 continue;
@@ -268,7 +270,8 @@ impl Object for SampleTags {
         Enumerator::Empty
     }
 
-    /// After `UnknownMethod`, `tags.items()` would try to call the tag `items`.
+    /// Fails with `UnknownFunction`. After the default error, `UnknownMethod`, the engine would
+    /// treat `tags.items()` as a call of the tag `items`.
     fn call_method(self: &Arc<Self>, _: &mut State, _: &str, _: &[Value]) -> Result<Value, Error> {
         let hint = "tags have no methods. Use a filter, as in `m.tags | items`";
         Err(Error::new(ErrorKind::UnknownFunction, hint))

@@ -162,8 +162,8 @@ pub(crate) fn sync(file: &File, method: fn(&File) -> io::Result<()>) -> io::Resu
 /// Waits until a directory's entries are on the disk.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     match File::open(path) {
-        // An agent that may write in a directory need not be able to read it. Then only everything
-        // can be synced.
+        // The agent may have write permission for the directory without read permission. It then
+        // cannot open the directory, and has to sync all file systems instead.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             rustix::fs::sync();
             Ok(())

@@ -34,7 +34,8 @@ pub const fn is_public(_path: &Path) -> bool {
     false
 }
 
-// A handle that only appends cannot truncate, so these keep their position at the end instead.
+// A Windows handle in append mode cannot truncate. So the next three functions use an ordinary
+// handle, and keep its position at the end of the file.
 
 /// Creates a file for appending. Fails if it exists.
 pub fn create(path: &Path, _mode: u32) -> io::Result<File> {

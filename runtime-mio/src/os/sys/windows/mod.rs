@@ -48,7 +48,8 @@ pub(crate) fn wall_seconds() -> i64 {
     i64::try_from(Clock::wall_nanos() / 1_000_000_000).unwrap_or_default()
 }
 
-/// Other numbers are kept, because those of Winsock are above all of Linux.
+/// Maps Winsock's error numbers to those of Linux. One without a counterpart is kept, because
+/// Winsock's numbers start at 10,000 and cannot collide. Other errors are negated.
 pub(crate) fn linux_errno(error: &io::Error) -> i32 {
     match error.raw_os_error().unwrap_or_default() {
         10_013 => 13,
