@@ -160,8 +160,11 @@ fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format:
     let mut client = Some(client);
     let mut pause = WATCH_INTERVAL;
     loop {
-        // A plain sleep: nothing unparks this thread. `clippy.toml` forbids `thread::sleep`.
-        thread::park_timeout(pause);
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the screen is redrawn at intervals"
+        )]
+        thread::sleep(pause);
         let began = stopwatch();
         let view = match &mut client {
             Some(client) => poller.fetch(client),

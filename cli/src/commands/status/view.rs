@@ -99,8 +99,11 @@ impl Poller {
             if !view.is_partial || stopwatch() - began >= SETTLE_MAX {
                 return Ok(view);
             }
-            // A plain sleep: nothing unparks this thread. `clippy.toml` forbids `thread::sleep`.
-            thread::park_timeout(POLL_INTERVAL);
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "the agent does not tell when it knows more"
+            )]
+            thread::sleep(POLL_INTERVAL);
         }
     }
 

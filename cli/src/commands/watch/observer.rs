@@ -138,8 +138,11 @@ impl Observer {
             }
             self.roster.on_agent_lost();
             self.report();
-            // A plain sleep: nothing unparks this thread. `clippy.toml` forbids `thread::sleep`.
-            thread::park_timeout(RECONNECT_PAUSE);
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "nothing tells when the agent is back"
+            )]
+            thread::sleep(RECONNECT_PAUSE);
         }
     }
 

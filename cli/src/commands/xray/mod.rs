@@ -277,15 +277,15 @@ fn test_links(
     Ok(links)
 }
 
-/// Waits for `time`, or until `is_over`. `park_timeout` serves as a plain sleep, because
-/// `clippy.toml` forbids `thread::sleep`.
+/// Waits for `time`, or until `is_over`.
+#[expect(clippy::disallowed_methods, reason = "scans repeat at intervals")]
 fn wait(time: Duration, is_over: impl Fn() -> bool) {
     const STEP: Duration = Duration::from_millis(50);
     let began = stopwatch();
     while let Some(left) = time.checked_sub(began.elapsed())
         && !is_over()
     {
-        std::thread::park_timeout(left.min(STEP));
+        std::thread::sleep(left.min(STEP));
     }
 }
 
