@@ -1,4 +1,6 @@
-//! Random numbers of the world: one ChaCha stream per purpose, integers only.
+//! The random numbers of the simulator. They all follow from the seed of the run and use only
+//! integers, so a run is the same on every machine. Each [`Purpose`] has a ChaCha stream of its
+//! own.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Counts the injected faults.
+//! Counts how often each kind of fault has really happened in a run. Reports show the counts, and
+//! warn about a fault that the scenario asks for but that never happened, such as 1 % loss in a
+//! very short run.
 
 use serde_json::{Value, json};
 use villein_core::Time;

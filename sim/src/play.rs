@@ -3,6 +3,9 @@
 //! The two plays restore their nodes from checkpoints at different times, and must still give the
 //! same digest. If they do not, both are repeated to find the first output that differs. The
 //! functions here differ only in how much they record, which decides how long they take.
+//!
+//! A *play* is one execution of the scenario, and the *digest* is a hash over every output of every
+//! node.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,5 @@
-//! Distributes jobs over threads.
+//! Runs independent jobs, such as the seeds of a sweep, on several threads. A stop flag ends the
+//! work early.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,6 @@
-//! A healthy, reachable member is never reported as failed, and always has its place in the member
-//! lists.
+//! The safety rule that a healthy, reachable member is never reported as failed, and is never
+//! missing from a member list. `world/reach.rs` decides for how long a member has been healthy and
+//! reachable.
 
 use std::time::Duration;
 

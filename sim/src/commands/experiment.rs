@@ -1,4 +1,5 @@
-//! `sim experiment`.
+//! `sim experiment`: its options, progress and exit codes. The experiments are in
+//! `measure/experiment/`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -236,8 +237,8 @@ impl Lifeguard {
         if self.quick {
             let quick = Plan::quick();
             plan.concurrent = quick.concurrent;
-            plan.durations_ms = quick.durations_ms;
-            plan.intervals_ms = quick.intervals_ms;
+            plan.durations = quick.durations;
+            plan.intervals = quick.intervals;
             if self.rows.is_empty() {
                 plan.rows = quick.rows;
             }

@@ -1,4 +1,5 @@
-//! `sim merge`.
+//! `sim merge`: reads the logs of a sweep that was split into shards, and prints the combined
+//! result. `search/merge.rs` combines them.
 
 use std::cell::LazyCell;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! The commands of the program.
+//! The subcommands of the `sim` binary, and what they share. The doc comments of their option
+//! structs are the text of `--help`.
 
 use std::io::Write as _;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! `sim replay`.
+//! `sim replay`: replays the recordings of real agents, and prints each process and the incident
+//! that they show. The replay itself is in `replay/`.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use villein_core::time::nanos;
 use villein_core::{Node, Time};
 use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
 use villein_sim::replay::listing::{Line, list};
-use villein_sim::replay::{Difference, End, Plan, Replayed, replay, segments};
+use villein_sim::replay::{Difference, End, Plan, Replayed, Segment, replay, segments};
 use villein_sim::{Seconds, printable, report};
 
 use super::progress::Progress;
@@ -201,14 +202,15 @@ impl Replay {
         let Replayed { name, build, .. } = run;
         let mut text = format!("node      {name}, recorded by villein {build}\n");
         text += &format!("started   {} (Unix time)\n", Seconds::at(run.started));
-        for (path, inputs) in &run.segments {
+        for Segment { path, inputs } in &run.segments {
             text += &format!("segment   {}: {inputs} inputs\n", path.display());
         }
         let span = Seconds(span(run));
         text += &format!("replayed  {} inputs over {span}\n", run.inputs());
         text.extend(self.shown(run).map(state));
         if !self.set.is_empty() {
-            let (before, after) = run.events;
+            let before = run.recorded_events;
+            let after = run.changed_events;
             text += &format!("what if   {}\n", self.set.join(", "));
             text +=
                 &format!("events    {before} member events as recorded, {after} with the change\n");
@@ -243,13 +245,13 @@ impl Replay {
             "inputs": run.inputs(),
             "span_ns": nanos(span(run)),
         })];
-        for (path, inputs) in &run.segments {
+        for Segment { path, inputs } in &run.segments {
             let path = path.to_string_lossy();
             lines.push(json!({ "kind": "segment", "path": path, "inputs": inputs }));
         }
         lines.extend(self.shown(run).into_iter().flat_map(members));
         if !self.set.is_empty() {
-            lines.push(json!({ "kind": "what-if", "set": self.set, "events": [run.events.0, run.events.1] }));
+            lines.push(json!({ "kind": "what-if", "set": self.set, "events": [run.recorded_events, run.changed_events] }));
             lines.extend(run.first.as_ref().map(|first| difference(run, first)));
         }
         lines.push(json!({ "kind": "digest", "digest": run.digest().to_string() }));

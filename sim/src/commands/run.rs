@@ -1,4 +1,4 @@
-//! `sim run`.
+//! `sim run`: runs scenario files, with one seed or with many, and prints or writes their reports.
 
 use std::any::Any;
 use std::io::{BufWriter, IsTerminal as _};

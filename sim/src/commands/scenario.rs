@@ -1,4 +1,4 @@
-//! `sim help scenario`.
+//! `sim help scenario`: prints the reference of the scenario format.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `sim shrink`.
+//! `sim shrink`: its options and output. The search is in `search/shrink/`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `sim speed`.
+//! `sim speed`: its options and output. The measurement is in `measure/speed.rs`.
 
 use std::process::ExitCode;
 use std::time::Duration;

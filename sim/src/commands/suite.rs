@@ -1,4 +1,4 @@
-//! `sim run` with several scenarios.
+//! `sim run` with several scenarios: finds their files, and formats the summary.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `sim sweep`.
+//! `sim sweep`: its options, signals and output. `search/sweep.rs` runs the seeds.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! `sim tune`.
+//! `sim tune`: its options and output. The measurements are in `measure/tune/`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -77,7 +77,7 @@ impl Tune {
         // The lines of the scenario mean nothing to the user.
         let problem = |error: ScenarioError| match error.line {
             0 => error.to_string(),
-            _ => error.problem.to_string(),
+            _ => error.message(),
         };
         for plan in &plans {
             let warnings = plan.scenario().map_err(problem)?.idle_settings();

@@ -1,4 +1,10 @@
 //! Combines events that follow each other closely (protocol.md 2.11).
+//!
+//! The first event opens a window, which ends after a quiet time without events, or after a fixed
+//! period at the latest. Only the last event about each member and the newest user events of each
+//! name are then emitted.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! The commands of an operator.
+//! The commands of an operator. Some have their reply at once. Others, such as a leave, wait until
+//! their message has been gossiped or a timeout has passed.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use villein_core::wire::tags;
 use villein_core::{
@@ -9,7 +12,7 @@ use super::io::Timer;
 use super::joins::{Motive, Parts};
 use super::queries::Inquiry;
 use super::queue::Wait;
-use super::{Model, internal};
+use super::{Model, Stopping, internal};
 
 impl Model {
     /// Begins a command. Returns its reply if that is known at once.
@@ -76,7 +79,12 @@ impl Model {
             }
             // SIGTERM: it writes its snapshot, and announces nothing.
             Command::Stop => match &mut self.snapshot {
-                Some(file) => self.stopping = Some((file.flush(io), id)),
+                Some(file) => {
+                    self.stopping = Some(Stopping {
+                        last_write: file.flush(io),
+                        request: id,
+                    });
+                }
                 None => return Ok(Some(Reply::Stopping)),
             },
             Command::Rejoin | Command::EndQuery(_) | Command::Why(_) => {

@@ -1,4 +1,10 @@
 //! User events (protocol.md 2.7).
+//!
+//! Gossip and push/pulls bring the same event many times. So the messages of the last [`WINDOW`]
+//! Lamport times are remembered, and only a new one is delivered and passed on. Queries use the
+//! same record, [`Recent`].
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::collections::BTreeMap;
 
@@ -38,7 +44,9 @@ impl<T: PartialEq> Recent<T> {
         }
         let seen = self.seen.entry(ltime).or_default();
         let is_new = !seen.contains(&message);
-        seen.extend(is_new.then_some(message));
+        if is_new {
+            seen.push(message);
+        }
         is_new
     }
 }

@@ -1,5 +1,9 @@
-//! Serf's internal queries: votes about names, and operations on keys (protocol.md 2.9,
-//! gossip-wire.md 6.6 and 6.7).
+//! Serf's internal queries, which agents answer without a handler: the vote that decides which of
+//! two agents keeps a name, and operations on gossip keys (protocol.md 2.9, gossip-wire.md 6.6 and
+//! 6.7).
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`). A mark such as (U-27) names a
+//! defect that the model keeps on purpose (deviations.md).
 
 use std::net::SocketAddr;
 

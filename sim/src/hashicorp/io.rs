@@ -1,4 +1,7 @@
-//! The means that all parts of the model share: time, timers, random numbers, keys and outputs.
+//! [`Io`], the context of one process: its time, timers, random numbers, keys, gossip queues and
+//! outputs.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,7 +25,7 @@ pub(super) enum Timer {
     ProbeTick,
     ProbeTimeout(SeqNo),
     ProbeDeadline(SeqNo),
-    /// A helper stops waiting for the ack of its ping.
+    /// An indirect prober stops waiting for the ack of its ping, and sends a nack.
     Nack(SeqNo),
     Suspicion(Name),
     Gossip,
@@ -38,7 +41,7 @@ pub(super) enum Timer {
     /// The leave has had time to spread.
     Left(RequestId),
     Query(LamportTime),
-    /// The snapshot gets the member clock.
+    /// The Lamport clock of member events is recorded in the snapshot.
     Clock,
     Coalesce,
 }
@@ -57,7 +60,15 @@ impl Timer {
     }
 }
 
-/// The surroundings of the model's parts.
+/// The position of a timer in the queue. Timers with the same time fire in the order in which they
+/// were armed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TimerKey {
+    pub(super) at: Time,
+    number: u64,
+}
+
+/// The context that is passed to every part of the model.
 pub(super) struct Io {
     pub(super) now: Time,
     pub(super) config: Config,
@@ -68,8 +79,7 @@ pub(super) struct Io {
     pub(super) stalled: [bool; Activity::COUNT],
     /// The broadcasts that commands wait for.
     pub(super) waits: BTreeSet<Wait>,
-    /// The timers by their time and number.
-    timers: BTreeMap<(Time, u64), Timer>,
+    timers: BTreeMap<TimerKey, Timer>,
     /// Offset of the tickers. Real processes never start in the same millisecond.
     phase: Duration,
     numbers: u64,
@@ -115,18 +125,18 @@ impl Io {
 
     pub(super) fn at(&mut self, time: Time, timer: Timer) {
         let number = self.number();
-        self.timers.insert((time, number), timer);
+        self.timers.insert(TimerKey { at: time, number }, timer);
     }
 
     /// Returns the key of the first timer whose activity is not stalled.
-    pub(super) fn first_timer(&self) -> Option<(Time, u64)> {
+    pub(super) fn first_timer(&self) -> Option<TimerKey> {
         let runs = |timer: &Timer| !self.stalled[timer.activity().index()];
         let (key, _) = self.timers.iter().find(|(_, timer)| runs(timer))?;
         Some(*key)
     }
 
     pub(super) fn due_timer(&mut self) -> Option<Timer> {
-        let key = self.first_timer().filter(|(at, _)| *at <= self.now)?;
+        let key = self.first_timer().filter(|key| key.at <= self.now)?;
         self.timers.remove(&key)
     }
 

@@ -1,5 +1,8 @@
-//! Joins: those of an operator, retry-joins, reconnects, and the one after a start with a snapshot
-//! (protocol.md 2.3, 2.5 and 2.13, cli.md 3.7). Each contacts one address after the other.
+//! Joins: those of an operator, retry-joins, reconnects to failed members, and the one after a
+//! start with a snapshot (protocol.md 2.3, 2.5 and 2.13, cli.md 3.7). Each contacts one address
+//! after the other with a push/pull, the exchange of full state over TCP.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -90,7 +93,8 @@ impl Joins {
         }
     }
 
-    /// Contacts one failed member, with a probability of failed members by live ones.
+    /// Contacts one failed member. The probability of an attempt is the number of failed members
+    /// divided by that of live ones.
     pub(super) fn reconnect(
         &mut self,
         Parts {

@@ -64,13 +64,18 @@ pub(crate) struct Model {
     coalescer: Coalescer,
     /// `true` if the timer for the next round of gossip is armed.
     gossips: bool,
-    /// The last write of a process that stops, and the command that waits for it.
-    stopping: Option<(PersistId, RequestId)>,
+    stopping: Option<Stopping>,
+}
+
+/// A stop command whose reply waits until the snapshot is written.
+struct Stopping {
+    last_write: PersistId,
+    request: RequestId,
 }
 
 impl Model {
-    /// Starts a process. One that `is_old` has run for a while, so its timers and probes have any phase. The
-    /// configuration must be valid.
+    /// Starts a process with a valid configuration. If `is_old` is set, it stands for one that has
+    /// run for a while, so its timers and its round of probes begin at a random point.
     pub(crate) fn new(config: Config, draw: Draw, at: Time, saved: &Saved, is_old: bool) -> Self {
         let own = Alive {
             meta: config.encode_tags(&config.tags).unwrap_or_default(),
@@ -195,7 +200,7 @@ impl Model {
                     let votes = io.config.serf.resolve_conflicts;
                     io.log(Log::OwnNameConflict(other, votes));
                     if votes {
-                        _ = self.ask(internal::vote(&name), Inquiry::Vote(0, 0));
+                        _ = self.ask(internal::vote(&name), Inquiry::Vote { ours: 0, all: 0 });
                     }
                 }
             }
@@ -265,8 +270,8 @@ impl Model {
                 self.joins.on_resolved(parts, id, result);
             }
             Stimulus::Persisted { id, .. } => {
-                if let Some((_, request)) = self.stopping.take_if(|(last, _)| *last == id) {
-                    io.reply(request, Reply::Stopping);
+                if let Some(stop) = self.stopping.take_if(|stop| stop.last_write == id) {
+                    io.reply(stop.request, Reply::Stopping);
                 }
             }
             Stimulus::Stalled { activity } => io.stalled[activity.index()] = true,
@@ -288,8 +293,8 @@ impl Model {
         if let Some(error) = error.or_else(|| is_native.then_some(WireError::Unexpected)) {
             return self.io.log(Log::Rejected(from, error));
         }
-        // Probes are handled at once. The rest waits on two stacks, and alive messages go first
-        // (U-10).
+        // HashiCorp's agent handles probe messages at once. It queues the others on two stacks,
+        // last in first out, and empties that of the alive messages first (U-10).
         let mut messages = Vec::from_iter(incoming.messages.into_iter().rev().map(|it| it.message));
         messages.sort_by_key(|message| match message {
             Message::Ping(_) | Message::IndirectPing(_) | Message::Ack(_) | Message::Nack(_) => 0,

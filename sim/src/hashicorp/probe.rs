@@ -1,4 +1,11 @@
-//! Memberlist's probes, as the prober, the target and a helper (protocol.md 1.4 and 1.5).
+//! Memberlist's failure detection (protocol.md 1.4 and 1.5).
+//!
+//! The prober pings one member in each interval. Without an ack, it tries TCP and asks *helpers*
+//! (indirect probers) to ping the target. A helper that gets no ack either answers with a nack.
+//! This file has all three roles: prober, target and helper.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`). A mark such as (U-01) names a
+//! defect that the model keeps on purpose (deviations.md).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,9 @@
-//! Queries, as the asker and as a member that is asked (protocol.md 2.8).
+//! Queries, both on the member that asks and on those that are asked (protocol.md 2.8). A query
+//! spreads by gossip. Acks and responses go back to the asker, which collects them until the
+//! query's timeout.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`). A mark such as (U-27) names a
+//! defect that the model keeps on purpose (deviations.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +24,22 @@ use super::table::Table;
 /// The reason for a query of this member, with the results so far.
 pub(super) enum Inquiry {
     Operator(RequestId),
-    /// A vote about this member's name: the votes for its address, and all votes.
-    Vote(u32, u32),
+    /// A vote about this member's name, which another agent also claims.
+    Vote {
+        /// Votes for this member's address.
+        ours: u32,
+        all: u32,
+    },
     Keys(RequestId, Box<KeyOutcome>),
 }
 
+/// A query of this member that has not ended yet.
 struct Open {
     id: QueryId,
     inquiry: Inquiry,
-    /// The members that have sent an ack (`true`) or a response.
-    heard: BTreeSet<(Name, bool)>,
+    /// The members that have sent an ack, and those that have responded. Each counts only once.
+    acked: BTreeSet<Name>,
+    responded: BTreeSet<Name>,
 }
 
 pub(super) struct Queries {
@@ -77,7 +88,8 @@ impl Queries {
         let open = Open {
             id: query.id,
             inquiry,
-            heard: BTreeSet::new(),
+            acked: BTreeSet::new(),
+            responded: BTreeSet::new(),
         };
         self.open.insert(query.ltime, open);
         io.after(query.timeout, Timer::Query(query.ltime));
@@ -161,14 +173,19 @@ impl Queries {
         let Some(open) = open.filter(|open| open.id == response.id) else {
             return;
         };
-        if !open.heard.insert((from.clone(), response.ack)) {
+        let senders = if response.ack {
+            &mut open.acked
+        } else {
+            &mut open.responded
+        };
+        if !senders.insert(from.clone()) {
             return;
         }
         match &mut open.inquiry {
             Inquiry::Operator(id) if response.ack => io.reply(*id, Reply::QueryAck { from }),
             Inquiry::Operator(id) => io.reply(*id, Reply::QueryResponse { from, payload }),
             // An answer without a member counts against this one (U-27).
-            Inquiry::Vote(ours, all) => {
+            Inquiry::Vote { ours, all } => {
                 let own = io.config.advertise.socket_addr();
                 *ours += u32::from(internal::voted_for(&payload) == Some(own));
                 *all += 1;
@@ -185,7 +202,7 @@ impl Queries {
     pub(super) fn end(&mut self, io: &mut Io, ltime: LamportTime) {
         match self.open.remove(&ltime).map(|open| open.inquiry) {
             Some(Inquiry::Operator(id)) => io.reply(id, Reply::QueryDone),
-            Some(Inquiry::Vote(ours, all)) => internal::end_vote(io, ours, all),
+            Some(Inquiry::Vote { ours, all }) => internal::end_vote(io, ours, all),
             Some(Inquiry::Keys(id, outcome)) => io.reply(id, Reply::Keys(outcome)),
             None => {}
         }

@@ -1,4 +1,7 @@
-//! The messages that wait for gossip (protocol.md 1.9).
+//! The messages that wait for gossip (protocol.md 1.9). Each is added to outgoing packets a number
+//! of times that grows with the logarithm of the cluster's size, and is then dropped.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::cmp::Reverse;
 
@@ -6,7 +9,7 @@ use villein_core::scale::ceil_log10;
 use villein_core::wire::memberlist::PART_OVERHEAD;
 use villein_core::{Name, RequestId, limits};
 
-/// A queue, in the order in which they fill a packet.
+/// One of the four queues. They fill a packet in this order.
 #[derive(Clone, Copy)]
 pub(super) enum Lane {
     Members,
@@ -39,8 +42,10 @@ struct Item {
 pub(super) struct Queues {
     lanes: [Vec<Item>; 4],
     pushed: u64,
-    /// The sizes of memberlist's table and of Serf's list, which decide the number of transmissions.
-    pub(super) members: [usize; 2],
+    /// The size of memberlist's table. It decides how often a message of `Lane::Members` is sent.
+    pub(super) memberlist_members: usize,
+    /// The size of Serf's member list, which decides that for the other lanes.
+    pub(super) serf_members: usize,
     /// Commands whose messages have left the queues.
     pub(super) finished: Vec<Wait>,
 }
@@ -76,7 +81,12 @@ impl Queues {
     /// the newest. Each is sent `mult * ceil(log10(members + 1))` times.
     pub(super) fn fill(&mut self, parts: &mut Vec<Vec<u8>>, mut room: usize, mult: u32) {
         for (lane, items) in self.lanes.iter_mut().enumerate() {
-            let limit = mult * ceil_log10(self.members[lane.min(1)] as u64 + 1);
+            let members = if lane == Lane::Members as usize {
+                self.memberlist_members
+            } else {
+                self.serf_members
+            };
+            let limit = mult * ceil_log10(members as u64 + 1);
             items.sort_by_key(|item| (item.transmits, Reverse((item.bytes.len(), item.number))));
             items.retain_mut(|item| {
                 let left = room.checked_sub(item.bytes.len() + PART_OVERHEAD);

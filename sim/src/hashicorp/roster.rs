@@ -1,4 +1,11 @@
 //! Serf's list of members: statuses, intents, leaves and prunes (protocol.md 2.2 to 2.6).
+//!
+//! Memberlist (`table.rs`) reports that a member has come or gone. Serf adds *intents*, gossiped
+//! messages that announce a join or a leave, to tell a member that has left from one that has
+//! failed.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`). A mark such as (U-19) names a
+//! defect that the model keeps on purpose (deviations.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +70,7 @@ impl Roster {
         let gone = Time::ZERO;
         self.members
             .insert(alive.node, Listed { info, ltime, gone });
-        io.queues.members[1] = self.members.len();
+        io.queues.serf_members = self.members.len();
     }
 
     pub(super) fn on_update(&mut self, io: &mut Io, alive: Alive) {
@@ -172,7 +179,7 @@ impl Roster {
         if let Some(member) = self.members.remove(name) {
             let log = |name, _| Log::MemberReap(name);
             report(io, MemberEventKind::Reap, &member.info, log);
-            io.queues.members[1] = self.members.len();
+            io.queues.serf_members = self.members.len();
         }
     }
 

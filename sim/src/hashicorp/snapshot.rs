@@ -1,4 +1,7 @@
-//! The writer of the snapshot file (protocol.md 2.13).
+//! The writer of the snapshot file, from which a restarted agent learns its former peers and its
+//! Lamport clocks (protocol.md 2.13).
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::time::Duration;
 
@@ -12,7 +15,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Snapshot {
-    /// `true` if the first members count as written, as in a process that has run for a while.
+    /// `true` for a process that stands for one that has run for a while. Its first lines are then
+    /// flushed at the next tick, as they would have been long ago.
     is_old: bool,
     /// Lines that are not written yet. Only a later line writes them, so a kill can lose them.
     buffer: Vec<u8>,
@@ -62,7 +66,8 @@ impl Snapshot {
         self.append(io, &line);
     }
 
-    /// Records the last time of the member clock, which shows `now`.
+    /// Records the Lamport clock of member events. `now` is the next time that it would use, so the
+    /// file gets the one before.
     pub(super) fn on_clock(&mut self, io: &mut Io, now: LamportTime) {
         let last = LamportTime(now.0 - 1);
         if last > self.clock {

@@ -1,4 +1,6 @@
 //! TCP connections. Each carries one request and its answer (gossip-wire.md 2).
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

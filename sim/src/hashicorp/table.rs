@@ -1,5 +1,9 @@
 //! Memberlist's table of members, and its rules for alive, suspect and dead messages (protocol.md
-//! 1.6 and 1.7).
+//! 1.6 and 1.7). Serf keeps a list of its own (`roster.rs`), and learns of changes here through a
+//! [`Notice`].
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`). A mark such as (U-18) names a
+//! defect that the model keeps on purpose (deviations.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -157,7 +161,7 @@ impl Table {
         });
         self.order.retain(|name| self.entries.contains_key(name));
         io.draw.shuffle(&mut self.order);
-        io.queues.members[0] = self.order.len();
+        io.queues.memberlist_members = self.order.len();
         self.next_probe = 0;
     }
 
@@ -177,7 +181,7 @@ impl Table {
         let last = self.order.len();
         self.order.push(alive.node.clone());
         self.order.swap(io.draw.index(last), last);
-        io.queues.members[0] = self.order.len();
+        io.queues.memberlist_members = self.order.len();
     }
 
     pub(super) fn on_alive(&mut self, io: &mut Io, alive: Alive) {

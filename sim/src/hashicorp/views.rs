@@ -1,4 +1,6 @@
-//! The state of the model as an operator or a check sees it.
+//! Read-only access to the state of a process, as an operator or a check sees it.
+//!
+//! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
 use std::time::Duration;
 
@@ -77,6 +79,6 @@ impl Model {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.io.first_timer().map(|(at, _)| at)
+        self.io.first_timer().map(|key| key.at)
     }
 }

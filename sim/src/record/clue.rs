@@ -1,4 +1,7 @@
-//! The explanation of a report: the packet that was lost, and the fault that lost it.
+//! Why a node has suspected a member or reported it as failed: the packet that was lost, and the
+//! fault that lost it. Reports show this [`Clue`] beside the failure.
+//!
+//! To find it, pings and acks must be recognised among all packets, which `Sniffer` does.
 
 use std::fmt;
 

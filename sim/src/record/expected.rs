@@ -1,4 +1,4 @@
-//! Text forms of expectations.
+//! Describes a scenario's expectations in words, for the reports of runs.
 
 use villein_core::types::Tags;
 

@@ -3,6 +3,10 @@
 //!
 //! The world has a history only if a report is requested. Recording draws no random numbers and
 //! does not affect the run. The caller owns the history, so that it survives a panic of the core.
+//!
+//! The tuples in [`History`] are the rows that `villein-page` takes as they are. Each begins with a
+//! time in milliseconds and the node that it is about. A *place* is the index of a host, and so of
+//! its row and column on the page.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,10 +70,12 @@ struct Watched {
     process: Process,
     beliefs: Vec<MemberState>,
     health: u8,
+    /// The earliest time of the next scan of its member list.
     next: Time,
 }
 
-/// The text of a user event or query, and the times in milliseconds with the receiving nodes.
+/// How one user event or query has spread: its text, and for each delivery the time in milliseconds
+/// and the receiving node.
 pub(crate) type Spread = (String, Vec<(u64, HostId)>);
 
 /// Identifies a user event or a query, together with its text.
@@ -77,6 +83,15 @@ pub(crate) type Spread = (String, Vec<(u64, HostId)>);
 pub(crate) enum SpreadId {
     Event(LamportTime),
     Query(LamportTime, QueryId),
+}
+
+/// Why a node has suspected a member or reported it as failed.
+#[derive(Debug)]
+pub(crate) struct Explanation {
+    pub(crate) at_ms: u64,
+    pub(crate) node: HostId,
+    pub(crate) member: HostId,
+    pub(crate) clue: Clue,
 }
 
 /// Numbers of records dropped because a limit was reached.
@@ -92,18 +107,21 @@ pub(crate) struct LeftOut {
 /// own time.
 #[derive(Debug)]
 pub struct History {
+    /// The host of each member name.
     places: BTreeMap<Name, HostId>,
     watched: Vec<Watched>,
+    /// Changes of a node's process, or of its view of one member.
     pub(crate) changes: Vec<(u64, HostId, Change)>,
     /// Changes of the local health scores.
     pub(crate) health: Vec<(u64, HostId, u8)>,
     /// Names of the processes on a host, from the first one that does not have the host's name.
     pub(crate) aliases: Vec<(u64, HostId, String)>,
-    /// The causes of suspicions and reports: the time, the node, and the member.
-    pub(crate) clues: Vec<(u64, HostId, HostId, Clue)>,
+    pub(crate) clues: Vec<Explanation>,
     pub(crate) traffic: Traffic,
     pub(crate) spreads: Vec<Spread>,
+    /// The index in `spreads` of each user event or query, by its identity and its text.
     spread_of: BTreeMap<(SpreadId, String), usize>,
+    /// Number of deliveries in all `spreads`.
     heard: usize,
     pub(crate) timeline: Timeline,
     /// Time of the last record.
@@ -118,7 +136,7 @@ impl History {
         Self::of(scenario.places(), scenario.until)
     }
 
-    /// The same for these hosts, until `end`.
+    /// Like [`Self::new`], for these hosts and a run that lasts until `end`.
     pub(crate) fn of(places: BTreeMap<Name, HostId>, end: Time) -> Option<Self> {
         if places.len() > NODES_MAX {
             return None;
@@ -229,8 +247,8 @@ impl History {
         }
         watched.process = process;
         self.change(now, host, Change::Process(process));
-        let was_guest = || self.aliases.iter().any(|(_, other, _)| *other == host);
-        if starts && (self.places.get(name) != Some(&host) || was_guest()) {
+        let had_alias = || self.aliases.iter().any(|(_, other, _)| *other == host);
+        if starts && (self.places.get(name) != Some(&host) || had_alias()) {
             self.aliases
                 .push((now.whole_millis(), host, name.to_string()));
         }
@@ -291,7 +309,12 @@ impl History {
     pub(crate) fn explain(&mut self, now: Time, host: HostId, member: &Name, clue: Clue) {
         match self.places.get(member) {
             Some(&of) if self.clues.len() < CLUES_MAX => {
-                self.clues.push((now.whole_millis(), host, of, clue))
+                self.clues.push(Explanation {
+                    at_ms: now.whole_millis(),
+                    node: host,
+                    member: of,
+                    clue,
+                });
             }
             Some(_) => self.left_out.clues += 1,
             None => {}

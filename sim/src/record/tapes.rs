@@ -25,19 +25,27 @@ impl<'a> From<Stimulus<'a>> for Given<'a> {
     }
 }
 
-/// One segment for each process. None has an end, as after a kill.
+/// The recordings of a run. Each process gets one *segment*, the content of one recording file.
+/// Segments have no end marker, like that of a process that was killed.
 #[derive(Default)]
 pub struct Tapes {
     /// The host and the bytes, in the order in which the processes started.
     pub segments: Vec<(HostId, Vec<u8>)>,
     /// How far the wall clocks of hosts are ahead.
     pub ahead: BTreeMap<HostId, Duration>,
-    /// The place and the writer of each host's last segment.
-    open: BTreeMap<HostId, (usize, Writer)>,
+    open: BTreeMap<HostId, OpenSegment>,
+}
+
+/// The segment of a host's latest process.
+struct OpenSegment {
+    /// Its index in [`Tapes::segments`].
+    index: usize,
+    writer: Writer,
 }
 
 impl Tapes {
-    /// Begins the segment of a process. Its own clock shows `local` at the true time `now`.
+    /// Begins the segment of a process. `now` is the time of the simulated world, and `local` what
+    /// the process's own clock shows then.
     pub(crate) fn begin(&mut self, host: HostId, node: &Node, now: Time, local: Time) {
         let ahead = self.ahead.get(&host).copied().unwrap_or_default();
         let wall = EPOCH + now.since_start() + ahead;
@@ -49,15 +57,16 @@ impl Tapes {
         };
         let mut bytes = Vec::new();
         let writer = Writer::begin(&head, &mut bytes);
-        self.open.insert(host, (self.segments.len(), writer));
+        let index = self.segments.len();
+        self.open.insert(host, OpenSegment { index, writer });
         self.segments.push((host, bytes));
     }
 
     pub(crate) fn input(&mut self, host: HostId, at: Time, given: &Given<'_>) {
-        let Some((place, writer)) = self.open.get(&host) else {
+        let Some(OpenSegment { index, writer }) = self.open.get(&host) else {
             return;
         };
-        let out = &mut self.segments[*place].1;
+        let (_, out) = &mut self.segments[*index];
         match given {
             Given::Stimulus(stimulus) => {
                 let stimulus = stimulus.clone();
@@ -68,7 +77,7 @@ impl Tapes {
     }
 
     pub(crate) fn outputs(&mut self, host: HostId, outputs: &[Output], notes: &[Note]) {
-        if let Some((_, writer)) = self.open.get_mut(&host) {
+        if let Some(OpenSegment { writer, .. }) = self.open.get_mut(&host) {
             writer.outputs(outputs, notes);
         }
     }

@@ -1,4 +1,8 @@
-//! The timeline: all events of a run in order.
+//! The timeline of a run: its steps, member events, user events, replies and log lines, in order.
+//!
+//! A large cluster produces far more entries than anyone reads. So the timeline keeps a limited
+//! number from the start, and optionally a *tail* of the latest ones, which stops shortly after a
+//! failure. For display, equal events at several nodes are grouped into one line.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -99,8 +103,9 @@ pub enum Entry {
 }
 
 impl Entry {
-    /// Returns `true` unless the scenario shows only other nodes. `guests` has the hosts whose
-    /// processes have other names, each with the host that has this name.
+    /// Returns `true` unless the scenario shows only other nodes. A process can run under the name
+    /// of another host (`restart` with `as`). `guests` has the hosts of such processes, each with
+    /// the host whose name it uses.
     pub(crate) fn is_shown(&self, scenario: &Scenario, guests: &BTreeMap<HostId, HostId>) -> bool {
         let is = |host: &HostId, one: &HostId| host == one || guests.get(host) == Some(one);
         scenario.shown.as_ref().is_none_or(|shown| match self {

@@ -1,4 +1,9 @@
 //! The digest: a 128-bit keyed hash over every output of every node, with its time and its host.
+//!
+//! A scenario can be played twice with one seed, and equal digests show that the run is
+//! deterministic. If they differ, the digests of each second show when the plays diverged. Both are
+//! then repeated, and keep their outputs from that time on as text, to find the first one that
+//! differs.
 
 use std::fmt;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Text forms of steps, replies and events.
+//! Short descriptions of steps, commands, replies and events, as the timeline and the reports show
+//! them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Lists the inputs of a recording that another release made. Only that release can reproduce the
-//! outputs.
+//! Lists the inputs of a recording that another release made. `sim replay` falls back to this,
+//! because only the release that made a recording can reproduce its outputs.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

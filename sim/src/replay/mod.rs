@@ -55,8 +55,8 @@ pub struct Replayed {
     pub build: String,
     /// Start time of the process, in Unix time.
     pub started: Time,
-    /// Replayed segments, each with its number of inputs.
-    pub segments: Vec<(PathBuf, u64)>,
+    /// The segments that were replayed.
+    pub segments: Vec<Segment>,
     /// `None` if there was no input.
     pub span: Option<InputSpan>,
     /// Result of the replay.
@@ -67,8 +67,10 @@ pub struct Replayed {
     pub changed: Option<Node>,
     /// The first input whose outputs differ with the changed configuration.
     pub first: Option<Difference>,
-    /// Numbers of member events: of the recorded node, and with the changed configuration.
-    pub events: (u64, u64),
+    /// Number of member events of the recorded node.
+    pub recorded_events: u64,
+    /// Number of member events of the node with the changed configuration.
+    pub changed_events: u64,
     /// `true` if the first segment is that with which the process began.
     is_from_start: bool,
     notes: Notes,
@@ -77,6 +79,24 @@ pub struct Replayed {
     /// Hash over the outputs of the current segment.
     hash: OutputHash,
     is_over: bool,
+}
+
+/// One file of a recording.
+#[derive(Debug)]
+pub struct Segment {
+    /// Its path.
+    pub path: PathBuf,
+    /// Number of its inputs that were replayed.
+    pub inputs: u64,
+}
+
+impl Segment {
+    fn new(path: &Path) -> Self {
+        Self {
+            path: path.to_owned(),
+            inputs: 0,
+        }
+    }
 }
 
 /// The times of the first and the last input of a run, by its own clock.
@@ -183,6 +203,7 @@ pub fn replay(
     let mut runs: Vec<Replayed> = Vec::new();
     let mut skipped: Vec<ReplayError> = Vec::new();
     let mut is_skipping = false;
+    // The run of the previous segment, and its number within that run.
     let mut last: Option<(u64, u64)> = None;
     for path in segments {
         let bytes = std::fs::read(path).map_err(|error| refused(path, error))?;
@@ -222,7 +243,7 @@ pub fn replay(
             Some(run) => run.begin_next_segment(path, &head),
         }
         if let Some(run) = runs.last_mut().filter(|run| !run.is_over) {
-            run.segments.push((path.clone(), 0));
+            run.segments.push(Segment::new(path));
             run.play(plan, path, &mut reader)?;
         }
         each(path);
@@ -260,7 +281,8 @@ impl Replayed {
             node,
             changed,
             first: None,
-            events: (0, 0),
+            recorded_events: 0,
+            changed_events: 0,
             is_from_start: head.number == 0,
             notes: Notes::new(),
             whole: OutputHash::new((0, 0)),
@@ -276,7 +298,7 @@ impl Replayed {
 
     /// Returns the number of replayed inputs.
     pub fn inputs(&self) -> u64 {
-        self.segments.iter().map(|(_, inputs)| inputs).sum()
+        self.segments.iter().map(|segment| segment.inputs).sum()
     }
 
     /// Starts the next segment. Its checkpoint must equal the state of the node.
@@ -292,7 +314,7 @@ impl Replayed {
 
     /// Adds a next segment that was cut off within its head.
     fn ends_torn(&mut self, path: &Path) {
-        self.segments.push((path.to_owned(), 0));
+        self.segments.push(Segment::new(path));
         if self.end == End::Equal && !self.is_over {
             self.end = End::Cut;
         }
@@ -362,9 +384,9 @@ impl Replayed {
 
     /// Passes an input to the node. Returns `None` if the core panicked.
     fn input<'a>(&mut self, path: &Path, input: Given<'a>) -> Option<Last<'a>> {
-        let number = self.segments.last_mut().map_or(0, |(_, inputs)| {
-            *inputs += 1;
-            *inputs
+        let number = self.segments.last_mut().map_or(0, |segment| {
+            segment.inputs += 1;
+            segment.inputs
         });
         let mut last = Last {
             number,
@@ -390,13 +412,13 @@ impl Replayed {
             self.hash.note(note);
             self.whole.note(note);
         }
-        self.events.0 += member_events(&last.outputs);
+        self.recorded_events += member_events(&last.outputs);
         if let Some(changed) = &mut self.changed {
             let Some(other) = handle(changed, &input) else {
                 self.ends(End::ChangedPanicked(Box::new(last.difference(path, &[]))));
                 return None;
             };
-            self.events.1 += member_events(&other);
+            self.changed_events += member_events(&other);
             if self.first.is_none() && other != last.outputs {
                 self.first = Some(last.difference(path, &other));
             }
@@ -500,7 +522,7 @@ mod tests {
         };
         let path = Path::new("x");
         let mut run = Replayed::begin(&Plan::default(), path, &head).expect("a checkpoint");
-        run.segments.push((path.to_owned(), 0));
+        run.segments.push(Segment::new(path));
         // A node with a label of 300 bytes, which is too long, panics when it sends something.
         let place = head
             .checkpoint

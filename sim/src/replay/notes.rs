@@ -1,5 +1,8 @@
-//! The notes that a replay takes for an incident: the packets, connections, beliefs and pauses of one
-//! run. Times are those of the process's own clock.
+//! What a replay notes about one *run*, the life of one recorded agent process: its packets, its
+//! connections, its pauses, and its view of each member (its *beliefs*). `incident/` combines the
+//! notes of several runs to infer faults.
+//!
+//! Times are those of the process's own clock.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
@@ -54,6 +57,14 @@ pub(super) struct Read {
     pub(super) hash: Option<u64>,
 }
 
+/// A TCP connection that the agent has opened.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Connection {
+    pub(super) at: Time,
+    pub(super) to: Peer,
+    pub(super) dial: Dial,
+}
+
 /// The furthest stage of a TCP connection that the agent has opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dial {
@@ -88,21 +99,25 @@ pub(super) struct Notes {
     pub(super) peers: Vec<(Name, SocketAddr)>,
     pub(super) sent: Vec<Sent>,
     pub(super) read: Vec<Read>,
-    pub(super) dials: Vec<(Time, Peer, Dial)>,
+    pub(super) dials: Vec<Connection>,
     /// From the last input before each pause of the process to the first one after it.
     pub(super) pauses: Vec<Range<Time>>,
+    /// Everything else, with its time.
     pub(super) rest: Vec<(Time, Note)>,
-    /// The current peer at each address, and the place of each peer.
+    /// The current peer at each address, and the index of each entry of `peers`.
     current: BTreeMap<SocketAddr, Peer>,
     places: BTreeMap<(Name, SocketAddr), Peer>,
-    /// The places of unanswered pings in `sent`, and of connections without a result in `dials`.
+    /// The indices of unanswered pings in `sent` by their sequence numbers, and of unfinished
+    /// connections in `dials`.
     pings: BTreeMap<u32, usize>,
     streams: BTreeMap<StreamId, usize>,
     beliefs: BTreeMap<Name, MemberState>,
     health: u8,
     next_scan: Time,
-    /// Time of the last input that was not held back before a deadline, and that deadline.
+    /// Time of the last input that was not backdated to just before a deadline (see
+    /// [`Self::find_pause`]).
     punctual: Option<Time>,
+    /// The deadline before which later inputs were backdated, if any were.
     overdue: Option<Time>,
     sniffer: Sniffer,
 }
@@ -183,7 +198,11 @@ impl Notes {
                 Output::Datagram { to, bytes, .. } => self.on_sent(node, at, *to, bytes),
                 Output::Stream { id, action, .. } => match action {
                     StreamAction::Connect(to) => {
-                        let dial = (at, self.peer_at(*to), Dial::Unanswered);
+                        let dial = Connection {
+                            at,
+                            to: self.peer_at(*to),
+                            dial: Dial::Unanswered,
+                        };
                         self.streams.insert(*id, self.dials.len());
                         self.dials.push(dial);
                     }
@@ -199,8 +218,11 @@ impl Notes {
         }
     }
 
-    /// Finds the end of a pause. The driver stamps the packets that have waited with the time just
-    /// before the next deadline (ARCHITECTURE.md: the contract, 2), so their notes move to that end.
+    /// Detects that a pause of the process has ended, because an input comes long after a deadline.
+    ///
+    /// Packets that waited during the pause are recorded with a time just before that deadline
+    /// (ARCHITECTURE.md: the contract, 2). They were really read at the end of the pause, so their
+    /// notes are moved there.
     fn find_pause(&mut self, at: Time, due: Option<Time>) {
         let before = *self.punctual.get_or_insert(at);
         if due == Some(at.next()) {
@@ -216,7 +238,7 @@ impl Notes {
             let times: [&mut dyn Iterator<Item = &mut Time>; 4] = [
                 &mut self.sent.iter_mut().rev().map(|sent| &mut sent.at),
                 &mut self.read.iter_mut().rev().map(|read| &mut read.at),
-                &mut self.dials.iter_mut().rev().map(|(at, ..)| at),
+                &mut self.dials.iter_mut().rev().map(|dial| &mut dial.at),
                 &mut self.rest.iter_mut().rev().map(|(at, _)| at),
             ];
             for times in times {
@@ -257,7 +279,7 @@ impl Notes {
         let Some(&place) = self.streams.get(&id) else {
             return;
         };
-        let (.., dial) = &mut self.dials[place];
+        let dial = &mut self.dials[place].dial;
         *dial = match (*dial, event) {
             (_, StreamEvent::Bytes(_)) => Dial::Answered,
             (_, StreamEvent::Failed(StreamError::Refused)) => Dial::Refused,

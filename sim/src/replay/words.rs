@@ -1,5 +1,5 @@
-//! Describes inputs and outputs. Keys and entropy are never shown, because nonces are made from the
-//! latter.
+//! Describes the inputs and outputs of a recorded agent for `sim replay`. Secrets are never shown:
+//! neither gossip keys, nor the entropy from which nonces are made.
 
 use villein_core::command::{Command, KeyRequest};
 use villein_core::event::Event;

@@ -1,4 +1,5 @@
-//! The addresses of the hosts.
+//! The addresses of the simulated hosts. They follow from a host's index: the first is
+//! 10.0.0.1:7946. A host behind a NAT gateway also has a *mapped* address, which the others see.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

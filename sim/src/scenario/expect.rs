@@ -1,4 +1,6 @@
-//! The expectations of a scenario.
+//! The expectations of a scenario, one or more for each `[[expect]]` of its file. Each has a window
+//! of time: some must hold at its end, and others count or forbid something during it.
+//! `check/expectations.rs` follows them while the scenario runs.
 
 use std::collections::BTreeSet;
 use std::fmt;

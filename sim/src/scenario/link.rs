@@ -1,5 +1,6 @@
-//! The links between hosts: the type, parser, text and counter of each property. Its effect is in
-//! `world/network/links.rs`.
+//! The properties of a link between two hosts, such as `loss` and `delay`, and the rules with which
+//! a scenario changes them. Each property is declared once here, with its type, parser, text and
+//! fault counter. Its effect on packets is in `world/network/links.rs`.
 
 use std::fmt;
 use std::time::Duration;
@@ -161,8 +162,8 @@ impl LinkRule {
     pub(crate) fn covers(&self, Route { from, to }: Route) -> bool {
         let has =
             |hosts: &Option<Vec<_>>, host| hosts.as_ref().is_none_or(|all| all.contains(&host));
-        let leads = |from, to| has(&self.from, from) && has(&self.to, to);
-        leads(from, to) || (self.both && leads(to, from))
+        let matches = |from, to| has(&self.from, from) && has(&self.to, to);
+        matches(from, to) || (self.both && matches(to, from))
     }
 
     /// Returns `true` if the rule applies to all links between this number of hosts.

@@ -32,7 +32,8 @@ pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
 pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Turn, Verb};
 pub(crate) use step::{HostFault, Lasting, across, one_way};
-pub use warning::{Separation, StepProblem, Warning};
+pub(crate) use warning::WarningGroup;
+pub use warning::{NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
 
 /// The name of the user events and queries that a `forge` step sends.
 pub(crate) const FORGED_NAME: &str = "forged";
@@ -256,6 +257,7 @@ impl Scenario {
             file: file.clone(),
             line,
             problem: problem.into(),
+            settings: Box::default(),
         };
         let bytes =
             std::fs::read(path).map_err(|error| wrong(0, format!("cannot be read: {error}")))?;

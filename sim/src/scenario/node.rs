@@ -1,4 +1,6 @@
-//! The configuration and the seed of each node.
+//! Derives what a simulated process starts with from the scenario and the seed of the run: its
+//! configuration, its gossip keys and its random seed. `life` tells the successive processes of one
+//! host apart, so that each gets other random numbers.
 
 use villein_core::keyring::Key;
 use villein_core::types::{GossipAddr, Name};

@@ -1,4 +1,5 @@
-//! The steps of a scenario.
+//! The steps of a scenario. Each `[[step]]` of its file has a time and one action, its [`Verb`],
+//! such as `crash = ["a"]`. `world/steps.rs` performs them.
 
 use std::time::Duration;
 

@@ -10,7 +10,6 @@ use villein_core::Time;
 use villein_core::config::Wire;
 use villein_core::event::Status;
 use villein_core::settings::Tunable;
-use villein_core::types::Name;
 
 use super::{
     Block, Counted, Expect, Expectation, HostId, Like, NodeSpec, Scenario, Standing, Verb,
@@ -19,7 +18,7 @@ use crate::faults::Faults;
 use crate::units::Seconds;
 
 /// A warning about a scenario.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Warning {
     /// A step has not done what it says.
     Step {
@@ -60,19 +59,19 @@ pub enum Warning {
 }
 
 /// The problem of a [`Warning::Step`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StepProblem {
     /// The step has changed nothing.
     NoEffect {
         /// The step as the timeline shows it.
         step: String,
         /// Why not.
-        reason: &'static str,
+        reason: NoEffectReason,
     },
     /// A node has refused the command of the step.
     Refused {
         /// The node.
-        node: Name,
+        node: String,
         /// The command and the reply as the timeline shows them.
         reply: String,
     },
@@ -85,12 +84,68 @@ pub enum StepProblem {
         /// The node whose turn it is.
         node: String,
         /// How far that node has come.
-        state: &'static str,
+        state: RestartProgress,
     },
 }
 
+/// Why a step changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NoEffectReason {
+    /// All links of a `cut` are cut already.
+    AlreadyCut,
+    /// No link between the groups of a `heal` is cut.
+    NotCutThere,
+    /// No link is cut, but some have a filter, which `heal` does not remove.
+    OnlyBlocked,
+    /// No link is cut or filtered.
+    NotCut,
+    /// The network interfaces are down already.
+    AlreadyUnplugged,
+    /// The network interfaces are up.
+    NotUnplugged,
+    /// A `link` step changes no property.
+    SameLinks,
+    /// There is no disk fault to end.
+    NoDiskFault,
+    /// The disk fault is in effect already.
+    SameDiskFault,
+    /// There is no slowdown to end.
+    CpuNotSlow,
+    /// A CPU is slowed or a clock is moved by zero.
+    ZeroTime,
+    /// Nobody looks up the names of a `dns` step.
+    UnusedDnsName,
+    /// The hosts are powered off already.
+    NoPower,
+    /// The step needs a process.
+    NoProcess,
+    /// All nodes of a `run` step are models of HashiCorp's agent.
+    RunUnsupported,
+    /// There is no running process to pause.
+    AlreadyFrozen,
+    /// There is no paused process to resume.
+    NotFrozen,
+    /// The activities are stalled already.
+    AlreadyStalled,
+    /// None of the activities is stalled.
+    NotStalled,
+    /// The target of a force-leave is in no member list.
+    UnknownMember,
+}
+
+/// How far a node has come in its turn of a rolling restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RestartProgress {
+    /// It waits for its old process to be ended, or for the new one to be started.
+    Waiting,
+    /// Its old process is still leaving or stopping.
+    Ending,
+    /// Its new process is not yet listed by all others.
+    Joining,
+}
+
 /// What keeps a host from the others. Each kind has a step of its own that ends it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Separation {
     /// Its network interface is down.
     Unplugged,
@@ -98,18 +153,58 @@ pub enum Separation {
     Partitioned,
 }
 
-impl Warning {
-    /// Returns a key that the same warning has in all seeds, although its times and counts differ.
-    /// Keys sort like the texts.
-    pub(crate) fn group(&self) -> String {
+/// What a warning has in common in all seeds of a scenario: its fields without times and counts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum WarningGroup {
+    /// A [`Warning::Step`], with the numbers of its problem removed.
+    Step { line: usize, problem: StepProblem },
+    /// Any other warning. These have no times or counts.
+    Other(Warning),
+}
+
+impl WarningGroup {
+    /// Returns the key by which reports list groups in alphabetical order.
+    pub(crate) fn sort_key(&self) -> String {
         match self {
-            Self::Step { line, problem, .. } => {
-                let problem = problem
-                    .to_string()
-                    .replace(|char: char| char.is_ascii_digit(), "");
-                format!("line {line} {problem}")
-            }
-            other => fmt::from_fn(|f| other.describe(f)).to_string(),
+            Self::Step { line, problem } => format!("line {line} {problem}"),
+            Self::Other(warning) => fmt::from_fn(|f| warning.describe(f)).to_string(),
+        }
+    }
+}
+
+impl StepProblem {
+    /// Returns the problem without the numbers that can differ between seeds. That includes the
+    /// digits in names and in quoted timeline entries, so `web1` and `web2` count as one node.
+    fn without_numbers(&self) -> Self {
+        let without_digits = |text: &str| text.replace(|char: char| char.is_ascii_digit(), "");
+        match self {
+            Self::NoEffect { step, reason } => Self::NoEffect {
+                step: without_digits(step),
+                reason: *reason,
+            },
+            Self::Refused { node, reply } => Self::Refused {
+                node: without_digits(node),
+                reply: without_digits(reply),
+            },
+            Self::RollingUnfinished { node, state, .. } => Self::RollingUnfinished {
+                done: 0,
+                all: 0,
+                node: without_digits(node),
+                state: *state,
+            },
+        }
+    }
+}
+
+impl Warning {
+    /// Returns the group under which a run with many seeds counts this warning.
+    pub(crate) fn group(&self) -> WarningGroup {
+        match self {
+            Self::Step { line, problem, .. } => WarningGroup::Step {
+                line: *line,
+                problem: problem.without_numbers(),
+            },
+            other => WarningGroup::Other(other.clone()),
         }
     }
 
@@ -182,6 +277,45 @@ impl fmt::Display for StepProblem {
                 state,
             } => write!(f, "rolling has done {done} of {all} nodes: {node} {state}"),
         }
+    }
+}
+
+impl fmt::Display for NoEffectReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::AlreadyCut => "it is already cut",
+            Self::NotCutThere => "nothing is cut there",
+            Self::OnlyBlocked => {
+                "nothing is cut. A block ends with a link step that has block = \"none\""
+            }
+            Self::NotCut => "nothing is cut",
+            Self::AlreadyUnplugged => "it is already unplugged",
+            Self::NotUnplugged => "it is not unplugged",
+            Self::SameLinks => "the links already have these settings",
+            Self::NoDiskFault => "the disk has no fault",
+            Self::SameDiskFault => "the disk already has that fault",
+            Self::CpuNotSlow => "the CPU is not slow",
+            Self::ZeroTime => "its time is zero",
+            Self::UnusedDnsName => "no join target has that name",
+            Self::NoPower => "the host has no power",
+            Self::NoProcess => "no process runs there",
+            Self::RunUnsupported => "HashiCorp's agent has no serf run",
+            Self::AlreadyFrozen => "it is already frozen",
+            Self::NotFrozen => "it is not frozen",
+            Self::AlreadyStalled => "it is already stalled",
+            Self::NotStalled => "it is not stalled",
+            Self::UnknownMember => "no node lists that member",
+        })
+    }
+}
+
+impl fmt::Display for RestartProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Waiting => "is not restarted yet",
+            Self::Ending => "has not ended",
+            Self::Joining => "has not rejoined yet",
+        })
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Each line names its sweep and has all of its counts. So any subset of the lines of a log can be
 //! merged, in any order.
+//!
+//! A *sweep* runs one random scenario for each seed of a range, and a *shard* is one machine's part
+//! of those seeds.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;

@@ -1,4 +1,8 @@
-//! Joins the results of shards, and finds the seeds that none of them has played.
+//! `sim merge`: combines the results of a sweep that was split over several machines.
+//!
+//! A *sweep* runs one random scenario for each seed of a range, and a *shard* is one machine's part
+//! of the seeds. Their logs may overlap or be incomplete, so each seed counts once, and the seeds
+//! without a result are listed.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,5 @@
-//! Plays the random scenarios of many seeds and saves those that fail as scenario files.
+//! `sim sweep`: runs the random scenario (`random/`) of each seed in a range, and saves those that
+//! fail as scenario files. The range can be split into *shards* for several machines.
 
 use std::collections::BTreeMap;
 use std::fmt;

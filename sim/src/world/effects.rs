@@ -11,7 +11,7 @@ use villein_core::types::JoinTarget;
 
 use crate::record::words;
 use crate::scenario::{
-    Block, DiskFault, HostId, Step, StepProblem, Verb, Warning, across, one_way,
+    Block, DiskFault, HostId, NoEffectReason, Step, StepProblem, Verb, Warning, across, one_way,
 };
 use crate::units::Delay;
 use crate::world::hosts::Host;
@@ -59,7 +59,7 @@ impl Scene<'_> {
             return None;
         }
         let problem = StepProblem::Refused {
-            node: self.hosts[host].name().clone(),
+            node: self.hosts[host].name().to_string(),
             reply: text.to_owned(),
         };
         Some(Warning::Step {
@@ -70,29 +70,35 @@ impl Scene<'_> {
     }
 
     /// Returns the reason why a step changes none of its links, if it does not.
-    fn why_links_stay(&self, verb: &Verb) -> Option<&'static str> {
+    fn why_links_stay(&self, verb: &Verb) -> Option<NoEffectReason> {
         let links = &self.network.links;
         let hosts = Vec::from_iter(self.scenario.hosts());
         let all_routes = || one_way(&hosts, &hosts);
         let is_cut = |route| links.has_cut(route);
         let is_unplugged = |host: &HostId| links.is_unplugged(*host);
         match verb {
-            Verb::Cut { groups, .. } if across(groups).all(is_cut) => Some("it is already cut"),
-            Verb::CutOneWay { from, to } if one_way(from, to).all(is_cut) => {
-                Some("it is already cut")
+            Verb::Cut { groups, .. } if across(groups).all(is_cut) => {
+                Some(NoEffectReason::AlreadyCut)
             }
-            Verb::Heal(Some(groups)) if !across(groups).any(is_cut) => Some("nothing is cut there"),
+            Verb::CutOneWay { from, to } if one_way(from, to).all(is_cut) => {
+                Some(NoEffectReason::AlreadyCut)
+            }
+            Verb::Heal(Some(groups)) if !across(groups).any(is_cut) => {
+                Some(NoEffectReason::NotCutThere)
+            }
             Verb::Heal(None) if !all_routes().any(is_cut) => {
                 if all_routes().any(|route| links.link(route).block != Block::Nothing) {
-                    Some("nothing is cut. A block ends with a link step that has block = \"none\"")
+                    Some(NoEffectReason::OnlyBlocked)
                 } else {
-                    Some("nothing is cut")
+                    Some(NoEffectReason::NotCut)
                 }
             }
             Verb::Unplug(nodes) if nodes.iter().all(is_unplugged) => {
-                Some("it is already unplugged")
+                Some(NoEffectReason::AlreadyUnplugged)
             }
-            Verb::Plug(nodes) if !nodes.iter().any(is_unplugged) => Some("it is not unplugged"),
+            Verb::Plug(nodes) if !nodes.iter().any(is_unplugged) => {
+                Some(NoEffectReason::NotUnplugged)
+            }
             Verb::Link(rule) => {
                 let changes = |route| {
                     let before = links.link(route);
@@ -103,7 +109,7 @@ impl Scene<'_> {
                 if all_routes().any(changes) {
                     None
                 } else {
-                    Some("the links already have these settings")
+                    Some(NoEffectReason::SameLinks)
                 }
             }
             _ => None,
@@ -111,7 +117,7 @@ impl Scene<'_> {
     }
 
     /// Returns the reason why a step changes none of its hosts, if it does not.
-    fn why_hosts_stay(&self, verb: &Verb) -> Option<&'static str> {
+    fn why_hosts_stay(&self, verb: &Verb) -> Option<NoEffectReason> {
         let all = |holds: &dyn Fn(&Host) -> bool| {
             verb.nodes().iter().all(|&host| holds(&self.hosts[host]))
         };
@@ -121,13 +127,15 @@ impl Scene<'_> {
                 ..
             } => (
                 all(&|host| host.disk_fault() == DiskFault::None),
-                "the disk has no fault",
+                NoEffectReason::NoDiskFault,
             ),
             Verb::Disk { disk, .. } => (
                 all(&|host| host.disk_fault() == *disk),
-                "the disk already has that fault",
+                NoEffectReason::SameDiskFault,
             ),
-            Verb::Cpu { by: None, .. } => (all(&|host| !host.is_slow()), "the CPU is not slow"),
+            Verb::Cpu { by: None, .. } => {
+                (all(&|host| !host.is_slow()), NoEffectReason::CpuNotSlow)
+            }
             Verb::Cpu {
                 by: Some(Delay::Fixed(Duration::ZERO)),
                 ..
@@ -136,33 +144,33 @@ impl Scene<'_> {
             | Verb::Clock {
                 forward: Duration::ZERO,
                 ..
-            } => (true, "its time is zero"),
+            } => (true, NoEffectReason::ZeroTime),
             Verb::Dns(answers) => (
                 !answers.iter().any(|(name, _)| self.is_join_target(name)),
-                "no join target has that name",
+                NoEffectReason::UnusedDnsName,
             ),
             Verb::Restart { .. } | Verb::Rolling(_) | Verb::Cpu { .. } | Verb::WallClock { .. } => {
                 return None;
             }
-            Verb::Crash { power: true, .. } => (all(&Host::is_off), "the host has no power"),
+            Verb::Crash { power: true, .. } => (all(&Host::is_off), NoEffectReason::NoPower),
             // All other steps need a process.
-            _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
+            _ if all(&|host| host.node().is_none()) => (true, NoEffectReason::NoProcess),
             Verb::Run { .. } => (
                 all(&|host| host.core().is_none()),
-                "HashiCorp's agent has no serf run",
+                NoEffectReason::RunUnsupported,
             ),
-            Verb::Pause(_) => (all(&|host| !host.runs()), "it is already frozen"),
+            Verb::Pause(_) => (all(&|host| !host.runs()), NoEffectReason::AlreadyFrozen),
             Verb::Resume(_) => (
                 all(&|host| host.runs() || host.node().is_none()),
-                "it is not frozen",
+                NoEffectReason::NotFrozen,
             ),
             Verb::Stall { activities, .. } => (
                 all(&|host| activities.iter().all(|it| host.is_closed(*it))),
-                "it is already stalled",
+                NoEffectReason::AlreadyStalled,
             ),
             Verb::Unstall { activities, .. } => (
                 all(&|host| !activities.iter().any(|it| host.is_closed(*it))),
-                "it is not stalled",
+                NoEffectReason::NotStalled,
             ),
             Verb::Command {
                 command: Command::ForceLeave { node, .. },
@@ -171,7 +179,7 @@ impl Scene<'_> {
                 self.hosts
                     .nodes()
                     .all(|agent| agent.status(node) == Status::None),
-                "no node lists that member",
+                NoEffectReason::UnknownMember,
             ),
             _ => return None,
         };

@@ -1,4 +1,5 @@
-//! Performs the outputs of a simulated node as the runtime does.
+//! Performs the outputs of a simulated node, such as datagrams and replies, as the runtime does for
+//! a real one.
 
 use std::net::SocketAddr;
 use std::time::Duration;

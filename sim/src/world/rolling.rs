@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use villein_core::event::Status;
 
-use crate::scenario::{HostId, Rolling, Scenario, StepProblem, Turn, Verb, Warning};
+use crate::scenario::{
+    HostId, RestartProgress, Rolling, Scenario, StepProblem, Turn, Verb, Warning,
+};
 use crate::world::agenda::WorldEvent;
 use crate::world::scene::Scene;
 use crate::world::{POLL_INTERVAL, World};
@@ -77,9 +79,9 @@ impl World<'_> {
                 all: turns.len(),
                 node: self.scenario.name(turns[turn].end.nodes()[0]).to_owned(),
                 state: match phase {
-                    Phase::End | Phase::Start => "is not restarted yet",
-                    Phase::Ending => "has not ended",
-                    Phase::Joining => "has not rejoined yet",
+                    Phase::End | Phase::Start => RestartProgress::Waiting,
+                    Phase::Ending => RestartProgress::Ending,
+                    Phase::Joining => RestartProgress::Joining,
                 },
             };
             let line = self.scenario.steps[step].line;

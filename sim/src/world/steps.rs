@@ -1,4 +1,5 @@
-//! Performs the steps of the scenario.
+//! Performs the steps of the scenario. The action of a step is its [`Verb`], such as a cut, a crash
+//! or an operator's command. Measurements, which have no steps, call the same methods directly.
 
 use villein_core::command::{Command, KeyRequest};
 use villein_core::io::Activity;
@@ -102,57 +103,69 @@ impl World<'_> {
                 }
             }
             Verb::Key { nodes, operation } => self.command_all(nodes, &self.key_command(operation)),
-            Verb::Restart { nodes, .. }
-            | Verb::Cpu { nodes, .. }
-            | Verb::WallClock { nodes, .. }
-            | Verb::Clock { nodes, .. }
-            | Verb::Disk { nodes, .. }
-            | Verb::Run { nodes, .. }
-            | Verb::Forge { nodes, .. } => {
-                for &host in nodes {
-                    self.perform_on(host, verb);
-                }
-            }
-        }
-    }
-
-    /// Performs a verb that acts on each of its nodes separately.
-    fn perform_on(&mut self, host: HostId, verb: &Verb) {
-        let now = self.agenda.now();
-        match verb {
             Verb::Restart {
+                nodes,
                 disk,
                 join,
                 name,
                 wire,
                 like,
-                ..
             } => {
-                let name = name.as_deref().unwrap_or_else(|| self.scenario.name(host));
-                self.stop(host, Down::Process);
-                self.hosts.rename(host, Name::from(name));
-                self.hosts[host].install(*like, *wire);
-                if !disk {
-                    self.erase_disk(host);
+                for &host in nodes {
+                    self.stop_and_rename(host, name.as_deref());
+                    self.hosts[host].install(*like, *wire);
+                    if !disk {
+                        self.erase_disk(host);
+                    }
+                    self.restart(host, join.as_deref());
                 }
-                self.restart(host, join.as_deref());
             }
-            Verb::Cpu { by, .. } => self.hosts.set_cpu(host, *by, now),
-            Verb::WallClock { by, .. } => self.hosts.set_time_of_day(host, *by),
-            Verb::Clock { forward, .. } => self.hosts.set_forward(host, *forward, &mut self.agenda),
-            Verb::Disk { disk, .. } => self.hosts[host].set_disk_fault(*disk),
-            Verb::Run { run, .. } => match self.runs.start(host, run, &self.hosts, now) {
-                Ok(request) => self.arrive(host, request),
-                Err(text) => self.observer.on_reply_line(&self.agenda, host, text),
-            },
-            Verb::Forge {
-                count, key: true, ..
-            } => self
-                .network
-                .forge(host, *count, &self.hosts, &mut self.agenda),
-            Verb::Forge { count, .. } => self.network.replay(host, *count, &mut self.agenda),
-            _ => unreachable!("`perform_verb` handles all other verbs"),
+            Verb::Cpu { nodes, by } => {
+                for &host in nodes {
+                    self.hosts.set_cpu(host, *by, now);
+                }
+            }
+            Verb::WallClock { nodes, by } => {
+                for &host in nodes {
+                    self.hosts.set_time_of_day(host, *by);
+                }
+            }
+            Verb::Clock { nodes, forward } => {
+                for &host in nodes {
+                    self.hosts.set_forward(host, *forward, &mut self.agenda);
+                }
+            }
+            Verb::Disk { nodes, disk } => {
+                for &host in nodes {
+                    self.hosts[host].set_disk_fault(*disk);
+                }
+            }
+            Verb::Run { nodes, run } => {
+                for &host in nodes {
+                    match self.runs.start(host, run, &self.hosts, now) {
+                        Ok(request) => self.arrive(host, request),
+                        Err(text) => self.observer.on_reply_line(&self.agenda, host, text),
+                    }
+                }
+            }
+            Verb::Forge { nodes, count, key } => {
+                for &host in nodes {
+                    if *key {
+                        self.network
+                            .forge(host, *count, &self.hosts, &mut self.agenda);
+                    } else {
+                        self.network.replay(host, *count, &mut self.agenda);
+                    }
+                }
+            }
         }
+    }
+
+    /// Kills the process of a host, and sets the name of its next one. `None` is the host's own.
+    fn stop_and_rename(&mut self, host: HostId, name: Option<&str>) {
+        let name = name.unwrap_or_else(|| self.scenario.name(host));
+        self.stop(host, Down::Process);
+        self.hosts.rename(host, Name::from(name));
     }
 
     fn key_command(&self, operation: &KeyOperation) -> Invocation {

@@ -230,7 +230,7 @@ fn a_life_is_lived_again_over_the_borders_of_segments() {
     )
     .expect("a recording")
     .remove(0);
-    assert!(other.inputs() < run.segments.iter().map(|(_, inputs)| inputs).sum());
+    assert!(other.inputs() < run.segments.iter().map(|segment| segment.inputs).sum());
 }
 
 #[test]

@@ -1,4 +1,8 @@
-//! Statistics over the runs of one table row, in integers.
+//! Statistics for the experiments of the Lifeguard paper (`mod.rs`), computed in integers.
+//!
+//! A table [`Row`] is one configuration of the protocol. Its *interval runs* block some members
+//! repeatedly and count false reports. Its *threshold runs* block them once and measure the time
+//! until they are reported.
 
 use super::{Job, Plan, ResultStore, Row, Sample};
 
@@ -16,6 +20,11 @@ pub struct Figure {
 pub struct Times(Vec<u64>);
 
 impl Times {
+    /// The median, as a quantile for [`Self::at`].
+    pub const MEDIAN: u64 = 500;
+    /// The 99th percentile, as a quantile for [`Self::at`].
+    pub const P99: u64 = 990;
+
     /// Creates the list from unsorted times.
     pub fn new(mut times: Vec<u64>) -> Self {
         times.sort_unstable();
@@ -77,7 +86,7 @@ impl Figures {
         for &job in &cases {
             let sample = |repetition| store.sample(&Job { repetition, ..job }).cloned();
             let samples = plan.repetitions.clone().filter_map(sample);
-            match job.interval_ms {
+            match job.interval {
                 None => once.extend(samples),
                 Some(_) => cells.push((job.concurrent, samples.collect())),
             }

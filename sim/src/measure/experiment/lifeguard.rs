@@ -1,4 +1,7 @@
-//! Plays one run: the cluster forms and settles for 15 s, then an anomaly blocks some members.
+//! One run of the experiments of the Lifeguard paper (`mod.rs`). The cluster forms and settles for
+//! 15 s, then an *anomaly* blocks some members for a while. An *interval run* repeats the anomaly
+//! and counts false reports. A *threshold run* has only one, and measures how soon the blocked
+//! members are reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,7 +54,7 @@ pub(super) fn play(job: &Job) -> Sample {
     );
     let hit = chosen(seed, job.concurrent);
     let begin = world.zero() + QUIET;
-    let hold = Duration::from_millis(job.duration_ms);
+    let hold = job.duration;
     let mut at = begin;
     loop {
         world.run_until(at);
@@ -59,10 +62,8 @@ pub(super) fn play(job: &Job) -> Sample {
         world.run_until(at + hold);
         world.hold_up(&hit, job.model, false);
         at = at + hold;
-        match job.interval_ms {
-            Some(interval) if at < world.zero() + LENGTH => {
-                at = at + Duration::from_millis(interval)
-            }
+        match job.interval {
+            Some(interval) if at < world.zero() + LENGTH => at = at + interval,
             Some(_) => break,
             None => {
                 settle(&mut world);

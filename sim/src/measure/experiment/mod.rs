@@ -9,7 +9,9 @@
 //! be continued.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use crate::units::millis;
 use crate::workers::work;
 
 mod figures;
@@ -139,19 +141,20 @@ pub struct Job {
     pub model: Model,
     /// Number of members that are blocked.
     pub concurrent: u32,
-    /// Duration of an anomaly, in milliseconds.
-    pub duration_ms: u64,
-    /// Pause between two anomalies, in milliseconds; `None` if there is only one.
-    pub interval_ms: Option<u64>,
+    /// Duration of an anomaly.
+    pub duration: Duration,
+    /// Pause between two anomalies; `None` if there is only one.
+    pub interval: Option<Duration>,
 }
 
 impl Job {
     /// Returns the key of the run in the results file.
     pub fn key(&self) -> String {
-        let interval = self
-            .interval_ms
-            .map_or_else(|| "once".to_owned(), |interval| interval.to_string());
-        let case = format!("{}/{}/{interval}", self.concurrent, self.duration_ms);
+        let interval = self.interval.map_or_else(
+            || "once".to_owned(),
+            |interval| millis(interval).to_string(),
+        );
+        let case = format!("{}/{}/{interval}", self.concurrent, millis(self.duration));
         let row = self.row.name;
         let model = self.model.name();
         format!("{row}/{model}/{case}/{}", self.repetition)
@@ -163,8 +166,8 @@ impl Job {
         let parts = [
             u64::from(self.repetition),
             u64::from(self.concurrent),
-            self.duration_ms,
-            self.interval_ms.map_or(0, |interval| interval + 1),
+            millis(self.duration),
+            self.interval.map_or(0, |interval| millis(interval) + 1),
         ];
         parts.iter().fold(0xcbf2_9ce4_8422_2325, |seed: u64, part| {
             (seed ^ part).wrapping_mul(0x0100_0000_01b3)
@@ -204,10 +207,10 @@ pub struct Plan {
     pub model: Model,
     /// Numbers of members that are blocked.
     pub concurrent: Vec<u32>,
-    /// Durations of an anomaly, in milliseconds.
-    pub durations_ms: Vec<u64>,
-    /// Pauses between two anomalies, in milliseconds.
-    pub intervals_ms: Vec<u64>,
+    /// Durations of an anomaly.
+    pub durations: Vec<Duration>,
+    /// Pauses between two anomalies.
+    pub intervals: Vec<Duration>,
 }
 
 impl Plan {
@@ -218,8 +221,8 @@ impl Plan {
             rows,
             model,
             concurrent: CONCURRENT.to_vec(),
-            durations_ms: DURATIONS_MS.to_vec(),
-            intervals_ms: INTERVALS_MS.to_vec(),
+            durations: DURATIONS_MS.map(Duration::from_millis).to_vec(),
+            intervals: INTERVALS_MS.map(Duration::from_millis).to_vec(),
         }
     }
 
@@ -230,8 +233,8 @@ impl Plan {
             rows: vec![ROWS[0], ROWS[4], ROWS[5]],
             model: Model::ActorGate,
             concurrent: vec![8, 32],
-            durations_ms: vec![32_768],
-            intervals_ms: vec![64],
+            durations: vec![Duration::from_millis(32_768)],
+            intervals: vec![Duration::from_millis(64)],
         }
     }
 
@@ -251,16 +254,22 @@ impl Plan {
     fn cases(&self, row: Row, repetition: u32) -> Vec<Job> {
         let mut jobs = Vec::new();
         for &concurrent in &self.concurrent {
-            for &duration_ms in &self.durations_ms {
-                let intervals = self.intervals_ms.iter().copied().map(Some);
-                jobs.extend([None].into_iter().chain(intervals).map(|interval_ms| Job {
+            for &duration in &self.durations {
+                let threshold_run = Job {
                     repetition,
                     row,
                     model: self.model,
                     concurrent,
-                    duration_ms,
-                    interval_ms,
-                }));
+                    duration,
+                    interval: None,
+                };
+                jobs.push(threshold_run);
+                for &interval in &self.intervals {
+                    jobs.push(Job {
+                        interval: Some(interval),
+                        ..threshold_run
+                    });
+                }
             }
         }
         jobs
@@ -304,7 +313,7 @@ mod tests {
         let (once, again): (Vec<Job>, Vec<Job>) = plan
             .jobs()
             .into_iter()
-            .partition(|job| job.interval_ms.is_none());
+            .partition(|job| job.interval.is_none());
         assert_eq!((once.len(), again.len()), (540, 4_320));
     }
 

@@ -1,5 +1,6 @@
-//! The results file: one JSON object per line for each run. A measurement that is interrupted while
-//! writing loses that line.
+//! The results file of the Lifeguard experiments, with one JSON object per line for each run. It
+//! lets an interrupted measurement continue. One that is interrupted while writing loses only that
+//! line.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};

@@ -196,7 +196,7 @@ fn crash(seed: u64, nodes: u32) -> SwimFigures {
     let suspicion = nanos(suspicion_min(SUSPICION_MULT, nodes.into(), PERIOD));
     let sample = |time| vec![(nodes, time * 100 / nanos(PERIOD))];
     let mut found = SwimFigures::default();
-    if let (Some(first), Some(median)) = (reports.at(0), reports.at(500)) {
+    if let (Some(first), Some(median)) = (reports.at(0), reports.at(Times::MEDIAN)) {
         found.detection = sample(first.saturating_sub(suspicion));
         found.infection = sample(median - first);
     }
@@ -235,7 +235,7 @@ pub fn swim_text(plan: SwimPlan, figures: &SwimFigures) -> String {
     text += &table(title, &DETECTION, &figures.detection, mean);
     let title =
         "Median time from the first report to that of the median member, in periods (figure 3 b)";
-    let median = |samples: &[u64]| Times::new(samples.to_vec()).at(500);
+    let median = |samples: &[u64]| Times::new(samples.to_vec()).at(Times::MEDIAN);
     text += &table(title, &INFECTION, &figures.infection, median);
     let group = or_dash(mean(&figures.group).map(hundredths));
 

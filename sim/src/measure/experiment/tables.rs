@@ -1,4 +1,6 @@
-//! Formats the results as tables, each figure beside the published one.
+//! Formats the results of the Lifeguard experiments (`mod.rs`) as tables, each figure beside the
+//! one in the paper, and checks that they are in the expected range. Each row is one configuration
+//! of the protocol.
 
 use std::ops::RangeInclusive;
 
@@ -188,7 +190,7 @@ pub fn acceptance(rows: &[Figures]) -> Vec<Band> {
             ("first", &row.first, &swim.first, known[0]),
             ("full", &row.full, &swim.full, known[1]),
         ] {
-            let medians = ours.at(500).zip(its.at(500));
+            let medians = ours.at(Times::MEDIAN).zip(its.at(Times::MEDIAN));
             let part = medians.map(|(ours, its)| {
                 u128::from(ours) * 10_000 * 10_000 / u128::from(its) / u128::from(known)
             });

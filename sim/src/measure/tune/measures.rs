@@ -1,4 +1,5 @@
-//! The measurements of `sim tune`, each on a cluster of its own.
+//! The measurements of `sim tune`, which predicts how an agent configuration behaves. Each
+//! simulates a cluster of its own and fills only its fields of [`Findings`]. `mod.rs` adds them up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +24,9 @@ const CRASHES: u32 = 8;
 const NOTICED_BY: Duration = Duration::from_secs(600);
 /// Time for which an idle cluster is observed.
 const WATCHED: Duration = Duration::from_secs(3_600);
-/// Length of a partition. The next constant is the maximum time for it to heal.
+/// Length of a partition.
 const PARTED: Duration = Duration::from_secs(60);
+/// Maximum time for the recovery from a partition.
 const HEALED_BY: Duration = Duration::from_secs(1_200);
 /// Number of single events whose spread is measured.
 const SINGLE: u64 = 20;

@@ -1,4 +1,13 @@
-//! Formats the measured values as text and as JSON.
+//! Formats the results of `sim tune` as text and as JSON.
+//!
+//! Detection times are measured for two kinds of failure, which the two formats name differently:
+//!
+//! | Field of [`Findings`] | Failure | Text | JSON |
+//! |---|---|---|---|
+//! | `killed` | the process dies, and its host refuses connections | "crash" | `kill_*` |
+//! | `lost` | the host loses power, and nothing answers | "host loss" | `crash_*`, `unnoticed` |
+//!
+//! The time limits that the text spells out, such as "ten minutes", are constants of `measures.rs`.
 
 use std::fmt::Write as _;
 
@@ -35,9 +44,12 @@ pub fn text(all: &[(&Plan, &Findings)]) -> String {
     }
     text.push('\n');
     let tables = Vec::from_iter(all.iter().map(|(plan, found)| rows(plan, found)));
-    for (place, (name, _)) in tables[0].iter().enumerate() {
-        for ((name, label), rows) in [name, ""].iter().zip(labels).zip(&tables) {
-            let _ = writeln!(text, "{name:<37}{label}{}", rows[place].1);
+    for (row, (name, _)) in tables[0].iter().enumerate() {
+        for (index, (label, table)) in labels.iter().zip(&tables).enumerate() {
+            // The line of B stands below that of A, and does not repeat the name.
+            let heading = if index == 0 { *name } else { "" };
+            let (_, value) = &table[row];
+            let _ = writeln!(text, "{heading:<37}{label}{value}");
         }
     }
     text
@@ -83,9 +95,9 @@ fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
 
 /// Formats the values as a JSON object.
 pub fn json(plan: &Plan, found: &Findings) -> Value {
-    let at = |times: &[u64]| {
+    let summary = |times: &[u64]| {
         let times = Times::new(times.to_vec());
-        object!({ "median_ms": times.at(500), "p99_ms": times.at(990), "samples": times.count() })
+        object!({ "median_ms": times.at(Times::MEDIAN), "p99_ms": times.at(Times::P99), "samples": times.count() })
     };
     object!({
         "kind": "tune",
@@ -94,18 +106,21 @@ pub fn json(plan: &Plan, found: &Findings) -> Value {
         "loss": plan.loss,
         "delay": plan.delay,
         "settings": plan.settings.shown,
-        "crash_first": at(&found.lost.first_ms),
-        "crash_last": at(&found.lost.last_ms),
+        // Unlike in the text, "crash" is a lost host here, and "kill" a killed process.
+        "crash_first": summary(&found.lost.first_ms),
+        "crash_last": summary(&found.lost.last_ms),
         "unnoticed": found.lost.unnoticed,
-        "kill_first": at(&found.killed.first_ms), "kill_last": at(&found.killed.last_ms), "kill_unnoticed": found.killed.unnoticed,
+        "kill_first": summary(&found.killed.first_ms),
+        "kill_last": summary(&found.killed.last_ms),
+        "kill_unnoticed": found.killed.unnoticed,
         "false_failures": found.false_failures,
         "node_seconds": found.node_seconds,
         "bytes_per_second": found.bytes.checked_div(found.node_seconds),
         "packets": found.packets,
         "events_late": found.late,
-        "event_spread": at(&found.spread_ms),
-        "events_per_second": at(&found.capacity)["median_ms"],
-        "heal": at(&found.heal_ms),
+        "event_spread": summary(&found.spread_ms),
+        "events_per_second": median_rate(&found.capacity),
+        "heal": summary(&found.heal_ms),
         "unhealed": found.unhealed,
     })
 }
@@ -123,7 +138,7 @@ fn times_and_late(measured: &[u64], what: &str, late: u64, limit: &str) -> Strin
 
 fn times(times: &[u64], what: &str) -> String {
     let times = Times::new(times.to_vec());
-    let (Some(median), Some(most)) = (times.at(500), times.at(990)) else {
+    let (Some(median), Some(p99)) = (times.at(Times::MEDIAN), times.at(Times::P99)) else {
         return format!("no {what} measured");
     };
     if times.count() == 1 {
@@ -132,7 +147,7 @@ fn times(times: &[u64], what: &str) -> String {
     format!(
         "median {}, p99 {} ({} {what})",
         seconds(median),
-        seconds(most),
+        seconds(p99),
         times.count()
     )
 }
@@ -145,8 +160,9 @@ fn seconds(millis: u64) -> String {
     }
 }
 
-/// Formats the false failures per day in the whole cluster. If there were none, it gives the upper
-/// limit with 95 % confidence, which is three in the observed time.
+/// Formats the false failures per day in the whole cluster. If there were none, it gives an upper
+/// limit by the "rule of three": with 95 % confidence, the true rate is below three in the observed
+/// time.
 fn false_failures(plan: &Plan, found: &Findings) -> String {
     let watched = found.node_seconds / u64::from(plan.nodes).max(1);
     let hundredths = found.node_seconds * 100 / DAY;
@@ -180,11 +196,18 @@ fn packets(found: &Findings) -> String {
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
+fn median_rate(rates: &[u64]) -> Option<u64> {
+    Times::new(rates.to_vec()).at(Times::MEDIAN)
+}
+
+/// Formats the highest event rate that each cluster has sustained. `rates` is sorted. An event counts
+/// as delivered even if gossip missed it and a later push/pull brought it.
 fn capacity(rates: &[u64]) -> String {
     let (Some(least), Some(most)) = (rates.first(), rates.last()) else {
         return "not measured".to_owned();
     };
-    let median = Times::new(rates.to_vec()).at(500).unwrap_or_default();
+    let median = median_rate(rates).unwrap_or_default();
+    // No higher rate is tried.
     let bound = if median == RATE_MAX { "at least " } else { "" };
     let spread = match rates.len() {
         1 => "measured once".to_owned(),

@@ -1,4 +1,6 @@
-//! A fault that the recordings show, and its words.
+//! A fault that `sim replay` has inferred from the recordings of real agents, and the sentences
+//! that describe it. `processes.rs` finds the faults of hosts, and `links.rs` those of links. Times
+//! are Unix times.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,7 +11,8 @@ use villein_core::time::About;
 use villein_core::{Cause, Time};
 
 use super::merge::Merged;
-use crate::scenario::HostId;
+use crate::report::html::Lane;
+use crate::scenario::{HostFault, HostId};
 
 /// The end of a fault that lasts until the recordings end.
 pub(super) const OPEN: Time = Time::MAX;
@@ -36,8 +39,15 @@ pub(super) struct Fault {
     pub(super) round_trips: u64,
 }
 
-/// The faults of each host, for a search by time: each of their times with the fault's place.
-pub(super) struct Outages(BTreeMap<HostId, Vec<(Range<Time>, usize)>>);
+/// A time in which a host has a fault.
+pub(super) struct Outage {
+    pub(super) time: Range<Time>,
+    /// The index of the fault in the list that [`Outages::new`] was given.
+    fault: usize,
+}
+
+/// The outages of each host, sorted by their start for a search by time.
+pub(super) struct Outages(BTreeMap<HostId, Vec<Outage>>);
 
 impl Outages {
     pub(super) fn new(faults: &[Fault]) -> Self {
@@ -50,25 +60,32 @@ impl Outages {
             for &host in &fault.from {
                 all.entry(host)
                     .or_default()
-                    .extend(fault.times.iter().map(|time| (time.clone(), place)));
+                    .extend(fault.times.iter().map(|time| Outage {
+                        time: time.clone(),
+                        fault: place,
+                    }));
             }
         }
         for times in all.values_mut() {
-            times.sort_by_key(|(time, _)| time.start);
+            times.sort_by_key(|outage| outage.time.start);
         }
         Self(all)
     }
 
     /// Returns the times of a host's faults.
-    pub(super) fn of(&self, host: HostId) -> &[(Range<Time>, usize)] {
+    pub(super) fn of(&self, host: HostId) -> &[Outage] {
         self.0.get(&host).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the place of the fault that a host has at a time.
+    /// Returns the index of the fault that a host has at a time.
     pub(super) fn at(&self, host: HostId, at: Time) -> Option<usize> {
         let times = self.of(host);
-        let (time, place) = times[..times.partition_point(|(time, _)| time.start <= at)].last()?;
-        (at <= time.end).then_some(*place)
+        let last = times[..times.partition_point(|outage| outage.time.start <= at)].last()?;
+        if at <= last.time.end {
+            Some(last.fault)
+        } else {
+            None
+        }
     }
 }
 
@@ -115,8 +132,8 @@ impl FaultKind {
         }
     }
 
-    /// Returns the name of its lane on the page.
-    pub(super) const fn lane(self) -> &'static str {
+    /// Returns the row of the page's time axis in which it is drawn.
+    pub(super) const fn lane(self) -> Lane {
         match self {
             Self::Killed
             | Self::Stopped
@@ -124,10 +141,10 @@ impl FaultKind {
             | Self::PoweredOff
             | Self::Unreachable
             | Self::Absent
-            | Self::Displaced => "crash",
-            Self::Frozen => "pause",
-            Self::Cut | Self::UdpBlocked | Self::Unreadable => "cut",
-            Self::Mtu(_) | Self::Loss(_) | Self::Slow(_) => "link",
+            | Self::Displaced => Lane::Host(HostFault::Down),
+            Self::Frozen => Lane::Host(HostFault::Paused),
+            Self::Cut | Self::UdpBlocked | Self::Unreadable => Lane::Cut,
+            Self::Mtu(_) | Self::Loss(_) | Self::Slow(_) => Lane::Link,
         }
     }
 }
@@ -154,8 +171,10 @@ impl Fault {
 
     /// Returns `true` if it affects a link between two hosts at that time, in any direction.
     pub(super) fn separates(&self, one: HostId, other: HostId, at: Time) -> bool {
-        let leads = |from, to| self.from.contains(&from) && self.to.contains(&to);
-        (leads(one, other) || leads(other, one)) && self.span().start <= at && at <= self.span().end
+        let covers = |from, to| self.from.contains(&from) && self.to.contains(&to);
+        (covers(one, other) || covers(other, one))
+            && self.span().start <= at
+            && at <= self.span().end
     }
 
     /// Returns the name of its cause for programs.

@@ -1,5 +1,13 @@
-//! Finds the faults of links. With recordings of both ends, each packet shows whether it arrived.
-//! Otherwise only the pings do, and not in which direction something was lost.
+//! Infers the faults of links from the recordings of real agents: cuts, blocked UDP, size limits,
+//! loss and delay.
+//!
+//! With recordings of both ends, each packet shows whether it arrived. With only the sender's, a
+//! ping without an ack is the only evidence, and does not show in which direction something was
+//! lost.
+//!
+//! Each direction of a link is examined alone. Its lost packets are split into bursts, and each
+//! burst is explained. [`join`] then combines the faults that are alike, so that a partition
+//! becomes one fault instead of one for each link.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -10,9 +18,9 @@ use villein_core::Time;
 use villein_core::time::nanos;
 
 use super::fault::{Fault, FaultKind, OPEN, Outages};
-use super::merge::{Arrival, Link, Merged, Packet, median, within};
+use super::merge::{Arrival, Merged, Packet, median, within};
 use crate::replay::notes::{Dial, PAUSE_MIN, PacketKind};
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Route};
 use crate::units::SECOND;
 
 /// Lowest number of lost packets or late answers that is a fault.
@@ -23,7 +31,8 @@ const APART: Duration = villein_core::faults::TOGETHER;
 const QUIET: Duration = Duration::from_secs(20);
 /// Faults whose beginnings and ends differ by less can be the same one.
 const NEAR: Duration = Duration::from_secs(10);
-/// Losses in a row are a cut if chance explains them in less than one of this many cases.
+/// Consecutive losses count as a cut if random loss would produce them in less than one of this
+/// many cases.
 const ODDS: u64 = 10_000;
 const BILLION: u64 = 1_000_000_000;
 /// Lowest number of unanswered pings in a row that show a cut in one direction.
@@ -41,7 +50,7 @@ struct RoundTrip {
 /// Returns the times in which all answers on a link were late by about the same time.
 pub(super) fn slow(merged: &Merged<'_>) -> Vec<Fault> {
     let mut faults = Vec::new();
-    for (&Link { from, to }, packets) in &merged.packets {
+    for (&Route { from, to }, packets) in &merged.packets {
         let runs = merged.runs(from).chain(merged.runs(to));
         let mut trips = Vec::new();
         for ping in packets {
@@ -125,12 +134,14 @@ pub(super) fn faults(merged: &Merged<'_>, hosts: &Outages) -> Vec<Fault> {
 /// The packets on one link.
 struct Series<'m> {
     merged: &'m Merged<'m>,
-    link: Link,
+    link: Route,
     packets: &'m [Packet],
 }
 
 impl Series<'_> {
-    /// Explains a burst of losses. If a part of it is a cut or has no loss, the rest is added to `pending`.
+    /// Returns the fault behind a burst of losses. If only a part of the burst is a cut, or a part
+    /// has no loss at all, the packets before and after that part are added to `pending`, to be
+    /// explained separately.
     fn explain<'p>(&self, packets: &'p [Packet], pending: &mut Vec<&'p [Packet]>) -> Option<Fault> {
         let packets =
             &packets[packets.iter().position(is_lost)?..=packets.iter().rposition(is_lost)?];
@@ -157,9 +168,11 @@ impl Series<'_> {
             pending.extend(around(run));
             return None;
         }
-        // The first and the last packet are lost by choice, so one of them is not counted.
+        // The burst was trimmed to begin and end with a loss, which overstates the rate. So one of
+        // the two is not counted.
         let percent = (100 * (lost.len() - 1) / packets.len()) as u64;
-        // A ping and its ack each have their chance to be lost.
+        // A round trip fails if either the ping or its ack is lost. So 19 % of failed round trips
+        // are a loss of 10 % each way.
         let each_way = 100 - (100 * (100 - percent)).isqrt();
         let percent = if is_round_trip(packets) {
             each_way
@@ -184,7 +197,7 @@ impl Series<'_> {
 
     /// Explains packets that were all lost.
     fn cut(&self, packets: &[Packet]) -> Fault {
-        let Link { from, to } = self.link;
+        let Route { from, to } = self.link;
         // The first and the last loss may lie outside the fault of the other direction.
         let inner = packets[1].at..packets[packets.len() - 1].at;
         let kind = match packets[1].arrival {
@@ -194,7 +207,7 @@ impl Series<'_> {
             }
             _ => FaultKind::Cut,
         };
-        let heard = self.merged.heard_on(Link::new(to, from));
+        let heard = self.merged.heard_on(Route::new(to, from));
         let mut fault = self.fault(kind, packets);
         fault.both &= within(heard, &inner, |&at| at).is_empty();
         fault
@@ -207,7 +220,9 @@ impl Series<'_> {
         let all = packets.len() as u64;
         let later = within(self.packets, &(last.next()..OPEN), |packet| packet.at);
         let end = match later.first() {
-            // Few packets go to a failed member, and many once it is back.
+            // A cut is taken to last until the next packet, which arrives. Few packets go to a
+            // failed member, and many once it is back, so that is closer to its end than the last
+            // loss.
             Some(next) if bad == all => next.at,
             // Loss is over after three times as many good packets as there were between two losses, or
             // after a quiet time.
@@ -230,8 +245,9 @@ impl Series<'_> {
     }
 }
 
-/// Returns the longest run of packets that were all `lost` or all not, unless chance explains it at
-/// the rate of the other packets.
+/// Returns the longest run of consecutive packets that were all lost, or all delivered if `lost` is
+/// `false`. Returns `None` if chance could explain it. For example, 20 losses in a row are no
+/// chance if one in ten of the other packets was lost, but may be if nine in ten were.
 fn unlikely_run(packets: &[Packet], lost: bool) -> Option<Range<usize>> {
     let mut start = 0;
     let mut longest = 0..0;
@@ -245,7 +261,8 @@ fn unlikely_run(packets: &[Packet], lost: bool) -> Option<Range<usize>> {
         }
         start += run.len();
     }
-    // One more packet of the kind makes up for a rate that is estimated from few packets.
+    // The probability of one such packet is estimated from those outside the run. One is added, so
+    // that a small sample without any does not give a probability of zero.
     let others = (packets.len() - longest.len()) as u64;
     let alike = (alike - longest.len()) as u64 + u64::from(others > 0);
     // The expected number of such runs, in billionths.
@@ -322,7 +339,8 @@ fn is_alike(one: &Fault, other: &Fault, end: Time) -> bool {
     let ends = distance(this.end, that.end);
     let common = this.end.min(that.end).since(this.start.max(that.start));
     let is_near = begins.max(ends) <= NEAR && !common.is_zero();
-    // Few packets show only a part of the time in which a link loses some.
+    // With little traffic, the lost packets cover only a part of the time in which a link is lossy.
+    // So any overlap is enough.
     let is_near = is_near || (matches!(one.kind, FaultKind::Loss(_)) && !common.is_zero());
     let outlasts =
         is_cut(one) && one.last_seen.max(other.last_seen) > this.end.min(that.end) + NEAR;

@@ -3,6 +3,9 @@
 //! Each recording has only its own agent's clock and its own names for its peers. A packet is found
 //! again in its receiver's recording by the hash of its bytes. Such pairs show how far the clocks
 //! are apart, and a packet without a pair was lost. Times are in Unix time.
+//!
+//! A *run* is the life of one agent process, and its *notes* are what `replay/notes.rs` has
+//! collected while replaying it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,9 +15,9 @@ use std::time::Duration;
 use villein_core::{Name, Time};
 
 use crate::record::words;
-use crate::replay::notes::{Dial, Note, PacketKind};
+use crate::replay::notes::{Connection, Dial, Note, PacketKind};
 use crate::replay::{InputSpan, Replayed};
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Route};
 use crate::units::{SECOND, TimeExt};
 
 /// Longest time between the sending and the reading of a packet, if its receiver runs.
@@ -26,20 +29,7 @@ const BACKLOG: Duration = Duration::from_millis(50);
 /// A clock before this time, in 2001, has probably never been set. It follows the others.
 const CLOCK_SET: Time = Time::from_millis(1_000_000_000_000);
 
-/// The way of packets from one host to another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Link {
-    pub(super) from: HostId,
-    pub(super) to: HostId,
-}
-
-impl Link {
-    pub(super) const fn new(from: HostId, to: HostId) -> Self {
-        Self { from, to }
-    }
-}
-
-/// A run with its host, on the common clock.
+/// One recorded process with its host. Its times are corrected to the clock that all share.
 pub(super) struct Witness<'a> {
     pub(super) run: &'a Replayed,
     pub(super) host: HostId,
@@ -82,11 +72,13 @@ pub(super) struct Merged<'a> {
     pub(super) skews: Vec<(HostId, i64)>,
     /// Links whose receiver has answered pings that its recording does not have. The two
     /// recordings are probably from different clusters.
-    pub(super) mismatched: BTreeSet<Link>,
-    pub(super) packets: BTreeMap<Link, Vec<Packet>>,
-    pub(super) dials: BTreeMap<Link, Vec<(Time, Dial)>>,
-    /// The times at which packets were read without a wait.
-    pub(super) heard: BTreeMap<Link, Vec<Time>>,
+    pub(super) mismatched: BTreeSet<Route>,
+    pub(super) packets: BTreeMap<Route, Vec<Packet>>,
+    /// The start and the result of each TCP connection.
+    pub(super) dials: BTreeMap<Route, Vec<(Time, Dial)>>,
+    /// The times at which packets were read. Those that waited for a paused receiver are left out.
+    pub(super) heard: BTreeMap<Route, Vec<Time>>,
+    /// All other notes, each with its time and the host that recorded it.
     pub(super) notes: Vec<(Time, HostId, &'a Note)>,
 }
 
@@ -179,17 +171,17 @@ impl<'a> Merged<'a> {
     }
 
     /// Returns the packets on a link.
-    pub(super) fn packets_on(&self, link: Link) -> &[Packet] {
+    pub(super) fn packets_on(&self, link: Route) -> &[Packet] {
         self.packets.get(&link).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the connections that were opened on a link.
-    pub(super) fn dials_on(&self, link: Link) -> &[(Time, Dial)] {
+    pub(super) fn dials_on(&self, link: Route) -> &[(Time, Dial)] {
         self.dials.get(&link).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the times at which the receiver of a link read a packet without a wait.
-    pub(super) fn heard_on(&self, link: Link) -> &[Time] {
+    pub(super) fn heard_on(&self, link: Route) -> &[Time] {
         self.heard.get(&link).map_or(&[], Vec::as_slice)
     }
 
@@ -229,14 +221,14 @@ impl<'a> Merged<'a> {
                     && witness.pause_at(at).is_none()
                 {
                     self.heard
-                        .entry(Link::new(from, host))
+                        .entry(Route::new(from, host))
                         .or_default()
                         .push(at);
                 }
             }
-            for &(at, to, dial) in &notes.dials {
+            for &Connection { at, to, dial } in &notes.dials {
                 if let Some(to) = peers[to] {
-                    let dials = self.dials.entry(Link::new(host, to)).or_default();
+                    let dials = self.dials.entry(Route::new(host, to)).or_default();
                     dials.push((witness.time(at), dial));
                 }
             }
@@ -276,7 +268,7 @@ impl<'a> Merged<'a> {
                     answered: sent.answered.map(|at| witness.time(at)),
                     arrival,
                 };
-                let link = Link::new(witness.host, to);
+                let link = Route::new(witness.host, to);
                 self.packets.entry(link).or_default().push(packet);
             }
         }
@@ -308,14 +300,15 @@ impl<'a> Merged<'a> {
     }
 }
 
-/// The packets that all runs have read and sent. The lists are sorted.
+/// The packets that all runs have read and sent. The lists are sorted, so that a binary search
+/// finds the entries that match in the first two fields and lie in a range of time.
 #[derive(Default)]
 struct Reads {
     /// The receiver, the hash and the time.
     decoded: Vec<(HostId, u64, Time)>,
     /// The receiver, the sender and the time.
     undecoded: Vec<(HostId, HostId, Time)>,
-    /// The hashes.
+    /// The hashes of all packets that were sent.
     sent: Vec<u64>,
 }
 
@@ -349,7 +342,8 @@ impl Reads {
         let to = receiver.host;
         let first = at.earlier_by(MARGIN);
         let last = receiver.pause_at(at).map_or(at, |pause| pause.end) + TRAVEL_MAX;
-        // Bytes that were sent only once count at any time, because the clocks may have drifted.
+        // If these bytes were sent only once, any read of them is this packet, whatever its time.
+        // The clocks may have drifted.
         let is_unique = self
             .sent
             .get(self.sent.partition_point(|&other| other < hash) + 1)

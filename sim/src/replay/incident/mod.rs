@@ -1,5 +1,12 @@
-//! A real incident, from the recordings of one or more agents: its faults, and the lost packet behind
-//! each report. Times are in Unix time, except in timelines.
+//! Reconstructs a real incident from the recordings of one or more agents.
+//!
+//! `merge.rs` puts the recordings on one clock. `processes.rs` and `links.rs` infer the faults.
+//! This file then explains each *report*, an agent marking a member as failed, by the ping that was
+//! missed and the fault behind it, and prints the result. `page.rs` and `rehearsal.rs` turn it into
+//! an HTML page and a scenario.
+//!
+//! Times are Unix times. Only in timelines do they count from the start of the window that is
+//! shown.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,10 +33,10 @@ use crate::record::clue::Clue;
 use crate::record::timeline::{Entry, Timeline};
 use crate::record::words::{self, counted};
 use crate::report::entry_json;
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Route};
 use crate::units::{Clock, SECOND, TimeExt, join};
 use fault::{Fault, FaultKind, OPEN, Outages};
-use merge::{Arrival, Link, Merged, Packet, within};
+use merge::{Arrival, Merged, Packet, within};
 
 /// Time that is shown before the first fault, and after the last change.
 const LEAD: Duration = Duration::from_secs(30);
@@ -58,10 +65,16 @@ struct Report {
     at: Time,
     by: HostId,
     of: HostId,
-    /// The time and the text of the last ping that was not answered.
-    packet: Option<(Time, String)>,
-    /// The place of the fault that explains it.
+    /// The last ping from `by` to `of` that was not answered.
+    ping: Option<MissedPing>,
+    /// The fault that explains it, as an index into the incident's `faults`.
     fault: Option<usize>,
+}
+
+struct MissedPing {
+    sent: Time,
+    /// What became of it, such as "the ping from a to b was lost".
+    text: String,
 }
 
 /// A packet that a recorded agent has sent and another one has not received.
@@ -69,7 +82,7 @@ struct Report {
 struct LostPacket {
     /// The time since the start of the window.
     at: Time,
-    link: Link,
+    link: Route,
     text: String,
 }
 
@@ -150,7 +163,7 @@ impl<'a> Incident<'a> {
 
     /// Finds the packet and the fault behind a report.
     fn report(&self, at: Time, by: HostId, of: HostId) -> Report {
-        let packets = self.merged.packets_on(Link::new(by, of));
+        let packets = self.merged.packets_on(Route::new(by, of));
         let ages = at.earlier_by(CLUE_AGE_MAX)..at.earlier_by(CLUE_AGE_MIN);
         let is_missed = |ping: &&Packet| {
             ping.kind == PacketKind::Ping && ping.answered.is_none_or(|ack| ack > at)
@@ -185,12 +198,15 @@ impl<'a> Incident<'a> {
             Arrival::Read => format!("the ack from {to} to {from} was lost"),
             Arrival::Unknown => format!("the ping from {from} to {to} got no answer"),
         };
-        let packet = ping.map(|ping| (ping.at, text(ping)));
+        let ping = ping.map(|ping| MissedPing {
+            sent: ping.at,
+            text: text(ping),
+        });
         Report {
             at,
             by,
             of,
-            packet,
+            ping,
             fault,
         }
     }
@@ -263,13 +279,16 @@ impl<'a> Incident<'a> {
 
     fn clue(&self, report: &Report) -> Clue {
         let fault = report.fault.map(|place| &self.faults[place]);
-        let (at, packet) = report.packet.clone().unwrap_or_else(|| {
-            let text = format!(
-                "{} accepted the report of another member",
-                self.merged.name(report.by)
-            );
-            (report.at, text)
-        });
+        let (at, packet) = match &report.ping {
+            Some(ping) => (ping.sent, ping.text.clone()),
+            None => {
+                let by = self.merged.name(report.by);
+                (
+                    report.at,
+                    format!("{by} accepted the report of another member"),
+                )
+            }
+        };
         Clue {
             at: self.relative(at),
             packet,
@@ -389,7 +408,7 @@ impl<'a> Incident<'a> {
     /// Returns the losses on each link that has some.
     fn losses(&self) -> Vec<LinkLoss> {
         let mut losses = Vec::new();
-        for (&Link { from, to }, packets) in &self.merged.packets {
+        for (&Route { from, to }, packets) in &self.merged.packets {
             let mut lost = 0;
             let mut all = 0;
             for packet in within(packets, &self.window, |packet| packet.at) {
@@ -450,7 +469,7 @@ impl<'a> Incident<'a> {
                 note("ends", last);
             }
         }
-        if let Some(&Link { from, to }) = self.merged.mismatched.first() {
+        if let Some(&Route { from, to }) = self.merged.mismatched.first() {
             let from = self.merged.name(from);
             let to = self.merged.name(to);
             notes.push(format!(

@@ -1,4 +1,6 @@
-//! The simulator's page, filled with a real incident.
+//! `sim replay --report`: fills the HTML page that otherwise shows a simulated run with an incident
+//! from the recordings of real agents. Times on the page are milliseconds since the start of the
+//! incident's window.
 
 use std::ops::Range;
 
@@ -105,7 +107,7 @@ impl Incident<'_> {
             for time in &fault.times {
                 if time.start <= self.window.end && self.window.start < time.end {
                     bars.push(Bar {
-                        lane: fault.kind.lane(),
+                        lane: fault.kind.lane().name(),
                         from: self.millis(time.start),
                         until: Some(self.millis(time.end)),
                         text: fault.headline(&self.merged),
@@ -123,7 +125,7 @@ impl Incident<'_> {
         let mut history = History::of(places, self.relative(Time::MAX))?;
         // Without a note, the state of the host's process may change. That comes first.
         let edges = |host| {
-            let faults = self.outages.of(host).iter().map(|(time, _)| time);
+            let faults = self.outages.of(host).iter().map(|outage| &outage.time);
             let times = faults.chain(merged.runs(host).map(|run| &run.span));
             let edges = times
                 .flat_map(|time| [time.start, time.end.next()])

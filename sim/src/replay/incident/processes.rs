@@ -1,5 +1,9 @@
-//! Finds the faults of whole hosts and processes. A recording shows its own pauses. All else shows in
-//! the gaps between a member's signs of life, and in what its address did with pings and connections.
+//! Infers the faults of whole hosts and processes from the recordings of real agents.
+//!
+//! A recording shows the pauses of its own process directly. Everything else is inferred from the
+//! *gaps* between a member's signs of life, and from what happened to pings and connections to its
+//! address during a gap. For example, a refused connection means that the process was killed, and a
+//! late ack that it was paused.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,9 +12,9 @@ use villein_core::{Command, MemberEventKind, Reason, Time};
 use villein_page::Belief;
 
 use super::fault::{Fault, FaultKind, OPEN};
-use super::merge::{Link, MARGIN, Merged, Packet, within};
+use super::merge::{MARGIN, Merged, Packet, within};
 use crate::replay::notes::{Dial, Note, PAUSE_MIN, PacketKind};
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Route};
 use crate::units::TimeExt;
 
 /// Number of unanswered pings, and the time from the first to the last, that show a lost host. A lossy
@@ -24,7 +28,8 @@ const DEAF_PINGS: usize = 4;
 /// Pauses with less time between them are one fault.
 const PAUSES_APART: Duration = Duration::from_secs(10);
 
-/// Returns the faults of all hosts. Late answers on the `slow` links are no pauses.
+/// Returns the faults of all hosts. A late answer on one of the `slow` links is not taken for a
+/// pause.
 pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
     let mut all = Vec::new();
     for host in merged.hosts() {
@@ -98,11 +103,11 @@ impl<'m> Signs<'m> {
                 .any(|fault| fault.separates(other, host, packet.at));
             packet.kind == PacketKind::Ping && !is_slow && !packet.answered.is_some_and(waited)
         };
-        let inbound = Link::new(other, host);
+        let inbound = Route::new(other, host);
         self.pings
             .extend(merged.packets_on(inbound).iter().filter(is_telling));
         self.dials.extend(merged.dials_on(inbound));
-        for &at in merged.heard_on(Link::new(host, other)) {
+        for &at in merged.heard_on(Route::new(host, other)) {
             self.life.push(at..at);
         }
     }

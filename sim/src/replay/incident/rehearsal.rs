@@ -1,4 +1,6 @@
-//! A real incident as a scenario: its faults are the steps, and its reports the expectations.
+//! Turns an incident from the recordings of real agents into a scenario, its *rehearsal*. The
+//! faults become steps, and the failure reports become expectations. The scenario is then run with
+//! several seeds, to see how often the simulator reproduces the incident.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -34,6 +36,16 @@ pub struct Rehearsal {
     pub tried: u64,
     /// Number of them in which the recorded agents report the same members at about the same times.
     pub repeated: u64,
+}
+
+/// A `[[step]]` of the scenario.
+struct StepText {
+    /// Its Unix time in the real incident.
+    at: Time,
+    /// The comment above it.
+    comment: String,
+    /// Its action in TOML, such as `crash = ["a"]`.
+    verb: String,
 }
 
 impl Incident<'_> {
@@ -151,15 +163,18 @@ impl Incident<'_> {
     }
 
     fn steps(&self) -> String {
-        let mut steps: Vec<(Time, String, String)> = Vec::new();
+        let mut steps: Vec<StepText> = Vec::new();
         for host in self.merged.hosts() {
-            let text = format!("{} started", self.merged.name(host));
-            steps.extend(
-                self.start(host)
-                    .map(|at| (at, text, format!("restart = {}", self.nodes(&[host])))),
-            );
+            if let Some(at) = self.start(host) {
+                steps.push(StepText {
+                    at,
+                    comment: format!("{} started", self.merged.name(host)),
+                    verb: format!("restart = {}", self.nodes(&[host])),
+                });
+            }
         }
         for fault in self.faults() {
+            // A host that is down from the beginning has its `restart` from the loop above.
             let is_old = fault.to.is_empty() && self.start(fault.from[0]) == Some(fault.span().end);
             let (begin, end) = self.verbs(fault);
             for Range { start, end: until } in fault
@@ -167,8 +182,16 @@ impl Incident<'_> {
                 .iter()
                 .filter(|time| !is_old && time.end > self.window.start)
             {
-                steps.push((*start, fault.headline(&self.merged), begin.clone()));
-                steps.push((*until, "over".to_owned(), end.clone()));
+                steps.push(StepText {
+                    at: *start,
+                    comment: fault.headline(&self.merged),
+                    verb: begin.clone(),
+                });
+                steps.push(StepText {
+                    at: *until,
+                    comment: "over".to_owned(),
+                    verb: end.clone(),
+                });
             }
         }
         for &(at, host, note) in within(&self.merged.notes, &self.window, |&(at, ..)| at) {
@@ -181,12 +204,16 @@ impl Incident<'_> {
                 let verb = format!(
                     "force_leave = {{ nodes = {nodes}, target = {target}, prune = {prune} }}"
                 );
-                steps.push((at, "an operator's command".to_owned(), verb));
+                steps.push(StepText {
+                    at,
+                    comment: "an operator's command".to_owned(),
+                    verb,
+                });
             }
         }
-        steps.retain(|&(at, ..)| at < self.window.end);
-        steps.sort_by_key(|&(at, ..)| at);
-        let step = |(at, comment, verb): (Time, String, String)| {
+        steps.retain(|step| step.at < self.window.end);
+        steps.sort_by_key(|step| step.at);
+        let step = |StepText { at, comment, verb }| {
             let at = self.relative(at);
             format!(
                 "\n# {}: {comment}\n[[step]]\nat = {}\n{verb}\n",

@@ -1,5 +1,8 @@
-//! The scenario's steps on the time axis. A step with a duration is a bar from its start to its
-//! end, any other is a mark.
+//! Draws the steps of a scenario on the time axis of the HTML report. A fault with a duration is a
+//! *bar* from the step that begins it to the one that ends it, and any other step is a *mark*.
+//!
+//! A fault can end piece by piece: after `pause = ["a", "b"]`, each node may be resumed separately.
+//! So an open bar keeps the [`Part`]s that have not ended. Times are in milliseconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +21,7 @@ const BARS_MAX: usize = 4_000;
 
 /// A row of the time axis.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Lane {
+pub(crate) enum Lane {
     Host(HostFault),
     Stall,
     Cut,
@@ -33,7 +36,7 @@ enum Lane {
 
 impl Lane {
     /// Returns the name that `charts.js` knows.
-    const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Host(HostFault::Down) => "crash",
             Self::Host(HostFault::Paused) => "pause",
@@ -280,7 +283,8 @@ impl Drawn<'_> {
     }
 }
 
-/// Returns two hosts of each group that no link rule tells apart. Their links stand for all links.
+/// Groups the hosts that all link rules treat alike, and returns two of each group. The links
+/// between these stand for all links, so that not every pair of hosts has to be followed.
 fn samples(scenario: &Scenario) -> Vec<HostId> {
     let lists = scenario
         .link_rules()

@@ -9,7 +9,7 @@ use villein_core::{Command, Time};
 use villein_page::Page;
 
 use crate::play::{Outcome, Verdict};
-use crate::record::history::History;
+use crate::record::history::{Explanation, History};
 use crate::record::timeline::{Entry, What};
 use crate::record::words;
 use crate::report;
@@ -17,6 +17,8 @@ use crate::scenario::{Counted, Expectation, HostId, Scenario, Verb, Warning};
 use crate::units::{MILLISECOND, Seconds, TimeExt};
 
 mod bars;
+
+pub(crate) use bars::Lane;
 
 /// The end of a run.
 #[derive(Clone, Copy, Debug)]
@@ -35,15 +37,27 @@ pub fn page(scenario: &Scenario, seed: u64, history: &History, ending: Ending<'_
 /// Adds a history to the header of a page, and returns its HTML.
 pub(crate) fn render<'a>(mut page: Page<'a, HostId>, history: &'a History) -> String {
     page.notes.extend(notes(history));
-    for (at, host, of, clue) in &history.clues {
+    for Explanation {
+        at_ms,
+        node,
+        member,
+        clue,
+    } in &history.clues
+    {
         let fault = (clue.since.whole_millis(), clue.fault.as_str());
         let place = page.blamed.iter().rposition(|known| *known == fault);
         let place = place.unwrap_or_else(|| {
             page.blamed.push(fault);
             page.blamed.len() - 1
         });
-        page.clues
-            .push((*at, *host, *of, clue.at.whole_millis(), &clue.packet, place));
+        page.clues.push((
+            *at_ms,
+            *node,
+            *member,
+            clue.at.whole_millis(),
+            &clue.packet,
+            place,
+        ));
     }
     let page = Page {
         entries: entries(&page.nodes, history),

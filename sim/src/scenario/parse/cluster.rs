@@ -1,4 +1,5 @@
-//! Parses `[run]`, `[cluster]` and `[[node]]`.
+//! Parses a scenario file. This file has the entry point and the sections `[run]`, `[cluster]` and
+//! `[[node]]`. `scenarios/README.md` documents the format.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -43,12 +44,13 @@ pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Sc
         Ok(scenario) if scenario.has_model() => parse(Wire::Auto),
         other => other,
     };
+    // An error in a line of the file may be caused by the settings. If so, it names them.
     if let Err(error) = &mut parsed
         && error.line > 0
         && !settings.is_empty()
         && scenario(file, text, &[]).is_ok()
     {
-        error.problem = format!("{} (with {})", error.problem, settings.join(" ")).into();
+        error.settings = settings.into();
     }
     parsed
 }

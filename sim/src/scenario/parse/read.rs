@@ -25,6 +25,19 @@ pub struct ScenarioError {
     pub line: usize,
     /// The problem and what would be valid.
     pub problem: Problem,
+    /// The settings of the command line, if the file is valid without them. Otherwise empty.
+    pub settings: Box<[String]>,
+}
+
+impl ScenarioError {
+    /// Returns the text of the error without its file and line.
+    pub fn message(&self) -> String {
+        if self.settings.is_empty() {
+            self.problem.to_string()
+        } else {
+            format!("{} (with {})", self.problem, self.settings.join(" "))
+        }
+    }
 }
 
 /// The problem of a [`ScenarioError`].
@@ -63,8 +76,8 @@ impl fmt::Display for Problem {
 impl fmt::Display for ScenarioError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
-            0 => write!(f, "{}: {}", self.file, self.problem),
-            line => write!(f, "{}:{line}: {}", self.file, self.problem),
+            0 => write!(f, "{}: {}", self.file, self.message()),
+            line => write!(f, "{}:{line}: {}", self.file, self.message()),
         }
     }
 }
@@ -85,6 +98,7 @@ impl Source<'_> {
             file: self.file.to_owned(),
             line: self.line(span),
             problem: problem.into(),
+            settings: Box::default(),
         }
     }
 }

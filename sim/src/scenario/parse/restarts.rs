@@ -1,4 +1,5 @@
-//! Parses the steps that start processes: `restart` and `rolling`.
+//! Parses the steps of a scenario that start processes: `restart`, and `rolling`, which restarts
+//! nodes one after the other.
 
 use villein_core::command::Command;
 
@@ -25,7 +26,8 @@ pub(super) fn restart(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) 
     start(nodes, name, table, names)
 }
 
-/// Parses the keys that both steps have. The process gets the name of the host `name`.
+/// Parses the keys that `restart` and `rolling` have in common. The new process gets the name of
+/// the host `name`.
 fn start(
     nodes: Vec<HostId>,
     name: Option<HostId>,

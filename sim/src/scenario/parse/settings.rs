@@ -1,4 +1,5 @@
-//! Parses the settings of a command line: `--set key=value`.
+//! Parses the settings of a command line, `--set key=value`, into a TOML table whose keys override
+//! those of the scenario file.
 
 use toml::de::DeTable;
 use villein_core::config::{SerfConfig, SwimConfig};
@@ -44,6 +45,7 @@ pub(super) fn with_table<T>(
         file: format!("setting {}", setting.escape_debug()),
         line: 0,
         problem,
+        settings: Box::default(),
     };
     let settings = effective(settings);
     let mut lines = Vec::new();

@@ -1,4 +1,5 @@
-//! Parses `[[step]]`: a verb and its time.
+//! Parses the `[[step]]` sections of a scenario file. Each has a time and one *verb*, the key that
+//! names its action, as in `crash = ["a"]`. `scenarios/README.md` documents the format.
 
 use std::time::Duration;
 

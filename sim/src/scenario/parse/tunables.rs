@@ -1,4 +1,5 @@
-//! Parses `config = { … }`, which uses the names of the core's settings.
+//! Parses `config = { … }` in a scenario file. Its keys are the *tunables* of the core, the
+//! protocol settings such as `probe_interval`.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! The calm phase of a random scenario: every fault ends and every member returns.
+//! The second half of a random scenario, after the faults of `faults.rs`. In this *calm phase*
+//! every fault ends and every member returns, so the cluster must converge and then deliver events
+//! without further warnings. Times are in milliseconds. Steps and expectations are written as TOML
+//! through a `Script`.
 
 use super::{ProcessState, Profile, RandomScenario, SPARE, Start, others};
 

@@ -1,4 +1,7 @@
-//! The faults of a random scenario.
+//! The first half of a random scenario: each call of `fault` adds the steps of one random fault or
+//! command. A fault that does not end by itself lasts until the *calm phase* (`calm.rs`), in which
+//! the cluster must recover. Times are in milliseconds. Steps and expectations are written as TOML
+//! through a `Script`.
 
 use super::{LASTS, ProcessState, RandomScenario, SEEDS, SPARE, others};
 
@@ -48,7 +51,8 @@ impl RandomScenario {
         }
     }
 
-    /// Gives a running member a command, whose keys depend on a random number below `count`.
+    /// Adds a step that gives a running member a command. Its TOML keys are made from a random
+    /// number below `count`.
     fn command(&mut self, at: u64, verb: &str, count: u64, keys: fn(u64) -> String) {
         if let Some(node) = self.one(ProcessState::Running) {
             let keys = keys(self.draw.below(count));

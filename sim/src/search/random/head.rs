@@ -1,4 +1,7 @@
-//! The head of a random scenario: the cluster, its files, its seeds and its links.
+//! The part of a random scenario's file that comes before its steps: `[cluster]` with the nodes'
+//! files, settings and join targets (*seeds*), and the links.
+//!
+//! The *spare* host runs nothing at first, so that a member can move to it.
 
 use std::fmt::Write as _;
 
@@ -56,8 +59,8 @@ impl RandomScenario {
             self.script.on(0, "cut", islands);
             self.heal_later(10_000);
         }
-        // Agents without `bind` announce their address in another form. Drawing that would change
-        // all other draws.
+        // Agents without `bind` announce their address in another form. Which ones do is not drawn,
+        // because one more draw would change all later ones, and so the scenario of every seed.
         if seed.is_multiple_of(4) {
             let parts = if seed.is_multiple_of(8) { 1 } else { 2 };
             let some = &self.names[..self.names.len().div_ceil(parts)];

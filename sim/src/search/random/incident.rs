@@ -1,5 +1,8 @@
 //! Random incidents. Each kind has split or confused real clusters. The links are good except for
 //! the incident, so the expectations are strict.
+//!
+//! An incident is one of the kinds of scenario that `sim sweep` draws from a seed (`mod.rs`): a
+//! fixed story, such as a partition with force-leaves, whose sizes and times are random.
 
 use std::fmt::Write as _;
 

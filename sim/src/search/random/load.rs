@@ -1,5 +1,8 @@
 //! Random load: streams and bursts of events from several senders, with queries and runs beside
 //! them. At most one thing interrupts it, so the expectations can be strict.
+//!
+//! This is one of the kinds of scenario that `sim sweep` draws from a seed (`mod.rs`). A *stream*
+//! is a series of user events here, not a TCP connection, and a *run* is a `serf run`.
 
 use std::fmt::Write as _;
 

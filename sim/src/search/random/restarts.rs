@@ -1,5 +1,8 @@
-//! Random restarts under a stream of events. All hosts have the settings for catching up, so each
-//! owes every event across its processes. Some absences are long enough for events to expire.
+//! Random scenarios for `sim sweep` in which members restart while user events are being sent.
+//!
+//! All hosts are configured to catch up on the events that they have missed. So each host must
+//! deliver every event, in whichever of its processes. Some absences are long enough for events to
+//! expire.
 
 use super::others;
 use crate::draw::{Draw, Purpose};

@@ -1,5 +1,8 @@
-//! Random rollouts: runs whose members leave, stop, crash and restart at any step. They have no
-//! expectations, because the rules of `check/runs.rs` compare each result with what has really run.
+//! Random scenarios for `sim sweep` that test `serf run`: its members leave, stop, crash and
+//! restart at any point of the protocol.
+//!
+//! They need no expectations, because the safety rules of `check/runs.rs` compare each reported
+//! result with what has really run.
 
 use super::traffic;
 use crate::draw::{Draw, Purpose};

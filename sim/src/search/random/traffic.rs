@@ -1,4 +1,5 @@
-//! The events, queries and runs of a random scenario, which are sent just before and after its faults.
+//! The user events, queries and `serf run` commands of a random scenario. They are sent just before
+//! and after each of its faults (`faults.rs`). Times are in milliseconds.
 
 use super::{RandomScenario, load};
 use crate::draw::{Draw, Purpose};

@@ -1,5 +1,8 @@
-//! A scenario without its faults. If that meets an expectation, a smaller scenario without its
-//! faults must meet it too. Otherwise the result could be a regression test that never passes.
+//! The *baseline* of a scenario: the same scenario without its faults.
+//!
+//! The shrinker removes parts of a scenario as long as an expectation stays unmet. If the baseline
+//! of the original meets that expectation, the baseline of each smaller scenario must meet it too.
+//! Otherwise the result could be a regression test that never passes.
 
 use crate::check::expectations::Unmet;
 use crate::play::play_caught;

@@ -1,4 +1,8 @@
 //! A scenario file that can be edited without losing its comments, order and spelling.
+//!
+//! The shrinker addresses an item by its *path* of keys and indices: `["step", "2", "at"]` is the
+//! time of the third `[[step]]`. A line with the comment `# keep` is *protected*, and the shrinker
+//! rejects any edit that changes it.
 
 use std::fmt;
 

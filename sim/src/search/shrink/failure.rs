@@ -1,15 +1,19 @@
-//! The way in which a scenario fails, in a form that a smaller scenario can have too.
+//! Decides whether a smaller scenario fails in the same way as the original, so that the shrinker
+//! may keep it.
+//!
+//! The two failures cannot simply be equal, because removing nodes and steps changes the names,
+//! times and counts in them. So those are ignored.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
+use villein_core::types::Tags;
 use villein_core::{Status, Time};
 
 use crate::check::Observation;
 use crate::check::expectations::Unmet;
 use crate::check::observation::EventLabel;
 use crate::play::{self, play_caught};
-use crate::record::expected::shown;
 use crate::scenario::Scenario;
 
 /// The first failure of a play.
@@ -19,13 +23,25 @@ pub(super) enum Failure {
     Broken(&'static str, Time),
     /// These expectations are not met. There is at least one.
     Unmet(Vec<Unmet>),
+    /// Two plays with the same seed have different outputs.
     Differs,
+    /// The core has panicked.
     Panicked,
+}
+
+/// How often a scenario is played to find its failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Plays {
+    Once,
+    /// The second play restores nodes from checkpoints at other times, and must give the same
+    /// outputs.
+    Twice,
 }
 
 impl Failure {
     /// Plays a scenario once or twice. Returns the failure with its text, or `None` if it passes.
-    pub(super) fn of(scenario: &Scenario, twice: bool) -> Option<(Self, String)> {
+    pub(super) fn of(scenario: &Scenario, plays: Plays) -> Option<(Self, String)> {
+        let twice = plays == Plays::Twice;
         let Some(outcome) = play_caught(scenario, scenario.seed, twice) else {
             return Some((Self::Panicked, "the core panicked".to_owned()));
         };
@@ -38,9 +54,13 @@ impl Failure {
         Some((failure, first.to_string()))
     }
 
-    /// Returns `true` if the failure may show only in the second play, which restores other checkpoints.
-    pub(super) const fn needs_two_plays(&self) -> bool {
-        matches!(self, Self::Differs | Self::Panicked)
+    /// Returns the plays that it takes to see this failure again. A difference needs two, and a
+    /// panic may happen only in the second.
+    pub(super) const fn plays_needed(&self) -> Plays {
+        match self {
+            Self::Differs | Self::Panicked => Plays::Twice,
+            Self::Broken(..) | Self::Unmet(_) => Plays::Once,
+        }
     }
 
     /// Returns the expectations that are not met. Other failures have none.
@@ -104,7 +124,7 @@ fn is_alike(one: &Observation, other: &Observation, names: &BTreeSet<&str>) -> b
             },
         ) => a == b && a_from_start == b_from_start,
         (O::Tags { tags: a, .. }, O::Tags { tags: b, .. }) => {
-            a.is_empty() == b.is_empty() && same_words(&shown(a), &shown(b))
+            a.is_empty() == b.is_empty() && tag_words(a, names) == tag_words(b, names)
         }
         (O::Keys { keys: a, .. }, O::Keys { keys: b, .. }) => {
             a.is_empty() == b.is_empty() && same_words(&a.join(" "), &b.join(" "))
@@ -146,7 +166,8 @@ fn wrong_statuses(observation: &Observation) -> Option<BTreeSet<Status>> {
     Some(statuses)
 }
 
-/// Returns `true` if the observation is about a process that has another name than its host.
+/// Returns `true` if the observation was made by a *guest*, a process that runs under another name
+/// than that of its host.
 const fn is_seen_by_guest(observation: &Observation) -> bool {
     match observation {
         Observation::NotListed { watcher, .. }
@@ -164,6 +185,16 @@ fn plain_words<'a>(text: &'a str, names: &BTreeSet<&str>) -> BTreeSet<&'a str> {
     words(text)
         .filter(|word| !word.is_empty() && !has_digit(word) && !names.contains(word))
         .collect()
+}
+
+/// Returns the words in the keys and values of tags, without names and numbers.
+fn tag_words(tags: &Tags, names: &BTreeSet<&str>) -> BTreeSet<String> {
+    let mut all = BTreeSet::new();
+    for bytes in tags.keys().chain(tags.values()) {
+        let text = String::from_utf8_lossy(bytes);
+        all.extend(plain_words(&text, names).into_iter().map(str::to_owned));
+    }
+    all
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {

@@ -1,9 +1,25 @@
-//! Finds the smallest scenario that still fails in the same way: few steps, nodes and settings, a
-//! short run and simple times.
+//! `sim shrink`: finds the smallest scenario that still fails in the same way, with few steps,
+//! nodes and settings, a short run and simple times.
 //!
-//! It edits the file, and plays each candidate that the scenario parser accepts. The candidate must
-//! have the same `failure`. If that is an expectation, a `witness` and a `baseline` must still meet
-//! it, and the candidate must follow the rules of `story`.
+//! The shrinker makes one edit to the TOML file at a time, such as removing half of the steps, and
+//! runs the resulting *candidate*. It keeps the edit if the candidate has the same `Failure`. A
+//! line with the comment `# keep` is *protected*: no edit may change it.
+//!
+//! That is enough for a panic or a broken safety rule. But an expectation such as "all members are
+//! alive again" is easy to fail for a trivial reason, for example by removing the `heal` step. So
+//! if the failure is an unmet expectation, a candidate must pass three more checks:
+//!
+//! - The `Witness` is a variant that meets the expectation: with the other program (Villein or
+//!   the model of HashiCorp's agent), without the deadline, or with another seed. If the scenario
+//!   has one, the same variant of the candidate must meet the expectation too.
+//! - The `Baseline` is the scenario without its faults. If that meets the expectation, so must
+//!   the candidate without its faults.
+//! - The `Story` has the faults in effect at the failure, and the steps that could meet the
+//!   expectation. The candidate may have no new lasting fault, and must keep those steps.
+//!   With a witness, fewer of these rules are needed.
+//!
+//! An unmet expectation is `missing` if something expected did not happen, as opposed to something
+//! forbidden that did.
 
 mod baseline;
 mod document;
@@ -24,7 +40,7 @@ use crate::scenario::{Counted, Expectation, Scenario, ScenarioError};
 use crate::units::{SECOND, TimeExt};
 use baseline::Baseline;
 use document::Document;
-use failure::Failure;
+use failure::{Failure, Plays};
 use nodes::Removal;
 use story::Story;
 use witness::Witness;
@@ -41,12 +57,13 @@ pub enum ShrinkError {
 /// Maximum number of candidates that are played. The smallest scenario found by then is the result.
 const PLAYS_MAX: u64 = 4_000;
 
-/// Time for which a run goes on after its failure until nothing else can be removed.
-/// A smaller scenario often fails a little later.
+/// Time for which a run goes on after its failure in the first phase of shrinking. A smaller
+/// scenario often fails a little later, and would pass if the run ended too soon. The second phase
+/// has no slack, and cuts this time off.
 const SLACK: Duration = Duration::from_secs(60);
 
-/// Keys that define the nodes of an incident and how they find each other. Without one, it would be
-/// another incident.
+/// Keys that say which nodes take part and how they find each other. They stay if the failure is an
+/// unmet expectation, because without one the scenario would describe another situation.
 const ROLES: [&str; 14] = [
     "as",
     "down",
@@ -80,9 +97,12 @@ pub fn shrink(
     let mut document = Document::parse(file, text);
     settings::write(&mut document, settings, &wanted);
     let scenario = Scenario::parse(file, &document.to_string()).map_err(ShrinkError::Scenario)?;
-    let failure = Failure::of(&scenario, false).or_else(|| Failure::of(&scenario, true));
+    // A second play doubles the cost of every candidate, so it is used only if one does not fail.
+    let failure =
+        Failure::of(&scenario, Plays::Once).or_else(|| Failure::of(&scenario, Plays::Twice));
     let (failure, summary) = failure.ok_or(ShrinkError::Passes)?;
-    if failure.needs_two_plays() {
+    if failure.plays_needed() == Plays::Twice {
+        // With `plays = 1`, `sim run` might not show the failure of the result.
         document.remove(&["run", "plays"]);
     }
     let mut shrinker = Shrinker {
@@ -108,9 +128,9 @@ struct Shrinker<'a> {
     failure: Failure,
     /// The text of the failure.
     summary: String,
-    /// The witness of each expectation that is not met.
+    /// For each unmet expectation of `failure`, its witness if it has one.
     witnesses: Vec<Option<Witness>>,
-    /// The baseline of each.
+    /// For each unmet expectation of `failure`, its baseline if it has one.
     baselines: Vec<Option<Baseline>>,
     plays: u64,
     progress: &'a dyn Fn(u64, usize, usize),
@@ -132,7 +152,7 @@ impl Shrinker<'_> {
                 self.fewer_nodes();
             }
             self.fewer_repeats();
-            if !self.is_incident() {
+            if !self.is_unmet_expectation() {
                 self.fewer_entries("expect");
                 self.fewer_entries("node");
             }
@@ -145,26 +165,25 @@ impl Shrinker<'_> {
     }
 
     /// Returns `true` if the failure is an expectation that is not met.
-    fn is_incident(&self) -> bool {
+    fn is_unmet_expectation(&self) -> bool {
         !self.failure.unmet().is_empty()
     }
 
-    /// Returns `true` if an expectation may count members, as `replies = "6 ok"` does, and no variant
-    /// can show that fewer of them would meet it.
+    /// Returns `true` if no node may be removed. An expectation that counts members fails trivially
+    /// in a smaller cluster, and only a witness or a baseline would reveal that.
     fn needs_all_nodes(&self) -> bool {
-        let mut all = self.failure.unmet().iter().enumerate();
-        all.any(|(place, unmet)| {
-            let counts_members = matches!(&self.scenario.expects[unmet.index].what,
-                Expectation::Count { what, min, .. } if *min > 1 || !matches!(what, Counted::Received { .. }));
-            counts_members
-                && unmet.missing
-                && self.witnesses[place].is_none()
-                && self.baselines[place].is_none()
-        })
+        for (index, unmet) in self.failure.unmet().iter().enumerate() {
+            let is_guarded = self.witnesses[index].is_some() || self.baselines[index].is_some();
+            let expectation = &self.scenario.expects[unmet.index].what;
+            if unmet.missing && may_count_members(expectation) && !is_guarded {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns the document after a change, with its scenario. Returns `None` if the change fails,
-    /// has no effect, touches a protected line or gives no valid scenario.
+    /// has no effect, touches a line marked `# keep` or gives no valid scenario.
     fn changed(&self, change: impl FnOnce(&mut Document) -> bool) -> Option<(Document, Scenario)> {
         let mut document = self.document.clone();
         let is_allowed = change(&mut document) && document.protected() == self.document.protected();
@@ -192,8 +211,7 @@ impl Shrinker<'_> {
             return false;
         };
         self.plays += 1;
-        let twice = self.failure.needs_two_plays();
-        let Some((failure, summary)) = Failure::of(&scenario, twice) else {
+        let Some((failure, summary)) = Failure::of(&scenario, self.failure.plays_needed()) else {
             return false;
         };
         if !self.failure.is_like(&failure, &self.scenario) {
@@ -220,8 +238,8 @@ impl Shrinker<'_> {
         true
     }
 
-    /// Removes all expectations but the one that fails first and the protected ones. This needs no
-    /// play, because expectations only observe.
+    /// Removes all expectations except the one that fails first and those marked `# keep`. This
+    /// needs no play, because expectations only observe.
     fn one_expectation(&mut self) {
         let tables = Vec::from_iter(self.scenario.expects.iter().map(|expect| expect.table));
         let (Some(first), Some(&last)) = (self.failure.unmet().first(), tables.last()) else {
@@ -238,6 +256,7 @@ impl Shrinker<'_> {
             {
                 self.document = document;
                 self.scenario = scenario;
+                // One `[[expect]]` table can hold several expectations. Those after it move up.
                 let gone = tables.partition_point(|it| *it < table)
                     ..tables.partition_point(|it| *it <= table);
                 all.retain(|unmet| !gone.contains(&unmet.index));
@@ -262,8 +281,11 @@ impl Shrinker<'_> {
                 }
             }
         };
+        // These are the candidates for the end. `last + SLACK` is one even if `slack` is zero, for a
+        // run that cannot end right at its failure.
         let mut times = vec![last, last + SLACK];
-        // The witness may need later steps, such as the end of a short fault.
+        // The witness may need later steps, such as the end of a short fault. So the run may also
+        // end just after any step.
         times.extend(self.scenario.steps.iter().map(|step| step.at.next()));
         times.extend(self.scenario.expects.iter().map(|expect| expect.by));
         times.retain(|&time| time >= last + slack);
@@ -278,7 +300,7 @@ impl Shrinker<'_> {
     /// too, unless the failure is about them.
     fn end_at(&mut self, seconds: u64) -> bool {
         let end = Time::ZERO + Duration::from_secs(seconds);
-        let lists: &[&str] = if self.is_incident() {
+        let lists: &[&str] = if self.is_unmet_expectation() {
             &["step"]
         } else {
             &["step", "expect"]
@@ -348,6 +370,7 @@ impl Shrinker<'_> {
                 document.remove(&["step", index, "every"]);
                 document.remove(&["step", index, "times"]);
             };
+            // Half of three or fewer is at most one, which has just been tried.
             if !self.try_with(once) && times > 3 {
                 self.try_with(|document| document.set(&["step", index], "times", times / 2));
             }
@@ -356,7 +379,7 @@ impl Shrinker<'_> {
 
     /// Removes the optional keys below a path, one by one.
     fn fewer_settings(&mut self, path: &[&str]) {
-        let is_incident = self.is_incident();
+        let is_unmet_expectation = self.is_unmet_expectation();
         // Without a witness, any setting of a node or a step could be the one that meets the expectation.
         let mut unmet = self.failure.unmet().iter().zip(&self.witnesses);
         let is_unproven = unmet.any(|(unmet, witness)| unmet.missing && witness.is_none());
@@ -364,13 +387,19 @@ impl Shrinker<'_> {
         for part in self.document.parts(path).iter().rev() {
             let path = [path, &[part]].concat();
             let is_optional = match path[..] {
+                // `until = "90s"` is left to `end_early`, and expectations are never weakened.
                 ["run" | "expect"] => continue,
+                // Any `persist = true` in these sections may be what the expectation needs.
                 ["cluster" | "node" | "step"] if is_unproven => continue,
-                [.., key] if is_incident && ROLES.contains(&key) => continue,
+                // `join = ["a"]` in a step, or `like = "serf-0.9"` of a node.
+                [.., key] if is_unmet_expectation && ROLES.contains(&key) => continue,
+                // All of `[link]`, its `loss = "5%"`, or one entry of `[[link]]`.
                 ["link"] | ["link", _] => true,
-                // An entry with only its name has no effect.
+                // A `[[node]]` that has only `name = "a"` left has no effect.
                 ["node", _] => self.document.parts(&path).len() == 1,
+                // `[cluster]` stays, and the recursion tries its keys.
                 [_] => false,
+                // A key such as `encrypt = true` can go. An element of `nodes = ["a", "b"]` cannot.
                 _ => is_table,
             };
             if !(is_optional && self.try_with(|document| document.remove(&path))) {
@@ -381,8 +410,8 @@ impl Shrinker<'_> {
 
     /// Rounds the times of steps down to 10 s, 1 s or 0.1 s, if they have fractions of a second.
     fn simpler_times(&mut self) {
-        let is_incident = self.is_incident();
-        let units_ms: &[u64] = if is_incident {
+        let is_unmet_expectation = self.is_unmet_expectation();
+        let units_ms: &[u64] = if is_unmet_expectation {
             &[1_000, 100]
         } else {
             &[10_000, 1_000, 100]
@@ -399,7 +428,8 @@ impl Shrinker<'_> {
                 let simple = Time::from_millis(simple_ms);
                 // A window would miss the event of a step that moves across its start.
                 let mut edges = self.scenario.expects.iter().flat_map(|it| [it.from, it.by]);
-                let leaves_window = is_incident && edges.any(|edge| simple < edge && edge <= at);
+                let leaves_window =
+                    is_unmet_expectation && edges.any(|edge| simple < edge && edge <= at);
                 let text = match simple_ms % 1_000 {
                     0 => format!("{}s", simple_ms / 1_000),
                     _ => format!("{simple_ms}ms"),
@@ -412,6 +442,20 @@ impl Shrinker<'_> {
                 }
             }
         }
+    }
+}
+
+/// Returns `true` if an expectation may ask for a count that depends on the number of members.
+/// `replies = "6 ok"` does, and "each node receives this event" does not.
+const fn may_count_members(expectation: &Expectation) -> bool {
+    match expectation {
+        Expectation::Count {
+            what: Counted::Received { .. },
+            min,
+            ..
+        } => *min > 1,
+        Expectation::Count { .. } => true,
+        _ => false,
     }
 }
 

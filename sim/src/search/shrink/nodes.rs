@@ -1,4 +1,6 @@
-//! Removes nodes from a scenario file, with everything that refers to them.
+//! Removes nodes from a scenario file for the shrinker, with everything that refers to them: names
+//! in lists, ranges such as `n1..n5`, and steps that have no node left. A *protected* line, one
+//! marked `# keep`, must not change.
 
 use toml_edit::{Array, Item};
 use villein_core::ranges;

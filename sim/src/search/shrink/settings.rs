@@ -1,4 +1,6 @@
-//! Writes the settings of `--set` into a scenario file, so that it needs no options.
+//! Writes the settings of `--set` into a scenario file, so that the result of `sim shrink` fails
+//! without any options. A setting is only `key=value`, so the section in which it belongs has to be
+//! found first.
 
 use toml_edit::{ArrayOfTables, InlineTable, Item, Table, Value};
 
@@ -23,7 +25,8 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
                 document.set(&["cluster"], "config", InlineTable::new());
             }
             document.set(&["cluster", "config"], key, value.clone());
-            // In a last entry for all nodes, it would undo the file's single settings.
+            // This key is a preset. In a last `[[node]]` entry for all nodes, it would undo the
+            // single settings of the file.
             if key == "lifeguard" {
                 replace_in_nodes(document, key, &value);
             } else {

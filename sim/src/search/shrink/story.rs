@@ -3,6 +3,8 @@
 //! Many scenarios fail an expectation for trivial reasons: without its `heal`, no partition ends, and
 //! without its `event`, no event arrives. So a smaller scenario may have no fault left at the end that
 //! the larger one has not, and must keep the steps that could meet the expectation.
+//!
+//! A [`Story`] has these faults and steps for one scenario, and the shrinker compares two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +24,8 @@ pub(super) struct Story {
     /// `true` if something expected did not happen, `false` if something forbidden did.
     is_missing: bool,
     faults: BTreeSet<Fault>,
-    /// For each node, a number that it shares with all that it reaches, directly or through others.
+    /// The partition of each node. Nodes that reach each other, directly or through others, have
+    /// the same number.
     partitions: BTreeMap<String, usize>,
     /// The number of steps of each kind that could meet the expectation.
     actions: BTreeMap<Action, usize>,
@@ -132,11 +135,14 @@ impl Story {
         }
     }
 
-    /// Returns `true` if a smaller scenario is still this incident. A witness replaces most rules.
+    /// Returns `true` if a smaller scenario still describes the same situation. Most rules are not
+    /// needed if there is a *witness*, a variant in which the expectation is met (`witness.rs`): it
+    /// already shows that the smaller scenario does not fail trivially.
     pub(super) fn allows(&self, smaller: &Self, has_witness: bool) -> bool {
         let ends_faults = smaller.faults.is_subset(&self.faults);
         match has_witness {
-            // With much loss, a member can fail in the witness without its crash.
+            // The causes are still checked. With heavy loss, a member that is expected to fail can
+            // do so in the witness even if its `crash` step is gone.
             true => !self.is_missing || (ends_faults && self.has_causes_in(smaller)),
             false => ends_faults && self.has_paths_in(smaller) && self.has_actions_in(smaller),
         }
@@ -155,6 +161,7 @@ impl Story {
         lost.all(|member| self.is_gone(member.as_deref(), smaller))
     }
 
+    /// Returns `true` if the smaller scenario has removed this member.
     fn is_gone(&self, member: Option<&str>, smaller: &Self) -> bool {
         member.is_some_and(|name| {
             self.partitions.contains_key(name) && !smaller.partitions.contains_key(name)
@@ -239,7 +246,6 @@ fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<Action> {
     }
 }
 
-/// Returns the faults of nodes and the links after some steps.
 impl State {
     fn new(scenario: &Scenario) -> Self {
         let mut links = Links::new(scenario.seed, scenario.nodes.len(), Link::PERFECT);

@@ -1,6 +1,9 @@
-//! Evidence that an expectation can be met: a variant of the scenario in which it is.
+//! A *witness* shows that an unmet expectation can be met: it is a variant of the scenario in which
+//! it is, for example with another seed.
 //!
-//! A scenario without its `heal` still fails, but for another reason. Its variant then fails too.
+//! The shrinker uses it to reject edits that make the failure trivial. A scenario whose cluster
+//! does not recover from a partition still fails without its `heal` step, but for another reason.
+//! The variant then fails too, so the step is kept.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! Plays one scenario with many seeds, and sums the results up for each expectation.
+//! `sim run --seeds`: runs one scenario with many seeds, and summarises how often and when each
+//! expectation fails.
+//!
+//! A [`Trial`] has the results of one *configuration*, the scenario with one list of settings. With
+//! `--against` there are two, which are compared on the same seeds.
 
 mod table;
 
@@ -9,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use villein_core::Time;
 
 use crate::play::{Outcome, play_timed};
-use crate::scenario::{Scenario, Warning};
+use crate::scenario::{Scenario, Warning, WarningGroup};
 use crate::workers::work;
 
 pub use table::{json, text};
@@ -66,7 +70,7 @@ pub struct Trial<'a> {
     /// The seeds in which a safety rule was broken or the core panicked, by the rule.
     pub broken: BTreeMap<&'static str, Vec<u64>>,
     /// The warnings, by their group.
-    pub warnings: BTreeMap<String, CommonWarning>,
+    warnings: BTreeMap<WarningGroup, CommonWarning>,
 }
 
 /// Plays each scenario once with each seed, on `threads` threads, until all are played or `stop` is
@@ -152,6 +156,13 @@ impl<'a> Trial<'a> {
         for warning in &outcome.warnings {
             self.add_warning(seed, warning);
         }
+    }
+
+    /// Returns one warning of each group, in the order in which reports list them.
+    pub fn warnings(&self) -> Vec<&CommonWarning> {
+        let mut groups = Vec::from_iter(&self.warnings);
+        groups.sort_by_cached_key(|(group, _)| group.sort_key());
+        groups.into_iter().map(|(_, common)| common).collect()
     }
 
     fn add_warning(&mut self, seed: u64, warning: &Warning) {

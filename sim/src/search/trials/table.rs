@@ -1,4 +1,8 @@
-//! Formats the results of many seeds as text and as JSON.
+//! Formats the results of `sim run --seeds` as text and as JSON.
+//!
+//! Each [`Trial`] is the scenario with one list of settings, a *configuration*. With `--against`
+//! there are two, A and B. Some expectations wait for something to come true. The text shows those
+//! times relative to an *anchor*, the step that presumably started the wait, such as a `heal`.
 
 use std::ops::Range;
 
@@ -42,7 +46,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
             seed,
             warning,
             seeds,
-        } in trial.warnings.values()
+        } in trial.warnings()
         {
             lines.push(format!(
                 "{label}{warning} ({seeds} of {played} seeds, such as {seed})"
@@ -133,8 +137,9 @@ fn verdict(trial: &Trial<'_>) -> String {
     }
 }
 
-/// Returns the step from which the times of an expectation count: the last one that concerns it before it usually
-/// comes true, or before its verdict. Only A decides that, so that a comparison does not change its times.
+/// Returns the step from which the times of an expectation count. That is the last step that
+/// concerns it before the time at which it usually comes true, or else before its verdict. Only
+/// configuration A decides this, so that adding B does not change the times of A.
 fn anchor<'a>(trial: &Trial<'a>, index: usize) -> Option<&'a Step> {
     let scenario = trial.scenario;
     let by = scenario.expects[index].by;
@@ -283,8 +288,8 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
             }));
         }
         let warnings = trial
-            .warnings
-            .values()
+            .warnings()
+            .into_iter()
             .map(|common| object!({ "text": common.warning.to_string(), "seeds": common.seeds }));
         lines.push(object!({
             "kind": "seeds", "configuration": label, "scenario": scenario.file, "options": options(scenario),

@@ -1,4 +1,5 @@
-//! Restores of nodes from their own checkpoints, which show that a checkpoint holds everything.
+//! Replaces nodes during a run with copies restored from their own checkpoints. The run must not
+//! change by that, which shows that a checkpoint holds all of a node's state.
 
 use std::time::Duration;
 

@@ -6,6 +6,10 @@
 //! that is down, and the filter of a link (`block`).
 //!
 //! A datagram that is lost stays lost. A stream segment is sent again, so loss only delays it.
+//!
+//! Times here are *true time*, which counts from the creation of the world. The times in a scenario
+//! count from the later moment at which the cluster is ready (`world/agenda.rs`). `faults` is the
+//! set of counters for the report.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,10 +37,13 @@ pub(crate) struct Links {
     pub(super) cuts: Cuts,
     /// For each host, `true` if its network interface is down.
     unplugged: Vec<bool>,
-    /// The true time at which the current state of the links began, and the earlier states.
+    /// The time at which the current state of the links began.
     pub(super) began: Time,
+    /// Earlier states. `past.rs` finds in them since when a link has been good, which decides
+    /// whether a fault can excuse a failure report.
     pub(super) past: VecDeque<Past>,
-    /// True time of the last datagram on each route. `None` unless a filter or a gateway needs it.
+    /// Time of the last datagram on each route. `None` unless a stateful filter or a NAT gateway
+    /// needs it to recognise answers.
     flows: Option<BTreeMap<Route, Time>>,
     /// Decides what happens to a packet.
     draw: Draw,
@@ -96,7 +103,8 @@ impl Links {
         }
     }
 
-    /// Sets the default link and the first rules.
+    /// Sets the scenario's default link and first rules. Until then the network is as [`Self::new`]
+    /// made it, which is perfect while the cluster forms.
     pub(crate) fn begin(&mut self, base: Link, rules: &[LinkRule]) {
         self.base = base;
         for rule in rules {
@@ -207,6 +215,7 @@ impl Links {
             faults.reordered += 1;
             delay += link.reorder_delay.draw(&mut self.draw);
         }
+        // A clogged link holds datagrams back, and releases them together at regular times.
         if !link.clog.is_zero() {
             faults.clogged += 1;
             let released = (now + delay).as_nanos().next_multiple_of(nanos(link.clog));
@@ -227,7 +236,8 @@ impl Links {
         }
     }
 
-    /// Flips one to three bits, which a checksum always detects.
+    /// Flips a random bit one to three times. A checksum always detects that, unless two flips
+    /// cancel each other.
     fn corrupt(&mut self, bytes: &mut [u8], faults: &mut Faults) {
         if bytes.is_empty() {
             return;
@@ -345,7 +355,7 @@ impl Links {
 pub(super) fn apply_rules(base: Link, rules: &[Rule], route: Route) -> Link {
     let mut link = base;
     for rule in rules {
-        if rule.leads(route) || (rule.is_both_ways && rule.leads(route.reversed())) {
+        if rule.covers(route) || (rule.is_both_ways && rule.covers(route.reversed())) {
             rule.change.apply(&mut link);
         }
     }
@@ -361,7 +371,7 @@ pub(super) struct Rule {
 }
 
 impl Rule {
-    fn leads(&self, route: Route) -> bool {
+    fn covers(&self, route: Route) -> bool {
         self.senders.contains(route.from) && self.receivers.contains(route.to)
     }
 }

@@ -1,4 +1,5 @@
-//! Earlier states of the links. They show since when a link has been good.
+//! Earlier states of the links. They show since when a link has been good, which `world/reach.rs`
+//! needs to decide whether a fault can excuse a failure report.
 
 use std::time::Duration;
 

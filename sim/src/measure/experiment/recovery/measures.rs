@@ -1,4 +1,7 @@
-//! One run: a cluster forms, settles, and suffers one failure.
+//! One run of `sim experiment recovery`: a cluster forms, settles, and suffers one failure, such as
+//! a crash or a partition. The run measures how long the members take to notice or to recover, and
+//! counts their failure reports. `mod.rs` repeats the runs and prints a table for each kind of
+//! failure, a *part*.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,14 +27,14 @@ const AFTERMATH: Duration = Duration::from_secs(120);
 const PARTITION_MIN: Duration = Duration::from_secs(60);
 const PARTITION_SPREAD: Duration = Duration::from_secs(30);
 /// Longest time that a run waits for the cluster to recover.
-pub(super) const LIMIT_MS: u64 = 600_000;
+pub(super) const LIMIT: Duration = Duration::from_secs(600);
 /// Interval at which member lists are checked, and so the resolution of the measured times.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of one run, in the order of the part's headings.
 #[derive(Debug, Default)]
 pub(super) struct Sample {
-    /// Times in milliseconds; `None`: not within [`LIMIT_MS`].
+    /// Times in milliseconds; `None`: not within [`LIMIT`].
     pub(super) times_ms: Vec<Option<u64>>,
     pub(super) counts: Vec<u64>,
 }
@@ -115,10 +118,10 @@ impl Cluster<'_> {
         Sample::new(&[first, all], &[])
     }
 
-    /// One member crashes and starts again on the same address after some milliseconds.
-    pub(super) fn restart(&mut self, after_ms: u64) -> Sample {
+    /// One member crashes and starts again on the same address after some time.
+    pub(super) fn restart(&mut self, after: Duration) -> Sample {
         self.world.stop(self.victim, Down::Process);
-        self.world.run_for(Duration::from_millis(after_ms));
+        self.world.run_for(after);
         self.start(self.victim);
         self.world.run_for(AFTERMATH);
         Sample::new(&[], &[self.failures(|_| true)])
@@ -161,10 +164,10 @@ impl Cluster<'_> {
         Sample::new(&[all.filter(|_| !stopped)], &[u64::from(stopped)])
     }
 
-    /// One member is cut off for some seconds.
-    pub(super) fn blip(&mut self, seconds: u64) -> Sample {
+    /// One member is cut off for a short time.
+    pub(super) fn blip(&mut self, time: Duration) -> Sample {
         let victim = self.victim;
-        self.cut_off(|host| host == victim, Duration::from_secs(seconds));
+        self.cut_off(|host| host == victim, time);
         self.world.run_for(AFTERMATH);
         let about_it = self.failures(|report| report.about == victim);
         let by_it = self.failures(|report| report.by == victim);
@@ -206,10 +209,10 @@ impl Cluster<'_> {
     }
 
     /// Waits until `done`. Returns the milliseconds that it took, or `None` if it exceeds
-    /// [`LIMIT_MS`].
+    /// [`LIMIT`].
     fn wait(&mut self, done: impl Fn(&World<'_>) -> bool) -> Option<u64> {
         let begun = self.world.now();
-        while self.world.now() < begun + Duration::from_millis(LIMIT_MS) {
+        while self.world.now() < begun + LIMIT {
             self.world.run_for(POLL_INTERVAL);
             if done(&self.world) {
                 return Some(millis(self.world.now().since(begun)));

@@ -7,13 +7,13 @@ use std::sync::atomic::AtomicBool;
 
 use super::figures::Times;
 use super::tables::{Table, or_dash, seconds};
-use crate::units::join;
+use crate::units::{SECOND, join};
 use crate::workers::results;
 use crate::world::hosts::Down;
 
 mod measures;
 
-use measures::{LIMIT_MS, Measure, Sample};
+use measures::{LIMIT, Measure, Sample};
 
 /// The cluster sizes that are measured by default.
 pub const SIZES: [u32; 4] = [5, 25, 100, 500];
@@ -53,9 +53,9 @@ pub static PARTS: [Part; 6] = [
         title: "Restart: failure reports when a process is killed and soon started again on the same address",
         case_head: Some("down for"),
         cases: &[
-            ("0.5 s", |cluster| cluster.restart(500)),
-            ("1 s", |cluster| cluster.restart(1_000)),
-            ("2 s", |cluster| cluster.restart(2_000)),
+            ("0.5 s", |cluster| cluster.restart(SECOND / 2)),
+            ("1 s", |cluster| cluster.restart(SECOND)),
+            ("2 s", |cluster| cluster.restart(2 * SECOND)),
         ],
         times: &[],
         counts: &["reports (runs)"],
@@ -81,8 +81,8 @@ pub static PARTS: [Part; 6] = [
         title: "Blip: failure reports when one member is cut off for a short time",
         case_head: Some("cut off for"),
         cases: &[
-            ("2 s", |cluster| cluster.blip(2)),
-            ("8 s", |cluster| cluster.blip(8)),
+            ("2 s", |cluster| cluster.blip(2 * SECOND)),
+            ("8 s", |cluster| cluster.blip(8 * SECOND)),
         ],
         times: &[],
         counts: &[
@@ -207,7 +207,7 @@ pub fn recovery_text(plan: &RecoveryPlan, figures: &RecoveryFigures) -> String {
         "Cluster sizes: {}; {members}. Profile lan, links of 0.2-2 ms without loss, seeds from 1.\nTimes are in seconds; \
          \"> {}\" means not within that time. Counts are totals, with the number of affected runs in brackets.\n\n",
         join(plan.nodes.iter().map(size), ", "),
-        LIMIT_MS / 1_000,
+        LIMIT.as_secs(),
     );
     for part in &plan.parts {
         let mut table = Table::new(part.title, &part.heads());
@@ -230,7 +230,7 @@ fn cells(row: &Row, samples: &[Sample]) -> Vec<String> {
         let time = |sample: &Sample| sample.times_ms[place].unwrap_or(u64::MAX);
         let times = Times::new(samples.iter().map(time).collect());
         cells.extend([500, 990].map(|permille| match times.at(permille) {
-            Some(u64::MAX) => format!("> {}", LIMIT_MS / 1_000),
+            Some(u64::MAX) => format!("> {}", LIMIT.as_secs()),
             millis => or_dash(millis.map(seconds)),
         }));
     }

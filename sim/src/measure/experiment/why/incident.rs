@@ -1,12 +1,19 @@
-//! Random incidents with known causes, as the text of a scenario that ends with `why`.
+//! Draws the random incidents with which the accuracy of `serf why` is measured.
+//!
+//! An incident is the text of a scenario: a cluster, the faults that are injected into it, and a
+//! last step that runs `why` on a random member. Each fault also yields a [`Truth`], with which the
+//! reply is compared. Times count from the start of the scenario.
 
 use std::fmt::Write as _;
+use std::ops::Range;
+use std::time::Duration;
 
 use villein_core::{Cause, Name};
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::script::Script;
 use crate::scenario::{HostId, addr};
+use crate::units::{SECOND, millis};
 
 /// Sizes of clusters. Large ones are rare, because they take most of the time.
 const SIZES: [u32; 20] = [
@@ -14,19 +21,24 @@ const SIZES: [u32; 20] = [
 ];
 /// Smallest cluster with two faults. Each takes up to two members, and one more stays healthy.
 const PAIRS_FROM: u32 = 5;
-/// Earliest time of a fault, and the end of the scenario, in milliseconds.
-const BEGIN: u64 = 10_000;
-const UNTIL: u64 = 150_000;
+/// Earliest time of a fault, and the end of the scenario.
+const BEGIN: Duration = Duration::from_secs(10);
+const UNTIL: Duration = Duration::from_secs(150);
 
 /// Draws a fault that begins at a time. Returns the names under which a finding may blame it.
-type DrawFault = fn(&mut Draft, u64) -> Vec<String>;
+type DrawFault = fn(&mut Draft, Duration) -> Vec<String>;
 
 /// The kinds of faults.
 pub(super) const KINDS: [(Cause, DrawFault); 20] = [
     (Cause::ProcessDead, |incident, at| {
         let verb = incident.draw.one_of(&["crash", "stop"]);
         // An announced stop is only a fault if the agent does not return soon.
-        incident.begun = incident.begun.max(at + 20_000 * u64::from(verb == "stop"));
+        let wait = if verb == "stop" {
+            20 * SECOND
+        } else {
+            Duration::ZERO
+        };
+        incident.begun = incident.begun.max(at + wait);
         incident.end(at, verb)
     }),
     (Cause::HostDown, Draft::host_down),
@@ -66,17 +78,17 @@ pub(super) const KINDS: [(Cause, DrawFault); 20] = [
         incident.impair(at, "block = \"tcp\"")
     }),
     (Cause::SlowLink, |incident, at| {
-        let millis = 550 + incident.draw.below(200);
-        incident.impair(at, &format!("delay = \"{millis}ms\""))
+        let delay_ms = 550 + incident.draw.below(200);
+        incident.impair(at, &format!("delay = \"{delay_ms}ms\""))
     }),
     (Cause::RestartLoop, Draft::restart_loop),
     (Cause::DiskError, |incident, at| {
         let victim = vec![incident.victim()];
-        incident.script.on(at, "disk_full", &victim);
+        incident.script.on(millis(at), "disk_full", &victim);
         // The event advances a clock, which the snapshot records.
         incident
             .script
-            .with(at, "event", &victim, "name = \"deploy\"");
+            .with(millis(at), "event", &victim, "name = \"deploy\"");
         victim
     }),
 ];
@@ -106,8 +118,8 @@ pub(super) struct Draft {
     /// The `[[node]]` tables of the spare hosts.
     spares: String,
     script: Script,
-    /// The time of the last step that belongs to the beginning of a fault.
-    begun: u64,
+    /// The time by which all faults have begun. `serf why` is asked only after it.
+    begun: Duration,
 }
 
 /// Returns the row of an incident: its place in [`KINDS`], or the next one for a healthy cluster.
@@ -187,7 +199,7 @@ impl Draft {
     }
 
     fn inject(&mut self, cause: Cause, fault: DrawFault) -> Truth {
-        let at = BEGIN + self.draw.below(5_000);
+        let at = BEGIN + self.draw_millis(0..5_000);
         self.begun = self.begun.max(at);
         Truth {
             cause,
@@ -197,13 +209,15 @@ impl Draft {
 
     /// Adds the step `why`, and returns the scenario.
     fn finish(mut self, seed: u64, network: &str, truths: &[Truth]) -> String {
-        let at = self.begun + 3_000 + self.draw.below(27_000);
-        self.script.on(at, "why", [self.draw.one_of(&self.running)]);
+        let at = self.begun + self.draw_millis(3_000..30_000);
+        self.script
+            .on(millis(at), "why", [self.draw.one_of(&self.running)]);
         let snapshot = truths.iter().any(|truth| truth.cause == Cause::DiskError);
         let title = truths
             .iter()
             .map(|truth| format!("{} {}", truth.cause.name(), truth.names[0]));
         let title = Vec::from_iter(title).join(", ");
+        let until_ms = millis(UNTIL);
         let Self {
             hosts,
             spares,
@@ -211,7 +225,7 @@ impl Draft {
             ..
         } = self;
         format!(
-            "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{UNTIL}ms\"\n\n\
+            "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until_ms}ms\"\n\n\
              [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nsnapshot = {snapshot}\n\
              {network}{spares}{script}"
         )
@@ -241,9 +255,9 @@ impl Draft {
             _ => format!("{} = \"100%\"", draw.one_of(&["refuse", "reset"])),
         };
         let ([from, to], both) = (groups, draw.chance(50));
-        let at = self.later(BEGIN, 5_000);
+        let at = self.later(BEGIN, 5 * SECOND);
         self.script.table(
-            at,
+            millis(at),
             "link",
             &format!("from = {from:?}, to = {to:?}, both = {both}, {property}"),
         );
@@ -272,20 +286,25 @@ impl Draft {
         name
     }
 
-    /// Returns a time up to `most` milliseconds after `at`. The operator asks after it.
-    fn later(&mut self, at: u64, most: u64) -> u64 {
-        let later = at + 1 + self.draw.below(most);
+    /// Draws a duration from a range of milliseconds, the unit of the scenario's text.
+    fn draw_millis(&mut self, range: Range<u64>) -> Duration {
+        Duration::from_millis(range.start + self.draw.below(range.end - range.start))
+    }
+
+    /// Returns a time up to `most` after `at`. The operator asks after it.
+    fn later(&mut self, at: Duration, most: Duration) -> Duration {
+        let later = at + self.draw_millis(1..millis(most) + 1);
         self.begun = self.begun.max(later);
         later
     }
 
-    fn end(&mut self, at: u64, verb: &str) -> Vec<String> {
+    fn end(&mut self, at: Duration, verb: &str) -> Vec<String> {
         let victim = vec![self.casualty()];
-        self.script.on(at, verb, &victim);
+        self.script.on(millis(at), verb, &victim);
         victim
     }
 
-    fn host_down(&mut self, at: u64) -> Vec<String> {
+    fn host_down(&mut self, at: Duration) -> Vec<String> {
         let has_power = self.draw.chance(50);
         let victim = vec![if has_power {
             self.victim()
@@ -293,15 +312,16 @@ impl Draft {
             self.casualty()
         }];
         if has_power {
-            self.script.on(at, "unplug", &victim);
+            self.script.on(millis(at), "unplug", &victim);
         } else {
-            self.script.with(at, "crash", &victim, "power = true");
+            self.script
+                .with(millis(at), "crash", &victim, "power = true");
         }
         victim
     }
 
     /// Gives a property to one link or to all links of a host, in one direction or in both.
-    fn impair(&mut self, at: u64, property: &str) -> Vec<String> {
+    fn impair(&mut self, at: Duration, property: &str) -> Vec<String> {
         let mut victims = vec![self.victim()];
         let other = if self.draw.chance(25) {
             self.victim()
@@ -316,7 +336,7 @@ impl Draft {
             (&other, one)
         };
         self.script.table(
-            at,
+            millis(at),
             "link",
             &format!("from = {from:?}, to = {to:?}, both = {both}, {property}"),
         );
@@ -324,11 +344,11 @@ impl Draft {
         victims
     }
 
-    fn one_way(&mut self, at: u64) -> Vec<String> {
+    fn one_way(&mut self, at: Duration) -> Vec<String> {
         let from = self.victim();
         let to = self.victim();
         self.script.table(
-            at,
+            millis(at),
             "cut_one_way",
             &format!("from = [{from:?}], to = [{to:?}]"),
         );
@@ -336,55 +356,55 @@ impl Draft {
     }
 
     /// Cuts a member off from one other, from half of the others, or from all but one.
-    fn partial(&mut self, at: u64) -> Vec<String> {
+    fn partial(&mut self, at: Duration) -> Vec<String> {
         let victims = [self.victim(), self.victim()];
         let percent = self.draw.one_of(&[0, 50, 100]);
         let mut far = self.members[1..].to_vec();
         far.retain(|name| {
             *name == victims[1] || (*name != victims[0] && self.draw.chance(percent))
         });
-        self.script.on(at, "cut", [&victims[..1], &far]);
+        self.script.on(millis(at), "cut", [&victims[..1], &far]);
         victims[..if far.len() == 1 { 2 } else { 1 }].to_vec()
     }
 
-    /// Freezes a process for good, for long at times, or briefly for most of the time.
-    fn frozen(&mut self, at: u64) -> Vec<String> {
+    /// Pauses a process: for good, or repeatedly for 4 to 12 s, or for 1 to 2 s with less than a
+    /// second in between.
+    fn frozen(&mut self, at: Duration) -> Vec<String> {
         let long = (
-            4_000 + self.draw.below(8_000),
-            8_000 + self.draw.below(12_000),
+            self.draw_millis(4_000..12_000),
+            self.draw_millis(8_000..20_000),
         );
-        let brief = (1_000 + self.draw.below(1_000), 300 + self.draw.below(700));
+        let brief = (self.draw_millis(1_000..2_000), self.draw_millis(300..1_000));
         let Some((stalled, runs)) = self.draw.one_of(&[None, Some(long), Some(brief)]) else {
             return self.end(at, "pause");
         };
         let victim = vec![self.victim()];
-        for begin in (0..)
-            .map(|count| at + count * (stalled + runs))
-            .take_while(|begin| begin + stalled < UNTIL)
-        {
-            self.script.on(begin, "pause", &victim);
-            self.script.on(begin + stalled, "resume", &victim);
+        let mut begin = at;
+        while begin + stalled < UNTIL {
+            self.script.on(millis(begin), "pause", &victim);
+            self.script.on(millis(begin + stalled), "resume", &victim);
+            begin += stalled + runs;
         }
         victim
     }
 
     /// Starts an agent with a wrong setting, which tries to join.
-    fn newcomer(&mut self, at: u64, setting: &str) -> Vec<String> {
+    fn newcomer(&mut self, at: Duration, setting: &str) -> Vec<String> {
         let target = self.healthy[0].clone();
         let interval = self.draw.one_of(&["5s", "30s"]);
         let name = self.spare(&format!(
             "{setting}\nretry_join = {{ targets = [{target:?}], interval = {interval:?} }}"
         ));
-        self.script.on(at, "restart", [&name]);
+        self.script.on(millis(at), "restart", [&name]);
         self.running.push(name.clone());
         vec![name, addr(HostId(self.hosts - 1)).ip().to_string()]
     }
 
-    fn force_left(&mut self, at: u64) -> Vec<String> {
+    fn force_left(&mut self, at: Duration) -> Vec<String> {
         let victim = self.end(at, "crash");
-        let at = self.later(at, 20_000);
+        let at = self.later(at, 20 * SECOND);
         self.script.with(
-            at,
+            millis(at),
             "force_leave",
             &self.healthy[..1],
             &format!("target = {:?}", victim[0]),
@@ -392,13 +412,13 @@ impl Draft {
         victim
     }
 
-    fn renamed(&mut self, at: u64) -> Vec<String> {
+    fn renamed(&mut self, at: Duration) -> Vec<String> {
         let victim = self.end(at, "crash");
-        let back = self.later(at, 10_000);
+        let back = self.later(at, 10 * SECOND);
         let name = self.spare("");
         let targets = &self.healthy[..self.draw.index(2)];
         self.script.with(
-            back,
+            millis(back),
             "restart",
             &victim,
             &format!("as = {name:?}, disk = \"lost\", join = {targets:?}"),
@@ -407,20 +427,24 @@ impl Draft {
     }
 
     /// Kills a process again and again, and starts it after a pause.
-    fn restart_loop(&mut self, at: u64) -> Vec<String> {
+    fn restart_loop(&mut self, at: Duration) -> Vec<String> {
         let victim = vec![self.casualty()];
-        let down = 100 + self.draw.below(3_000);
-        let up = 1_000 + self.draw.below(6_000);
+        let down = self.draw_millis(100..3_100);
+        let up = self.draw_millis(1_000..7_000);
         let join = format!("join = {:?}", &self.healthy[..1]);
-        for begin in (at..UNTIL - down).step_by((down + up) as usize) {
-            self.script.on(begin, "crash", &victim);
-            self.script.with(begin + down, "restart", &victim, &join);
+        let mut begin = at;
+        while begin + down < UNTIL {
+            self.script.on(millis(begin), "crash", &victim);
+            self.script
+                .with(millis(begin + down), "restart", &victim, &join);
+            begin += down + up;
         }
         self.begun = self.begun.max(at + 3 * (down + up));
         victim
     }
 
-    /// Gives a healthy cluster no change, or a rolling restart, or hosts that come and go.
+    /// Gives a healthy cluster one of four histories that are no faults: no change, a rolling
+    /// restart with `stop`, one with `leave`, or new hosts that join and leave.
     fn planned_changes(&mut self) {
         let asker = self.members[0].clone();
         let kind = self.draw.below(4);
@@ -431,30 +455,33 @@ impl Draft {
         }
         let mut at = BEGIN;
         for member in others.iter().cycle().take(12 * usize::from(kind > 0)) {
-            let down = 200 + self.draw.below(3_000);
+            let down = self.draw_millis(200..3_200);
             if kind == 1 {
-                self.script.on(at, "stop", [member]);
-                self.script.with(at + down, "restart", [member], &join);
+                self.script.on(millis(at), "stop", [member]);
+                self.script
+                    .with(millis(at + down), "restart", [member], &join);
             } else if kind == 2 {
-                self.script.on(at, "leave", [member]);
-                at += 4_000;
-                self.script.with(at + down, "restart", [member], &join);
+                self.script.on(millis(at), "leave", [member]);
+                at += 4 * SECOND;
+                self.script
+                    .with(millis(at + down), "restart", [member], &join);
             } else {
                 let new = self.spare("");
-                self.script.with(at, "restart", [&new], &join);
-                self.script.on(at + 2_000 + 4 * down, "leave", [&new]);
+                self.script.with(millis(at), "restart", [&new], &join);
+                self.script
+                    .on(millis(at + 2 * SECOND + 4 * down), "leave", [&new]);
             }
-            at += down + 1_000 + self.draw.below(3_000);
+            at += down + self.draw_millis(1_000..4_000);
         }
     }
 
-    fn restarted(&mut self, at: u64) -> Vec<String> {
+    fn restarted(&mut self, at: Duration) -> Vec<String> {
         let victim = vec![self.victim()];
-        let back = self.later(at, 15_000);
+        let back = self.later(at, 15 * SECOND);
         self.script
-            .on(at, self.draw.one_of(&["crash", "stop"]), &victim);
+            .on(millis(at), self.draw.one_of(&["crash", "stop"]), &victim);
         self.script.with(
-            back,
+            millis(back),
             "restart",
             &victim,
             &format!("join = {:?}", &self.healthy[..1]),

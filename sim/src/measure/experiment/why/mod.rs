@@ -148,7 +148,8 @@ pub fn table(verdicts: &[(u64, Verdict)]) -> (String, bool) {
             tally.cells(),
             answers.join(", ")
         );
-        // One miss says nothing about a kind with few incidents.
+        // The goal for each kind applies only to kinds with enough incidents. Among few, a single
+        // miss would already fail it.
         is_met &= 100 * tally.right >= KIND_RIGHT_MIN * tally.all || tally.all < 100;
     }
     let all = Tally::of(verdicts.iter());

@@ -3,6 +3,9 @@
 //! The tests take some seconds, so a fact is true for a link if it held at some moment between the
 //! command and its reply. A failed test needs a fault that affects its protocol, on its path. A
 //! successful one needs a path that is open.
+//!
+//! A *finding* is one part of the reply of `serf why`, which tests the paths between members and
+//! names a cause.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +18,8 @@ use crate::scenario::{Block, HostId, Link, Route, Scenario, host_at};
 use crate::units::{Delay, MILLISECOND};
 use crate::world::World;
 
-/// The lowest loss that is a fault, in percent. Background loss makes no statement true.
+/// The lowest loss that is a fault, in percent. The slight loss that any network of an incident may
+/// have is below it, and so cannot confirm a fact.
 const LOSS_MIN: u32 = 5;
 /// The lowest loss of round trips with which all pings of a test can fail, in percent.
 const HEAVY_LOSS: u32 = 50;
