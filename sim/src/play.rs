@@ -20,7 +20,7 @@ use crate::record::history::{History, NODES_MAX};
 use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::{Digest, Trace};
-use crate::record::words::first_few;
+use crate::record::words::first_ten;
 use crate::scenario::{Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
 use crate::world::network::Links;
@@ -331,7 +331,7 @@ fn still_apart(scenario: &Scenario, links: &Links) -> Vec<Warning> {
         let apart = scenario
             .hosts()
             .filter(|&host| links.separation(host) == Some(separation));
-        let hosts = first_few(apart.map(|host| scenario.name(host)));
+        let hosts = first_ten(apart.map(|host| scenario.name(host)));
         if !hosts.is_empty() {
             warnings.push(Warning::StillApart { separation, hosts });
         }

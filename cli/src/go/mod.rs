@@ -1,4 +1,4 @@
-//! Behaviour of Go's standard library that is visible to users of the original: quoting,
+//! Behaviour of Go's standard library that is visible to users of upstream: quoting,
 //! and the texts of JSON and network errors.
 
 pub(crate) mod literal;

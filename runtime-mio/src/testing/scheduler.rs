@@ -61,8 +61,9 @@ pub(super) struct State {
     /// tell how much of that sleep has passed, so calls during it take effect at its end. That way
     /// no timeout expires early.
     horizon: Time,
-    /// When the program last got something.
+    /// When the program last got a reply or an event.
     active_at: Time,
+    /// Set while a task runs `Cluster::drive`, which then advances the time.
     pub(super) is_driven: bool,
 }
 
@@ -166,6 +167,8 @@ impl Scheduler {
         self.state.lock().is_driven = false;
     }
 
+    /// Runs the simulation until `is_ready` returns `true`, or until the time `end`.
+    ///
     /// After a panic this ends all agents, so that nothing waits for a cluster that has stopped.
     fn advance(&self, end: Time, is_ready: &dyn Fn() -> bool) {
         let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.step_until(end, is_ready))) else {

@@ -134,6 +134,7 @@ impl Line {
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A unit of `RESOLUTION` is a hundredth of a second.
         write!(f, "{:>5}.{:02}s  ", self.at / 100, self.at % 100)?;
         match &self.entry {
             Entry::Step(text) => f.write_str(text),

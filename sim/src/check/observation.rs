@@ -249,7 +249,11 @@ impl fmt::Display for Observation {
                 "{node} gets an event of time {ltime} after one of time {previous}"
             ),
             Self::MemberEvent { node, member, kind } => {
-                write!(f, "{node} reported {member} as {}", words::word(*kind))
+                write!(
+                    f,
+                    "{node} reported {member} as {}",
+                    words::member_change(*kind)
+                )
             }
             Self::Received {
                 node,

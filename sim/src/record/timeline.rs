@@ -12,7 +12,7 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::Name;
 
 use crate::record::clue::Clue;
-use crate::record::words::{few, short, shutdown, word};
+use crate::record::words::{first_two, member_change, name_list, shutdown};
 use crate::scenario::{HostId, Scenario, addr, host_at};
 use crate::units::{Clock, TimeExt};
 
@@ -338,11 +338,13 @@ impl EntryGroup<'_> {
     /// Returns the line of the text report, and one for each clue.
     fn lines(&self, names: &[&str], clock: Clock) -> Vec<String> {
         let who = Vec::from_iter(self.hosts.iter().map(|host| names[host.index()]));
-        let who = short(&who) + if who.is_empty() { "" } else { ": " };
+        let who = name_list(&who) + if who.is_empty() { "" } else { ": " };
         let what = match &self.what {
             What::Single(_, text) => text.clone(),
-            What::Shared(None, texts) => few(texts),
-            What::Shared(Some(kind), names) => format!("{} {}", short(names), word(*kind)),
+            What::Shared(None, texts) => first_two(texts),
+            What::Shared(Some(kind), names) => {
+                format!("{} {}", name_list(names), member_change(*kind))
+            }
         };
         let time = format!("{:>9}", clock.show(self.at));
         let margin = " ".repeat(time.len());

@@ -24,7 +24,8 @@ pub(crate) struct QueryTally {
     pub(crate) answers: Vec<String>,
 }
 
-pub(crate) const fn word(kind: MemberEventKind) -> &'static str {
+/// Returns what has happened to a member.
+pub(crate) const fn member_change(kind: MemberEventKind) -> &'static str {
     match kind {
         MemberEventKind::Join => "joined",
         MemberEventKind::Leave => "left",
@@ -42,7 +43,7 @@ pub(crate) const fn shutdown(reason: ShutdownReason) -> &'static str {
 }
 
 /// Returns the `reason` of a shutdown in JSON, which programs compare.
-pub(crate) const fn why(reason: ShutdownReason) -> &'static str {
+pub(crate) const fn shutdown_code(reason: ShutdownReason) -> &'static str {
     match reason {
         ShutdownReason::RetryJoinExhausted => "retry-join exhausted",
         ShutdownReason::NameConflict => "its name is another's",
@@ -127,7 +128,7 @@ pub(crate) fn query_summary(tally: QueryTally, took: Duration) -> String {
         list.sort();
         match list.len() {
             0 => format!("0 {what}s"),
-            count => format!("{} ({})", counted(count, what), short(&list)),
+            count => format!("{} ({})", counted(count, what), name_list(&list)),
         }
     };
     let acks = listed(tally.acks, "ack");
@@ -156,11 +157,11 @@ pub(crate) fn event(name: &str, payload: &str) -> String {
 /// Returns the names of hosts. Long lists are shortened.
 pub(crate) fn hosts(scenario: &Scenario, hosts: &[HostId]) -> String {
     let names: Vec<&str> = hosts.iter().map(|host| scenario.name(*host)).collect();
-    short(&names)
+    name_list(&names)
 }
 
 /// Joins texts with commas. Shows only the first two if there are three or more.
-pub(crate) fn few(texts: &[&str]) -> String {
+pub(crate) fn first_two(texts: &[&str]) -> String {
     match texts {
         [one, other, _, rest @ ..] => format!("{one}, {other} and {} more", rest.len() + 1),
         texts => texts.join(", "),
@@ -168,12 +169,13 @@ pub(crate) fn few(texts: &[&str]) -> String {
 }
 
 /// Joins the first ten items with commas, and marks that there are more.
-pub(crate) fn first_few(items: impl IntoIterator<Item: ToString>) -> String {
+pub(crate) fn first_ten(items: impl IntoIterator<Item: ToString>) -> String {
     let mut items = items.into_iter();
     join(items.by_ref().take(10), ", ") + items.next().map_or("", |_| ", …")
 }
 
-pub(crate) fn short(names: &[impl std::borrow::Borrow<str>]) -> String {
+/// Joins names with commas. A long list shows only its first two names and its length.
+pub(crate) fn name_list(names: &[impl std::borrow::Borrow<str>]) -> String {
     if names.len() <= NAMES_MAX {
         return names.join(",");
     }
@@ -306,6 +308,7 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
             numbers,
             ..
         } => {
+            // A step that sends several events numbers them at `{}`. This shows the first.
             let text = event(name, payload).replace("{}", &numbers.start.to_string());
             match numbers.end - numbers.start - 1 {
                 0 => format!("{text} at {}", named(nodes)),

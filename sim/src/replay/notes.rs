@@ -2,6 +2,9 @@
 //! connections, its pauses, and its view of each member (its *beliefs*). `incident/` combines the
 //! notes of several runs to infer faults.
 //!
+//! Neither word has its usual meaning in this project: this is no `serf run`, and a [`Note`] is not
+//! the core's.
+//!
 //! Times are those of the process's own clock.
 
 use std::collections::BTreeMap;
@@ -104,12 +107,13 @@ pub(super) struct Notes {
     pub(super) pauses: Vec<Range<Time>>,
     /// Everything else, with its time.
     pub(super) rest: Vec<(Time, Note)>,
-    /// The current peer at each address, and the index of each entry of `peers`.
+    /// The current peer at each address.
     current: BTreeMap<SocketAddr, Peer>,
+    /// The index of each entry of `peers`.
     places: BTreeMap<(Name, SocketAddr), Peer>,
-    /// The indices of unanswered pings in `sent` by their sequence numbers, and of unfinished
-    /// connections in `dials`.
+    /// The index in `sent` of each unanswered ping, by its sequence number.
     pings: BTreeMap<u32, usize>,
+    /// The index in `dials` of each unfinished connection.
     streams: BTreeMap<StreamId, usize>,
     beliefs: BTreeMap<Name, MemberState>,
     health: u8,
@@ -222,13 +226,22 @@ impl Notes {
     ///
     /// Packets that waited during the pause are recorded with a time just before that deadline
     /// (ARCHITECTURE.md: the contract, 2). They were really read at the end of the pause, so their
-    /// notes are moved there.
+    /// notes are moved there. For example, with a deadline at 10.2 s:
+    ///
+    /// ```text
+    /// 10.0 s           the last input before the pause
+    /// 10.2 s - 1 ns    three packets, backdated
+    /// 15.0 s           the tick: the pause was 10.0..15.0, and the packets move to 15.0
+    /// ```
     fn find_pause(&mut self, at: Time, due: Option<Time>) {
         let before = *self.punctual.get_or_insert(at);
-        if due == Some(at.next()) {
+        let is_backdated = due == Some(at.next());
+        if is_backdated {
             self.overdue = self.overdue.or(due);
             return;
         }
+        // Recorded times never decrease, so an input that is backdated to an earlier time has that of
+        // the last one. It does not end a pause.
         if at == before {
             return;
         }

@@ -10,7 +10,7 @@ use super::{late, repeat, start, verdict};
 use crate::check::Violation;
 use crate::play::{Outcome, Verdict};
 use crate::record::timeline::{Entry, EntrySink};
-use crate::record::words::why;
+use crate::record::words::shutdown_code;
 use crate::scenario::{HostId, Scenario};
 
 /// Writer for the JSON report of one run.
@@ -111,7 +111,7 @@ pub(crate) fn entry_json<'a>(
         } => (&kind.to_string(), host, "member", name),
         Entry::Received { host, text } => ("heard", host, "text", text),
         Entry::Reply { host, text } => ("reply", host, "text", text),
-        Entry::Shutdown { host, reason } => ("shutdown", host, "reason", why(*reason)),
+        Entry::Shutdown { host, reason } => ("shutdown", host, "reason", shutdown_code(*reason)),
         Entry::Log { host, text } => ("log", host, "text", text),
     };
     let mut line = json!({ "t_ns": at, "kind": kind, "node": name_of(*host), key: text });

@@ -365,7 +365,7 @@ fn result_of(handler: &HandlerAnswer) -> RunResult {
 fn summary(members: &BTreeMap<RunStatus, Vec<String>>) -> String {
     let groups = members
         .iter()
-        .map(|(status, names)| format!("{} {status} ({})", names.len(), words::short(names)));
+        .map(|(status, names)| format!("{} {status} ({})", names.len(), words::name_list(names)));
     join(groups, ", ")
 }
 

@@ -5,7 +5,7 @@ use crate::config::Settings;
 
 /// Returns the lines below `==> Serf agent running!`, without a final newline.
 ///
-/// The original aligns all labels to the right except that of the advertised address. Scripts read
+/// Upstream aligns all labels to the right except that of the advertised address. Scripts read
 /// these lines, so this is kept.
 pub(crate) fn banner(settings: &Settings, plan: &StartPlan) -> String {
     let line = |label: &str, value: &str| format!("    {label:>27}: {value}\n");

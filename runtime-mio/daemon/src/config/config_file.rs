@@ -1,4 +1,4 @@
-//! Reads configuration files and converts their JSON to settings, with the original's error
+//! Reads configuration files and converts their JSON to settings, with upstream's error
 //! messages.
 
 use std::fs;
@@ -141,9 +141,9 @@ pub fn merge(file: &JsonFile<'_>, settings: &mut Settings) -> Result<(), String>
 /// The errors in a file.
 #[derive(Default)]
 struct Faults {
-    /// Unknown keys and wrong types. The original reports all of them.
+    /// Unknown keys and wrong types. Upstream reports all of them.
     types: Vec<String>,
-    /// Invalid durations. The original reports only the first one, and only if there is no other
+    /// Invalid durations. Upstream reports only the first one, and only if there is no other
     /// error.
     durations: Vec<String>,
 }
@@ -223,7 +223,7 @@ fn merge_value(slot: Slot<'_>, name: &str, value: Value, faults: &mut Faults) {
         (Slot::Integer(place), Value::Number(number)) => replace(place, integer(&number)),
         (Slot::Positive(place), Value::Number(number)) => replace(place, integer(&number).max(0)),
         (Slot::Duration(place), Value::String(text)) => match duration(&text) {
-            // Other durations may be negative, because the original accepts that and existing files
+            // Other durations may be negative, because upstream accepts that and existing files
             // may contain it.
             Ok(nanos) if nanos < 0 && name == "event_handler_timeout" => {
                 faults

@@ -28,7 +28,7 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Reads the configured files. The error has the original's message, with the path and
+    /// Reads the configured files. The error has upstream's message, with the path and
     /// position added.
     pub fn read(settings: &Settings) -> Result<Self, Refusal> {
         let failed = |refusal: Refusal| refusal.after("Failed to setup the Serf agent: ");
@@ -227,7 +227,7 @@ fn read_key_list(text: &[u8], path: &str) -> Result<(Vec<Key>, usize), String> {
     if texts.is_empty() {
         return Err(format!("Keyring file contains no keys ({path})\n{sample}"));
     }
-    // The checks are in the original's order: first all JSON types, then all base64 texts, then all
+    // The checks are in upstream's order: first all JSON types, then all base64 texts, then all
     // keys.
     let mut raw = Vec::new();
     for (index, text) in texts.iter().enumerate() {

@@ -201,7 +201,7 @@ fn correct(settings: &mut Settings) -> Vec<String> {
 /// Go's error message for a missing interface.
 const NO_INTERFACE: &str = "route ip+net: no such network interface";
 
-/// Checks the interface and discovery settings, in the original's order.
+/// Checks the interface and discovery settings, in upstream's order.
 fn check_interfaces(set: &Settings) -> Result<(), Refusal> {
     let is_missing = |name: &str| !name.is_empty() && !interface_exists(name);
     if is_missing(&set.interface) {
@@ -227,7 +227,7 @@ fn check_interfaces(set: &Settings) -> Result<(), Refusal> {
             ));
         }
     }
-    // The original checks this only if an interface is configured. Otherwise it fails later, when
+    // Upstream checks this only if an interface is configured. Otherwise it fails later, when
     // it opens its sockets.
     if !set.discover.is_empty() && set.mdns_disable_ipv4 && set.mdns_disable_ipv6 {
         return Err(

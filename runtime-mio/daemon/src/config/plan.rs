@@ -25,7 +25,7 @@ use crate::sys;
 /// Supported Serf protocol versions.
 const PROTOCOLS: std::ops::RangeInclusive<i64> = 2..=5;
 
-/// The original's message for an advertise address that consists only of a port.
+/// Upstream's message for an advertise address that consists only of a port.
 const NOTHING_TO_ADVERTISE: &str = "Failed to create memberlist: Failed to get final advertise address: \
                                     Failed to parse advertise address \"<nil>\"";
 
@@ -86,7 +86,7 @@ fn check_supported(settings: &Settings) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Performs the checks that come before `Starting Serf agent...`, in the original's order, and
+/// Performs the checks that come before `Starting Serf agent...`, in upstream's order, and
 /// connects to syslog.
 pub fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
     check_supported(settings)?;
@@ -238,7 +238,7 @@ fn rpc_token(settings: &Settings, notices: &mut Vec<String>) -> Result<Vec<u8>, 
     Ok(file.token)
 }
 
-/// Performs the checks that the original makes after `Starting Serf agent...`, while it creates
+/// Performs the checks that upstream makes after `Starting Serf agent...`, while it creates
 /// its Serf instance.
 pub fn check_serf(settings: &Settings, plan: &StartPlan) -> Result<(), Refusal> {
     let failed = |reason: String| DriverError::Serf(reason).to_string();

@@ -29,7 +29,7 @@ fn hide_secrets(settings: &Settings, hasher: &RandomState) -> Settings {
 
 /// Returns a function that loads the configuration again.
 ///
-/// With a tags file, a reload keeps the current tags. The original replaces them by the configured
+/// With a tags file, a reload keeps the current tags. Upstream replaces them by the configured
 /// tags, of which there are none, and so empties the file.
 ///
 /// Settings that have changed since the start but need a restart are named in the warnings.

@@ -129,7 +129,7 @@ pub(super) fn address(key: &str, text: &str) -> String {
         Ok(port) => return format!("write this host's address before the port, as in HOST:{port}"),
         Err(_) => (),
     }
-    // `interface_exists` takes any number for the index of an interface.
+    // Not `interface_exists`, which would take any number for the index of an interface.
     if interface_names().iter().any(|name| name == text) {
         return format!("'{text}' is a network interface: set 'interface' (-iface) to it instead");
     }

@@ -111,7 +111,7 @@ settings! {
     /// Stop without leaving the cluster on SIGINT
     skip_leave_on_interrupt: Switch [Reloaded];
 
-    // If several durations of a file are invalid, the error names the first in this order, as in the original.
+    // If several durations of a file are invalid, the error names the first in this order, as in upstream.
     reconnect_interval: Duration [NeverOff] => reconnect_interval;
     reconnect_timeout: Duration => reconnect_timeout;
     tombstone_timeout: Duration => tombstone_timeout;

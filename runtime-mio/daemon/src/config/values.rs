@@ -52,7 +52,7 @@ with_agent_settings!(declare);
 
 /// The field of a setting. The variant is the type, which determines how the sources are merged.
 ///
-/// As in the original, empty text and zero mean "not set", so the value of an earlier source remains.
+/// As in upstream, empty text and zero mean "not set", so the value of an earlier source remains.
 pub enum Slot<'a> {
     /// Text in UTF-8.
     Text(&'a mut Text),

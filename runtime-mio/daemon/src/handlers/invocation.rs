@@ -323,7 +323,7 @@ mod tests {
                 "SERF_TAG_ROLE_2"
             ]
         );
-        // Expected names were observed with the original Serf.
+        // Expected names were observed with HashiCorp's Serf.
         let odd: [(&[u8], _); 5] = [
             ("straße".as_bytes(), "SERF_TAG_STRA_E"),
             ("ﬁx".as_bytes(), "SERF_TAG__X"),

@@ -129,7 +129,7 @@ impl<'a> Merged<'a> {
 
     /// Returns the names of hosts. Long lists are shortened.
     pub(super) fn list(&self, hosts: &[HostId]) -> String {
-        words::short(&Vec::from_iter(hosts.iter().map(|&host| self.name(host))))
+        words::name_list(&Vec::from_iter(hosts.iter().map(|&host| self.name(host))))
     }
 
     pub(super) fn host(&self, name: &Name) -> Option<HostId> {

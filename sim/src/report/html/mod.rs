@@ -195,13 +195,13 @@ fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<Hos
             What::Single(kind, text) => (kind, text.into()),
             What::Shared(None, texts) => ("heard", texts.join(", ").into()),
             What::Shared(Some(kind), labels) => {
-                let word = words::word(kind);
+                let word = words::member_change(kind);
                 let name = |label| members.get(label).copied().unwrap_or(label);
                 let about = Vec::from_iter(labels.iter().copied().map(name).filter_map(place));
                 if labels.iter().all(|label| place(label).is_some()) {
                     (word, about.into())
                 } else {
-                    let text = format!("{} {word}", words::short(&labels));
+                    let text = format!("{} {word}", words::name_list(&labels));
                     (word, json!({ "text": text, "about": about }))
                 }
             }

@@ -7,7 +7,7 @@ use villein_core::config::{SerfConfig, SwimConfig};
 use super::read::{Parsed, Problem, ScenarioError, Source, Table};
 use super::tunables;
 
-/// The file in errors about a setting, until [`with_table`] puts the setting there.
+/// A placeholder for the file name in errors. [`with_table`] replaces it with the faulty setting.
 const FILE: &str = "\0";
 
 /// The keys that only `[[node]]` has.
@@ -59,7 +59,7 @@ pub(super) fn with_table<T>(
                 "a setting applies to all links; to change only some, add a [[link]] to the file";
             return Err(about(setting, remedy.into()));
         }
-        // These two would replace a whole table of the file.
+        // `config=…` and a key with a dot would both replace a whole table of the file.
         if key == "config" {
             let remedy = "give each key of config as a setting of its own";
             return Err(about(setting, remedy.into()));
@@ -99,7 +99,8 @@ pub(super) fn with_table<T>(
     })
 }
 
-/// Applies settings with the keys of `config`.
+/// Applies settings to the configuration of a recorded agent, for `sim replay --set`. They have the
+/// keys of a scenario's `config`.
 ///
 /// # Errors
 /// Returns the first invalid setting and its problem.
@@ -108,6 +109,9 @@ pub(crate) fn settings(
     swim: &mut SwimConfig,
     serf: &mut SerfConfig,
 ) -> Result<(), String> {
-    with_table(settings, |table| tunables::apply(table, None, swim, serf))
-        .map_err(|error| error.to_string())
+    let forced_lifeguard = None;
+    with_table(settings, |table| {
+        tunables::apply(table, forced_lifeguard, swim, serf)
+    })
+    .map_err(|error| error.to_string())
 }

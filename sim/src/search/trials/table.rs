@@ -131,7 +131,7 @@ fn verdict(trial: &Trial<'_>) -> String {
             "FAILED    in {} of {} seeds ({}); to inspect one:\n{}",
             trial.failed.len(),
             trial.played,
-            words::first_few(&trial.failed),
+            words::first_ten(&trial.failed),
             repeat(trial.scenario, seed)
         ),
     }

@@ -162,7 +162,7 @@ impl Client {
         let is_refused = || KnownError::read(error).is_some_and(KnownError::precedes_command);
         match self.waiting.get(&seq) {
             Some(&kind) if error.is_empty() => Follows::Body(kind),
-            Some(&kind) if !is_refused() && !has_no_error_body(kind) => Follows::Body(kind),
+            Some(&kind) if !is_refused() && kind.follows_error() => Follows::Body(kind),
             None if self.subscribed.contains(&seq) => Follows::Record,
             Some(_) | None => Follows::Body(BodyKind::None),
         }
@@ -173,19 +173,6 @@ impl Client {
 enum Follows {
     Body(BodyKind),
     Record,
-}
-
-/// Returns `true` if an error reply has no body, even if a successful one has (rpc.md 6).
-const fn has_no_error_body(kind: BodyKind) -> bool {
-    match kind {
-        BodyKind::None
-        | BodyKind::Members
-        | BodyKind::Stats
-        | BodyKind::Why
-        | BodyKind::Run
-        | BodyKind::Pinged => true,
-        BodyKind::Joined | BodyKind::Keys | BodyKind::Coordinate => false,
-    }
 }
 
 #[cfg(test)]

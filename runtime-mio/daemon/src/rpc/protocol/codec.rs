@@ -477,6 +477,12 @@ impl BodyKind {
         }
     }
 
+    /// Returns `true` if an error reply has this body too, as [`Body::after_error`] writes it. Only
+    /// some of upstream's commands do that (rpc.md 6).
+    pub(super) const fn follows_error(self) -> bool {
+        matches!(self, Self::Joined | Self::Keys | Self::Coordinate)
+    }
+
     /// Reads the body.
     pub(super) fn read(self, reader: &mut Reader<'_>) -> Result<Body, ReadError> {
         Ok(match self {

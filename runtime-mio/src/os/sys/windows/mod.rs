@@ -52,15 +52,15 @@ pub(crate) fn wall_seconds() -> i64 {
 /// Winsock's numbers start at 10,000 and cannot collide. Other errors are negated.
 pub(crate) fn linux_errno(error: &io::Error) -> i32 {
     match error.raw_os_error().unwrap_or_default() {
-        10_013 => 13,
-        10_022 => 22,
-        10_024 => 24,
+        10_013 => 13, // EACCES
+        10_022 => 22, // EINVAL
+        10_024 => 24, // EMFILE
         WSAEAFNOSUPPORT => 97,
-        10_048 => 98,
+        10_048 => 98, // EADDRINUSE
         WSAEADDRNOTAVAIL => 99,
-        10_050 => 100,
-        10_055 => 105,
-        10_064 => 112,
+        10_050 => 100, // ENETDOWN
+        10_055 => 105, // ENOBUFS
+        10_064 => 112, // EHOSTDOWN
         other @ 10_000.. => other,
         other => -other,
     }
