@@ -136,9 +136,9 @@ fn an_eventful_life_of_three_agents_replays_exactly() {
     let first = changed.first.expect("fewer probes show");
     assert_ne!(first.outputs[0], first.outputs[1]);
     assert!(
-        changed.events.0 > 3,
+        changed.recorded_events > 3,
         "three joins, a failure, a leave: {:?}",
-        changed.events
+        changed.recorded_events
     );
     let nonsense = Plan {
         set: vec!["suspicion_mlt = 3".to_owned()],
