@@ -64,8 +64,8 @@
 //! ```
 //!
 //! The agent answers other members even while your program is busy. If 4,096 events of one kind are
-//! waiting, the next ones are dropped, and [`Event::Lost`] tells how many. A feed takes more user
-//! events than that while they fit into the 4 MiB that members remember.
+//! waiting, the next ones are dropped, and [`Event::Lost`] tells how many. More user events than that
+//! can wait in a [`Feed`] while they fit into 4 MiB, the size of a member's memory of recent events.
 //!
 //! # Which calls block
 //!

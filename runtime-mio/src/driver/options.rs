@@ -19,7 +19,7 @@ pub struct Options {
     /// Configuration of the node. [`crate::driver::Driver::start`] sets `advertise` and
     /// `sends_from_advertise` in it.
     pub config: Config,
-    /// More settings of the node.
+    /// The newer settings of the node. `Config` is a closed type of a release, and cannot grow.
     pub node: villein_core::Options,
     /// Address for gossip. Port 0 lets the system choose. Both `0.0.0.0` and `::` listen on IPv4
     /// and IPv6.
@@ -27,7 +27,8 @@ pub struct Options {
     /// Address advertised to peers. `None` selects the bind address or, if that is unspecified, a
     /// private address of the host.
     pub advertise: Option<SocketAddr>,
-    /// Whether the port that was bound replaces that of `advertise`.
+    /// Whether the port that was bound replaces that of `advertise`. A program sets it if it lets the
+    /// system choose the port, and advertises only a host.
     pub advertises_bound_port: bool,
     /// Gossip key of 16, 24 or 32 bytes. It is inserted before the keys in `config`.
     pub encrypt_key: Option<Vec<u8>>,

@@ -25,7 +25,8 @@ struct Lookup {
 }
 
 /// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
-/// at most two at a time: one for a join, and one for its seeds.
+/// at most two at a time: one for a join, and one for its seeds. So the limit of pending lookups is
+/// only a safeguard.
 pub(crate) struct Resolver {
     waker: Arc<Waker>,
     pending: Vec<Lookup>,

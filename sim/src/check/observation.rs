@@ -1,7 +1,7 @@
 //! What a run has shown instead of what an expectation asks for.
 //!
 //! Reports print an observation, and `sim shrink` compares two of them to decide whether a smaller
-//! scenario still fails in the same way.
+//! scenario still fails in the same way (`is_alike` in `search/shrink/failure.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,7 +35,7 @@ pub(crate) enum Observation {
         watcher: Watcher,
         member: Name,
         status: Status,
-        /// Set if the text of the expectation is too short to show what was wanted.
+        /// Set if the expectation lists so many members that its text omits what it wants of this one.
         wanted: Option<Standing>,
     },
     ForbiddenStatus {
@@ -151,7 +151,9 @@ pub(crate) struct EventLabel {
 /// Why a host must not have handled a user event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WrongDelivery {
+    /// The host had already handled the event.
     Repeated,
+    /// The event is a past one for the host, or a newer coalescing event has replaced it.
     MustSkip,
 }
 

@@ -108,8 +108,11 @@ impl Model {
     /// Continues a command whose message has been gossiped, or has waited for too long.
     pub(super) fn end_wait(&mut self, wait: Wait, is_late: bool) {
         let io = &mut self.io;
+        // Both the end of the gossip and the timeout call this. The first one counts.
+        if !io.waits.remove(&wait) {
+            return;
+        }
         match wait {
-            _ if !io.waits.remove(&wait) => {}
             Wait::Intent(id) => self.table.leave(io, Wait::Dead(id)),
             Wait::Dead(id) => io.after(io.config.serf.leave_propagate_delay, Timer::Left(id)),
             Wait::ForceLeave(id) if is_late => {

@@ -1,8 +1,8 @@
 //! An event or a run that has left its queue, and counts towards the concurrency limit.
 //!
-//! Its scripts run one after another. A run differs in two ways: no script starts before the run is
-//! confirmed, and none after one has failed (`run.rs`). An event is done when it is idle and has no
-//! next command line.
+//! Its scripts run one after another. A run differs in two ways: no script starts before the agent
+//! that asked for the run has confirmed it (`core/src/serf/run/mod.rs`), and none after one has
+//! failed (`run.rs`). An event is done when it is idle and has no next command line.
 
 use std::collections::VecDeque;
 

@@ -2,7 +2,8 @@
 //!
 //! A session limits its own queue, but a thousand full sessions would take gigabytes. Above
 //! [`CLIENTS_BACKLOG_BYTES_MAX`], the client with the most output loses its newest records. Replies and
-//! the records of runs cannot be dropped, so a client that has only those is closed instead.
+//! the records of runs cannot be dropped, so a client that has only those is closed instead, but
+//! only if the others exceed the limit without it. That lets one very long reply through.
 //!
 //! Adding up all clients after each record would be slow. So the server keeps a total, and
 //! [`RpcServer::limit_backlog`] updates the share of the one client that has got output. The total
@@ -18,7 +19,7 @@ use villein::internal::log::pace::Pace;
 
 impl RpcServer {
     /// Updates the size of the data queued for a client. If the total exceeds the limit, the client
-    /// with the most queued data loses records. If none of its data can be dropped, it is closed.
+    /// with the most queued data loses records. If none of its data can be dropped, it may be closed.
     pub(crate) fn limit_backlog(&mut self, id: u64, journal: &mut Journal) {
         if let Some(client) = self.clients.get_mut(&id) {
             let of_others = self.queued_bytes.saturating_sub(client.counted_bytes);
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_is_owed_most_in_what_cannot_be_dropped_must_go_unless_it_alone_is() {
+    fn a_client_with_only_replies_is_closed_if_the_others_exceed_the_limit_too() {
         let mut server = Server::new();
         let _peers = subscribers(&mut server, 3);
         let unsent = |server: &mut Server, id, bytes| {
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_queries_are_not_dropped_and_words_are_said_to_be() {
+    fn dropped_query_records_are_logged_and_ends_of_queries_are_kept() {
         let mut server = Server::new();
         let _peers = subscribers(&mut server, 2);
         let word = QueryRecord::Response {

@@ -51,7 +51,7 @@ pub(crate) struct Network<'a> {
     names: BTreeMap<String, Answer>,
     /// Set if a step sends forged packets.
     attacker: Option<Attacker>,
-    /// Set if reports are explained.
+    /// Set if the run explains why members are reported as failed.
     trail: Option<Trail>,
     /// `false` while the cluster forms before the scenario's own time.
     has_begun: bool,
@@ -121,7 +121,8 @@ impl<'a> Network<'a> {
         &self.faults
     }
 
-    /// Returns `true` if a filter drops a datagram that is not a reply, and counts that fault.
+    /// Returns `true` if a stateful filter drops a datagram from a new port, and counts that fault.
+    /// Such a datagram is never a reply, so no earlier flow lets it pass.
     pub(crate) fn drops_new_flow(&mut self, from: HostId, to: SocketAddr) -> bool {
         let Some(to) = self.receiver(to) else {
             return false;

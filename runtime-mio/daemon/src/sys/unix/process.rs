@@ -152,6 +152,9 @@ impl Killer {
 
 /// Waits until a child ends or stops, unless `options` has `NOHANG`. The child is not reaped, so its
 /// id stays valid.
+///
+/// Returns `false` if it runs or is stopped, or if a signal has interrupted the wait. Any other error
+/// means that there is no such child any more.
 fn has_ended(child: Pid, options: WaitIdOptions) -> bool {
     // macOS reports a stopped child even without `STOPPED`. With it, all systems behave alike.
     let options = options | WaitIdOptions::EXITED | WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT;
@@ -211,8 +214,9 @@ pub(crate) fn run(
     if killer.is_some() {
         detach(&mut command);
     }
-    let newest = input.as_raw_fd();
-    let child = descriptors::spawn(command.stdin(input), newest);
+    // The number of a descriptor that was just opened tells roughly how many are open.
+    let newest_fd = input.as_raw_fd();
+    let child = descriptors::spawn(command.stdin(input), newest_fd);
     // Closes our copies of the child's pipe ends. Otherwise its output would never end.
     drop(command);
     let mut child = child?;
