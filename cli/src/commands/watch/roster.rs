@@ -243,7 +243,7 @@ impl Roster {
             let (change, removable_from) = match statuses.get(name) {
                 _ if entry.missing.is_some() => continue,
                 Some(Status::Alive) => continue,
-                // An agent leaves at every restart, so give it `grace` to come back.
+                // The packaged agent leaves at every restart, so give it `grace` to come back.
                 Some(Status::Leaving | Status::Left) => (Change::Left, now + self.grace),
                 Some(Status::Failed) => (Change::Failed, now),
                 Some(Status::None) | None => (Change::Unknown, now),
