@@ -5,7 +5,7 @@
 //!
 //! - `protocol/` has the messages, their encoding, and a `Session` for each connection. It has no
 //!   sockets and no clock.
-//! - [`RpcServer`], in the files of this folder, has the connections and their limits. It does not
+//! - `RpcServer`, in the files of this folder, has the connections and their limits. It does not
 //!   know the node.
 //! - `clients/` is the part that the loop calls. It executes the requests, and passes on the core's
 //!   replies and events.
@@ -14,7 +14,7 @@
 //! |---|---|
 //! | `mod.rs` | Accepts clients, writes to them, and removes them |
 //! | `socket.rs` | The listener: a TCP port, a socket file or none |
-//! | `connection.rs` | One [`Client`]: its socket, its session and its timeouts |
+//! | `connection.rs` | One `Client`: its socket, its session and its timeouts |
 //! | `subscriptions.rs` | Passes events to streams, and log lines to monitors |
 //! | `bounds.rs` | Limits the number of clients, and their incomplete requests |
 //! | `backlog.rs` | Limits the output that clients have not read yet |
