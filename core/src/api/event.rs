@@ -103,15 +103,23 @@ pub enum Status {
     Failed,
 }
 
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
+impl Status {
+    /// Returns the word of [`fmt::Display`], which is also the status in the RPC.
+    #[doc(hidden)]
+    pub const fn as_str(self) -> &'static str {
+        match self {
             Self::None => "none",
             Self::Alive => "alive",
             Self::Leaving => "leaving",
             Self::Left => "left",
             Self::Failed => "failed",
-        })
+        }
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
     }
 }
 

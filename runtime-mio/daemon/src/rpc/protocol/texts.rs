@@ -100,7 +100,7 @@ pub fn read_runtime_version(text: &[u8]) -> Option<&[u8]> {
 /// [`Status::None`].
 pub fn read_status(word: &[u8]) -> Status {
     let mut known = [Status::Alive, Status::Leaving, Status::Left, Status::Failed].into_iter();
-    let status = known.find(|status| status.to_string().as_bytes() == word);
+    let status = known.find(|status| status.as_str().as_bytes() == word);
     status.unwrap_or(Status::None)
 }
 
