@@ -13,6 +13,9 @@ use crate::os::local_time::Stamp;
 /// Indentation of log lines in the output of HashiCorp's Serf.
 pub(super) const INDENT: &str = "    ";
 
+/// Capacity that the buffer of a line keeps after a long line. Usual lines fit.
+const BUFFER_BYTES_KEPT: usize = 512;
+
 /// A line on its way to the output.
 pub struct Entry<'a> {
     /// The time in seconds since 1970.
@@ -21,24 +24,27 @@ pub struct Entry<'a> {
     pub level: Level,
     /// The record of the core that the line shows. A line that the rate limit held back has none.
     pub record: Option<&'a Log>,
-    line: String,
+    line: &'a str,
     /// The position in `line` behind the time and the level.
     text_start: usize,
 }
 
 impl<'a> Entry<'a> {
-    /// Formats a line. `stamp` is `unix_time` as local time.
+    /// Formats a line into the buffer `line`. `stamp` is `unix_time` as local time.
     pub(super) fn new(
+        line: &'a mut String,
         unix_time: i64,
         stamp: &str,
         level: Level,
         text: fmt::Arguments<'_>,
         record: Option<&'a Log>,
     ) -> Self {
-        let mut line = format!("{stamp} [{level}] ");
+        line.clear();
+        line.shrink_to(BUFFER_BYTES_KEPT);
+        let _ = write!(line, "{stamp} [{level}] "); // Writing to a string cannot fail.
         let text_start = line.len();
-        let _ = line.write_fmt(text); // Writing to a string cannot fail.
-        cut(&mut line, LOG_LINE_BYTES_MAX);
+        let _ = line.write_fmt(text);
+        cut(line, LOG_LINE_BYTES_MAX);
         // As in Go, remove a final line break here. The output adds one again, and `serf monitor`
         // gets none.
         if line.ends_with('\n') {
@@ -55,7 +61,7 @@ impl<'a> Entry<'a> {
 
     /// Returns the whole line, for example `2026/11/23 06:07:53 [INFO] agent: Serf agent starting`.
     pub fn line(&self) -> &str {
-        &self.line
+        self.line
     }
 
     /// Returns the line without its time and level.

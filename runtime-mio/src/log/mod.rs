@@ -50,6 +50,8 @@ pub struct Journal {
     level: Level,
     format: Box<dyn Format>,
     timestamp: Timestamp,
+    /// Every line is formatted here, so that one below the minimum level allocates nothing.
+    line_buffer: String,
     recent: RecentLines,
     /// Exists until [`Journal::open_gate`].
     startup_buffer: Option<StartupBuffer>,
@@ -105,6 +107,7 @@ impl Journal {
             level,
             format: Box::new(Plain),
             timestamp: Timestamp::new(Zone::default()),
+            line_buffer: String::new(),
             recent: RecentLines::default(),
             startup_buffer: Some(StartupBuffer::default()),
             is_broken: false,
@@ -262,7 +265,14 @@ impl Journal {
     /// Passes a line that the rate limit has admitted to all its destinations.
     fn write(&mut self, level: Level, text: fmt::Arguments<'_>, record: Option<&Log>) {
         let now = self.timestamp.update();
-        let entry = Entry::new(now, &self.timestamp.text, level, text, record);
+        let entry = Entry::new(
+            &mut self.line_buffer,
+            now,
+            &self.timestamp.text,
+            level,
+            text,
+            record,
+        );
         self.recent.push(level, entry.line());
         if level < self.level {
             return;
@@ -320,7 +330,14 @@ impl Journal {
         }
         let now = self.timestamp.update();
         let text = format_args!("agent: dropped {lost} log lines: output is blocked or too slow");
-        let entry = Entry::new(now, &self.timestamp.text, Level::Warn, text, None);
+        let entry = Entry::new(
+            &mut self.line_buffer,
+            now,
+            &self.timestamp.text,
+            Level::Warn,
+            text,
+            None,
+        );
         let is_queued = self.outlet.put(&self.format.entry(&entry));
         if is_queued {
             self.lost_lines = 0;
