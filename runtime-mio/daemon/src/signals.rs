@@ -115,7 +115,7 @@ impl DaemonParts {
         }
         context
             .journal
-            .print(format_args!("==> Caught signal: {}", signal.name()));
+            .print(format_args!("==> Caught signal: {signal}"));
         let live = self.configuration.live();
         let leaves = match signal {
             Signal::Hangup => return self.configuration.reload(context.journal),

@@ -1,5 +1,9 @@
 //! The signals that the agent and the commands handle.
 
+use std::fmt;
+
+use villein_core::phrases;
+
 /// A signal that the agent handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
@@ -13,14 +17,15 @@ pub enum Signal {
     Measurements,
 }
 
-impl Signal {
-    /// Returns the signal's name in upstream's messages (cli.md 3.5).
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Interrupt => "interrupt",
-            Self::Terminate => "terminated",
-            Self::Hangup => "hangup",
-            Self::Measurements => "user defined signal 1",
-        }
+/// Shows the signal's name in upstream's messages (cli.md 3.5).
+impl fmt::Display for Signal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let named = match self {
+            Self::Interrupt => phrases::Signal::Interrupt,
+            Self::Terminate => phrases::Signal::Terminate,
+            Self::Hangup => phrases::Signal::Hangup,
+            Self::Measurements => phrases::Signal::User1,
+        };
+        named.fmt(f)
     }
 }
