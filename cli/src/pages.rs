@@ -225,8 +225,6 @@ fn fish(commands: &[Named]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::path::Path;
     use std::process::Command as Process;
 
     use clap::Args as _;
@@ -234,7 +232,6 @@ mod tests {
     use super::*;
     use crate::rpc::RpcArgs;
 
-    /// Writes the reference anew if it is out of date, and fails then.
     #[test]
     fn the_reference_lists_every_command() {
         let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`, without the [RPC flags](#rpc-flags). All commands except `agent`, `demo`, `help`, `keygen`, `version` and `xray` need a running agent.\n\
@@ -263,14 +260,7 @@ mod tests {
                 help::command_with_flags(&command, flags)
             ));
         }
-        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("..")
-            .join("docs/reference/commands.md");
-        if fs::read_to_string(&path).is_ok_and(|written| written == text) {
-            return;
-        }
-        fs::write(&path, text).expect("the repository can be written");
-        panic!("docs/reference/commands.md was out of date. It has been rewritten; commit it");
+        villein_testing::assert_reference_page("commands.md", &text);
     }
 
     #[cfg_attr(windows, ignore = "bash may be the launcher of WSL")]

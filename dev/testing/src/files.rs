@@ -1,6 +1,7 @@
-//! Temporary files.
+//! Temporary files, and the pages of the manual that tests generate.
 
 use std::fs;
+use std::path::Path;
 
 use tempfile::TempDir;
 
@@ -31,4 +32,16 @@ impl Folder {
         fs::read_to_string(self.path(name))
             .unwrap_or_else(|error| panic!("{}: {error}", self.path(name)))
     }
+}
+
+/// Checks that a file of `docs/reference/` has this text. If not, rewrites the file and fails.
+#[track_caller]
+pub fn assert_reference_page(name: &str, text: &str) {
+    let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
+    let path = reference.join(name);
+    if fs::read_to_string(&path).is_ok_and(|written| written == text) {
+        return;
+    }
+    fs::write(&path, text).expect("the repository can be written");
+    panic!("docs/reference/{name} was out of date. It has been rewritten; commit it");
 }

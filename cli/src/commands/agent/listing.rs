@@ -53,9 +53,6 @@ fn value_of_profile(setting: &Setting, profile: Profile) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::path::Path;
-
     use super::*;
     use villein_daemon::config::Slot;
 
@@ -142,16 +139,6 @@ that are marked with \"yes\". For the others, restart the agent. HashiCorp's Ser
 
     #[test]
     fn the_reference_lists_every_setting() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("..")
-            .join("docs/reference/configuration.md");
-        let text = reference();
-        if fs::read_to_string(&path).ok().as_deref() != Some(&text) {
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(&path, text).unwrap();
-            panic!(
-                "docs/reference/configuration.md was out of date. It has been rewritten; commit it"
-            );
-        }
+        villein_testing::assert_reference_page("configuration.md", &reference());
     }
 }

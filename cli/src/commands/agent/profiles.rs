@@ -1,7 +1,5 @@
 //! Writes the reference of the profiles from the defaults of the core.
 
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use villein_core::config::{Profile, SwimConfig};
@@ -91,12 +89,5 @@ fn reference() -> String {
 
 #[test]
 fn the_reference_has_the_times_of_every_profile() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("..")
-        .join("docs/reference/profiles.md");
-    let text = reference();
-    if fs::read_to_string(&path).ok().as_deref() != Some(&text) {
-        fs::write(&path, text).expect("the repository can be written");
-        panic!("docs/reference/profiles.md was out of date. It has been rewritten; commit it");
-    }
+    villein_testing::assert_reference_page("profiles.md", &reference());
 }
