@@ -35,7 +35,7 @@ pub(crate) enum Observation {
         watcher: Watcher,
         member: Name,
         status: Status,
-        /// Set if the expectation lists so many members that its text omits what it wants of this one.
+        /// The expected standing, if the expectation is too long for its own text to show it.
         wanted: Option<Standing>,
     },
     ForbiddenStatus {
