@@ -1,6 +1,6 @@
 //! Formats the results of the Lifeguard experiments (`mod.rs`) as tables, each figure beside the
-//! one in the paper, and checks that they are in the expected range. Each row is one configuration
-//! of the protocol.
+//! one in the Lifeguard paper (`published.rs`), and checks that they are in the expected range. Each
+//! row is one configuration of the protocol.
 
 use std::ops::RangeInclusive;
 
@@ -151,15 +151,14 @@ pub struct Band {
     pub quantity: String,
     /// The accepted values, in hundredths of the unit.
     pub accepted: RangeInclusive<u128>,
-    /// The measured value, in hundredths of the unit; `None` if there are too few runs.
-    pub measured: Option<u128>,
+    /// The measured value, in hundredths of the unit.
+    pub measured: u128,
 }
 
 impl Band {
     /// Returns `true` if the measured value is within the band.
     pub fn is_met(&self) -> bool {
-        self.measured
-            .is_some_and(|measured| self.accepted.contains(&measured))
+        self.accepted.contains(&self.measured)
     }
 }
 
@@ -168,11 +167,13 @@ pub fn acceptance(rows: &[Figures]) -> Vec<Band> {
     let mut bands = Vec::new();
     // The limits are in whole units.
     let mut add = |quantity: String, low: u128, high: u128, measured: Option<u128>| {
-        bands.extend(measured.is_some().then_some(Band {
-            quantity,
-            accepted: low * 100..=high * 100,
-            measured,
-        }));
+        if let Some(measured) = measured {
+            bands.push(Band {
+                quantity,
+                accepted: low * 100..=high * 100,
+                measured,
+            });
+        }
     };
     for (name, [first, full]) in ROWS.iter().map(|row| row.name).zip(published::LATENCY_MS) {
         let Some(row) = find(rows, name) else {
@@ -191,6 +192,8 @@ pub fn acceptance(rows: &[Figures]) -> Vec<Band> {
             ("full", &row.full, &swim.full, known[1]),
         ] {
             let medians = ours.at(Times::MEDIAN).zip(its.at(Times::MEDIAN));
+            // One factor gives ours in the unit of `known`, hundredths of a percent of SWIM. The
+            // other gives the result in hundredths of a percent of `known`.
             let part = medians.map(|(ours, its)| {
                 u128::from(ours) * 10_000 * 10_000 / u128::from(its) / u128::from(known)
             });
@@ -203,6 +206,7 @@ pub fn acceptance(rows: &[Figures]) -> Vec<Band> {
         let part = part("Lifeguard", FALSE_POSITIVES, Some(count));
         add(format!("FP: Lifeguard / SWIM at C={count}, %"), 0, 10, part);
     }
+    // The remaining bands are about totals, which need every case of the paper.
     if !rows.iter().all(|row| row.is_whole) {
         return bands;
     }
@@ -232,7 +236,7 @@ fn acceptance_table(rows: &[Figures]) -> String {
         let (low, high) = band.accepted.clone().into_inner();
         let range = format!("{} to {}", hundredths(low), hundredths(high));
         let word = if band.is_met() { "met" } else { "NOT MET" };
-        let measured = or_dash(band.measured.map(hundredths));
+        let measured = hundredths(band.measured);
         table.row(&band.quantity, [range, measured, word.to_owned()]);
     }
     table.finish()
