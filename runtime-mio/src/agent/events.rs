@@ -13,7 +13,7 @@ use villein_core::event::{MemberInfo, QueryEvent, QueryKey, Status as CoreStatus
 use villein_core::{Contact, MemberView, SwimState};
 
 use crate::agent::feed::Pending;
-use crate::agent::request::request_or_warn;
+use crate::agent::request::request_or_warn_if_too_long;
 use crate::driver::controls::Controls;
 
 /// An event of the cluster.
@@ -212,7 +212,7 @@ impl Query {
             query: self.key,
             payload: payload.as_ref().into(),
         };
-        request_or_warn(
+        request_or_warn_if_too_long(
             &self.controls,
             command,
             "the answer to query",

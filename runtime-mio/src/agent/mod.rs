@@ -46,7 +46,7 @@ pub use stats::Stats;
 
 use crate::agent::events::text;
 use crate::agent::readers::{Reader, Readers};
-use crate::agent::request::{done, request, request_or_warn};
+use crate::agent::request::{done, request, request_or_warn_if_too_long};
 use crate::driver::controls::{Control, Controls, Counters, Simulation};
 use crate::driver::options::Exit;
 
@@ -172,8 +172,9 @@ impl Agent {
     }
 
     /// Waits until this agent knows another member that is alive, for `timeout` at most. It then
-    /// also knows the rest of the cluster. The error has the reason, for example a wrong key.
-    /// [`Agent::join`] returns it at once. The agent keeps trying after that.
+    /// also knows the rest of the cluster. The error has the reason, for example a wrong key. To
+    /// learn the reason without waiting, call [`Agent::join`]. After the timeout, the agent keeps
+    /// trying to join.
     ///
     /// The first member of a cluster always gets the error. It cannot know whether the others have
     /// not started yet or are out of reach. A program that must not decide alone waits until
@@ -237,7 +238,7 @@ impl Agent {
             payload: payload.as_ref().into(),
             coalesce: false,
         };
-        request_or_warn(&self.0.controls, command, "event", text(name.as_ref()))
+        request_or_warn_if_too_long(&self.0.controls, command, "event", text(name.as_ref()))
     }
 
     /// Sends a query to all members, or to those that the [`Question`] selects. The result is a
@@ -336,7 +337,7 @@ impl Agent {
         let names = Vec::from_iter(set.keys().map(|key| text(key))).join(", ");
         let delete = Vec::new();
         let command = Command::SetTags { set, delete };
-        request_or_warn(&self.0.controls, command, "the change of tag", names)
+        request_or_warn_if_too_long(&self.0.controls, command, "the change of tag", names)
     }
 
     /// Removes a tag of this member.
@@ -391,6 +392,8 @@ impl Agent {
 
     /// Estimates the time of a packet to a member and back, from the network coordinates. Returns
     /// `None` if one of the two members has none yet.
+    ///
+    /// This call [blocks briefly](crate#which-calls-block).
     pub fn round_trip(&self, name: &str) -> Option<Duration> {
         let name = Name::from(name);
         self.inspect(move |node, _| {
@@ -402,6 +405,8 @@ impl Agent {
     /// Returns the health score of this member: 0 is healthy. Up to 8 means that its process is
     /// slow, or that its network loses packets. The score is also 0 while no other member is alive,
     /// so use [`Agent::contact`] to find out whether this member is cut off.
+    ///
+    /// This call [blocks briefly](crate#which-calls-block).
     pub fn health(&self) -> u8 {
         self.inspect(|node, _| node.stats().health_score)
             .unwrap_or_default()

@@ -71,7 +71,7 @@ pub(super) fn request<T: Send + 'static>(
 
 /// Sends a command whose result programs often ignore, and logs a warning if it is too long. `what`
 /// and `name` describe it there.
-pub(super) fn request_or_warn(
+pub(super) fn request_or_warn_if_too_long(
     controls: &Controls,
     command: Command,
     what: &'static str,

@@ -50,7 +50,7 @@ pub struct Journal {
     level: Level,
     format: Box<dyn Format>,
     timestamp: Timestamp,
-    /// Every line is formatted here, so that one below the minimum level allocates nothing.
+    /// Every line is formatted here, so that it needs no buffer of its own.
     line_buffer: String,
     recent: RecentLines,
     /// Exists until [`Journal::open_gate`].

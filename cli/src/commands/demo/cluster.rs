@@ -134,7 +134,8 @@ impl Cluster {
         if agent != N1 {
             command.args(["-join", &self.address(GOSSIP_OFFSET + N1)]);
         }
-        // Detach the agent, so that Ctrl-C reaches only the demo.
+        // Detach the agent, so that Ctrl-C reaches only the demo. The agent exits when its
+        // standard input is closed, so it ends even if the demo is killed.
         detach(&mut command)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());

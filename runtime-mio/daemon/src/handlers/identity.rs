@@ -78,7 +78,8 @@ impl ProcessId {
         self.is_running() || (!is_reused && process::has_group(self.pid))
     }
 
-    /// Signals the process and its group, if it runs. Returns `true` if that has worked.
+    /// Signals the process and its group, if it runs. Returns `true` if that has worked. The process
+    /// must lead its group, as every handler with a timeout does.
     pub(super) fn terminate(self) -> bool {
         self.is_running() && process::end_group(self.pid, Ending::Terminate)
     }

@@ -97,6 +97,7 @@ impl Succession {
             runs: state.runs,
             ..Self::default()
         };
+        // A run is orderly only while no agent has crashed since its start.
         for run in &mut succession.runs {
             run.is_orderly &= state.has_stopped;
         }
@@ -360,6 +361,7 @@ mod tests {
             let state = format!(
                 r#"{{"boot_id":"{boot_id}","has_stopped":true,"handlers":[{handler}],"runs":{runs}}}"#
             );
+            // The file is overwritten in place, so the tail of an older state may follow.
             let path = self.folder.write("snapshot.handlers", &(state + "\nrest"));
             fs::set_permissions(path, Permissions::from_mode(mode)).expect("it is ours");
         }

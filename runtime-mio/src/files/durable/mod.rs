@@ -27,7 +27,8 @@ pub(crate) trait Disk {
     type File;
 
     /// Returns the target of a symbolic link. Returns `None` if `path` is something else or does
-    /// not exist. Refuses a link whose owner is not trusted.
+    /// not exist. Refuses a link unless it belongs to root, to the agent's user or to the owner of
+    /// its directory, because others could redirect the write with it.
     fn read_link(&mut self, path: &Path) -> io::Result<Option<PathBuf>>;
 
     /// Returns the attributes of the file at `path`. Returns `None` if it does not exist.
@@ -166,8 +167,9 @@ impl Operation {
 /// `mode`. An existing one keeps its mode, its access list and, where permitted, its owner.
 ///
 /// If `path` is a symbolic link, its target is replaced. Devices and pipes are written to directly,
-/// and fail if that would block. A file is overwritten in place if its directory is not writable or
-/// if it is a mount point. This is not atomic.
+/// and fail if that would block. A file is overwritten in place if its directory is not writable,
+/// or if the file is *pinned*: a mount point, another user's file in a sticky directory, or on
+/// Windows an open file. This is not atomic.
 ///
 /// # Errors
 ///
@@ -183,8 +185,8 @@ pub(crate) fn replace<D: Disk>(
     replace_through(disk, path, content, mode, beside)
 }
 
-/// Replaces a file that other programs read, like the agent's own files. Its temporary file is
-/// hidden, because those programs may read all files of the directory.
+/// Same as `replace`, for a file that other programs read. Its temporary file is hidden, because
+/// those programs may read all files of the directory.
 ///
 /// # Errors
 /// Returns the complete message about the step that failed.
@@ -420,7 +422,7 @@ fn beside(path: &Path) -> PathBuf {
 
 /// Mode of files with secrets, and of a temporary file until it gets the mode of the old one.
 pub const PRIVATE: u32 = 0o600;
-/// Mode of a snapshot file (cli.md 3.9).
+/// Mode of files that all users may read: the snapshot (cli.md 3.9), and the output of `serf watch`.
 pub(crate) const SHARED: u32 = 0o644;
 /// The longest chain of symbolic links that is followed, as on Linux.
 const LINKS_MAX: usize = 40;

@@ -80,6 +80,7 @@ pub(crate) struct Host {
     backlog: VecDeque<Inbound>,
     /// The space that the datagrams of `backlog` take in the socket buffer.
     backlog_bytes: usize,
+    /// A fault can stall one activity of a running process, such as probing. Its gate is then closed.
     gates: [Gate; Activity::COUNT],
     /// The output that closed gates hold back.
     held_back: Vec<Output>,
@@ -230,8 +231,9 @@ pub(crate) struct Hosts<'a> {
     schedule: Draw,
     /// Times of the restores.
     restores: Draw,
-    /// Number of restores that have come due, and one of how many happens.
+    /// Number of restores that have come due.
     restores_due: u64,
+    /// Only every n-th of them happens. This is 1 until [`Self::restore_rarely`].
     restore_every: u64,
     faults: Faults,
 }

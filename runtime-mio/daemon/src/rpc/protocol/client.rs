@@ -158,8 +158,9 @@ impl Client {
 
     /// Decides what follows the header with this number and error.
     fn follows(&self, seq: u64, error: &[u8]) -> Follows {
-        // A reply comes before every record of the same number.
+        // The agent has not run the command: it is unknown, or lacks a handshake or the token.
         let is_refused = || KnownError::read(error).is_some_and(KnownError::precedes_command);
+        // A reply comes before every record of the same number.
         match self.waiting.get(&seq) {
             Some(&kind) if error.is_empty() => Follows::Body(kind),
             Some(&kind) if !is_refused() && kind.follows_error() => Follows::Body(kind),
