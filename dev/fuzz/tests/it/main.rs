@@ -4,6 +4,7 @@ mod heaviest;
 
 use std::fs;
 use std::path::Path;
+use std::thread;
 
 use villein_fuzz::{TARGETS, Target, corpus, seeds};
 
@@ -14,13 +15,25 @@ fn give(target: Target, what: &str, bytes: &[u8]) {
     }
 }
 
+fn replay_corpus(target: Target) {
+    let inputs = corpus::read(target.name).expect("a corpus");
+    assert!(!inputs.is_empty(), "{} has no corpus", target.name);
+    for (number, bytes) in inputs.iter().enumerate() {
+        give(target, &format!("line {} of its corpus", number + 1), bytes);
+    }
+}
+
 #[test]
 fn every_target_bears_its_corpus() {
     for target in TARGETS {
-        let inputs = corpus::read(target.name).expect("a corpus");
-        assert!(!inputs.is_empty(), "{} has no corpus", target.name);
-        for (number, bytes) in inputs.iter().enumerate() {
-            give(target, &format!("line {} of its corpus", number + 1), bytes);
+        if target.name == "scenario" {
+            // This corpus nests tables thousands deep. A debug build of `toml` needs about 2 MiB of
+            // stack to drop them, which is all that a test has. A release build needs under 1 MiB.
+            let thread = thread::Builder::new().stack_size(8 << 20);
+            let replay = thread.spawn(move || replay_corpus(target));
+            replay.expect("a thread").join().expect("no input panics");
+        } else {
+            replay_corpus(target);
         }
     }
 }
