@@ -260,7 +260,7 @@ mod tests {
                 help::command_with_flags(&command, flags)
             ));
         }
-        villein_testing::assert_reference_page("commands.md", &text);
+        villein_testing::assert_generated_page("docs/reference/commands.md", &text);
     }
 
     #[cfg_attr(windows, ignore = "bash may be the launcher of WSL")]

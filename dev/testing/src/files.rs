@@ -34,14 +34,15 @@ impl Folder {
     }
 }
 
-/// Checks that a file of `docs/reference/` has this text. If not, rewrites the file and fails.
+/// Checks that a page has this text. If not, rewrites it and fails. `page` is a path from the root
+/// of the repository.
 #[track_caller]
-pub fn assert_reference_page(name: &str, text: &str) {
-    let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
-    let path = reference.join(name);
+pub fn assert_generated_page(page: &str, text: &str) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let path = root.join(page);
     if fs::read_to_string(&path).is_ok_and(|written| written == text) {
         return;
     }
     fs::write(&path, text).expect("the repository can be written");
-    panic!("docs/reference/{name} was out of date. It has been rewritten; commit it");
+    panic!("{page} was out of date. It has been rewritten; commit it");
 }

@@ -12,7 +12,7 @@ mod sockets;
 mod wait;
 
 pub use client::Client;
-pub use files::{Folder, assert_reference_page};
+pub use files::{Folder, assert_generated_page};
 pub use installed::{has_loopback_aliases, hashicorp_serf, hashicorp_serf_in, installed, skip};
 pub use msgpack::{Value, map, text};
 pub use random::Random;

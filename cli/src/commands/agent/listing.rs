@@ -139,6 +139,6 @@ that are marked with \"yes\". For the others, restart the agent. HashiCorp's Ser
 
     #[test]
     fn the_reference_lists_every_setting() {
-        villein_testing::assert_reference_page("configuration.md", &reference());
+        villein_testing::assert_generated_page("docs/reference/configuration.md", &reference());
     }
 }

@@ -89,5 +89,5 @@ fn reference() -> String {
 
 #[test]
 fn the_reference_has_the_times_of_every_profile() {
-    villein_testing::assert_reference_page("profiles.md", &reference());
+    villein_testing::assert_generated_page("docs/reference/profiles.md", &reference());
 }
