@@ -173,8 +173,8 @@ impl Agent {
 
     /// Waits until this agent knows another member that is alive, for `timeout` at most. It then
     /// also knows the rest of the cluster. The error has the reason, for example a wrong key. To
-    /// learn the reason without waiting, call [`Agent::join`]. After the timeout, the agent keeps
-    /// trying to join.
+    /// learn the reason before the timeout, call [`Agent::join`]. After the timeout, the agent
+    /// keeps trying to join.
     ///
     /// The first member of a cluster always gets the error. It cannot know whether the others have
     /// not started yet or are out of reach. A program that must not decide alone waits until

@@ -107,8 +107,8 @@ fn names(names: &[Vec<u8>]) -> Value {
 }
 
 /// Lists the members that match the filters but have left: before the run, or before their turn.
-/// The latter were selected, so they are also in `members`, as unreachable. With `-node` they are
-/// only there, because the user has asked for them by name.
+/// The latter were selected, so they are also in `members`, as unreachable. With `-node` they appear
+/// only in `members`, because the user has asked for them by name.
 fn left(Report { run, results, .. }: &Report<'_>) -> Value {
     let mut all = Vec::from_iter(&results.left);
     if run.nodes.is_none() {

@@ -27,8 +27,8 @@ pub(crate) trait Disk {
     type File;
 
     /// Returns the target of a symbolic link. Returns `None` if `path` is something else or does
-    /// not exist. Refuses a link unless it belongs to root, to the agent's user or to the owner of
-    /// its directory, because others could redirect the write with it.
+    /// not exist. On Unix, refuses a link unless it belongs to root, to the agent's user or to the
+    /// owner of its directory, because others could redirect the write with it.
     fn read_link(&mut self, path: &Path) -> io::Result<Option<PathBuf>>;
 
     /// Returns the attributes of the file at `path`. Returns `None` if it does not exist.
