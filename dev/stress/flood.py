@@ -24,7 +24,7 @@ import time
 from flooding import datagrams, events, streams
 from flooding.cluster import OTHER_KEY, Cluster, member, record
 from flooding.senders import Senders
-from flooding.watch import ANSWER_MS_MAX, MEMORY_MAX, STREAMS_MAX, Watch
+from flooding.watch import ANSWER_MS_MAX, BACKLOG_MAX, MEMORY_MAX, STREAMS_MAX, Watch
 from villein import script
 from villein.agent import GOSSIP_PORT, KEYS, RPC_PORT
 
@@ -126,7 +126,7 @@ class Floods:
         cluster, seconds = self.cluster("sealed"), self.arguments.seconds
         watch = Watch(cluster)
         jobs = [(events.work, cluster.victim.ip, seconds, self.arguments.rate, events.barrier())] * events.PROCESSES
-        found, problems = self.finish(watch, jobs, MEMORY_MAX)
+        found, problems = self.finish(watch, jobs, BACKLOG_MAX)
         # The log counts the dropped events of one slow client per second.
         for _ in range(events.SLOW + 5):
             wrong = list(events.problems(found["counts"], watch.log))

@@ -9,8 +9,9 @@ from villein.agent import RPC_PORT
 from villein.rpc import Rpc
 
 NUMBER = re.compile(rb"#(\d{8})#")
-FILLER = b"." * 160
-FAST, SLOW, PROCESSES = 224, 32, 4
+# Together the slow clients must fall behind by more than the agent queues for all clients.
+FILLER = b"." * 420
+FAST, SLOW, PROCESSES = 192, 64, 4
 # Bytes of a slow client's receive buffer and of its TCP segments. With small segments the agent's kernel buffers little, too.
 SLOW_BUFFER, SLOW_SEGMENT = 4096, 536
 # Seconds without an event after which a client stops reading.

@@ -17,6 +17,8 @@ ANSWER_MS_MAX = 100
 MEMORY_MAX = 8 * MIB
 # STREAMS_BYTES_MAX in core/src/base/limits.rs: the allocator may keep the memory of closed streams.
 STREAMS_MAX = 64 * MIB + MEMORY_MAX
+# CLIENTS_BACKLOG_BYTES_MAX in runtime-mio/daemon/src/limits.rs.
+BACKLOG_MAX = 64 * MIB + MEMORY_MAX
 # Log lines of one kind that may come in a burst; after that one per second is allowed.
 LINES_AT_ONCE = {"WARN": 10, "ERR": 10, "INFO": 10}
 MORE_AT_ONCE = {"Accepted client": 600, "Dropping event to ipc.client": 60}
