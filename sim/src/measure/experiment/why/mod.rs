@@ -148,8 +148,8 @@ pub fn table(verdicts: &[(u64, Verdict)]) -> (String, bool) {
             tally.cells(),
             answers.join(", ")
         );
-        // A kind with fewer than 100 incidents is exempt from the goal, because its share of right
-        // answers depends too much on chance.
+        // Skip kinds with fewer than 100 incidents: in so small a sample, the percentage of correct
+        // answers varies too much.
         is_met &= 100 * tally.right >= KIND_RIGHT_MIN * tally.all || tally.all < 100;
     }
     let all = Tally::of(verdicts.iter());
