@@ -1,13 +1,14 @@
 //! An agent starts with the files that the agents of earlier releases wrote.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 
-use villein_testing::{Folder, releases};
+use villein_testing::{Folder, Value, map, releases, text};
 
 use crate::process::{Agent, wait_for_members};
 
 #[test]
-fn configuration_tags_keyring_and_snapshot_open_whole() {
+fn the_files_of_an_agent_open_whole() {
     for (_, files) in releases() {
         let (net, folder) = (net!(), Folder::new());
         let read = |name: &str| fs::read_to_string(files.join(name)).expect("a stored file");
@@ -18,12 +19,18 @@ fn configuration_tags_keyring_and_snapshot_open_whole() {
             .lines()
             .find_map(|it| it.strip_prefix("alive: n2 "));
         let stored_net = peer.and_then(|addr| addr.strip_suffix("2:7946"));
-        let snapshot = snapshot.replace(stored_net.expect("a peer"), &net.ip(1));
+        let moved = |text: &str| text.replace(stored_net.expect("a peer"), &net.ip(1));
+        // Releases before 0.2.2 have neither this file nor templates.
+        let has_handlers = files.join("snapshot.handlers").exists();
+        if has_handlers {
+            let path = folder.write("snapshot.handlers", &read("snapshot.handlers"));
+            fs::set_permissions(path, Permissions::from_mode(0o600)).expect("it is ours");
+        }
         let mut config = read("agent.json");
         for (name, text) in [
             ("tags", read("tags")),
             ("keyring", read("keyring")),
-            ("snapshot", snapshot),
+            ("snapshot", moved(&snapshot)),
         ] {
             let path = folder.write(name, &text);
             config = config.replace(&format!("{name:?}"), &format!("{path:?}"));
@@ -42,6 +49,20 @@ fn configuration_tags_keyring_and_snapshot_open_whole() {
         let listed = n1.ask(&["keys", "-list"]);
         assert!(keys.iter().all(|key| listed.contains(key)), "{listed}");
         n1.ask(&["event", "long", &"x".repeat(800)]);
+        if has_handlers {
+            let template = folder.write("template.j2", &read("template.j2"));
+            let rendered = n1.run(&["watch", "-once", "-grace=0", "-template", &template]);
+            assert_eq!(rendered.stdout, moved(&read("template.out")));
+        }
+        if has_handlers && cfg!(target_os = "linux") {
+            let dry_run = map([("Name", text("role")), ("DryRun", Value::Bool(true))]);
+            let reply = n1.client().ask("run", Some(dry_run));
+            let runs = reply.field("Inherited").list().iter();
+            assert_eq!(
+                Vec::from_iter(runs.map(|it| it.field("State").text())),
+                ["ok", "ended"]
+            );
+        }
         let log = n1.process.output.text();
         assert!(!log.contains("Warning") && !log.contains("[ERR]"), "{log}");
     }

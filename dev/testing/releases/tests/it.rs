@@ -1,5 +1,6 @@
 //! Runs the programs of earlier releases on today's libraries, and opens what the libraries stored.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -101,6 +102,18 @@ fn a_damaged_checkpoint_causes_no_panic() {
     }
 }
 
+/// Returns the releases in which a program has changed.
+fn versions_of(name: &str) -> Vec<String> {
+    let mut sources = BTreeMap::new();
+    for (version, files) in releases() {
+        if let Ok(source) = fs::read(files.join(format!("../programs/{name}.rs"))) {
+            assert_eq!(sources.insert(source, version), None, "a copy of {name}");
+        }
+    }
+    assert!(!sources.is_empty(), "no release has {name}");
+    sources.into_values().collect()
+}
+
 /// A frozen program, which is killed if the test fails.
 struct Program(Child);
 
@@ -161,10 +174,13 @@ fn has_left(event: &villein::Event) -> bool {
 
 #[test]
 fn examples_of_the_agent_join_answer_and_leave() {
-    side_by_side(releases(), |(version, _)| {
-        let of_threads = if version == "0.1.0" { "load" } else { "uptime" };
-        let examples = [("tasks", "version"), ("threads", of_threads)];
-        side_by_side(examples, |(name, query)| {
+    side_by_side(["tasks", "threads"], |name| {
+        side_by_side(versions_of(name), |version| {
+            let query = match (name, version.as_str()) {
+                ("tasks", _) => "version",
+                (_, "0.1.0") => "load",
+                _ => "uptime",
+            };
             let (agent, mut events, program) = beside_an_agent(name, &version);
             // The example may not listen for queries yet.
             wait_until(|| {
@@ -181,7 +197,7 @@ fn examples_of_the_agent_join_answer_and_leave() {
 
 #[test]
 fn the_example_of_the_core_joins_sends_and_leaves() {
-    side_by_side(releases(), |(version, _)| {
+    side_by_side(versions_of("std_sockets"), |version| {
         let (_agent, mut events, mut program) = beside_an_agent("std_sockets", &version);
         writeln!(program.0.stdin.as_mut().expect("a pipe"), "hello").expect("it reads");
         wait_for(&mut events, |event| {
@@ -194,7 +210,7 @@ fn the_example_of_the_core_joins_sends_and_leaves() {
 
 #[test]
 fn failures_keep_their_variants() {
-    side_by_side(releases(), |(version, _)| {
+    side_by_side(versions_of("errors"), |version| {
         Program::start("errors", &version, &[IP]).succeeds();
     });
 }
@@ -242,4 +258,17 @@ fn a_release_has_the_name_that_its_build_recorded() {
             "{version}"
         );
     }
+}
+
+/// The crates use each other's hidden modules, which can change in any release.
+#[test]
+fn our_crates_require_exactly_this_version_of_each_other() {
+    let exact = format!(r#"version = "={}""#, env!("CARGO_PKG_VERSION"));
+    let lines = include_str!("../../../../Cargo.toml").lines();
+    let ours =
+        Vec::from_iter(lines.filter(|it| it.starts_with("villein") && it.contains("version")));
+    assert!(
+        !ours.is_empty() && ours.iter().all(|it| it.contains(&exact)),
+        "{ours:#?}"
+    );
 }
