@@ -33,6 +33,7 @@ mod events;
 mod fake_agent;
 mod fake_members;
 mod floods;
+mod handler_order;
 mod interface;
 mod interop;
 mod interop_serf;

@@ -141,6 +141,11 @@ impl DaemonParts {
         } else {
             None
         };
+        let rejoins = node
+            .config()
+            .serf
+            .snapshot
+            .is_some_and(|it| it.rejoin_after_leave);
         journal.print(format_args!("==> Starting Serf agent RPC..."));
         Ok(Self {
             banner: options.banner,
@@ -151,7 +156,11 @@ impl DaemonParts {
             signals: SignalSource::new(options.signals, Arc::clone(waker)),
             stop_timeout: options.stop_timeout,
             configuration: Configuration::new(options.reload, options.live, Arc::clone(waker)),
-            scripts: Scripts::new(waker, Succession::open(snapshot, journal)),
+            scripts: Scripts::new(
+                waker,
+                Succession::open(snapshot, journal),
+                rejoins && options.replay,
+            ),
             clients,
             http,
             supervisor,

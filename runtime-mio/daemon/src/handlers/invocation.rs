@@ -108,6 +108,12 @@ impl HandlerEvent {
         }
     }
 
+    /// Returns the names in a member event, as its scripts read them.
+    pub(super) fn member_names(&self) -> impl Iterator<Item = &[u8]> {
+        let lines = self.input.split_inclusive(|&byte| byte == b'\n');
+        lines.filter_map(|line| line.split(|&byte| byte == b'\t').next())
+    }
+
     pub(crate) fn run_id(&self) -> Option<RunId> {
         self.run.as_ref().map(|run| run.id)
     }

@@ -87,6 +87,8 @@ pub(crate) struct Handlers {
     next_pipe: u64,
     /// User events that arrived after the agent had begun to stop.
     late: Vec<HandlerEvent>,
+    /// Set once the waiting user events are left to the next agent.
+    holds_user_events: bool,
 
     counts: Counts,
     /// Events dropped since the last log line about dropped events.
@@ -151,6 +153,7 @@ impl Handlers {
             has_overflowed: false,
             handled: Vec::new(),
             late: Vec::new(),
+            holds_user_events: false,
             finished_queries: Vec::new(),
             requests: Vec::new(),
             dropped_times: Vec::new(),
@@ -209,7 +212,16 @@ impl Handlers {
         if !self.has_room(Lane::Events, event_concurrency) {
             return None;
         }
-        self.waiting.remove(0)
+        self.waiting.remove(self.next_waiting()?)
+    }
+
+    /// Returns the position of the first waiting event that this agent will handle.
+    fn next_waiting(&self) -> Option<usize> {
+        if self.holds_user_events {
+            self.waiting.others().next().map(|(at, _)| at)
+        } else {
+            (!self.waiting.is_empty()).then_some(0)
+        }
     }
 
     /// Queues an event if a script matches it.
@@ -418,9 +430,9 @@ impl Handlers {
         }
     }
 
-    /// Returns `true` while an event is handled or waits.
+    /// Returns `true` while an event is handled, or waits for this agent.
     pub(crate) fn is_busy(&self) -> bool {
-        !(self.active.is_empty() && self.waiting.is_empty())
+        !self.active.is_empty() || self.next_waiting().is_some()
     }
 }
 

@@ -1,14 +1,16 @@
 //! The events that wait for their scripts.
 //!
-//! The queue holds as many user events as a member stores for others to catch up on
-//! (`USER_EVENTS_WAITING_MAX`), so that slow scripts lose none of a burst and delay no other
-//! reader. Such a backlog must not hold up the other kinds of events. So member events go first,
-//! and queries and runs overtake the user events once more than [`EVENTS_WAITING_MAX`] events wait.
+//! Events keep the order of their arrival, as in Serf, because a script may undo what an earlier one
+//! has done. There are two exceptions:
+//! - The queue holds as many user events as a member stores for others to catch up on
+//!   (`USER_EVENTS_WAITING_MAX`), so that slow scripts lose none of a burst. Such a backlog must not
+//!   hold up the other kinds, which overtake it once more than [`EVENTS_WAITING_MAX`] events wait.
+//! - The agent's own leave goes first, because the agent is about to exit.
 //!
-//! Each kind keeps its own order. In a full queue, a member event evicts the newest events of other
-//! kinds, because a missed failure leaves lasting damage.
+//! In a full queue, a member event evicts the newest events of other kinds, because a missed failure
+//! leaves lasting damage.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use villein_core::RunId;
 
@@ -67,7 +69,11 @@ impl Queue {
             };
             dropped.push(evicted);
         }
-        self.insert(self.position_of(&event), event);
+        let overtakes = !is_user(&event) && self.len() > EVENTS_WAITING_MAX;
+        if overtakes {
+            self.move_to_front(self.others().map(|(at, _)| at).collect());
+        }
+        self.insert(if overtakes { self.others } else { self.len() }, event);
         dropped
     }
 
@@ -96,16 +102,30 @@ impl Queue {
         self.remove(at)
     }
 
-    /// Returns the place of a new event: behind the last one that it must not overtake.
-    fn position_of(&self, event: &HandlerEvent) -> usize {
-        let last = if is_member(event) {
-            self.others().take_while(|(_, it)| is_member(it)).last()
-        } else if !is_user(event) && self.len() > EVENTS_WAITING_MAX {
-            self.others().last()
-        } else {
-            return self.len();
-        };
-        last.map_or(0, |(at, _)| at + 1)
+    /// Moves a waiting member event to the front. Earlier events about the same members stay ahead of
+    /// it, or their scripts would add a member that it has removed.
+    pub(super) fn hurry(&mut self, event: &HandlerEvent) {
+        let members = Vec::from_iter(self.others().filter(|(_, it)| is_member(it)));
+        let mut names = BTreeSet::new();
+        let mut hurried = VecDeque::new();
+        for (at, it) in members.into_iter().rev() {
+            if it == event || it.member_names().any(|name| names.contains(name)) {
+                names.extend(it.member_names());
+                hurried.push_front(at);
+            }
+        }
+        self.move_to_front(hurried.into());
+    }
+
+    /// Moves the events at these ascending positions to the front, in their order.
+    fn move_to_front(&mut self, positions: Vec<usize>) {
+        for (to, from) in positions.into_iter().enumerate() {
+            if to != from
+                && let Some(event) = self.events.remove(from)
+            {
+                self.events.insert(to, event);
+            }
+        }
     }
 
     pub(super) fn insert(&mut self, at: usize, event: HandlerEvent) {

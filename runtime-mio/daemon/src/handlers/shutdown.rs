@@ -14,8 +14,8 @@
 use std::time::Duration;
 
 use villein::internal::log::Journal;
-use villein_core::Time;
 use villein_core::event::Event;
+use villein_core::{MemberEventKind, Name, Time};
 
 use super::Handlers;
 use crate::handlers::active_event::ActiveEvent;
@@ -35,6 +35,25 @@ impl Handlers {
         }
         let own = self.active.iter().filter_map(|it| it.to_record(now));
         self.succession.save(own);
+    }
+
+    /// Lets an event that has just been added go first, if it is the leave of the agent called `own`.
+    pub(crate) fn hurry_own_leave(&mut self, event: &Event, own: &Name) {
+        if let Event::Members {
+            kind: MemberEventKind::Leave,
+            members,
+        } = event
+            && members.iter().any(|member| member.name == *own)
+            && let Some(leave) = HandlerEvent::of(event)
+        {
+            self.waiting.hurry(&leave);
+        }
+    }
+
+    /// Leaves the user events that have not started to the next agent. An event counts as handled
+    /// from its start, and the exit may kill its script, as it does in a container.
+    pub(crate) const fn hold_user_events(&mut self) {
+        self.holds_user_events = true;
     }
 
     /// Remembers a user event that is not handled because the agent is stopping.

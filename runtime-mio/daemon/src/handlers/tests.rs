@@ -268,9 +268,10 @@ fn occurrence(kind: EventKind) -> HandlerEvent {
 const FAILED: EventKind = EventKind::Members(villein_core::MemberEventKind::Failed);
 
 #[test]
-fn member_events_go_first_and_queries_overtake_only_a_long_queue() {
-    for (kind, most) in [(FAILED, 0), (EventKind::Query, EVENTS_WAITING_MAX)] {
-        for (users, wanted) in [(most, [most, most + 1]), (most + 1, [0, 1])] {
+fn member_events_and_queries_overtake_only_a_long_queue() {
+    let most = EVENTS_WAITING_MAX;
+    for kind in [FAILED, EventKind::Query] {
+        for (users, wanted) in [(most - 1, [most - 1, most]), (most, [0, 1])] {
             let mut queue = Queue::default();
             for kind in std::iter::repeat_n(EventKind::User, users).chain([kind; 2]) {
                 assert!(queue.push(occurrence(kind)).is_empty());
@@ -289,4 +290,20 @@ fn a_member_event_takes_the_place_of_a_query_in_a_full_queue() {
     assert_eq!(push(EventKind::Query), [EventKind::Query]);
     assert!((0..EVENTS_WAITING_MAX).all(|_| push(FAILED) == [EventKind::Query]));
     assert_eq!(push(FAILED), [FAILED]);
+}
+
+#[test]
+fn a_hurried_event_overtakes_all_but_those_about_its_members() {
+    let event = |kind, input: &str| HandlerEvent {
+        input: input.as_bytes().into(),
+        ..occurrence(kind)
+    };
+    let mut queue = Queue::default();
+    queue.push(event(EventKind::User, "me\t\n"));
+    for input in ["db\t\n", "web\t\n", "me\t\nweb\t\n"] {
+        queue.push(event(FAILED, input));
+    }
+    queue.hurry(&event(FAILED, "me\t\nweb\t\n"));
+    let inputs = Vec::from_iter(queue.iter().map(|it| String::from_utf8_lossy(&it.input)));
+    assert_eq!(inputs, ["web\t\n", "me\t\nweb\t\n", "me\t\n", "db\t\n"]);
 }

@@ -45,15 +45,18 @@ pub(super) struct Scripts {
     check: HandlerCheck,
     /// The last warnings about tags that share an environment variable.
     shared_variables: Vec<String>,
+    /// Set if the next agent gets the user events that this one has not handled before its leave.
+    catches_up: bool,
 }
 
 impl Scripts {
-    pub(super) fn new(waker: &Arc<Waker>, succession: Succession) -> Self {
+    pub(super) fn new(waker: &Arc<Waker>, succession: Succession, catches_up: bool) -> Self {
         Self {
             handlers: Handlers::new(Arc::clone(waker), succession),
             health: Health::default(),
             check: HandlerCheck::new(Arc::clone(waker)),
             shared_variables: Vec::new(),
+            catches_up,
         }
     }
 
@@ -72,6 +75,8 @@ impl Scripts {
         }
         self.handlers
             .add(event, &live.event_handlers, context.journal);
+        self.handlers
+            .hurry_own_leave(event, &context.node.config().name);
         self.start_scripts(context, live);
     }
 
@@ -113,6 +118,9 @@ impl Scripts {
     fn start_scripts(&mut self, context: &mut Context<'_>, live: &LiveOptions) {
         if matches!(context.stage(), Stage::Stopping(_)) {
             return;
+        }
+        if self.catches_up && context.has_requested_leave() {
+            self.handlers.hold_user_events();
         }
         self.handlers.set_run_concurrency(live.run_concurrency);
         while let Some(next) = self.handlers.next_script(
