@@ -413,3 +413,22 @@ fn hashicorps_agent_gets_one_plain_query() {
         "{refused}"
     );
 }
+
+#[test]
+fn percentages_count_live_members_and_a_dry_run_names_the_others() {
+    let net = net!();
+    let [one, _two, down] = three(net, &["-event-handler=query:deploy=false"]);
+    drop((down, Agent::start(net, 14, "n4", &["-join", &one.ip])));
+    one.wait_for_members("n1 alive, n2 alive, n3 failed, n4 failed");
+    let (_, report) = run(&one, &["-batch=50%", "-max-errors=25%", "deploy"]);
+    let end = "4 members: 1 failed, 2 unreachable, 1 skipped\nRetry: serf run -node='n[1-4]' -batch=1 deploy";
+    assert!(report.ends_with(end), "{report}");
+
+    let dry = one.run(&["run", "-dry-run", "deploy"]);
+    assert_eq!(dry.stdout, "n1\nn2\nn3\nn4\n");
+    assert!(dry.stderr.ends_with("failed or left: n[3-4]\n"), "{dry}");
+    for format in ["-format=json", "-format=jsonl"] {
+        let dry = json(&one, &[format, "-dry-run", "deploy"]);
+        assert_eq!(dry["not_alive"], Value::from(["n3", "n4"]));
+    }
+}

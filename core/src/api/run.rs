@@ -32,12 +32,12 @@ impl fmt::Display for RunId {
 pub enum Amount {
     /// This many members.
     Count(u32),
-    /// This percentage of the selected members, rounded down.
+    /// This percentage of the selected members that are alive at the start, rounded down.
     Percent(u8),
 }
 
 impl Amount {
-    /// Returns the number of members if `selected` are selected.
+    /// Returns the number of members if `selected` live ones are selected.
     pub const fn of(self, selected: usize) -> usize {
         match self {
             Self::Count(count) => count as usize,
@@ -157,7 +157,7 @@ impl Run {
         })
     }
 
-    /// Returns the size of a batch if `selected` members are selected.
+    /// Returns the size of a batch if `selected` live members are selected.
     pub fn batch_size(&self, selected: usize) -> Option<usize> {
         self.batch.map(|batch| batch.of(selected).max(1))
     }

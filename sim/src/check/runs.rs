@@ -73,14 +73,21 @@ impl History {
 }
 
 impl RunRules {
-    /// Records the start of a run on these members.
-    pub(crate) fn selected(&mut self, id: RunId, members: &[Name], run: &Run, now: Time) {
+    /// Records the start of a run on these members, of which the asker lists `alive` as alive.
+    pub(crate) fn selected(
+        &mut self,
+        id: RunId,
+        members: &[Name],
+        alive: usize,
+        run: &Run,
+        now: Time,
+    ) {
         let history = self.runs.entry(id).or_default();
         let all = members.len();
-        history.batch = run.batch_size(all).unwrap_or(all);
+        history.batch = run.batch_size(alive).unwrap_or(all);
         // Without a batch, all members start at once, so the error limit has nothing to stop.
         let errors_max = if run.batch.is_some() {
-            run.max_errors.of(all)
+            run.max_errors.of(alive)
         } else {
             all
         };
@@ -240,7 +247,7 @@ mod tests {
         let mut run = Run::new("deploy");
         run.batch = Some(villein_core::Amount::Count(1));
         change(&mut run);
-        rules.selected(ID, &[a.clone(), b.clone()], &run, Time::ZERO);
+        rules.selected(ID, &[a.clone(), b.clone()], 2, &run, Time::ZERO);
         (rules, a, b)
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use villein_core::limits::RUN_SILENCE_MAX;
 use villein_core::time::scaled;
 use villein_core::{
-    Note, Request, RequestId, Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate, Time,
+    Note, Request, RequestId, Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate, Status, Time,
 };
 
 use crate::check::Broken;
@@ -265,7 +265,7 @@ impl<'a> Runs<'a> {
         let answer = |offer: &RunOffer| answers.get(&*String::from_utf8_lossy(&offer.name));
         let request = match note {
             Note::Run(request, update) => {
-                return self.on_update(host, request, *update, now);
+                return self.on_update(host, request, *update, now, hosts);
             }
             Note::RunOffered(offer) if answer(&offer).is_some() => Request::RunReady(offer.id),
             Note::RunOffered(offer) => {
@@ -305,6 +305,7 @@ impl<'a> Runs<'a> {
         request: RequestId,
         update: RunUpdate,
         now: Time,
+        hosts: &Hosts<'_>,
     ) -> Result<Option<String>, Broken> {
         let Some(Asked { run, id, .. }) = self.asked.get_mut(&(host, request)) else {
             return Ok(None);
@@ -314,7 +315,10 @@ impl<'a> Runs<'a> {
                 id: drawn, members, ..
             } => {
                 *id = drawn;
-                self.rules.selected(drawn, &members, run, now);
+                let asker = hosts[host].core();
+                let statuses = members.iter().filter_map(|name| Some(asker?.status(name)));
+                let alive = statuses.filter(|&it| it == Status::Alive).count();
+                self.rules.selected(drawn, &members, alive, run, now);
                 return Ok(None);
             }
             RunUpdate::Started(name) => {

@@ -50,29 +50,38 @@ pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Re
 }
 
 /// Returns the document of a dry run.
-pub(super) fn dry_run(run: &Run, selection: &RunSelection) -> String {
+pub(super) fn dry_run(run: &Run, selection: &RunSelection, not_alive: &[Vec<u8>]) -> String {
     let members = selection.members.iter();
     pretty(&json!({
         "name": lossy(&run.name),
         "summary": { "selected": members.len() },
         "left": names(&selection.left),
+        "not_alive": names(not_alive),
         "members": Vec::from_iter(members.map(|name| json!({ "name": lossy(name) }))),
     }))
 }
 
-/// Returns the first line. A dry run has no id.
+/// Returns the only line of a dry run, which has no id.
+pub(super) fn dry_run_line(run: &Run, selection: &RunSelection, not_alive: &[Vec<u8>]) -> String {
+    let mut fields = selection_fields(None, run, &selection.members, &selection.left);
+    fields["not_alive"] = names(not_alive);
+    line("selection", fields)
+}
+
+/// Returns the first line.
 pub(super) fn selection_line(
-    id: Option<&[u8]>,
+    id: &[u8],
     run: &Run,
     members: &[Vec<u8>],
     left: &[Vec<u8>],
 ) -> String {
+    line("selection", selection_fields(Some(id), run, members, left))
+}
+
+fn selection_fields(id: Option<&[u8]>, run: &Run, members: &[Vec<u8>], left: &[Vec<u8>]) -> Value {
     let id = id.map(lossy);
     let name = lossy(&run.name);
-    line(
-        "selection",
-        json!({ "id": id, "name": name, "members": names(members), "left": names(left) }),
-    )
+    json!({ "id": id, "name": name, "members": names(members), "left": names(left) })
 }
 
 pub(super) fn result_line(name: &[u8], result: &RunResult) -> String {

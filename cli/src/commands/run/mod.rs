@@ -23,6 +23,7 @@ mod report;
 mod results;
 mod stdout;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, Read as _};
 use std::process::ExitCode;
@@ -76,7 +77,7 @@ pub(crate) struct RunArgs {
     format: String,
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Run on at most this many members at once, such as 5 or 10% (default all)
+    /// Run on at most this many members at once, such as 5, or 10% of the live ones (default all)
     #[arg(long, value_name = "NUMBER")]
     batch: Option<Amount>,
     /// With -batch, start no more members after more errors than this, such as 1 or 5% (default 0)
@@ -141,7 +142,8 @@ fn execute(words: &[OsString]) -> Result<u8, ErrorMessage> {
     if run.dry_run {
         let mut selection = select(&mut client, &run)?;
         adopt_named(&mut selection);
-        printer::dry_run(format, &run, &selection)?;
+        let alive = alive_members(&mut client).map_err(not_started)?;
+        printer::dry_run(format, &run, &selection, &not_alive(&selection, &alive))?;
         return Ok(0);
     }
     start(client, &args, &run, &operands, format)
@@ -155,9 +157,10 @@ fn start(
     operands: &[Vec<u8>],
     format: Format,
 ) -> Result<u8, ErrorMessage> {
-    let alive = match run.wait_for_restart {
-        Some(_) => alive_members(&mut client).map_err(|error| error.context("Error"))?,
-        None => Vec::new(),
+    let alive = if run.wait_for_restart.is_some() || run.batch.is_some() {
+        alive_members(&mut client).map_err(|error| error.context("Error"))?
+    } else {
+        Vec::new()
     };
     let must_exit = Arc::default();
     let signals = follow::listen(Arc::clone(&must_exit))?;
@@ -181,12 +184,14 @@ fn start(
         }
     };
     let adopted = adopt_named(&mut selection);
+    let capacity = selection.members.len() - not_alive(&selection, &alive).len();
     let restart = OwnRestart::new(args.rpc.clone(), run, &selection, alive);
     let report = Report {
         id: &selection.id,
         run,
         operands,
         rpc_addr: args.rpc.rpc_addr.as_deref(),
+        capacity,
         results: Results::new(selection.members, selection.left),
         took: Duration::ZERO,
     };
@@ -196,6 +201,13 @@ fn start(
         printer.on_result(&name, result);
     }
     Ok(Follower::new(printer, signals).follow(client, seq, restart))
+}
+
+/// Returns the selected members that are not among the `alive` ones.
+fn not_alive(selection: &RunSelection, alive: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let alive = BTreeSet::from_iter(alive);
+    let members = selection.members.iter();
+    members.filter(|it| !alive.contains(it)).cloned().collect()
 }
 
 /// Returns the members that a run would select.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use villein::internal::os::errors::os_error;
 use villein_core::go_text::GoDuration;
-use villein_core::{Run, RunResult, RunStatus};
+use villein_core::{Run, RunResult, RunStatus, ranges};
 use villein_daemon::rpc::protocol::RunSelection;
 use villein_daemon::sys;
 
@@ -43,16 +43,28 @@ impl Format {
     }
 }
 
-/// Prints the members that a run would select.
-pub(super) fn dry_run(format: Format, run: &Run, selection: &RunSelection) -> Result<(), String> {
+/// Prints the members that a run would select. Scripts read the names from the text, so the remarks
+/// go to standard error.
+pub(super) fn dry_run(
+    format: Format,
+    run: &Run,
+    selection: &RunSelection,
+    not_alive: &[Vec<u8>],
+) -> Result<(), String> {
     let RunSelection { members, left, .. } = selection;
     if let Some(line) = left_line(left) {
         ui::complain(line);
     }
+    if !not_alive.is_empty() {
+        let names = shown(&ranges::fold(not_alive.iter().map(Vec::as_slice)));
+        ui::complain(format!(
+            "Unreachable, because they have failed or left: {names}"
+        ));
+    }
     let text = match format {
         Format::Text => Vec::from_iter(members.iter().map(|name| shown(name))).join("\n"),
-        Format::Json => json::dry_run(run, selection),
-        Format::JsonLines => json::selection_line(None, run, members, left),
+        Format::Json => json::dry_run(run, selection, not_alive),
+        Format::JsonLines => json::dry_run_line(run, selection, not_alive),
     };
     let written = sys::stdout().and_then(|out| buffered(out, |out| writeln!(out, "{text}")));
     written.map_err(|error| {
@@ -134,7 +146,7 @@ impl<'a> Printer<'a> {
                 id, run, results, ..
             } = &printer.report;
             printer.print_line(&json::selection_line(
-                Some(id),
+                id,
                 run,
                 &results.names,
                 &results.left,
