@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
 
 use villein_core::command::Command;
@@ -78,8 +79,8 @@ pub struct Missed {
     pub last: u64,
 }
 
-/// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// A member of the cluster. Its equality and its hash ignore [suspicion](Self::is_suspected).
+#[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Member {
@@ -96,6 +97,35 @@ pub struct Member {
     /// The tags whose key or value is not UTF-8.
     #[cfg_attr(feature = "serde", serde(skip))]
     binary_tags: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl Member {
+    /// Returns the fields that are compared and hashed.
+    fn compared(&self) -> impl Eq + Hash {
+        let Self {
+            name,
+            addr,
+            tags,
+            status,
+            is_suspected: _,
+            binary_tags,
+        } = self;
+        (name, addr, tags, status, binary_tags)
+    }
+}
+
+impl PartialEq for Member {
+    fn eq(&self, other: &Self) -> bool {
+        self.compared() == other.compared()
+    }
+}
+
+impl Eq for Member {}
+
+impl Hash for Member {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.compared().hash(state);
+    }
 }
 
 /// The state of a member.

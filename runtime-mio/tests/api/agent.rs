@@ -1,5 +1,6 @@
 //! The API of `Agent` and `Builder`.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -144,7 +145,15 @@ fn a_program_follows_its_contact_and_sees_a_suspicion(net: &Net) {
     drop(b);
     let mut lists = std::iter::from_fn(|| lists.wait_for(PATIENCE));
     let suspect = lists.find_map(|list| list.into_iter().find(Member::is_suspected));
-    assert!(suspect.is_some_and(|it| it.name == "b" && it.is_alive()));
+    let suspect = suspect.expect("a list has a suspect");
+    assert!(suspect.name == "b" && suspect.is_alive());
+    let mut trusted = suspect.clone();
+    trusted.set_suspected(false);
+    assert_eq!(suspect, trusted);
+    let hasher = BuildHasherDefault::<DefaultHasher>::new();
+    assert_eq!(hasher.hash_one(&suspect), hasher.hash_one(&trusted));
+    trusted.status = Status::Failed;
+    assert_ne!(suspect, trusted);
     assert_eq!(next_contact(), Contact::CutOff);
     net.wait_until(|| status(&a, "b") == Some(Status::Failed));
     assert!(!a.members().iter().any(Member::is_suspected));
