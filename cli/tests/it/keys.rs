@@ -1,8 +1,10 @@
 //! `keys -status` and `keys -rotate` on real clusters.
 
+use std::fs;
+
 use rustix::process::Signal;
 use villein_core::keyring::Key;
-use villein_testing::{Folder, KEY as OLD, THIRD_KEY as NEW};
+use villein_testing::{Folder, KEY as OLD, THIRD_KEY as NEW, side_by_side};
 
 use crate::process::{Agent, Net, Program, original, three, wait_for_members};
 use crate::serf::serf;
@@ -261,4 +263,47 @@ fn an_agent_can_keep_its_keys_to_itself() {
     }
     let line = "[WARN] serf: Refused install-key query from 'n1': disable_key_queries is set\n";
     two.process.output.wait_for(line);
+}
+
+#[test]
+fn a_rotation_does_not_switch_while_a_member_cannot_save_the_key() {
+    side_by_side([Program::Ours].into_iter().chain(original()), |program| {
+        let (net, folder) = (net!(), Folder::new());
+        let path = folder.write("n2", &format!("[\"{OLD}\"]"));
+        let one = Agent::start(net, 11, "n1", &["-encrypt", OLD]);
+        let flags = ["-keyring-file", &path, "-join", &one.ip];
+        let two = Agent::start_program(program, net, 12, "n2", &flags);
+        wait_for_members([&one, &two], "n1 alive, n2 alive");
+        // Not even root can write a file where a directory is.
+        fs::remove_file(&path)
+            .and_then(|()| fs::create_dir(&path))
+            .expect("it is ours");
+        for _ in 0..2 {
+            let (code, text) = run(&one, &["keys", "-rotate", NEW, "-grace=0s", "-patience=0s"]);
+            assert!(
+                code == Some(1) && text.contains("could not install the new key on n2"),
+                "{text}"
+            );
+            let (_, status) = run(&one, &["keys", "-status"]);
+            assert_eq!(status.matches("OLD  primary").count(), 2, "{status}");
+        }
+        fs::remove_dir(&path).expect("it is ours");
+        one.ask(&["keys", "-rotate", NEW, "-grace=0s"]);
+        assert_eq!(keyring(&folder, "n2"), [NEW]);
+    });
+}
+
+#[test]
+fn use_and_remove_name_the_failed_members_that_they_lock_out() {
+    let ([one, _two, down], _folder) = keyed(net!());
+    drop(down);
+    one.wait_for_members("n1 alive, n2 alive, n3 failed");
+    one.ask(&["keys", "-install", NEW]);
+    for words in [["keys", "-use", NEW], ["keys", "-remove", OLD]] {
+        let run = one.run(&words);
+        assert!(
+            run.code == Some(0) && run.stderr.contains("this key: n3."),
+            "{run}"
+        );
+    }
 }

@@ -1,5 +1,5 @@
-//! `keys -rotate` in a cluster with a member that reports invented keys, played by a scripted fake
-//! agent.
+//! `keys -rotate` in a cluster with a member that reports invented keys or errors, played by a
+//! scripted fake agent.
 
 use villein_testing::{KEY as OLD, THIRD_KEY as NEW, Value, map, text};
 
@@ -23,6 +23,10 @@ fn status(honest: &[&str], other: &[&str]) -> Step {
 }
 
 fn keys(command: &'static str, rings: Value) -> Step {
+    reply(command, rings, "")
+}
+
+fn reply(command: &'static str, rings: Value, error: &'static str) -> Step {
     let body = map([
         ("Keys", Value::Nil),
         ("Messages", map([] as [(&str, Value); 0])),
@@ -34,7 +38,7 @@ fn keys(command: &'static str, rings: Value) -> Step {
     Step::with(
         command,
         Answer::Reply {
-            error: "",
+            error,
             then: vec![body],
         },
     )
@@ -60,6 +64,8 @@ fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
         ["n1", "n2", "n3"].map(|name| member(name.as_bytes(), &[127, 0, 0, 1], "alive", &[]));
     let steps = vec![
         status(&[OLD, NEW], &[INVENTED, NEW]),
+        done("install-key"),
+        status(&[OLD, NEW], &[INVENTED, NEW]),
         Step::body("members", fake_agent::members(members)),
         status(&[OLD, NEW], &[INVENTED, NEW]),
         done("use-key"),
@@ -81,7 +87,7 @@ fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
     );
     let shown = failure(run);
     assert_eq!(
-        *bodies[6].field("Key"),
+        *bodies[8].field("Key"),
         text(OLD),
         "the former primary key comes first"
     );
@@ -89,4 +95,35 @@ fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
                or did not answer: n3 (1 other key); see serf keys -status\n";
     assert!(shown.ends_with(end), "{shown}");
     assert!(!shown.contains(NEW), "{shown}");
+}
+
+#[test]
+fn a_switch_or_a_removal_that_is_not_saved_fails_the_rotation() {
+    let unsaved = |command| reply(command, Value::Nil, "1/3 nodes reported failure");
+    let all = |keys: &[&str]| status(keys, keys);
+    let installed = |ring| [all(ring), keys("install-key", Value::Nil), all(ring)];
+    let mut switch = Vec::from(installed(&[OLD, NEW]));
+    switch.extend([
+        Step::body("members", fake_agent::members([])),
+        all(&[OLD, NEW]),
+        unsaved("use-key"),
+        all(&[NEW, OLD]),
+    ]);
+    let mut removal = Vec::from(installed(&[NEW, OLD]));
+    removal.extend([
+        all(&[NEW, OLD]),
+        unsaved("remove-key"),
+        all(&[NEW]),
+        all(&[NEW]),
+        unsaved("install-key"),
+        all(&[NEW]),
+    ]);
+    for (steps, problem) in [(switch, "could not switch"), (removal, "could not save")] {
+        let (run, _) = against(
+            steps,
+            &["keys", "-rotate", NEW, "-grace=0s", "-patience=0s"],
+        );
+        let shown = failure(run);
+        assert!(shown.contains(problem), "{shown}");
+    }
 }
