@@ -161,6 +161,9 @@ pub const EVENT_FETCHES_MAX: usize = 4;
 pub const FETCH_RANGES_MAX: usize = 256;
 /// Memory of the events in an answer from which the rest is left for the next one.
 pub const FETCH_PAGE_BYTES: usize = 256 << 10;
+/// Time after its first contact for which a process without a snapshot skips the user events that
+/// are older than itself. It covers several attempts of the other members to reconnect.
+pub const EVENTS_SKIPPED_BY_AGE_FOR: Duration = Duration::from_secs(120);
 /// The same for all answers of one second. An attacker can replay a request.
 pub const FETCHED_BYTES_PER_SECOND_MAX: u32 = 8 << 20;
 /// User events per millisecond that are delivered after the first [`SEEN_TIMES`] of a burst.

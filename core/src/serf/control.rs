@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::api::event::QueryKey;
 use crate::api::io::Activity;
@@ -173,6 +173,16 @@ pub(crate) struct Page {
     /// The encoded events. They are decoded one at a time, which bounds the memory.
     #[serde(with = "fields::bytes")]
     pub(super) events: Box<[u8]>,
+    /// For how many milliseconds the server has had each of the events, encoded in the same way.
+    /// Releases before 0.2.3 neither send nor read this field.
+    #[serde(serialize_with = "fields::bytes::serialize")]
+    #[serde(deserialize_with = "trailing_bytes")]
+    pub(super) ages: Box<[u8]>,
+}
+
+/// Reads a last field that a message may lack.
+fn trailing_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<[u8]>, D::Error> {
+    Ok(fields::bytes::deserialize(deserializer).unwrap_or_default())
 }
 
 /// A message about members.
@@ -246,4 +256,15 @@ pub(crate) struct ReleaseAnswer {
     pub(super) seq: SeqNo,
     pub(super) version: String,
     pub(super) uptime: Duration,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_an_older_release_has_no_ages() {
+        let page: Page = postcard::from_bytes(&[0, 0, 2, 0, 1, 7]).expect("a page");
+        assert_eq!((&*page.events, &*page.ages), (&[7][..], &[][..]));
+    }
 }

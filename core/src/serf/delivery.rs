@@ -27,6 +27,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use crate::api::command::Reply;
 use crate::api::event::QueryKey;
@@ -64,6 +65,8 @@ pub(crate) struct PendingMerge {
     peer_clock: Option<LamportTime>,
     /// Set if the peer's event clock was ahead of ours, or if events have waited for this contact.
     is_behind: bool,
+    /// Unset if the peer is joining this node, which then skips none of its events.
+    is_our_cluster: bool,
 }
 
 /// The parts of the Serf layer that deliver user events and queries.
@@ -296,6 +299,7 @@ impl Delivery<'_> {
         // push/pull calls for replay, deliver them. If it is a join without replay that has reached
         // another member, skip them.
         if past == Past::Replay {
+            self.history.on_replay();
             self.events.deliver_deferred(ctx);
         } else if peer.is_join_target() && peer.is_member {
             self.events.skip_deferred(ctx);
@@ -307,6 +311,7 @@ impl Delivery<'_> {
         }
         if is_first {
             self.history.make_contact();
+            self.history.begin_skipping_by_age(ctx, self.contacts);
             self.events
                 .on_first_contact(ctx, self.history.has_snapshot());
             let query_clock = if peer.is_our_cluster() {
@@ -327,6 +332,7 @@ impl Delivery<'_> {
         };
         PendingMerge {
             merge,
+            is_our_cluster: peer.is_our_cluster(),
             peer_clock: peer.is_member.then_some(clocks.events),
             is_behind: before < self.events.log().time()
                 || (is_first && self.events.log().waiting() > 0),
@@ -341,11 +347,22 @@ impl Delivery<'_> {
         peer: Option<&Name>,
         events: Vec<EventsAt>,
     ) {
+        let has_age_max = peer.is_some_and(|name| self.age_max(ctx, name).is_some());
+        let merge = if pending.merge == Merge::Missed && pending.is_our_cluster && has_age_max {
+            Merge::ByAge
+        } else {
+            pending.merge
+        };
         self.events
-            .merge(ctx, events, peer, pending.peer_clock, pending.merge);
+            .merge(ctx, events, peer, pending.peer_clock, merge);
         if pending.is_behind {
             self.events.look_for_missed(ctx);
         }
+    }
+
+    fn age_max(&self, ctx: &Ctx<'_>, member: &Name) -> Option<Duration> {
+        let is_blank = self.events.log().blank_contact().is_some();
+        self.history.age_max(ctx, member, is_blank)
     }
 
     /// Ends a round of event repair.
@@ -372,7 +389,8 @@ impl Delivery<'_> {
                 return Some(Control::Page(self.events.serve(ctx, &request)).encoded(ctx, clock));
             }
             Control::Page(page) if channel == Channel::Stream => {
-                self.events.on_page(ctx, &from, &page)
+                let age_max = self.age_max(ctx, &from);
+                self.events.on_page(ctx, &from, &page, age_max)
             }
             Control::Summary(_) | Control::Check { .. } | Control::Reached(_) => {
                 let (slot, member) = ctx.table.named_at(&from, origin)?;

@@ -28,12 +28,25 @@
 //! event clock has its initial value, those push/pulls also count as the first contact
 //! ([`History::is_first`]). Any other later push/pull skips events only if it is part of an
 //! operator's join without replay, as in Serf.
+//!
+//! Agents that restart together without snapshots may also meet only each other at first. The
+//! history of a member that has kept running then looks like missed events, and if one of them has
+//! caused the restart, the agents restart in a loop. Lamport times cannot tell that from the first
+//! events of a new cluster, but ages can. So for [`limits::EVENTS_SKIPPED_BY_AGE_FOR`], such a
+//! process fetches new events instead of taking them from a push/pull, and skips those that the
+//! member had before this process started ([`History::age_max`]).
+
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Config;
 use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::time::Time;
+use crate::base::types::Name;
 use crate::serf::contacts::{Contacts, JoinKind};
+use crate::state::ctx::Ctx;
 use crate::swim::ExchangeKind;
 
 /// The other side of a push/pull.
@@ -81,6 +94,8 @@ pub(crate) struct History {
     replay: bool,
     has_snapshot: bool,
     has_contact: bool,
+    /// The time of the first contact, if this process skips the events that are older than itself.
+    skips_by_age_since: Option<Time>,
 }
 
 impl History {
@@ -89,6 +104,7 @@ impl History {
             replay,
             has_snapshot,
             has_contact: false,
+            skips_by_age_since: None,
         }
     }
 
@@ -174,6 +190,28 @@ impl History {
     /// Returns `true` if a snapshot tells which events this process has missed.
     pub(super) const fn has_snapshot(&self) -> bool {
         self.has_snapshot
+    }
+
+    /// Returns the age above which an event from `member` is skipped, if there is such a limit.
+    /// `is_blank` is set if the first contact knew no events.
+    pub(super) fn age_max(&self, ctx: &Ctx<'_>, member: &Name, is_blank: bool) -> Option<Duration> {
+        let contact = self.skips_by_age_since?;
+        // A first contact that knew both events and this member has already told what is past.
+        let is_new = ctx.table.named(member)?.status_since > contact;
+        let applies = (is_blank || is_new) && ctx.now < contact + limits::EVENTS_SKIPPED_BY_AGE_FOR;
+        applies.then(|| ctx.now.since(ctx.evidence.started()))
+    }
+
+    /// Begins to skip by age, unless this process handles past events. Called at the first contact.
+    pub(super) fn begin_skipping_by_age(&mut self, ctx: &Ctx<'_>, contacts: &Contacts) {
+        if !self.has_snapshot && self.wants_skip(ctx.config, contacts) {
+            self.skips_by_age_since = Some(ctx.now);
+        }
+    }
+
+    /// Stops skipping by age, because an operator has asked for the past events.
+    pub(super) const fn on_replay(&mut self) {
+        self.skips_by_age_since = None;
     }
 
     /// Records the first contact.

@@ -350,3 +350,75 @@ fn a_whole_side_catches_up_after_a_partition() {
         assert!(cluster.seconds_until(9, has_all).is_some(), "{seconds} s");
     }
 }
+
+/// Sends three events, and restarts all nodes but 0 without snapshots. They have only met each other.
+fn restarted_together(seed: u64) -> Cluster {
+    let mut cluster = Cluster::joined(4, |_| ());
+    for _ in 0..3 {
+        cluster.command(0, send_event("restart", b""));
+    }
+    cluster.run(2 * SECOND);
+    cluster.cut(&[0], &[1, 2, 3]);
+    for number in 1..4 {
+        cluster.crash(number);
+        cluster.start(number, seed * 4 + number as u64);
+    }
+    cluster.join_all([2, 3], 1);
+    cluster.run(SECOND / 10);
+    cluster.log.clear();
+    cluster
+}
+
+fn count_named(cluster: &Cluster, number: usize, name: &str) -> usize {
+    let events = cluster.events(number);
+    events.iter().filter(|it| it.contains(name)).count()
+}
+
+#[test]
+fn agents_that_restart_together_skip_what_was_sent_before_and_nothing_else() {
+    for seed in 10..22 {
+        let mut cluster = restarted_together(seed);
+        let (booted, missed) = (seed % 2, seed / 2 % 2);
+        for (sender, name, count) in [(2, "booted", booted), (0, "missed", missed)] {
+            (0..count).for_each(|_| _ = cluster.command(sender, send_event(name, b"")));
+        }
+        cluster.run(seed as u32 % 3 * 20 * SECOND);
+        cluster.heal();
+        cluster.run(200 * SECOND);
+        assert!(cluster.all_see_all());
+        for number in 1..4 {
+            let counts =
+                ["restart", "booted", "missed"].map(|it| count_named(&cluster, number, it) as u64);
+            assert_eq!(counts, [0, booted, missed], "{seed}, n{number}");
+        }
+    }
+}
+
+#[test]
+fn an_operator_can_replay_what_was_skipped_for_its_age() {
+    let mut cluster = restarted_together(10);
+    cluster.heal();
+    cluster.run(40 * SECOND);
+    assert_eq!(count_named(&cluster, 1, "restart"), 0);
+    let targets = ["10.0.0.0".into()].into();
+    cluster.command(
+        1,
+        Command::Join {
+            targets,
+            replay: true,
+        },
+    );
+    cluster.run(5 * SECOND);
+    assert_eq!(count_named(&cluster, 1, "restart"), 3);
+}
+
+#[test]
+fn the_first_event_of_a_new_cluster_arrives_even_without_datagrams() {
+    let mut cluster = Cluster::new(4, |_| ());
+    cluster.deaf.extend(0..4);
+    cluster.join_all(1..4, 0);
+    cluster.run(SECOND / 10);
+    cluster.command(3, send_event("first", b""));
+    cluster.run(120 * SECOND);
+    assert_eq!(cluster.count_events("user 1 first"), 4);
+}

@@ -51,7 +51,11 @@ fn no_seed_fails_and_every_fault_fires() {
 fn slow_seeds_that_once_failed_stay_green() {
     for (seeds, why) in [
         (
-            &[9_129_872][..],
+            &[920_000_660, 920_001_474][..],
+            "a clock that jumps does not make an event older than the members that have missed it",
+        ),
+        (
+            &[9_129_872],
             "a host that crashes before its supervisor restarts it stays down, because another has its name",
         ),
         (

@@ -564,8 +564,8 @@ impl CatchUp {
     }
 
     /// Tries to fetch the events that a push/pull has just brought. A push/pull lacks their
-    /// coalesce flags, but a fetch includes them. Returns `true` if the caller can discard the
-    /// events of the push/pull.
+    /// coalesce flags and ages, but a fetch includes them. Returns `true` if the caller can discard
+    /// the events of the push/pull.
     pub(super) fn fetch_instead(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -23,9 +23,13 @@
 //! A new member normally learns at its first contact which events predate it. It cannot learn that
 //! from a peer that knows no events (a *blank contact*, see `log.rs`). In that case its requests
 //! say how long ago the contact was, and the server estimates what the event clock was then.
+//!
+//! A page also has the age of each event, by which a process that has just started recognises the
+//! events from before its start (`history.rs`).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +77,7 @@ pub(super) fn answer(
         clock: log.time(),
         next: None,
         events: Box::default(),
+        ages: Box::default(),
     };
     if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
         // This is no fault: in a large cluster, all members may ask one sender at the same time.
@@ -92,7 +97,8 @@ pub(super) fn answer(
     // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.
     let floor = page.contact_clock.window_start();
     let overhead = REQUEST_COST.saturating_add(log.len());
-    let spent = fill(&mut page, overhead, differing_events(request, log, floor));
+    let events = differing_events(request, log, floor);
+    let spent = fill(ctx, &mut page, overhead, events);
     budget.take(ctx.now, spent);
     page
 }
@@ -102,7 +108,7 @@ fn differing_events(
     request: &FetchRequest,
     log: &EventLog,
     floor: LamportTime,
-) -> impl Iterator<Item = Logged> {
+) -> impl Iterator<Item = (Logged, Time)> {
     let mut start = request.since;
     let ranges = request.ranges.iter().take(limits::FETCH_RANGES_MAX);
     let differing = ranges.filter_map(move |theirs| {
@@ -115,16 +121,22 @@ fn differing_events(
         }
         Some(range)
     });
-    differing.flat_map(move |range| log.events(range.start.max(floor)..range.end))
+    differing.flat_map(move |range| log.arrivals(range.start.max(floor)..range.end))
 }
 
 /// Encodes `events` until the page is full, and points `next` at the first one that is left
 /// out. Returns the bytes to charge: those of the events, and the request's `overhead`.
-fn fill(page: &mut Page, overhead: usize, events: impl Iterator<Item = Logged>) -> usize {
+fn fill(
+    ctx: &Ctx<'_>,
+    page: &mut Page,
+    overhead: usize,
+    events: impl Iterator<Item = (Logged, Time)>,
+) -> usize {
     let mut encoded = Vec::new();
+    let mut ages = Vec::new();
     let mut spent = overhead;
     let mut last_ltime = None;
-    for event in events {
+    for (event, received) in events {
         // `next` is a Lamport time, so a page can end only where the time changes. If the page
         // is full, keep adding events until then.
         if spent >= limits::FETCH_PAGE_BYTES && last_ltime != Some(event.ltime) {
@@ -134,7 +146,11 @@ fn fill(page: &mut Page, overhead: usize, events: impl Iterator<Item = Logged>) 
         spent = spent.saturating_add(cost(&event.fired));
         last_ltime = Some(event.ltime);
         encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
+        let age = ctx.evidence.running_time(ctx.now, received);
+        let age = u32::try_from(age.as_millis()).unwrap_or(u32::MAX);
+        ages.extend(postcard::to_allocvec(&age).unwrap_or_default());
     }
+    page.ages = ages.into();
     page.events = encoded.into();
     spent
 }
@@ -152,4 +168,14 @@ pub(super) fn events_of(page: &Page) -> impl Iterator<Item = Logged> {
     });
     // Stop after as many events as fit into a log, because an honest server cannot have more.
     events.take(limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES)
+}
+
+/// Returns a lower bound for the age of each event of [`events_of`]. It is zero if the page has none.
+pub(super) fn ages_of(page: &Page) -> impl Iterator<Item = Duration> {
+    let mut unread = &*page.ages;
+    core::iter::repeat_with(move || {
+        let (millis, rest) = postcard::take_from_bytes::<u32>(unread).unwrap_or_default();
+        unread = rest;
+        Duration::from_millis(millis.into())
+    })
 }

@@ -24,6 +24,8 @@ pub(super) struct Receiver {
     /// When the first process of those that continue each other had its first contact.
     joined_at: Option<Time>,
     skip: Skip,
+    /// It may skip the events that were sent before this time, whatever their Lamport time.
+    skips_before: Time,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
     pub(super) cluster_clock: u64,
@@ -59,6 +61,7 @@ pub(super) enum Skipped {
 /// The current or last process of a host.
 #[derive(Default)]
 pub(super) struct Process {
+    started_at: Time,
     /// Set if its snapshot tells which events it has missed.
     pub(super) has_history: bool,
     pub(super) has_contact: bool,
@@ -115,6 +118,7 @@ impl Receiver {
     /// Records the start of a process with this event clock, from this snapshot file.
     pub(super) fn start(&mut self, now: Time, clock: u64, has_members: bool, snapshot: &[u8]) {
         let mut process = Process {
+            started_at: now,
             has_history: has_members || clock > 1,
             clock,
             ..Process::default()
@@ -131,6 +135,7 @@ impl Receiver {
                 None
             };
             self.cluster_clock = 0;
+            self.skips_before = Time::ZERO;
             self.skip = Skip {
                 below: process.clock,
                 at: now,
@@ -226,6 +231,9 @@ impl Receiver {
                 at: now,
             };
         }
+        if skips_past && is_first_contact && !process.has_history {
+            self.skips_before = process.started_at;
+        }
         if has_seen_nothing && !process.has_history {
             self.cluster_clock = self.cluster_clock.max(clock);
         }
@@ -302,6 +310,9 @@ impl Receiver {
 
     /// Returns why the host may leave out an event that was accepted `at` this time, if it may.
     pub(super) fn skips(&self, ltime: u64, at: Time) -> Option<Skipped> {
+        if at < self.skips_before {
+            return Some(Skipped::SentBefore);
+        }
         let skipped_at = if ltime < self.skip.below {
             self.skip.at
         } else if ltime.saturating_add(SEEN_TIMES) < self.cluster_clock.min(self.process.clock) {
