@@ -30,7 +30,7 @@ from villein import script
 from villein.agent import Agent, NotReady, wait_until
 
 KINDS = ("tags", "keys", "members")
-RECORD = re.compile(rb"alive: \S+ [\d.]+:\d+|not-alive: \S+|# failed: \S+ [\d.]+:\d+|# (left|pruned): \S+ \d+|(clock|event-clock|query-clock|# incarnation): \d+|# handled: [\da-f ]+|# events: [\d ]+|leave")
+RECORD = re.compile(rb"alive: \S+ [\d.]+:\d+|not-alive: \S+|# failed: \S+ [\d.]+:\d+|# alone: \S+|# (left|pruned): \S+ \d+|(clock|event-clock|query-clock|# incarnation): \d+|# handled: [\da-f ]+|# events: [\d ]+|leave")
 COMPACTION_BYTES = 128 << 10
 # Longest time in seconds between the last acknowledgement and the kill. A change takes one to a few milliseconds.
 KILL_WITHIN = 0.004

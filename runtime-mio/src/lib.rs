@@ -147,7 +147,7 @@
 //! If a job must never run twice, use a lock or a conditional write in your database. Note also that
 //! the last survivor of a cluster is `CutOff`, because it cannot tell whether the others have
 //! crashed. [`Agent::force_leave`] of the failed members makes it [`Contact::Alone`], as long as they
-//! are listed.
+//! are listed. If its last peer has left instead, it also becomes `Alone` once it has forgotten them.
 //!
 //! # The end
 //!

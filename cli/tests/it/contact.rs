@@ -117,3 +117,20 @@ fn health_warns_on_request_until_a_failed_member_handler_succeeds() {
     agent.ask(&["tags", "-set", "role=web"]);
     agent.wait_until("OK", check, |it| it.starts_with("OK"));
 }
+
+#[test]
+fn health_only_warns_of_failed_members_after_the_last_peer_has_left() {
+    let [one, two, down] = three(net!(), &[]);
+    drop(down);
+    one.wait_for_members("n1 alive, n2 alive, n3 failed");
+    two.ask(&["leave"]);
+    wait_for_contact(&one, "cut-off");
+    let health = one.run(&["health"]);
+    assert!(
+        health
+            .stdout
+            .starts_with("WARNING: 1 of 2 members failed (n3)"),
+        "{health}"
+    );
+    assert_eq!(one.run(&["health", "-min-alive=2"]).code, Some(2));
+}

@@ -152,6 +152,9 @@ impl Serf {
             self.contacts.arm_reconnect(ctx);
             self.events.log_mut().on_separation();
         }
+        if slot != ctx.table.me() {
+            self.contacts.record_exit(left);
+        }
         self.contacts.on_gone(ctx, addr);
     }
 

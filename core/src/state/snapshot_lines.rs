@@ -45,9 +45,11 @@ impl SnapshotLines {
             Line::QueryClock(time) => raise(&mut numbers.query_clock, time),
             Line::Incarnation(incarnation) => raise(&mut numbers.incarnation, incarnation),
             Line::Leave => !core::mem::replace(&mut self.has_left, true),
-            Line::Alive(..) | Line::NotAlive(_) | Line::Failed(..) | Line::Removed(..) => {
-                !self.has_left
-            }
+            Line::Alive(..)
+            | Line::NotAlive(_)
+            | Line::Failed(..)
+            | Line::Removed(..)
+            | Line::Alone(_) => !self.has_left,
         };
         if is_news {
             // A member whose name is too long or would break the line format is left out.

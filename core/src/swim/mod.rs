@@ -176,12 +176,6 @@ impl Swim {
         self.shared.pings.unanswered()
     }
 
-    /// Returns `true` if the last other member left on purpose. The result is meaningful only while
-    /// this node is alone.
-    pub(crate) const fn is_left_alone(&self) -> bool {
-        self.rules.is_left_alone()
-    }
-
     /// Returns when another agent last pinged this node by datagram, or when the node started.
     pub(crate) const fn pinged_at(&self) -> Time {
         self.pinged_at

@@ -90,9 +90,6 @@ pub(super) struct Rules {
     suspects: Suspects,
     stopping: Stopping,
     claims: Claims,
-    /// Updated whenever a member leaves or fails: `true` if the member left and this node had no
-    /// other live members afterwards. A later join does not clear the flag.
-    is_left_alone: bool,
 }
 
 impl Rules {
@@ -103,7 +100,6 @@ impl Rules {
             suspects: Suspects::default(),
             stopping: Stopping::default(),
             claims: Claims::default(),
-            is_left_alone: false,
         }
     }
 
@@ -121,10 +117,6 @@ impl Rules {
 
     pub(super) const fn claims(&self) -> &Claims {
         &self.claims
-    }
-
-    pub(super) const fn is_left_alone(&self) -> bool {
-        self.is_left_alone
     }
 
     /// Announces this node for the first time, or again after a leave.
@@ -432,7 +424,6 @@ impl Rules {
             SwimState::Dead
         };
         ctx.table.set_state(slot, Some(state), ctx.now);
-        self.is_left_alone = is_leave && !ctx.table.has_live_others();
         ctx.measure(Measurement::Dead);
         shared.events.push(SwimEvent::Leave(slot));
         self.stopping.end(slot);

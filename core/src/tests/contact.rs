@@ -56,6 +56,13 @@ fn a_new_node_is_joining_if_it_knows_of_anybody_else() {
         ("alive: n1 10.0.0.1:7946\n", Joining),
         ("# failed: n1 10.0.0.1:7946\n", Joining),
         ("alive: n1 10.0.0.1:7946\nleave\n", Alone),
+        (
+            "# failed: n1 10.0.0.1:7946\n# alone: n0\nalive: n0 10.0.0.0:7946\nnot-alive: n2\n",
+            Alone,
+        ),
+        ("# failed: n1 10.0.0.1:7946\n# alone: n9\n", Joining),
+        ("# alone: n0\n# failed: n1 10.0.0.1:7946\n", Joining),
+        ("# alone: n0\nalive: n1 10.0.0.1:7946\n", Joining),
     ] {
         let saved = Saved {
             snapshot: Some(snapshot.as_bytes().into()),
@@ -180,6 +187,61 @@ fn forgetting_the_failed_members_does_not_end_the_outage() {
     assert_eq!(cluster.statuses(0).len(), 1);
     assert_eq!(cluster.node(0).contact(), CutOff);
     assert_eq!(cluster.node(1).contact(), Connected);
+}
+
+#[test]
+fn after_the_last_peers_leave_a_node_is_alone_once_it_lists_no_failed_member() {
+    let mut cluster = Cluster::joined(3, |config| config.serf.reconnect_timeout = 60 * SECOND);
+    cluster.cut(&[0, 1], &[2]);
+    cluster.run(30 * SECOND);
+    cluster.command(1, Command::Leave);
+    cluster.run(10 * SECOND);
+    assert_eq!(cluster.node(0).contact(), CutOff);
+    cluster.run(60 * SECOND);
+    assert_eq!(cluster.node(0).contact(), Alone);
+    cluster.heal();
+    cluster.run(60 * SECOND);
+    assert_eq!(cluster.node(0).contact(), Connected);
+    cluster.crash(2);
+    cluster.run(200 * SECOND);
+    assert_eq!(cluster.node(0).contact(), CutOff);
+}
+
+#[test]
+fn only_a_node_that_its_last_peer_has_left_restarts_alone() {
+    let start = |file: &[u8]| {
+        let saved = Saved {
+            snapshot: Some(file.into()),
+            ..Saved::default()
+        };
+        let keep = Some(SnapshotConfig {
+            rejoin_after_leave: true,
+        });
+        Lone::starting(|config| config.serf.snapshot = keep, saved)
+    };
+    let save = |lone: &mut Lone, file: &mut Vec<u8>| {
+        lone.command(Command::Leave);
+        for (_, record) in lone.persists() {
+            if let Persist::Snapshot { lines, replace } = record {
+                file.retain(|_| !replace);
+                file.extend(lines);
+            }
+        }
+    };
+    for (accuser, wanted) in [(1, Alone), (2, Joining)] {
+        let mut file = Vec::from("# failed: n2 10.0.0.2:7946\n");
+        let mut lone = start(&file);
+        lone.is_told(1, view_of([1]));
+        lone.hear(accuser, &[Message::Dead(accused(1, 1, accuser))]);
+        lone.wait(60 * SECOND);
+        // A torn line makes the second process rewrite the file.
+        for end in ["clo", ""] {
+            save(&mut lone, &mut file);
+            file.extend(end.bytes());
+            lone = start(&file);
+            assert_eq!(lone.node.contact(), wanted, "{}", file.escape_ascii());
+        }
+    }
 }
 
 #[test]

@@ -13,12 +13,16 @@
 //! Another member is *expected* while it is live or listed as failed. A node cannot tell whether
 //! its last peer has crashed or its own network is down, so both end in `CutOff`.
 //!
+//! If the last live peer has *left*, the group was probably scaled down. But the two may have been cut
+//! off together, so the node becomes `Alone` only once it lists no failed member. It then *dismisses*
+//! its former members: it still looks for them, but does not expect them, even after a restart.
+//!
 //! # Invariants
 //!
 //! - The state only informs. Failure detection does not read it.
 //! - `Joining` never follows the first answer.
-//! - A node that is cut off does not become `Alone` by forgetting its failed members after
-//!   `reconnect_timeout`, because that says nothing about the outage.
+//! - A node whose last peer has failed does not become `Alone` by forgetting its failed members
+//!   after `reconnect_timeout`, because that says nothing about the outage.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +39,8 @@ pub(super) struct ContactState {
     returned_at: Option<Time>,
     /// Set if a failed member was forgotten while no other member was live.
     pub(super) has_forgotten_failed: bool,
+    /// Set if no other member is live, and the last one has left rather than failed.
+    has_last_peer_left: bool,
 }
 
 impl ContactState {
@@ -43,6 +49,7 @@ impl ContactState {
             current: Contact::Alone,
             returned_at: None,
             has_forgotten_failed: false,
+            has_last_peer_left: false,
         }
     }
 }
@@ -50,6 +57,15 @@ impl ContactState {
 impl Contacts {
     pub(crate) const fn contact(&self) -> Contact {
         self.state.current
+    }
+
+    pub(crate) const fn has_last_peer_left(&self) -> bool {
+        self.state.has_last_peer_left
+    }
+
+    /// Records how a live peer has gone. The end of the input undoes this unless it was the last one.
+    pub(in crate::serf) const fn record_exit(&mut self, has_left: bool) {
+        self.state.has_last_peer_left = has_left;
     }
 
     /// Returns `true` if this node is cut off, or has been at any time since `since`.
@@ -67,11 +83,17 @@ impl Contacts {
         let before = self.contact();
         if ctx.table.has_live_others() {
             self.state.has_forgotten_failed = false;
+            self.state.has_last_peer_left = false;
+            self.former.expect_again();
             // Nobody could answer while this node was alone, so that silence does not count against
             // a member that has returned by gossip.
             if before == Contact::Alone && swim.answered_at().is_some() {
                 swim.end_silence(ctx);
             }
+        } else if !ctx.table.failed().is_empty() {
+            self.former.expect_again();
+        } else if self.state.has_last_peer_left && ctx.is_member() {
+            self.former.dismiss(ctx);
         }
         let contact = self.judge_contact(ctx, swim);
         if contact == before {
@@ -88,9 +110,9 @@ impl Contacts {
     fn judge_contact(&self, ctx: &Ctx<'_>, swim: &Swim) -> Contact {
         let expects_others = ctx.table.has_live_others()
             || !ctx.table.failed().is_empty()
-            || (self.state.has_forgotten_failed && !self.former.is_empty());
+            || (self.state.has_forgotten_failed && self.former.are_expected());
         if swim.answered_at().is_none() {
-            let has_targets = !self.former.is_empty() || self.joins.has_other_target(ctx.config);
+            let has_targets = self.former.are_expected() || self.joins.has_other_target(ctx.config);
             if expects_others || has_targets {
                 Contact::Joining
             } else {

@@ -76,6 +76,10 @@ fn gossip(node: &Node, stats: &villein_core::Stats) -> Pairs {
         ("encoding", stats.encoding.to_string()),
         ("wire", config.wire.to_string()),
     ];
+    if stats.failed > 0 && node.has_last_peer_left() {
+        // This tells a group that was scaled down from a host that has lost its network.
+        gossip.push(("last_peer", "left".to_owned()));
+    }
     if stats.without_native > 0 {
         // Because of these members, the cluster uses the memberlist encoding.
         gossip.push(("because_of", shown(&node.without_native())));
