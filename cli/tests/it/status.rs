@@ -1,7 +1,10 @@
 //! `serf status`, and the other commands of daily use.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
+use crate::events::on_terminal;
 use crate::process::{Agent, Process, Program, original, three};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -31,6 +34,10 @@ fn status_shows_who_is_down_since_when_and_why() {
         "{text}"
     );
     assert!(!text.contains('\x1b'), "a pipe gets no colour");
+    if let Some(script) = villein_testing::installed("script") {
+        let text = on_terminal(&script, &one, "status");
+        assert!(text.contains("role=web\r\n  it"), "{text}");
+    }
 
     let members = &json(&one, &["status", "-format=json"])["members"];
     for (member, status) in (0..).zip(["alive", "left", "failed"]) {
@@ -138,4 +145,26 @@ fn health_has_json_also_without_an_agent() {
         (&health["status"], &health["exit_code"]),
         (&"critical".into(), &2.into())
     );
+}
+
+#[test]
+fn since_stays_the_same() {
+    // With this profile, a lone node gets few inputs, from which it measures its ages.
+    let agent = Agent::start(net!(), 11, "n1", &["-profile=wan"]);
+    let (mut times, mut starts) = (BTreeSet::new(), BTreeSet::new());
+    villein_testing::wait_until(|| {
+        let status = json(&agent, &["status", "-format=json"]);
+        times.insert(status["time"].to_string());
+        starts.insert(status["members"][0]["since"].to_string());
+        times.len() > 2
+    });
+    assert_eq!(starts.len(), 1, "{starts:?}");
+}
+
+#[test]
+fn a_watch_escapes_its_json() {
+    let agent = Agent::start(net!(), 11, "n1", &["-tag", "note=\u{9b}\u{2028}."]);
+    let watch = crate::runs::spawn(&agent, &["status", "-watch", "-format=json"]);
+    watch.output.wait_for("\n");
+    assert!(watch.output.text().contains(r"\u009b\u2028."));
 }

@@ -47,6 +47,8 @@ use crate::wire::{Message, Ping};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ATTEMPTS: u8 = 6;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(40);
+/// Two answers that date the start of a process less than this apart mean the same start.
+const UPTIME_JITTER_MAX: Duration = Duration::from_secs(1);
 /// After this many acks without an answer, packet loss is an unlikely reason.
 const ACKS_OF_OLD_AGENT: u8 = 4;
 
@@ -78,6 +80,12 @@ struct Found {
     release: Release,
     /// The age of the member's process, if it has told that.
     uptime: Option<Duration>,
+}
+
+impl Found {
+    fn uptime_at(&self, now: Time) -> Option<Duration> {
+        Some(self.uptime?.saturating_add(now.since(self.at)))
+    }
 }
 
 /// Returns for how long a result is current. A restart need not change anything else that this node
@@ -179,11 +187,14 @@ impl Releases {
             && let Some(name) = self.open.remove(&answer.seq)
             && let (Some(asked), Some(member)) = (self.members.get_mut(&name), table.named(&name))
         {
+            // Each answer has another delay, which must not move the start of the same process.
+            let known = asked.result.as_ref().and_then(|it| it.uptime_at(now));
+            let known = known.filter(|it| it.abs_diff(answer.uptime) < UPTIME_JITTER_MAX);
             asked.result = Some(Found {
                 at: now,
                 incarnation: member.incarnation,
                 release: Release::Villein(answer.version),
-                uptime: Some(answer.uptime),
+                uptime: known.or(Some(answer.uptime)),
             });
         }
     }
@@ -239,7 +250,7 @@ impl Releases {
         let found = asked.and_then(|it| it.result.as_ref());
         let found = found.filter(|it| member.is_live() || !has_restarted(evidence, member, it));
         let release = found.map(|it| it.release.clone());
-        let uptime = found.and_then(|it| Some(it.uptime?.saturating_add(now.since(it.at))));
+        let uptime = found.and_then(|it| it.uptime_at(now));
         let has_returned = evidence.last_exit(name).is_some();
         // The members of the first list may have been alive for months.
         let is_from_first_list = self

@@ -37,7 +37,7 @@ impl Clock {
         boot.saturating_sub(now.since(Time::ZERO))
     }
 
-    /// Returns the Unix time in nanoseconds, for metrics and the head of a recording.
+    /// Returns the Unix time in nanoseconds, for metrics, `serf status` and the head of a recording.
     #[expect(
         clippy::disallowed_methods,
         reason = "only this module reads the clock"

@@ -1,6 +1,7 @@
-//! The `serf status` command. `view.rs` asks the agent, `print.rs` formats its answer, and `screen.rs`
-//! shows one answer after the other.
+//! The `serf status` command. `view.rs` asks the agent, `print.rs` formats its answer, `layout.rs`
+//! fits that to a terminal, and `screen.rs` shows one answer after the other.
 
+mod layout;
 mod print;
 mod screen;
 mod view;

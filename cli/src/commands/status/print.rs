@@ -4,19 +4,18 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, SystemTime};
 
+use console::Term;
 use serde_json::{Value, json};
 use villein::internal::os::local_time::{Zone, rfc3339};
 use villein_core::ranges::{fold, natural_order};
 use villein_core::{Contact, Status};
 
+use super::layout::{self, HEADER};
 use super::view::{Row, View};
 use crate::commands::members::{shown_name, shown_tags};
 use crate::output::{lossy, object, shown};
-use crate::{table, ui};
+use crate::ui;
 
-const HEADER: [&str; 7] = [
-    "NAME", "ADDRESS", "STATUS", "SINCE", "RELEASE", "TAGS", "REASON",
-];
 const UNKNOWN: &str = "-";
 
 /// The look of a line on a terminal. The numbers are those of the escape sequence.
@@ -40,6 +39,8 @@ pub(super) struct Size {
 pub(super) struct Printer {
     zone: Zone,
     has_colour: bool,
+    /// The width of the terminal at the start, if the output is one.
+    columns: Option<usize>,
 }
 
 impl Printer {
@@ -47,6 +48,9 @@ impl Printer {
         Self {
             zone: Zone::load(std::env::var("TZ").ok().as_deref()),
             has_colour: io::stdout().is_terminal() && ui::has_ansi() && !anstyle_query::no_color(),
+            columns: Term::stdout()
+                .size_checked()
+                .map(|(_, columns)| columns.into()),
         }
     }
 
@@ -67,10 +71,11 @@ impl Printer {
             cells.extend(rows.iter().map(|row| self.cells(view, row)));
             let mut styles = vec![Style::Bold];
             styles.extend(rows.iter().map(|row| style(row)));
-            let text = table::columns(&cells);
-            for (line, style) in text.split(|&byte| byte == b'\n').zip(styles) {
-                lines.push(paint(line.trim_ascii_end(), style));
-            }
+            let texts = match screen {
+                Some(size) => layout::on_one_line(cells, size.columns),
+                None => layout::in_full(&cells, self.columns),
+            };
+            lines.extend(texts.iter().zip(styles).map(|(text, it)| paint(text, it)));
             lines.push(match view.rows.len() - rows.len() {
                 0 => Vec::new(),
                 more => {
@@ -92,7 +97,8 @@ impl Printer {
     }
 
     fn cells(&self, view: &View, row: &Row) -> Vec<Vec<u8>> {
-        let since = row.age.map(|age| self.since(view, age));
+        let since = began(view, row).zip(row.age);
+        let since = since.map(|(began, age)| self.since(view, began, age));
         let reason = match &row.reason {
             Some(reason) => reason,
             None if row.is_suspected => "suspected: it has missed a probe",
@@ -115,9 +121,9 @@ impl Printer {
     }
 
     /// Returns the local time, as in the agent's log, and the age. Today's date is left out.
-    fn since(&self, view: &View, age: Duration) -> String {
+    fn since(&self, view: &View, began: i64, age: Duration) -> String {
         let now = self.time_of(view);
-        let then = self.zone.stamp(began(view, age)).dashed();
+        let then = self.zone.stamp(began).dashed();
         let today = now.split_inclusive(' ').next().unwrap_or_default();
         let then = then.strip_prefix(today).unwrap_or(&then);
         match age.as_secs() {
@@ -168,9 +174,10 @@ fn unix(time: SystemTime) -> i64 {
     since.map_or(0, |it| it.as_secs().try_into().unwrap_or(i64::MAX))
 }
 
-/// Returns when a status of this age began, in seconds since 1970.
-fn began(view: &View, age: Duration) -> i64 {
-    view.at.checked_sub(age).map_or(0, unix)
+/// Returns when the status of a row began, in seconds since 1970.
+fn began(view: &View, row: &Row) -> Option<i64> {
+    row.since
+        .or_else(|| view.at.checked_sub(row.age?).map(unix))
 }
 
 /// Returns sentences such as `5 members: 4 alive, 1 failed.`, `Releases: 0.2.2 (5).` and one about the
@@ -240,7 +247,7 @@ pub(super) fn json(view: &View) -> Value {
             "ip": row.member.ip().map(|ip| ip.to_string()),
             "port": row.member.port,
             "status": lossy(&row.member.status),
-            "since": row.age.map(|age| rfc3339(began(view, age))),
+            "since": began(view, row).map(rfc3339),
             "version": row.release,
             "tags": object(&row.member.tags),
             "reason": row.reason,

@@ -5,8 +5,10 @@ use std::io::{self, IsTerminal as _, Write as _};
 use console::Term;
 
 use super::Format;
+use super::layout::wrap;
 use super::print::{self, Printer, Size};
 use super::view::View;
+use crate::go::json::escape;
 use crate::output::shown;
 use crate::ui;
 
@@ -61,7 +63,7 @@ impl Screen {
         });
         let text = match view {
             Ok(view) => self.printer.table(view, size),
-            Err(error) => retrying(error).into(),
+            Err(error) => wrap(&retrying(error), size.map_or(usize::MAX, |it| it.columns)).into(),
         };
         if text == self.drawn {
             return;
@@ -84,7 +86,7 @@ impl Screen {
                 ui::print(self.printer.time_of(view));
                 ui::print_exact([&self.printer.table(view, None)[..], b"\n"].concat());
             }
-            Format::Json => ui::print_exact(print::json(view).to_string()),
+            Format::Json => ui::print_exact(escape(&print::json(view).to_string())),
             Format::Ip => ui::print(Vec::from_iter(print::ips(view)).join(" ")),
         }
     }

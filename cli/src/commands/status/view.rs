@@ -62,6 +62,8 @@ pub(super) struct Row {
     pub(super) member: Member,
     /// For how long the member has had its status.
     pub(super) age: Option<Duration>,
+    /// When that status began, in seconds since 1970, if the agent tells that too.
+    pub(super) since: Option<i64>,
     pub(super) release: Option<String>,
     /// Why it has failed.
     pub(super) reason: Option<String>,
@@ -178,6 +180,7 @@ impl Row {
             let failure = member.failure.as_deref();
             return Self {
                 age: None,
+                since: None,
                 release: guess_release(&member, agent, stats),
                 reason: failure.filter(|_| status == Status::Failed).map(lossy),
                 is_suspected: false,
@@ -187,6 +190,7 @@ impl Row {
         };
         Self {
             age: details.age.map(Duration::from_nanos),
+            since: details.since.and_then(|it| it.try_into().ok()),
             release: text(&details.release),
             reason: text(&details.reason),
             is_suspected: details.is_suspected && status == Status::Alive,

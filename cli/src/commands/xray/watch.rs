@@ -18,6 +18,7 @@ use super::shared::unix_millis;
 use super::walk::{Member, Survey};
 use super::{Style, json, text};
 use crate::commands::{Failure, stopwatch};
+use crate::go::json::escape;
 use crate::output::Form;
 use crate::ui;
 
@@ -127,7 +128,7 @@ impl Watch<'_> {
             Form::Json => {
                 let mut object = json::render(&self.survey, &self.picture, None);
                 object["unix_ms"] = unix_millis().into();
-                ui::print_exact(object.to_string());
+                ui::print_exact(escape(&object.to_string()));
             }
             Form::Text => {
                 let time = unix_millis() / 1_000;

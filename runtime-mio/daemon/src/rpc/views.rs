@@ -4,6 +4,8 @@
 //! Villein's own commands can ask for [`Extras`] in a member list. Those that need the node are added
 //! by [`complete`], because a search (`search.rs`) has only its copy of the list.
 
+use std::time::Duration;
+
 use crate::rpc::protocol::{self as rpc, KeyOperation, StreamEvent};
 use serde_json::{Value, json};
 use villein_core::command::KeyOutcome;
@@ -47,10 +49,12 @@ pub(crate) fn listed(view: &MemberView, extras: Extras) -> rpc::Member {
 }
 
 /// Fills in the extras of a member list.
-pub(crate) fn complete(mut reply: rpc::Reply, node: &Node) -> rpc::Reply {
+pub(crate) fn complete(mut reply: rpc::Reply, node: &Node, clock: &Clock) -> rpc::Reply {
     let rpc::Body::Members(members) = &mut reply.body else {
         return reply;
     };
+    let idle = clock.now().since(node.last_input_at());
+    let wall = u64::try_from(Clock::wall_nanos()).unwrap_or_default();
     let has_extras = |it: &&mut rpc::Member| it.encoding.is_some() || it.details.is_some();
     for member in members.iter_mut().filter(has_extras) {
         let name = Name::new(&member.name);
@@ -58,7 +62,10 @@ pub(crate) fn complete(mut reply: rpc::Reply, node: &Node) -> rpc::Reply {
         if let Some(details) = &mut member.details
             && let Some(known) = node.details(&name)
         {
-            details.age = known.status_age.map(nanos);
+            details.age = known.status_age.map(|age| nanos(age.saturating_add(idle)));
+            details.since = details
+                .age
+                .map(|age| Duration::from_nanos(wall.saturating_sub(age)).as_secs());
             details.release = known
                 .release
                 .map(|it| it.to_string())

@@ -120,7 +120,11 @@ impl Clients {
             return;
         };
         match progress {
-            Progress::Done(reply) => client.session.reply(&views::complete(reply, context.node)),
+            Progress::Done(reply) => {
+                client
+                    .session
+                    .reply(&views::complete(reply, context.node, context.clock))
+            }
             Progress::Unfinished(search) => client.postponed = Some(Work::Search(search)),
             Progress::TooLong => self.refuse(id, "the patterns take too long to match", context),
         }

@@ -272,7 +272,8 @@ structure! {
         1 b"Pending" is_pending: Reader::boolean,
         2 b"Reason" reason: text,
         3 b"Release" release: text,
-        4 b"Suspected" is_suspected: Reader::boolean,
+        4 b"Since" since: present(Reader::uint) => omit_none,
+        5 b"Suspected" is_suspected: Reader::boolean,
     }
 }
 

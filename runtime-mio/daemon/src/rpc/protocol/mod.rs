@@ -380,6 +380,9 @@ pub struct Member {
 pub struct Details {
     /// For how many nanoseconds it has had its status, if that is known.
     pub age: Option<u64>,
+    /// When that status began, in seconds since 1970. Unlike a time that a client computes from
+    /// `age`, it does not vary with the delay of the reply. `None` before 0.2.3.
+    pub since: Option<u64>,
     /// Its Villein version, or `<0.2.2` for an older one, or `serf` for HashiCorp's Serf. Empty if
     /// unknown.
     pub release: Vec<u8>,
