@@ -147,6 +147,10 @@ pub const EVENTS_SEEN_MAX: usize = 8_192;
 pub const EVENTS_SEEN_BYTES_MAX: usize = 4 << 20;
 /// Time for which older user events are kept for members that were away.
 pub const EVENTS_KEPT_FOR: Duration = Duration::from_secs(600);
+/// Time after its first contact for which a process without a snapshot skips the user events that
+/// are older than itself. It covers several attempts of the other members to reconnect. Without a
+/// limit, a host whose clock stops while it is suspended would skip the events of that time.
+pub const EVENTS_SKIPPED_BY_AGE_FOR: Duration = Duration::from_secs(300);
 /// Memory of all user events from which the older ones are dropped earlier.
 pub const EVENTS_KEPT_BYTES_MAX: usize = 4 << 20;
 /// Memory that a user event counts for besides its name and payload.
@@ -161,9 +165,6 @@ pub const EVENT_FETCHES_MAX: usize = 4;
 pub const FETCH_RANGES_MAX: usize = 256;
 /// Memory of the events in an answer from which the rest is left for the next one.
 pub const FETCH_PAGE_BYTES: usize = 256 << 10;
-/// Time after its first contact for which a process without a snapshot skips the user events that
-/// are older than itself. It covers several attempts of the other members to reconnect.
-pub const EVENTS_SKIPPED_BY_AGE_FOR: Duration = Duration::from_secs(120);
 /// The same for all answers of one second. An attacker can replay a request.
 pub const FETCHED_BYTES_PER_SECOND_MAX: u32 = 8 << 20;
 /// User events per millisecond that are delivered after the first [`SEEN_TIMES`] of a burst.

@@ -173,7 +173,7 @@ pub(crate) struct Page {
     /// The encoded events. They are decoded one at a time, which bounds the memory.
     #[serde(with = "fields::bytes")]
     pub(super) events: Box<[u8]>,
-    /// For how many milliseconds the server has had each of the events, encoded in the same way.
+    /// A lower bound for the age of each event in milliseconds, encoded in the same way.
     /// Releases before 0.2.3 neither send nor read this field.
     #[serde(serialize_with = "fields::bytes::serialize")]
     #[serde(deserialize_with = "trailing_bytes")]

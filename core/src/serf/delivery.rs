@@ -27,7 +27,6 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
-use core::time::Duration;
 
 use crate::api::command::Reply;
 use crate::api::event::QueryKey;
@@ -65,8 +64,6 @@ pub(crate) struct PendingMerge {
     peer_clock: Option<LamportTime>,
     /// Set if the peer's event clock was ahead of ours, or if events have waited for this contact.
     is_behind: bool,
-    /// Unset if the peer is joining this node, which then skips none of its events.
-    is_our_cluster: bool,
 }
 
 /// The parts of the Serf layer that deliver user events and queries.
@@ -325,14 +322,15 @@ impl Delivery<'_> {
                 self.contacts.on_first_contact_outside_join();
             }
         }
-        let merge = if !is_first && past == Past::Deliver {
-            Merge::Missed
-        } else {
+        let merge = if is_first || past != Past::Deliver {
             Merge::History
+        } else if peer.is_member && self.history.age_max(ctx).is_some() {
+            Merge::ByAge
+        } else {
+            Merge::Missed
         };
         PendingMerge {
             merge,
-            is_our_cluster: peer.is_our_cluster(),
             peer_clock: peer.is_member.then_some(clocks.events),
             is_behind: before < self.events.log().time()
                 || (is_first && self.events.log().waiting() > 0),
@@ -347,22 +345,11 @@ impl Delivery<'_> {
         peer: Option<&Name>,
         events: Vec<EventsAt>,
     ) {
-        let has_age_max = peer.is_some_and(|name| self.age_max(ctx, name).is_some());
-        let merge = if pending.merge == Merge::Missed && pending.is_our_cluster && has_age_max {
-            Merge::ByAge
-        } else {
-            pending.merge
-        };
         self.events
-            .merge(ctx, events, peer, pending.peer_clock, merge);
+            .merge(ctx, events, peer, pending.peer_clock, pending.merge);
         if pending.is_behind {
             self.events.look_for_missed(ctx);
         }
-    }
-
-    fn age_max(&self, ctx: &Ctx<'_>, member: &Name) -> Option<Duration> {
-        let is_blank = self.events.log().blank_contact().is_some();
-        self.history.age_max(ctx, member, is_blank)
     }
 
     /// Ends a round of event repair.
@@ -389,7 +376,7 @@ impl Delivery<'_> {
                 return Some(Control::Page(self.events.serve(ctx, &request)).encoded(ctx, clock));
             }
             Control::Page(page) if channel == Channel::Stream => {
-                let age_max = self.age_max(ctx, &from);
+                let age_max = self.history.age_max(ctx);
                 self.events.on_page(ctx, &from, &page, age_max)
             }
             Control::Summary(_) | Control::Check { .. } | Control::Reached(_) => {

@@ -34,7 +34,9 @@
 //! caused the restart, the agents restart in a loop. Lamport times cannot tell that from the first
 //! events of a new cluster, but ages can. So for [`limits::EVENTS_SKIPPED_BY_AGE_FOR`], such a
 //! process fetches new events instead of taking them from a push/pull, and skips those that the
-//! member had before this process started ([`History::age_max`]).
+//! member had before this process started ([`History::age_max`]). It logs them instead of raising
+//! its floor: repair then takes them to the other restarted agents in time, and the new events of
+//! those agents, which have the same Lamport times, are still accepted.
 
 use core::time::Duration;
 
@@ -44,7 +46,6 @@ use crate::api::config::Config;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::base::types::Name;
 use crate::serf::contacts::{Contacts, JoinKind};
 use crate::state::ctx::Ctx;
 use crate::swim::ExchangeKind;
@@ -192,14 +193,10 @@ impl History {
         self.has_snapshot
     }
 
-    /// Returns the age above which an event from `member` is skipped, if there is such a limit.
-    /// `is_blank` is set if the first contact knew no events.
-    pub(super) fn age_max(&self, ctx: &Ctx<'_>, member: &Name, is_blank: bool) -> Option<Duration> {
-        let contact = self.skips_by_age_since?;
-        // A first contact that knew both events and this member has already told what is past.
-        let is_new = ctx.table.named(member)?.status_since > contact;
-        let applies = (is_blank || is_new) && ctx.now < contact + limits::EVENTS_SKIPPED_BY_AGE_FOR;
-        applies.then(|| ctx.now.since(ctx.evidence.started()))
+    /// Returns the age above which a fetched event is skipped, while there is such a limit.
+    pub(super) fn age_max(&self, ctx: &Ctx<'_>) -> Option<Duration> {
+        let until = self.skips_by_age_since? + limits::EVENTS_SKIPPED_BY_AGE_FOR;
+        (ctx.now < until).then(|| ctx.now.since(ctx.evidence.started()))
     }
 
     /// Begins to skip by age, unless this process handles past events. Called at the first contact.

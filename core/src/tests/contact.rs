@@ -195,7 +195,9 @@ fn after_the_last_peers_leave_a_node_is_alone_once_it_lists_no_failed_member() {
     cluster.cut(&[0, 1], &[2]);
     cluster.run(30 * SECOND);
     cluster.command(1, Command::Leave);
-    cluster.run(10 * SECOND);
+    cluster.run(5 * SECOND);
+    cluster.crash(1);
+    cluster.run(5 * SECOND);
     assert_eq!(cluster.node(0).contact(), CutOff);
     cluster.run(60 * SECOND);
     assert_eq!(cluster.node(0).contact(), Alone);

@@ -352,18 +352,18 @@ fn a_whole_side_catches_up_after_a_partition() {
 }
 
 /// Sends three events, and restarts all nodes but 0 without snapshots. They have only met each other.
-fn restarted_together(seed: u64) -> Cluster {
-    let mut cluster = Cluster::joined(4, |_| ());
+fn restarted_together(size: usize, seed: u64) -> Cluster {
+    let mut cluster = Cluster::joined(size, |_| ());
     for _ in 0..3 {
         cluster.command(0, send_event("restart", b""));
     }
     cluster.run(2 * SECOND);
-    cluster.cut(&[0], &[1, 2, 3]);
-    for number in 1..4 {
+    cluster.cut(&[0], &Vec::from_iter(1..size));
+    for number in 1..size {
         cluster.crash(number);
-        cluster.start(number, seed * 4 + number as u64);
+        cluster.start(number, seed * 100 + number as u64);
     }
-    cluster.join_all([2, 3], 1);
+    cluster.join_all(2..size, 1);
     cluster.run(SECOND / 10);
     cluster.log.clear();
     cluster
@@ -377,16 +377,17 @@ fn count_named(cluster: &Cluster, number: usize, name: &str) -> usize {
 #[test]
 fn agents_that_restart_together_skip_what_was_sent_before_and_nothing_else() {
     for seed in 10..22 {
-        let mut cluster = restarted_together(seed);
+        let size = if seed < 20 { 4 } else { 40 };
+        let mut cluster = restarted_together(size, seed);
         let (booted, missed) = (seed % 2, seed / 2 % 2);
         for (sender, name, count) in [(2, "booted", booted), (0, "missed", missed)] {
             (0..count).for_each(|_| _ = cluster.command(sender, send_event(name, b"")));
         }
         cluster.run(seed as u32 % 3 * 20 * SECOND);
         cluster.heal();
-        cluster.run(200 * SECOND);
+        cluster.run(3 * limits::EVENTS_SKIPPED_BY_AGE_FOR);
         assert!(cluster.all_see_all());
-        for number in 1..4 {
+        for number in 1..size {
             let counts =
                 ["restart", "booted", "missed"].map(|it| count_named(&cluster, number, it) as u64);
             assert_eq!(counts, [0, booted, missed], "{seed}, n{number}");
@@ -396,7 +397,7 @@ fn agents_that_restart_together_skip_what_was_sent_before_and_nothing_else() {
 
 #[test]
 fn an_operator_can_replay_what_was_skipped_for_its_age() {
-    let mut cluster = restarted_together(10);
+    let mut cluster = restarted_together(4, 10);
     cluster.heal();
     cluster.run(40 * SECOND);
     assert_eq!(count_named(&cluster, 1, "restart"), 0);

@@ -29,7 +29,6 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +38,7 @@ use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
 use crate::serf::control::{FetchRequest, Page};
-use crate::serf::events::log::{EventLog, Logged, cost};
+use crate::serf::events::log::{Arrival, EventLog, Logged, cost};
 use crate::state::ctx::Ctx;
 
 /// The bytes charged for a request. Each logged event adds one, for the work of comparing digests.
@@ -108,7 +107,7 @@ fn differing_events(
     request: &FetchRequest,
     log: &EventLog,
     floor: LamportTime,
-) -> impl Iterator<Item = (Logged, Time)> {
+) -> impl Iterator<Item = (Logged, Arrival)> {
     let mut start = request.since;
     let ranges = request.ranges.iter().take(limits::FETCH_RANGES_MAX);
     let differing = ranges.filter_map(move |theirs| {
@@ -130,13 +129,13 @@ fn fill(
     ctx: &Ctx<'_>,
     page: &mut Page,
     overhead: usize,
-    events: impl Iterator<Item = (Logged, Time)>,
+    events: impl Iterator<Item = (Logged, Arrival)>,
 ) -> usize {
     let mut encoded = Vec::new();
     let mut ages = Vec::new();
     let mut spent = overhead;
     let mut last_ltime = None;
-    for (event, received) in events {
+    for (event, arrival) in events {
         // `next` is a Lamport time, so a page can end only where the time changes. If the page
         // is full, keep adding events until then.
         if spent >= limits::FETCH_PAGE_BYTES && last_ltime != Some(event.ltime) {
@@ -146,8 +145,9 @@ fn fill(
         spent = spent.saturating_add(cost(&event.fired));
         last_ltime = Some(event.ltime);
         encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
-        let age = ctx.evidence.running_time(ctx.now, received);
-        let age = u32::try_from(age.as_millis()).unwrap_or(u32::MAX);
+        let held = ctx.evidence.running_time(ctx.now, arrival.at);
+        let held = u32::try_from(held.as_millis()).unwrap_or(u32::MAX);
+        let age = arrival.age.saturating_add(held);
         ages.extend(postcard::to_allocvec(&age).unwrap_or_default());
     }
     page.ages = ages.into();
@@ -170,12 +170,12 @@ pub(super) fn events_of(page: &Page) -> impl Iterator<Item = Logged> {
     events.take(limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES)
 }
 
-/// Returns a lower bound for the age of each event of [`events_of`]. It is zero if the page has none.
-pub(super) fn ages_of(page: &Page) -> impl Iterator<Item = Duration> {
+/// Returns the age in milliseconds of each event of [`events_of`], or 0 if the page has none.
+pub(super) fn ages_of(page: &Page) -> impl Iterator<Item = u32> {
     let mut unread = &*page.ages;
     core::iter::repeat_with(move || {
         let (millis, rest) = postcard::take_from_bytes::<u32>(unread).unwrap_or_default();
         unread = rest;
-        Duration::from_millis(millis.into())
+        millis
     })
 }

@@ -96,6 +96,8 @@ enum Via {
     /// A fetch. Such an event never ends a repair round early (`catch_up.rs`), and never starts a
     /// hold (`hold.rs`).
     Repair,
+    /// The same, for an event that is not delivered because it is this many milliseconds old.
+    Past(u32),
 }
 
 /// The user events that this node has seen, and those that it holds back.
@@ -214,6 +216,13 @@ impl UserEvents {
             }
             Insertion::OwnDuplicate | Insertion::Rejected => return false,
         }
+        if let Via::Past(age) = via {
+            self.log.skip_for_age(event.id(), age);
+            // The next process must not mistake it for a missed event.
+            self.handled
+                .add_pending(ctx, event.id(), &event.clone().into());
+            self.handled.add(ctx, event.id());
+        }
         self.senders.count_event();
         // If the event is far ahead of our newest one, this node was away. Start a hold, so that
         // the events in between are fetched and delivered first.
@@ -222,7 +231,7 @@ impl UserEvents {
         }
         // A repair round ends early once enough bytes of new events have arrived. Do not count
         // repaired events, because they are not new load on the cluster.
-        let bytes = if via == Via::Repair {
+        let bytes = if matches!(via, Via::Repair | Via::Past(_)) {
             0
         } else {
             log::cost(&event.fired)
