@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -39,9 +39,9 @@ impl Program {
 }
 
 /// The addresses of one cluster: `127.RUN.NET.HOST`. `RUN` is 101, or the next free number if other
-/// test processes run.
+/// test processes run or 250 clusters have used it.
 #[derive(Clone, Copy)]
-pub(crate) struct Net(u8);
+pub(crate) struct Net(u8, u8);
 
 impl Net {
     /// Returns addresses that no other test has. Tests call [`net!`].
@@ -50,14 +50,15 @@ impl Net {
             return None;
         }
         crate::open_files::raise_limit();
-        static TAKEN: AtomicU8 = AtomicU8::new(0);
+        static TAKEN: AtomicUsize = AtomicUsize::new(0);
+        static RUNS: [OnceLock<(u8, UdpSocket)>; 4] = [const { OnceLock::new() }; 4];
         let taken = TAKEN.fetch_add(1, Ordering::Relaxed);
-        assert!(taken < 250, "a process has addresses for 250 clusters");
-        Some(Self(taken))
+        let (run, _) = RUNS[taken / 250].get_or_init(reserve_run);
+        Some(Self(*run, (taken % 250) as u8))
     }
 
     pub(crate) fn ip(self, host: u8) -> String {
-        format!("127.{}.{}.{host}", run_number(), self.0)
+        format!("127.{}.{}.{host}", self.0, self.1)
     }
 
     /// Returns `text` with the transcripts' address prefix `127.0.0.` and with `TIME` for each
@@ -70,23 +71,15 @@ impl Net {
     }
 }
 
-/// Returns the second number of all addresses of this process. A bound UDP socket reserves it until
-/// the process ends.
-fn run_number() -> u8 {
-    static TAKEN: OnceLock<(u8, UdpSocket)> = OnceLock::new();
+/// Returns a second number for addresses, and the socket that reserves it.
+fn reserve_run() -> (u8, UdpSocket) {
     let free = |number: u8| {
-        Some((
-            number,
-            UdpSocket::bind((format!("127.{number}.255.254"), 7946)).ok()?,
-        ))
+        let socket = UdpSocket::bind((format!("127.{number}.255.254"), 7946));
+        Some((number, socket.ok()?))
     };
-    TAKEN
-        .get_or_init(|| {
-            (101..200)
-                .find_map(free)
-                .expect("fewer than a hundred runs at once")
-        })
-        .0
+    (101..200)
+        .find_map(free)
+        .expect("fewer than a hundred runs at once")
 }
 
 /// A process that is killed when it is dropped.

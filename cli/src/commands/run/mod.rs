@@ -157,7 +157,9 @@ fn start(
     operands: &[Vec<u8>],
     format: Format,
 ) -> Result<u8, ErrorMessage> {
-    let alive = if run.wait_for_restart.is_some() || run.batch.is_some() {
+    let has_percentage = matches!(run.batch, Some(Amount::Percent(_)))
+        || matches!(run.max_errors, Amount::Percent(_));
+    let alive = if run.wait_for_restart.is_some() || has_percentage {
         alive_members(&mut client).map_err(|error| error.context("Error"))?
     } else {
         Vec::new()

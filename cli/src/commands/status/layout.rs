@@ -18,7 +18,7 @@ const REASON: usize = 6;
 
 /// No column is shortened to less than this.
 const WIDTH_MIN: usize = 12;
-const ELLIPSIS: &str = "...";
+pub(super) const ELLIPSIS: &str = "...";
 
 /// The cells of the header or of a member.
 type Cells = Vec<Vec<u8>>;

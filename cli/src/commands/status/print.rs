@@ -59,7 +59,7 @@ impl Printer {
         let height = screen.map(|it| it.lines);
         let paint = |line: &[u8], style| match screen {
             Some(Size { columns, .. }) => self.paint(
-                console::truncate_str(&lossy(line), columns, "").as_bytes(),
+                console::truncate_str(&lossy(line), columns, layout::ELLIPSIS).as_bytes(),
                 style,
             ),
             None => self.paint(line, style),
