@@ -42,7 +42,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::Config;
+use crate::api::config::{Config, Wire};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
@@ -201,7 +201,10 @@ impl History {
 
     /// Begins to skip by age, unless this process handles past events. Called at the first contact.
     pub(super) fn begin_skipping_by_age(&mut self, ctx: &Ctx<'_>, contacts: &Contacts) {
-        if !self.has_snapshot && self.wants_skip(ctx.config, contacts) {
+        // To a node that looks like HashiCorp's, members send large events only in push/pulls, and
+        // may exit before it could fetch them.
+        let needs_push_pulls = ctx.config.wire == Wire::Memberlist;
+        if !self.has_snapshot && !needs_push_pulls && self.wants_skip(ctx.config, contacts) {
             self.skips_by_age_since = Some(ctx.now);
         }
     }

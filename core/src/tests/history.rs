@@ -271,6 +271,10 @@ fn a_repeated_retry_join_skips_nothing() {
         is_joining
     });
     assert!(rejoined);
+    // It asks for the event's age. This peer answers no fetch, so a second push/pull follows.
+    for _ in 0..2 {
+        assert_eq!(answer(&mut lone, &state(3, &[1, 0])), 1);
+    }
     assert_eq!(handled(&mut lone), [3]);
 }
 
