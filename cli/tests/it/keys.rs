@@ -40,6 +40,12 @@ fn keyed(net: Net) -> ([Agent; 3], Folder) {
     (agents, folder)
 }
 
+/// Puts a directory in the place of a file, so that not even root can write it.
+fn make_unwritable(path: &str) {
+    fs::remove_file(path).expect("it is ours");
+    fs::create_dir(path).expect("it is ours");
+}
+
 fn keyring(folder: &Folder, name: &str) -> Vec<String> {
     serde_json::from_str(&folder.read(name)).expect("JSON")
 }
@@ -274,10 +280,7 @@ fn a_rotation_does_not_switch_while_a_member_cannot_save_the_key() {
         let flags = ["-keyring-file", &path, "-join", &one.ip];
         let two = Agent::start_program(program, net, 12, "n2", &flags);
         wait_for_members([&one, &two], "n1 alive, n2 alive");
-        // Not even root can write a file where a directory is.
-        fs::remove_file(&path)
-            .and_then(|()| fs::create_dir(&path))
-            .expect("it is ours");
+        make_unwritable(&path);
         for _ in 0..2 {
             let (code, text) = run(&one, &["keys", "-rotate", NEW, "-grace=0s", "-patience=0s"]);
             assert!(
@@ -295,9 +298,10 @@ fn a_rotation_does_not_switch_while_a_member_cannot_save_the_key() {
 
 #[test]
 fn use_and_remove_name_the_failed_members_that_they_lock_out() {
-    let ([one, _two, down], _folder) = keyed(net!());
+    let ([one, _two, down], folder) = keyed(net!());
     drop(down);
     one.wait_for_members("n1 alive, n2 alive, n3 failed");
+    assert_eq!(one.run(&["keys", "-use", NEW]).stderr, "", "all refuse it");
     one.ask(&["keys", "-install", NEW]);
     for words in [["keys", "-use", NEW], ["keys", "-remove", OLD]] {
         let run = one.run(&words);
@@ -306,4 +310,8 @@ fn use_and_remove_name_the_failed_members_that_they_lock_out() {
             "{run}"
         );
     }
+    make_unwritable(&folder.path("n1"));
+    make_unwritable(&folder.path("n2"));
+    let run = one.run(&["keys", "-use", NEW]);
+    assert!(run.code == Some(1) && run.stderr.contains("n3"), "{run}");
 }

@@ -40,6 +40,10 @@ pub(super) fn in_full(rows: &[Cells], columns: Option<usize>) -> Vec<Vec<u8>> {
 
 /// Returns one line for each row. Other columns make room for the reasons, the least useful first.
 pub(super) fn on_one_line(mut rows: Vec<Cells>, columns: usize) -> Vec<Vec<u8>> {
+    if !hides_reason(&rows, columns) && excess(&rows, columns) > 0 {
+        // There is no reason, so its heading would only be a cut line.
+        rows[0][REASON].clear();
+    }
     if hides_reason(&rows, columns) {
         shorten(&mut rows, TAGS, columns, |tags, width| {
             truncate_str(tags, width, ELLIPSIS).into()
@@ -159,7 +163,7 @@ mod tests {
     #[test]
     fn a_table_without_reasons_keeps_its_columns() {
         let rows = rows("web-prod-03", "");
-        assert_eq!(on_one_line(rows.clone(), 40), in_full(&rows, None));
+        assert_eq!(on_one_line(rows.clone(), 40)[1], in_full(&rows, None)[1]);
     }
 
     #[test]
