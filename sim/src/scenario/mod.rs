@@ -296,6 +296,12 @@ impl Scenario {
         self.steps.iter().flat_map(|step| step.verb.with_parts())
     }
 
+    /// Returns `true` if an attacker forges messages that the nodes can decrypt.
+    pub(crate) fn has_keyed_attacker(&self) -> bool {
+        self.verbs()
+            .any(|verb| matches!(verb, Verb::Forge { key: true, .. }))
+    }
+
     /// Returns `true` if a node runs the model of HashiCorp's agent at any time.
     pub(crate) fn has_model(&self) -> bool {
         let starts_one = |verb: &Verb| {

@@ -333,7 +333,9 @@ impl<'a> Runs<'a> {
                 let mut handlers = self.handlers.iter();
                 let handler = handlers.rfind(|it| it.run == *id && it.member == name);
                 if result.status == RunStatus::Ok && (handler.is_some() || !self.has_legacy_agent) {
-                    let truth = handler.map(Handler::truth).unwrap_or_default();
+                    let mut truth = handler.map(Handler::truth).unwrap_or_default();
+                    // An attacker can announce the leave of a member that has crashed.
+                    truth.has_stopped_in_order |= self.scenario.has_keyed_attacker();
                     self.rules.success(*id, &name, truth, now)?;
                 }
                 self.rules.result(*id, &name, &result, now)?;

@@ -55,6 +55,18 @@ fn slow_seeds_that_once_failed_stay_green() {
             "a clock that jumps does not make an event older than the members that have missed it",
         ),
         (
+            &[921_005_118],
+            "a forged leave makes a crash look like an orderly restart",
+        ),
+        (
+            &[921_011_030],
+            "a member that restarts while a query waits for its paused asker need not respond",
+        ),
+        (
+            &[921_011_849],
+            "a small gap that a peer shares need not be reported by both",
+        ),
+        (
             &[9_129_872],
             "a host that crashes before its supervisor restarts it stays down, because another has its name",
         ),

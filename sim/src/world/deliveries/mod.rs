@@ -52,10 +52,9 @@ pub(crate) struct Deliveries {
 impl Deliveries {
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let mut expects = scenario.expects.iter();
-        let is_keyed = |verb: &Verb| matches!(verb, Verb::Forge { key: true, .. });
         Self {
             is_expected: expects.any(|expect| matches!(expect.what, Expectation::Delivered)),
-            has_keyed_attacker: scenario.verbs().any(is_keyed),
+            has_keyed_attacker: scenario.has_keyed_attacker(),
             accepted: Accepted::new(scenario),
             ..Self::default()
         }
@@ -115,7 +114,7 @@ impl Deliveries {
     }
 
     /// Records an input before the node handles it.
-    pub(crate) fn on_input(&mut self, host: HostId, stimulus: &Stimulus<'_>) {
+    pub(crate) fn on_input(&mut self, host: HostId, at: Time, stimulus: &Stimulus<'_>) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
@@ -133,7 +132,7 @@ impl Deliveries {
             }
             Stimulus::Command { id, command } => {
                 self.accepted.on_command(host, *id, command);
-                self.queries.on_command(host, *id, command);
+                self.queries.on_command(host, at, *id, command);
                 receiver.on_command(*id, command);
             }
             _ => {}

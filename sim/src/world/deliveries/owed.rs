@@ -20,6 +20,9 @@ use crate::world::scene::Scene;
 /// For this long an event may still be in flight or in a coalescing window.
 const IN_FLIGHT: Duration = Duration::from_secs(5);
 
+/// A shorter gap in the Lamport times is not reported if a member was asked and has it too.
+const CERTAIN_GAP_MIN: u64 = 64;
+
 /// Why a host need not have handled an event.
 #[derive(Clone, Copy)]
 enum Exemption {
@@ -33,6 +36,8 @@ enum Exemption {
     ForgottenReported,
     /// The members have forgotten it, and it has left no gap that the host could report.
     ForgottenUnreported,
+    /// The same, because another member has missed it too, so that its small gap looks unused.
+    ForgottenSharedGap,
     /// The host or the sender runs HashiCorp's agent.
     OlderAgent,
     /// An attacker has the key, and forged clocks can hide any event.
@@ -49,6 +54,7 @@ impl Exemption {
             Self::HoldersStopped => "holders_stopped",
             Self::ForgottenReported => "forgotten_reported",
             Self::ForgottenUnreported => "forgotten_unreported",
+            Self::ForgottenSharedGap => "forgotten_shared_gap",
             Self::OlderAgent => "older_agent",
             Self::Attacker => "attacker",
             Self::Unreachable => "unreachable",
@@ -197,6 +203,13 @@ impl Deliveries {
                 .any(fills_time)
         {
             return Some(Exemption::ForgottenUnreported);
+        }
+        // Another member must have reported the gap, so a core that reports nothing still fails.
+        if id.ltime < kept_since
+            && receiver.gap_around(id) < CERTAIN_GAP_MIN
+            && self.receivers.values().any(|it| it.has_reported(id.ltime))
+        {
+            return Some(Exemption::ForgottenSharedGap);
         }
         let mut in_touch = holders;
         in_touch.retain(|&holder| scene.lists(host, holder) && scene.lists(holder, host));

@@ -5,6 +5,7 @@
 //! nothing can have kept them from responding in time.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Time, Wire};
 
@@ -25,7 +26,11 @@ pub(super) struct Queries {
 #[derive(Default)]
 struct Asked {
     name: String,
+    /// The time of the command on the asker's clock.
+    given_at: Time,
     started: Time,
+    /// How long the command has waited for a paused asker, which counts that to the query's age.
+    waited: Duration,
     /// The asker's query clock just after the start.
     clock: u64,
     /// The members that can be expected to respond and have not.
@@ -41,12 +46,13 @@ impl Queries {
         };
     }
 
-    pub(super) fn on_command(&mut self, host: HostId, id: RequestId, command: &Command) {
+    pub(super) fn on_command(&mut self, host: HostId, at: Time, id: RequestId, command: &Command) {
         if let Command::Query(question) = command
             && question.filters.is_empty()
         {
             let asked = Asked {
                 name: String::from_utf8_lossy(&question.name).into(),
+                given_at: at,
                 ..Asked::default()
             };
             self.asked.insert((host, id), asked);
@@ -74,6 +80,7 @@ impl Queries {
                 let responders = self.responders(scene, host);
                 let asked = self.asked.get_mut(&(host, id))?;
                 asked.started = scene.agenda.now();
+                asked.waited = scene.hosts[host].local(asked.started).since(asked.given_at);
                 asked.missing = responders;
                 asked.clock = scene.hosts[host].core()?.stats().query_time.0;
             }
@@ -152,7 +159,7 @@ impl Queries {
         let is_old = self
             .started
             .get(&host)
-            .is_some_and(|&at| at + took / 2 <= asked.started);
+            .is_some_and(|&at| at + asked.waited + (asked.waited + took) / 2 <= asked.started);
         let is_reached = scene
             .reach(asker, &member.info)
             .is_some_and(|reach| reach.directly >= took / 2);

@@ -304,6 +304,14 @@ impl Receiver {
         }
     }
 
+    /// Returns the number of Lamport times between the handled events before and after `id`.
+    pub(super) fn gap_around(&self, id: &EventId) -> u64 {
+        let before = self.handled.range(..id).next_back();
+        let after = self.handled.range(id..).next();
+        let start = before.map_or(0, |(it, _)| it.ltime + 1);
+        after.map_or(u64::MAX, |(it, _)| it.ltime.saturating_sub(start))
+    }
+
     pub(super) fn has_reported(&self, ltime: u64) -> bool {
         self.reported.iter().any(|it| it.contains(&ltime))
     }

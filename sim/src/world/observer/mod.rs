@@ -251,7 +251,7 @@ impl<'a> Observer<'a> {
             self.checkers.command(host, *id, is_query);
             self.judge.on_command(host, *id, command);
         }
-        self.deliveries.on_input(host, stimulus);
+        self.deliveries.on_input(host, at, stimulus);
         if let Some(tapes) = &mut self.tapes {
             tapes.input(host, at, given);
         }
