@@ -33,6 +33,19 @@ fn width(cell: &[u8]) -> usize {
         .sum()
 }
 
+/// Breaks a text at its spaces, so that its lines fit unless a single word is too long.
+pub(crate) fn wrap(text: &str, columns: usize) -> String {
+    let width = console::measure_text_width;
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if width(line) + width(word) < columns => line.extend([" ", word]),
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines.join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,5 +97,13 @@ mod tests {
             vec![b"abc".to_vec(), b"y".to_vec()],
         ];
         assert_eq!(columns(&rows), b"\xff\xfe   x\nabc  y");
+    }
+
+    #[test]
+    fn a_text_is_wrapped_at_spaces() {
+        assert_eq!(
+            super::wrap("no agent. Trying again", 9),
+            "no agent.\nTrying\nagain"
+        );
     }
 }

@@ -375,14 +375,14 @@ fn judge(answer: &Answer, checks: Checks) -> Verdict {
 fn critical_problem(answer: &Answer, min_alive: u64) -> Option<String> {
     let members = answer.members();
     let failed = answer.failed_count();
-    // Then nobody answers because the group was scaled down, and failed members are only a warning.
-    let has_last_peer_left = statistic(&answer.stats, "gossip", "last_peer") == Some(b"left");
-    if !has_last_peer_left && failed > 0 && failed + 1 >= members {
+    // After the last live peer's leave, nobody answers because the group was scaled down.
+    let expects_peers = statistic(&answer.stats, "gossip", "last_peer") != Some(b"left");
+    if expects_peers && failed > 0 && failed + 1 >= members {
         return Some(format!(
             "no other member is alive ({failed} failed): this host may be cut off"
         ));
     }
-    if !has_last_peer_left && contact(&answer.stats) == Some(Contact::CutOff) {
+    if expects_peers && contact(&answer.stats) == Some(Contact::CutOff) {
         let line = if members > 1 {
             "no other member answers: this host may be cut off"
         } else {

@@ -287,7 +287,8 @@ impl Lifeguard {
 
 impl SerfConfig {
     /// Returns `true` if there is a snapshot that a leave does not clear.
-    pub(crate) fn rejoins_after_leave(&self) -> bool {
+    #[doc(hidden)]
+    pub fn rejoins_after_leave(&self) -> bool {
         self.snapshot.is_some_and(|it| it.rejoin_after_leave)
     }
 }

@@ -220,6 +220,24 @@ impl NoKeyring {
     }
 }
 
+/// The start of the error for a file of this kind that could not be written. In the response to a
+/// key query, only these words tell a change in memory from a refusal.
+#[derive(Clone, Copy, Debug)]
+pub struct Unwritten<'a>(pub &'a str);
+
+impl Unwritten<'_> {
+    /// Returns `true` if a member's message says that it could not save its keyring.
+    pub fn is_keyring(message: &[u8]) -> bool {
+        message.starts_with(Unwritten("keyring").to_string().as_bytes())
+    }
+}
+
+impl fmt::Display for Unwritten<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Failed to write {} file", self.0)
+    }
+}
+
 /// The message of a member whose keys do not all fit into its response (serf/internal_query.go).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TruncatedKeys {

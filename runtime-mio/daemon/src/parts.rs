@@ -141,11 +141,6 @@ impl DaemonParts {
         } else {
             None
         };
-        let rejoins = node
-            .config()
-            .serf
-            .snapshot
-            .is_some_and(|it| it.rejoin_after_leave);
         journal.print(format_args!("==> Starting Serf agent RPC..."));
         Ok(Self {
             banner: options.banner,
@@ -159,7 +154,7 @@ impl DaemonParts {
             scripts: Scripts::new(
                 waker,
                 Succession::open(snapshot, journal),
-                rejoins && options.replay,
+                node.config().serf.rejoins_after_leave() && options.replay,
             ),
             clients,
             http,

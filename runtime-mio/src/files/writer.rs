@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use villein_core::io::{Persist, PersistError};
+use villein_core::phrases::Unwritten;
 
 use crate::files::durable::{AppendFile, Disk, DurableError, PRIVATE, SHARED, replace};
 use crate::files::{FileOptions, KeptFile};
@@ -93,7 +94,7 @@ impl<D: Disk + Clone> Writer<D> {
             (Job::Append(_) | Job::Compact(_), None) => Ok(()),
             (Job::Replace(what, path, content), _) => {
                 replace(&mut self.disk, path, content, PRIVATE)
-                    .map_err(|error| PersistError(format!("Failed to write {what} file: {error}")))
+                    .map_err(|error| PersistError(format!("{}: {error}", Unwritten(what))))
             }
         }
     }

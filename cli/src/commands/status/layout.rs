@@ -64,20 +64,6 @@ pub(super) fn on_one_line(mut rows: Vec<Cells>, columns: usize) -> Vec<Vec<u8>> 
     lines(&rows)
 }
 
-/// Breaks a text at its spaces, so that its lines fit unless a single word is too long.
-pub(super) fn wrap(text: &str, columns: usize) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if measure_text_width(line) + measure_text_width(word) < columns => {
-                line.extend([" ", word]);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines.join("\n")
-}
-
 fn lines(rows: &[Cells]) -> Vec<Vec<u8>> {
     let text = table::columns(rows);
     let lines = text.split(|&byte| byte == b'\n');
@@ -171,13 +157,5 @@ mod tests {
         let text = |columns| lossy(&in_full(&rows("web", "it is gone"), columns)[1]);
         assert!(text(Some(80)).ends_with("role=web\n  it is gone"));
         assert!(text(None).ends_with("role=web  it is gone"));
-    }
-
-    #[test]
-    fn an_error_is_wrapped_at_spaces() {
-        assert_eq!(
-            wrap("no agent. Trying again", 9),
-            "no agent.\nTrying\nagain"
-        );
     }
 }

@@ -5,11 +5,11 @@ use std::io::{self, IsTerminal as _, Write as _};
 use console::Term;
 
 use super::Format;
-use super::layout::wrap;
 use super::print::{self, Printer, Size};
 use super::view::View;
 use crate::go::json::escape;
 use crate::output::shown;
+use crate::table::wrap;
 use crate::ui;
 
 /// Moves the cursor to the top, and cuts long lines off, so that the table cannot scroll.
