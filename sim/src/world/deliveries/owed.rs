@@ -20,7 +20,8 @@ use crate::world::scene::Scene;
 /// For this long an event may still be in flight or in a coalescing window.
 const IN_FLIGHT: Duration = Duration::from_secs(5);
 
-/// A shorter gap in the Lamport times is not reported if a member was asked and has it too.
+/// A shorter gap in the Lamport times is not reported if a member was asked and has it too. This is
+/// the manual's figure for the core's `GAP_MIN`.
 const CERTAIN_GAP_MIN: u64 = 64;
 
 /// Why a host need not have handled an event.
@@ -36,7 +37,7 @@ enum Exemption {
     ForgottenReported,
     /// The members have forgotten it, and it has left no gap that the host could report.
     ForgottenUnreported,
-    /// The same, because another member has missed it too, so that its small gap looks unused.
+    /// The members have forgotten it, and its small gap looks unused, because a peer has it too.
     ForgottenSharedGap,
     /// The host or the sender runs HashiCorp's agent.
     OlderAgent,
@@ -207,7 +208,10 @@ impl Deliveries {
         // Another member must have reported the gap, so a core that reports nothing still fails.
         if id.ltime < kept_since
             && receiver.gap_around(id) < CERTAIN_GAP_MIN
-            && self.receivers.values().any(|it| it.has_reported(id.ltime))
+            && self
+                .receivers
+                .values()
+                .any(|it| it.has_reported(id.ltime) && !it.handled.contains_key(id))
         {
             return Some(Exemption::ForgottenSharedGap);
         }
