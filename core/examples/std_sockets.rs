@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 
 use villein_core::{
     Command, Config, Event, Input, Node, Output, PersistError, Profile, Reply, RequestId,
-    ResolveError, ResolveId, Saved, Seed, Stimulus, StreamAction, StreamError, StreamEvent,
-    StreamId, Time,
+    ResolveError, ResolveId, Saved, Seed, ShutdownReason, Stimulus, StreamAction, StreamError,
+    StreamEvent, StreamId, Time,
 };
 
 /// A message of a thread to the loop.
@@ -47,6 +47,8 @@ struct Driver {
     messages: SyncSender<Message>,
     commands: u64,
     has_left: bool,
+    /// Set once the node must not continue.
+    shutdown: Option<ShutdownReason>,
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -96,6 +98,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         messages,
         commands: 0,
         has_left: false,
+        shutdown: None,
     };
     driver.feed(Stimulus::Tick); // 1
     driver.feed(Stimulus::Entropy { bytes: entropy }); // 9
@@ -104,6 +107,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         replay: false,
     });
     while !driver.has_left {
+        if let Some(reason) = driver.shutdown {
+            return Err(format!("the node must stop: {reason:?}").into());
+        }
         driver.turn(&received);
     }
     Ok(())
@@ -249,7 +255,15 @@ impl Driver {
     }
 
     fn feed_at(&mut self, at: Time, stimulus: Stimulus<'_>) {
-        for output in self.node.handle(Input { at, stimulus }) {
+        if self.shutdown.is_some() {
+            return;
+        }
+        let outputs = self.node.handle(Input { at, stimulus });
+        // Performing an output can feed the node again, which clears its notes.
+        for note in self.node.notes() {
+            eprintln!("[{}] {note}", note.level());
+        }
+        for output in outputs {
             self.perform(output);
         }
     }
@@ -282,7 +296,7 @@ impl Driver {
                 let result = Err(PersistError("this program stores nothing".into()));
                 self.feed(Stimulus::Persisted { id, result }); // 8
             }
-            Output::Event(event) => show(&event),
+            Output::Event(event) => self.on_event(&event),
             Output::Reply { reply, .. } => self.has_left |= matches!(*reply, Reply::Left),
             Output::Log(record) => eprintln!("[{}] {record}", record.level()),
         }
@@ -328,15 +342,15 @@ impl Driver {
             }
         }
     }
-}
 
-fn show(event: &Event) {
-    match event {
-        Event::Members { kind, members } => members
-            .iter()
-            .for_each(|member| println!("{kind}: {}", member.name)),
-        Event::User(event) => println!("event: {}", String::from_utf8_lossy(&event.name)),
-        Event::Query(query) => println!("query: {}", String::from_utf8_lossy(&query.name)),
-        Event::Shutdown(reason) => println!("the node must stop: {reason:?}"),
+    fn on_event(&mut self, event: &Event) {
+        match event {
+            Event::Members { kind, members } => members
+                .iter()
+                .for_each(|member| println!("{kind}: {}", member.name)),
+            Event::User(event) => println!("event: {}", String::from_utf8_lossy(&event.name)),
+            Event::Query(query) => println!("query: {}", String::from_utf8_lossy(&query.name)),
+            Event::Shutdown(reason) => self.shutdown = Some(*reason),
+        }
     }
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamError};
 use crate::api::why::Diagnosis;
+use crate::base::go_text::GoQuoted;
 use crate::base::types::{JoinTarget, Name, Tags};
 use crate::wire::tags::TagCosts;
 use crate::wire::{Filter, says_no_key};
@@ -114,7 +115,7 @@ pub enum KeyRequest {
 /// The reply to a command. Each command has exactly one, except a query: its
 /// [`Reply::QueryStarted`] is followed by [`Reply::QueryAck`]s, [`Reply::QueryResponse`]s and one
 /// [`Reply::QueryDone`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// The join has finished.
     Joined {
@@ -162,6 +163,38 @@ pub enum Reply {
     Stopping,
     /// The diagnosis has ended.
     Why(Box<Diagnosis>),
+}
+
+impl fmt::Debug for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The derived form, except that a payload is text.
+        match self {
+            Self::Joined { contacted, errors } => f
+                .debug_struct("Joined")
+                .field("contacted", contacted)
+                .field("errors", errors)
+                .finish(),
+            Self::QueryAck { from } => f.debug_struct("QueryAck").field("from", from).finish(),
+            Self::QueryResponse { from, payload } => f
+                .debug_struct("QueryResponse")
+                .field("from", from)
+                .field("payload", &GoQuoted(payload))
+                .finish(),
+            Self::Keys(it) => f.debug_tuple("Keys").field(it).finish(),
+            Self::Failed(it) => f.debug_tuple("Failed").field(it).finish(),
+            Self::Why(it) => f.debug_tuple("Why").field(it).finish(),
+            Self::Left => f.write_str("Left"),
+            Self::Rejoined => f.write_str("Rejoined"),
+            Self::ForceLeft => f.write_str("ForceLeft"),
+            Self::EventSent => f.write_str("EventSent"),
+            Self::QueryStarted => f.write_str("QueryStarted"),
+            Self::QueryDone => f.write_str("QueryDone"),
+            Self::Responded => f.write_str("Responded"),
+            Self::TagsSet => f.write_str("TagsSet"),
+            Self::QueryEnded => f.write_str("QueryEnded"),
+            Self::Stopping => f.write_str("Stopping"),
+        }
+    }
 }
 
 /// The result of a key operation on all members (protocol.md 2.9). It is a success only if it

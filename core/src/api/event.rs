@@ -1,11 +1,14 @@
 //! Events that a node emits for its users.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::go_text::GoQuoted;
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, Meta, Name, QueryId, Tags, Versions};
 pub use crate::wire::UserEvent;
@@ -39,7 +42,7 @@ pub struct QueryKey {
 }
 
 /// A query that can be answered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryEvent {
     /// The identity that a response must contain.
     pub key: QueryKey,
@@ -49,6 +52,17 @@ pub struct QueryEvent {
     pub name: Box<[u8]>,
     /// The payload.
     pub payload: Box<[u8]>,
+}
+
+impl fmt::Debug for QueryEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("QueryEvent")
+            .field("key", &self.key)
+            .field("from", &self.from)
+            .field("name", &GoQuoted(&self.name))
+            .field("payload", &GoQuoted(&self.payload))
+            .finish()
+    }
 }
 
 /// The reason why the driver must stop the node.
@@ -124,7 +138,7 @@ impl fmt::Display for Status {
 }
 
 /// A member as shown in events and listings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberInfo {
     /// The name.
     pub name: Name,
@@ -139,9 +153,50 @@ pub struct MemberInfo {
     pub versions: Versions,
 }
 
+impl fmt::Debug for MemberInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let tags = self.tags();
+        let text = |bytes| String::from_utf8_lossy(bytes);
+        let tags = BTreeMap::from_iter(tags.iter().map(|(key, value)| (text(key), text(value))));
+        f.debug_struct("MemberInfo")
+            .field("name", &self.name)
+            .field("addr", &self.addr)
+            .field("tags", &tags)
+            .field("status", &self.status)
+            .field("versions", &self.versions)
+            .finish()
+    }
+}
+
 impl MemberInfo {
     /// Decodes the tags from the metadata.
     pub fn tags(&self) -> Tags {
         tags::decode(&self.meta)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    #[test]
+    fn debug_shows_bytes_as_text() {
+        let event = UserEvent {
+            ltime: LamportTime(1),
+            name: (*b"deploy").into(),
+            payload: (*b"v\xff").into(),
+            coalesce: false,
+        };
+        assert!(format!("{event:?}").contains(r#"name: "deploy", payload: "v\xff""#));
+        let member = MemberInfo {
+            name: "a".into(),
+            addr: core::net::SocketAddr::from(([10, 0, 0, 1], 7946)).into(),
+            meta: Meta::new(b"\xff\x81\xa4role\xa3web"),
+            status: Status::Alive,
+            versions: Versions::default(),
+        };
+        assert!(format!("{member:?}").contains(r#"tags: {"role": "web"}"#));
     }
 }

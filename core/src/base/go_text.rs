@@ -6,6 +6,13 @@ use core::time::Duration;
 /// Displays bytes in double quotes with Go's escapes. Invalid UTF-8 is written as `\x..`.
 pub struct GoQuoted<'a>(pub &'a [u8]);
 
+/// Lets the `Debug` of other types show their bytes as text.
+impl fmt::Debug for GoQuoted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 impl fmt::Display for GoQuoted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_char('"')?;

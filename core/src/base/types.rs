@@ -10,6 +10,8 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::base::go_text::GoQuoted;
+
 pub use super::join_target::JoinTarget;
 pub(crate) use super::join_target::TargetAddr;
 
@@ -454,7 +456,7 @@ impl Default for Meta {
 
 impl fmt::Debug for Meta {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Meta({})", String::from_utf8_lossy(self.as_bytes()))
+        write!(f, "Meta({})", GoQuoted(self.as_bytes()))
     }
 }
 

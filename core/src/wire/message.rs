@@ -7,11 +7,13 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::coordinate::Coordinate;
+use crate::base::go_text::GoQuoted;
 use crate::base::identity::Identity;
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, Incarnation, Meta, Name, QueryId, SeqNo, Versions};
@@ -206,7 +208,7 @@ pub struct Intent {
 }
 
 /// A user event (gossip-wire.md 6.2). It is identified by Lamport time, name and payload.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserEvent {
     /// The Lamport time on the event clock.
     pub ltime: LamportTime,
@@ -218,6 +220,17 @@ pub struct UserEvent {
     pub payload: Box<[u8]>,
     /// Whether receivers may coalesce events with the same name.
     pub coalesce: bool,
+}
+
+impl fmt::Debug for UserEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UserEvent")
+            .field("ltime", &self.ltime)
+            .field("name", &GoQuoted(&self.name))
+            .field("payload", &GoQuoted(&self.payload))
+            .field("coalesce", &self.coalesce)
+            .finish()
+    }
 }
 
 /// A query (gossip-wire.md 6.4). It is identified by Lamport time and id.
