@@ -224,7 +224,7 @@ pub use villein_core::{Amount, Contact, RunStatus};
 /// They share one name here, because `use villein::*` must not bring a `log` into a program's scope.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::agent::setting::apply as apply_setting;
+    pub use crate::agent::setting::{agent_key, apply as apply_setting};
 
     pub mod driver {
         pub use crate::driver::*;

@@ -1,8 +1,9 @@
 //! Villein's simulator: whole clusters of [`villein_core::Node`]s in virtual time, on a network
 //! that misbehaves.
 //!
-//! **This library is not a stable interface.** It exists for the `sim` binary and its tests, and any
-//! release may change it. The commands of `sim`, their output and the scenario format are stable.
+//! [`snapshot`] turns a scenario into a snapshot test. **Only it and [`SnapshotError`] are stable.**
+//! The rest of this library exists for the `sim` binary and its tests, and any release may change it.
+//! With `default-features = false`, the dependencies of that binary are not built.
 //!
 //! A run is a [`Scenario`](scenario::Scenario) and a seed. [`play_twice`](play::play_twice) returns
 //! its [`Outcome`](play::Outcome), which is the same on every machine. The nodes run the code of
@@ -28,6 +29,8 @@ pub mod measure;
 
 pub mod replay;
 
+pub mod snapshots;
+
 pub mod report;
 
 pub mod play;
@@ -52,7 +55,8 @@ mod workers;
 
 pub use check::expectations::Unmet;
 pub use record::trace::Digest;
-pub use record::words::printable;
+pub use record::words::{escaped, escaped_lines, printable};
+pub use snapshots::{SnapshotError, snapshot};
 pub use units::{Chance, Delay, Seconds};
 pub use world::Owed;
 

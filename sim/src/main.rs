@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     };
     // Every command has the exit code 2 for bad usage.
     result.unwrap_or_else(|error| {
-        eprintln!("{error}");
+        eprint!("{}", villein_sim::escaped_lines(error.lines()));
         ExitCode::from(2)
     })
 }

@@ -17,6 +17,7 @@ use crate::check::expectations::Unmet;
 use crate::draw::Purpose;
 use crate::faults::Faults;
 use crate::record::history::{History, NODES_MAX};
+use crate::record::packet::Packets;
 use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::{Digest, Trace};
@@ -24,7 +25,7 @@ use crate::record::words::first_ten;
 use crate::scenario::{Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
 use crate::world::network::Links;
-use crate::world::{Owed, Played, World};
+use crate::world::{Narration, Owed, Played, World};
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -37,6 +38,12 @@ pub struct Outcome {
     pub digest: Digest,
     /// The timeline of the first play.
     pub timeline: Timeline,
+    /// Its story. Empty if only the verdict or the times were wanted.
+    pub(crate) narration: Narration,
+    /// Its packets, if the scenario's selection has them.
+    pub(crate) packets: Packets,
+    /// Its final member lists, if it was played for a snapshot.
+    pub(crate) views: Vec<String>,
     /// Counts of the injected faults.
     pub faults: Faults,
     /// The deliveries of user events that the expectation `delivered` has checked.
@@ -183,6 +190,11 @@ pub fn play_once(scenario: &Scenario, seed: u64) -> Outcome {
     )
 }
 
+/// Plays `scenario` once or twice, and keeps all that its snapshot or its text report needs.
+pub fn play_for_snapshot(scenario: &Scenario, seed: u64, plays: u8) -> Outcome {
+    run(scenario, [seed; 2], plays, Detail::Snapshot, &|_, _| {})
+}
+
 /// Plays `scenario` once or twice. Returns `None` if the core panicked.
 pub fn play_caught(scenario: &Scenario, seed: u64, twice: bool) -> Option<Outcome> {
     let plays = if twice { 2 } else { 1 };
@@ -215,8 +227,10 @@ enum Detail<'a> {
     Verdict,
     /// The times at which expectations come true.
     Times,
-    /// The causes of reports, the timeline around a late failure, and these records.
+    /// The causes of reports, the story, and these records.
     Full(Records<'a>),
+    /// The final member lists.
+    Snapshot,
 }
 
 /// Largest cluster in which the times of expectations are looked for, ten times a second.
@@ -255,6 +269,9 @@ fn run(
         plays,
         digest: seen.trace.digest(),
         timeline: seen.timeline,
+        narration: seen.narration,
+        packets: played.packets,
+        views: played.views,
         faults: played.faults,
         owed: seen.owed,
         warnings,
@@ -270,17 +287,24 @@ fn run(
 fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(Time)) -> Played {
     let nodes = scenario.nodes.len();
     let is_quick = matches!(detail, Detail::Quick);
-    let is_timed = matches!(detail, Detail::Times | Detail::Full(_)) && nodes <= TIMED_NODES_MAX;
-    let explains = matches!(detail, Detail::Full(_)) && nodes <= NODES_MAX;
+    let keeps_views = matches!(detail, Detail::Snapshot);
+    let has_report = keeps_views || matches!(detail, Detail::Full(_));
+    let is_timed = (has_report || matches!(detail, Detail::Times)) && nodes <= TIMED_NODES_MAX;
     let records = match detail {
         Detail::Full(records) => records,
-        Detail::Quick | Detail::Verdict | Detail::Times => Records::default(),
+        Detail::Quick | Detail::Verdict | Detail::Times | Detail::Snapshot => Records::default(),
     };
     let mut world = World::new(scenario, seed, Purpose::RestoreFirst, None, records.history);
+    world.keeps_views = keeps_views;
     world.observer.record_to(records.tapes);
-    if explains {
+    if has_report {
+        world.observer.narrate();
+    }
+    if has_report && nodes <= NODES_MAX {
         world.network.keep_trail();
-        world.observer.follow_timeline();
+    }
+    if scenario.selection.has_packets {
+        world.network.keep_packets();
     }
     if is_quick {
         world.hosts.restore_rarely();

@@ -68,7 +68,7 @@ pub(crate) fn time(text: &str) -> Result<Time, String> {
 
 /// Parses a duration that may begin with `+` or `-`. Returns nanoseconds.
 pub(crate) fn signed_nanos(text: &str) -> Result<i64, String> {
-    villein_daemon::go::duration::parse(text).map_err(|_| invalid_time(text))
+    villein::internal::go::duration::parse(text).map_err(|_| invalid_time(text))
 }
 
 fn invalid_time(text: &str) -> String {
@@ -258,6 +258,11 @@ fn exponential(mean: Duration, draw: &mut Draw) -> Duration {
 pub struct Seconds(pub Duration);
 
 impl Seconds {
+    /// Returns the seconds with as many decimals as they need: `90s` or `0.125s`.
+    pub fn exact(self) -> String {
+        format!("{}s", fraction(nanos(self.0), 9))
+    }
+
     /// Shows a time as the duration since the start.
     pub fn at(time: Time) -> Self {
         Self(time.since_start())

@@ -23,7 +23,7 @@
 //! | `signals.rs`, `reload.rs` | Stops the agent, or reads its configuration again |
 //! | `ready.rs` | Decides whether the agent is ready, and tells systemd |
 //! | `log/` | JSON logs and the syslog |
-//! | `shell.rs`, `subprocess.rs`, `go/` | Helpers that `serf`'s commands use too |
+//! | `subprocess.rs`, `go/` | Helpers that `serf`'s commands use too |
 //! | `sys/` | All code that differs between operating systems |
 //! | `limits.rs` | The limits of all parts |
 
@@ -49,7 +49,6 @@ mod ready;
 mod reload;
 pub mod rpc;
 mod scripts;
-pub mod shell;
 mod signals;
 mod source;
 mod start;

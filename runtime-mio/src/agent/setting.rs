@@ -84,6 +84,13 @@ impl Setting {
     }
 }
 
+/// Returns the agent's key for a tunable of the core, if that has another name. As a boolean, the key
+/// selects the opposite of the default.
+pub fn agent_key(tunable: &str) -> Option<&'static str> {
+    let is_for = |it: &Setting| matches!(it.target, Target::Tunable(name) if name == tunable);
+    Some(Setting::all().find(is_for)?.key).filter(|&key| key != tunable)
+}
+
 /// Changes the setting `name`. The error is a complete message.
 pub fn apply(
     name: &str,

@@ -20,6 +20,7 @@ pub mod format;
 pub mod outlet;
 pub mod pace;
 mod recent;
+pub mod shell;
 pub mod text;
 
 use std::fmt;

@@ -49,6 +49,33 @@ function fit(pen, text, room) {
   return length > 0 ? `${text.slice(0, length)}…` : "";
 }
 
+// The names of the nodes in at most so many pixels. Hosts often differ only in a number, in the middle or at the end.
+// So each name keeps the piece with which the most labels differ, counted from its start or from its end.
+const labelCache = new Map();
+function labels(pen, room) {
+  if (labelCache.has(room)) return labelCache.get(room);
+  const fits = (text) => pen.measureText(text).width <= room;
+  const shorten = (head, skipped) => names.map((name) => {
+    if (fits(name)) return name;
+    const chars = [...name], end = Math.max(1, chars.length - skipped);
+    const label = (start) => `${chars.slice(0, Math.min(head, start)).join("")}${start > head ? "…" : ""}${chars.slice(start, end).join("")}${end < chars.length ? "…" : ""}`;
+    let start = end - 1;
+    while (start > 0 && fits(label(start - 1))) start--;
+    return label(start);
+  });
+  let best = shorten(0, 0);
+  const longest = Math.max(...names.map((name) => name.length));
+  for (let skipped = 0; skipped < longest && new Set(best).size < count; skipped++) {
+    // A piece that ends within a word or a number would mislead.
+    if (skipped > 0 && !names.some((name) => /[^\p{L}\p{N}]/u.test(name.at(-skipped) ?? ""))) continue;
+    for (const other of [shorten(0, skipped), shorten(3, skipped)]) if (new Set(other).size > new Set(best).size) best = other;
+  }
+  const starts = names.map((name) => fit(pen, name, room));
+  if (new Set(starts).size >= new Set(best).size) best = starts;
+  labelCache.set(room, best);
+  return best;
+}
+
 // The height of a row of which there is one for each node.
 function rowHeight(most) {
   for (const [nodes, height] of [[12, 22], [30, 14], [60, 9], [100, 6], [250, 3], [500, 2]]) if (count <= nodes) return Math.min(most, height);
@@ -63,7 +90,7 @@ function rowNames(pen, top, height) {
   for (let node = 0, last = -12; node < count; node += every) {
     const y = Math.max(6, top + (node + 0.5) * height);
     if (y - last < 11) continue;
-    pen.fillText(fit(pen, names[node], GUTTER - 24), GUTTER - 8, y);
+    pen.fillText(labels(pen, GUTTER - 24)[node], GUTTER - 8, y);
     last = y;
   }
 }

@@ -52,6 +52,9 @@ pub struct Page<'a, N> {
     pub members: Vec<[String; 4]>,
     /// The problems with their times.
     pub findings: Vec<(u64, String)>,
+    /// Preformatted text about the causes of the problems.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub explanation: String,
     /// The limits of what is shown.
     pub notes: Vec<String>,
     /// Numbers for the whole time.
@@ -77,6 +80,10 @@ pub struct Page<'a, N> {
     /// Timeline entries: time, kind, nodes, and a text, a list of members, or an object with both
     /// as `text` and `about`.
     pub entries: Vec<(u64, &'a str, Vec<N>, Value)>,
+    /// The folded timeline, which is shown first if there is one. Its objects also have the nodes as
+    /// text in `who`, and a list of `causes`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub story: Vec<(u64, &'a str, Vec<N>, Value)>,
     /// Lost packets: the time, the sender, the receiver and the text.
     pub lost: Vec<(u64, N, N, String)>,
 }

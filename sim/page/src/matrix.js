@@ -19,7 +19,7 @@ function layOut() {
   const exact = Math.min(room / count, 40);
   const cell = exact < SMALL ? exact : Math.floor(exact * ratio) / ratio;
   const flat = longest + 4 <= cell;
-  const top = flat ? 18 : Math.min(longest, 60) + 10;
+  const top = flat ? 18 : Math.min(longest, 90) + 10;
   grid = { left, top, cell, flat, width };
 }
 
@@ -94,7 +94,7 @@ function drawLabels(pen, flat) {
     const marked = (place) => (hovered ?? pinned)?.[place] === node;
     pen.fillStyle = colour(marked(0) ? "ink" : "faint");
     pen.textAlign = "right";
-    pen.fillText(fit(pen, names[node], left - 8), left - 6, top + (node + 0.5) * cell);
+    pen.fillText(labels(pen, left - 8)[node], left - 6, top + (node + 0.5) * cell);
     pen.fillStyle = colour(marked(1) ? "ink" : "faint");
     if (flat) {
       pen.textAlign = "center";
@@ -105,7 +105,7 @@ function drawLabels(pen, flat) {
     pen.translate(left + (node + 0.5) * cell, top - 6);
     pen.rotate(-Math.PI / 2);
     pen.textAlign = "left";
-    pen.fillText(fit(pen, names[node], top - 8), 0, 0);
+    pen.fillText(labels(pen, top - 8)[node], 0, 0);
     pen.restore();
   }
 }

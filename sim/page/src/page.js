@@ -82,6 +82,8 @@ function writeHeader() {
   }
   const more = data.findings.length - FINDINGS_MAX;
   if (more > 0) element("findings").append(make("li", `and ${more} more`, "more"));
+  element("explanation").hidden = !data.explanation;
+  element("explanation").textContent = data.explanation?.trim() ?? "";
   element("notes").hidden = data.notes.length === 0;
   for (const note of data.notes) element("notes").append(make("li", note));
   facts(element("faults"), data.counters.map(([name, number]) => [name.replaceAll("_", " "), number.toLocaleString("en")]));
@@ -107,12 +109,14 @@ const ROW_HEIGHT = 24;
 // The top of each shown entry, and the end of the last one.
 let tops = [0];
 const someNames = (nodes) => (nodes.length <= NAMES_SHOWN ? nodes.map((node) => names[node]).join(", ") : `${names[nodes[0]]}, ${names[nodes[1]]}, … (${nodes.length})`);
-const entries = data.entries.map(([at, kind, nodes, what]) => {
+function readEntry([at, kind, nodes, what]) {
   const about = Array.isArray(what) ? what : (what.about ?? []);
   const text = Array.isArray(what) ? `${someNames(what)} ${kind}` : (what.text ?? what);
-  return { at, kind, nodes, about, who: someNames(nodes), text };
-});
-for (const [at, from, to, text] of data.lost) entries.push({ at, kind: "lost", nodes: [from], about: [to], who: names[from], text });
+  return { at, kind, nodes, about, who: what.who ?? someNames(nodes), text, causes: what.causes ?? [] };
+}
+const entries = data.entries.map(readEntry);
+const story = data.story?.map(readEntry);
+for (const [at, from, to, text] of data.lost) entries.push({ at, kind: "lost", nodes: [from], about: [to], who: names[from], text, causes: [] });
 entries.sort((one, other) => one.at - other.at);
 let shown = entries;
 
@@ -120,7 +124,10 @@ function filterTimeline() {
   const node = Number(element("node").value), text = element("search").value.toLowerCase();
   const about = (entry) => node < 0 || entry.nodes.includes(node) || entry.about.includes(node) || entry.kind === "step";
   const isWanted = (entry) => entry.kind !== "lost" || element("lost").checked;
-  shown = entries.filter((entry) => isWanted(entry) && about(entry) && `${entry.who} ${entry.text}`.toLowerCase().includes(text));
+  // A range such as n[1-9] hides its names, so they are searched too.
+  const words = (entry) => [entry.who, entry.text, ...entry.causes, ...[...entry.nodes, ...entry.about].map((node) => names[node])].join(" ");
+  const all = story && !element("unfold").checked ? story : entries;
+  shown = all.filter((entry) => isWanted(entry) && about(entry) && (text === "" || words(entry).toLowerCase().includes(text)));
   sizeTimeline();
   followTimeline();
 }
@@ -164,8 +171,9 @@ function drawTimeline() {
     row.classList.toggle("now", place === before - 1);
     row.classList.toggle("later", place >= before);
     row.append(make("span", clock(entry.at), "clock"), make("span", entry.who, "who"), make("span", entry.text, "what"));
+    row.append(...entry.causes.map((cause) => make("div", cause, "remark")));
     row.addEventListener("click", () => {
-      if (entry.kind === "failed" && entry.about.length > 0) pinned = [entry.nodes[0], entry.about[0]];
+      if (["failed", "suspected"].includes(entry.kind) && entry.about.length > 0) pinned = [entry.nodes[0], entry.about[0]];
       setTime(entry.at);
     });
     rows.push(row);
@@ -216,8 +224,9 @@ function writeSpreads() {
     row.addEventListener("click", () => setTime(first));
     element("spreads").append(row);
     const reached = new Set(heard.map(([, node]) => node));
-    const missed = [...names.keys()].filter((node) => !reached.has(node));
-    if (missed.length > 0) what.append(make("div", `missed by ${someNames(missed)}`, "missed"));
+    const nodes = (isReached) => someNames([...names.keys()].filter((node) => reached.has(node) === isReached));
+    // A node that a query's filter excludes has missed nothing.
+    if (reached.size < count) what.append(make("div", text.startsWith("query ") ? `reached ${nodes(true)}` : `missed by ${nodes(false)}`, "remark"));
     spreadRows.push({ heard, curve, now });
   }
 }
@@ -309,6 +318,8 @@ function begin() {
   element("search").addEventListener("input", filterTimeline);
   element("lost").addEventListener("change", filterTimeline);
   element("lost").parentElement.hidden = data.lost.length === 0;
+  element("unfold").addEventListener("change", filterTimeline);
+  element("unfold").parentElement.hidden = !story;
   element("timeline").addEventListener("scroll", drawTimeline);
   document.addEventListener("keydown", key);
   timeChart(element("axis"), (at) => clock(at));

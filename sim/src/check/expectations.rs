@@ -14,6 +14,7 @@ use villein_core::types::Name;
 use villein_core::{Command, Reply, RequestId, Time};
 
 use super::Observation;
+use crate::record::reply::ReplyLine;
 use crate::record::words::printable;
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
 
@@ -42,6 +43,16 @@ impl Unmet {
     /// Returns the text of the observed result.
     pub fn seen(&self) -> String {
         self.seen.to_string()
+    }
+
+    /// Returns the first time after the failure. A verdict precedes the steps of its time, but a
+    /// forbidden event belongs to its failure.
+    pub(crate) fn divide(&self) -> Time {
+        if self.missing {
+            self.at
+        } else {
+            self.at.next()
+        }
     }
 
     /// Returns the observation that says most about the failure.
@@ -296,7 +307,8 @@ impl<'a> Judge<'a> {
     }
 
     /// Counts the line in which the timeline shows a command and its last reply.
-    pub(crate) fn on_reply_line(&mut self, now: Time, host: HostId, line: &str) {
+    pub(crate) fn on_reply_line(&mut self, now: Time, host: HostId, reply: &ReplyLine) {
+        let line = reply.text.as_str();
         let node = &self.names[host.index()];
         for watch in open(&mut self.watches, now) {
             let Some(wanted) = watch.expect.what.reply() else {
@@ -316,8 +328,14 @@ impl<'a> Judge<'a> {
                 watch.closest_replies.insert(host, reply);
             }
         }
-        let is_counted =
-            |what: &Counted| matches!(what, Counted::Replies(text) if line.contains(text));
+        let is_counted = |what: &Counted| match what {
+            Counted::Replies {
+                text,
+                is_whole: true,
+            } => reply.is(text),
+            Counted::Replies { text, .. } => line.contains(text),
+            _ => false,
+        };
         count(&mut self.watches, now, host, is_counted, || {
             Observation::Reply {
                 node: node.clone(),
@@ -347,12 +365,6 @@ impl<'a> Judge<'a> {
                 watch.add(now, host, max, describe);
             }
         }
-    }
-
-    /// Returns `true` if an expectation has failed, even if its verdict is not due yet.
-    pub(crate) fn has_failure(&self) -> bool {
-        let has_failed = |watch: &Watch<'_>| watch.forbidden.is_some() || watch.excess.is_some();
-        !self.unmet.is_empty() || self.watches.iter().any(has_failed)
     }
 
     /// Returns `true` if an open expectation depends on what this node lists now.

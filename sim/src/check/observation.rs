@@ -165,6 +165,49 @@ pub(crate) enum WrongReport {
     StillRemembered,
 }
 
+impl Observation {
+    /// Returns the hosts and the members that it names.
+    pub(crate) fn names(&self) -> Vec<Name> {
+        let name = |text: &String| Name::from(text.as_str());
+        let host = |watcher: &Watcher| name(watcher.host.as_ref().unwrap_or(&watcher.name));
+        match self {
+            Self::NoMember => Vec::new(),
+            Self::NoProcess(host) | Self::NoReply(host) | Self::TooFewEvents(host) => {
+                host.iter().map(name).collect()
+            }
+            Self::NotListed { watcher, member }
+            | Self::Status {
+                watcher, member, ..
+            }
+            | Self::Address {
+                watcher, member, ..
+            }
+            | Self::Tags {
+                watcher, member, ..
+            } => vec![host(watcher), member.clone()],
+            Self::Keys { watcher, .. } => vec![host(watcher)],
+            Self::ForbiddenStatus { node, member, .. }
+            | Self::MemberEvent { node, member, .. }
+            | Self::Response { node, from: member } => vec![node.clone(), member.clone()],
+            Self::StatusesDiffer { member, nodes, .. }
+            | Self::AddressesDiffer { member, nodes, .. } => {
+                nodes.iter().map(name).chain([member.clone()]).collect()
+            }
+            Self::Counts(counts) => counts.values().flatten().map(name).collect(),
+            Self::ShutDown(host)
+            | Self::KeptRunning(host)
+            | Self::WrongDelivery { host, .. }
+            | Self::WrongReport { host, .. } => vec![name(host)],
+            Self::OutOfOrder { node, .. }
+            | Self::Received { node, .. }
+            | Self::Reply { node, .. }
+            | Self::Logged { node, .. } => vec![node.clone()],
+            Self::MissedEvent { hosts, .. } => hosts.iter().map(name).collect(),
+            Self::IncompleteQuery { asker, missing, .. } => [&[name(asker)], &missing[..]].concat(),
+        }
+    }
+}
+
 impl fmt::Display for Observation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -203,14 +246,17 @@ impl fmt::Display for Observation {
                 member,
                 nodes: [one, other],
                 statuses: [here, there],
-            } => write!(f, "{one} sees {member} {here}, {other} sees it {there}"),
+            } => write!(
+                f,
+                "{one} sees {member} {here}, {other} sees {member} {there}"
+            ),
             Self::AddressesDiffer {
                 member,
                 nodes: [one, other],
                 addrs: [here, there],
             } => write!(
                 f,
-                "{one} sees {member} at {here}, {other} sees it at {there}"
+                "{one} sees {member} at {here}, {other} sees {member} at {there}"
             ),
             Self::Address {
                 watcher,

@@ -20,6 +20,7 @@ pub(crate) mod replay;
 pub(crate) mod run;
 pub(crate) mod scenario;
 pub(crate) mod shrink;
+mod snapshot;
 pub(crate) mod speed;
 mod suite;
 pub(crate) mod sweep;

@@ -16,10 +16,10 @@ use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
 use villein_sim::scenario::{Flag, Scenario, effective};
 use villein_sim::search::trials::{self, trials};
+use villein_sim::{Seconds, escaped, snapshots};
 
 use super::progress::Progress;
-use super::suite;
-use crate::Format;
+use super::{snapshot, suite};
 
 /// The scenario that `--example` prints.
 const EXAMPLE: &str = include_str!("example.toml");
@@ -32,15 +32,17 @@ const SEEDS: u64 = 100;
 /// With one seed, a scenario runs twice to verify determinism. With --seeds, a table shows how often
 /// and when each expectation fails. `sim help scenario` describes the format.
 ///
-/// Exit codes: 0 all expectations are met; 1 an expectation or an invariant failed; 2 wrong usage or
-/// scenario; 3 the two runs differ; 101 the core panicked. With several scenarios, the highest code
-/// is returned. Failures under --against do not count.
+/// Exit codes: 0 all expectations are met; 1 an expectation, an invariant or a snapshot check failed; 2
+/// wrong usage or scenario; 3 the two runs differ; 101 the core panicked. With several scenarios, the
+/// highest code is returned. Failures under --against do not count.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   sim run --example > incident.toml
   sim run incident.toml --seeds 0..200 --against like=villein
   sim run incident.toml --seed 7 --set suspicion_mult=6 --node c --logs
-  sim run tests/gossip --seeds 0..100")]
+  sim run incident.toml --node c --from 30s --to 35s --packets
+  sim run tests/gossip --seeds 0..100
+  sim run tests/gossip --snapshot=check")]
 pub(crate) struct RunArgs {
     /// Scenario files, or directories to search for *.toml.
     #[arg(required_unless_present = "example")]
@@ -60,9 +62,21 @@ pub(crate) struct RunArgs {
     /// Also run with this setting added, and compare over --seeds (default: 0..100).
     #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = ONE_SEED)]
     against: Vec<String>,
-    /// Limit the timeline to steps and to entries that involve these nodes.
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    /// Limit the timeline to steps and to entries that involve these nodes, such as a,b or web[1-3].
+    #[arg(long, value_name = "NAME")]
     node: Vec<String>,
+    /// Limit the timeline to what happens from this time on, such as 90s.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    from: Option<Time>,
+    /// Limit the timeline to what happens up to this time.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    to: Option<Time>,
+    /// Detail of the timeline (default: folded).
+    #[arg(long, value_enum)]
+    timeline: Option<Timeline>,
+    /// Add each datagram and stream message to the timeline, with its arrival or the fault that dropped it.
+    #[arg(long)]
+    packets: bool,
     /// Show the nodes' log lines at this level or above (default: info). Put it after the files.
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "info", ignore_case = true,
         value_parser = ["debug", "info", "warn", "err"])]
@@ -73,13 +87,40 @@ pub(crate) struct RunArgs {
     /// Output format.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
+    /// Compare the snapshot of each NAME.toml with NAME.snap, or write that file.
+    #[arg(long, value_enum, value_name = "MODE", conflicts_with = "format")]
+    snapshot: Option<snapshot::Mode>,
     /// Also write an HTML page with the member list of each node over time.
     #[arg(long, value_name = "OUT.html", value_parser = super::report_path())]
     report: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Format {
+    /// Readable text.
+    Text,
+    /// One JSON object per line, each with a `kind`.
+    Json,
+    /// Only the outcome, without what depends on timing.
+    Snapshot,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Timeline {
+    /// Merge what the nodes saw between two steps.
+    Folded,
+    /// Every member event, user event, query and reply at its own time.
+    Full,
+}
+
 /// The options that are about a single run.
-const ONE_SEED: [&str; 4] = ["seed", "node", "logs", "report"];
+const ONE_SEED: [&str; 8] = [
+    "seed", "node", "from", "to", "timeline", "packets", "logs", "report",
+];
+
+fn time(text: &str) -> Result<Time, String> {
+    Ok(Time::ZERO + villein_sim::duration(text)?)
+}
 
 fn seeds(text: &str) -> Result<Range<u64>, String> {
     super::range(text, "0..200")
@@ -93,6 +134,7 @@ impl RunArgs {
         }
         super::check_repeats("--set", &self.set)?;
         super::check_repeats("--against", &self.against)?;
+        self.check_snapshot_options()?;
         // A single seed has no partial results, so Ctrl-C ends the process as usual.
         let stop = if self.seeds.is_some() || !self.against.is_empty() {
             super::interrupted()
@@ -106,10 +148,71 @@ impl RunArgs {
         Ok(ExitCode::from(code))
     }
 
+    fn takes_snapshots(&self) -> bool {
+        self.snapshot.is_some() || self.format == Format::Snapshot
+    }
+
+    /// Refuses the options that a snapshot would have to ignore.
+    fn check_snapshot_options(&self) -> Result<(), String> {
+        let mut options = Vec::from_iter(self.timeline_flags().iter().map(|it| it.option));
+        options.extend(self.against.first().map(|_| "--against"));
+        options.extend(self.report.as_ref().map(|_| "--report"));
+        match options.first().filter(|_| self.takes_snapshots()) {
+            Some(option) => Err(format!(
+                "{option} cannot be used with a snapshot, which always has the outcome of one whole run"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Splits the values of `--node` at their commas, except within a range such as `n[1,3]`.
+    fn nodes(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        for value in &self.node {
+            let mut is_in_range = false;
+            let parts = value.split(|char| {
+                is_in_range = char == '[' || (is_in_range && char != ']');
+                char == ',' && !is_in_range
+            });
+            words.extend(parts.map(str::to_owned));
+        }
+        words
+    }
+
+    /// Returns the options that select what the timeline shows.
+    fn timeline_flags(&self) -> Vec<Flag> {
+        let time = |at: Time| Seconds::at(at).exact();
+        let nodes = self.nodes().into_iter().map(|it| ("--node", Some(it)));
+        let flags = nodes.chain([
+            ("--logs", self.logs.clone()),
+            ("--from", self.from.map(time)),
+            ("--to", self.to.map(time)),
+            (
+                "--timeline",
+                (self.timeline == Some(Timeline::Full)).then(|| "full".to_owned()),
+            ),
+            ("--packets", self.packets.then(String::new)),
+        ]);
+        flags
+            .filter_map(|(option, value)| {
+                Some(Flag {
+                    option,
+                    value: value?,
+                })
+            })
+            .collect()
+    }
+
     /// Runs all files, even after a failure. Returns the highest exit code.
     fn run_suite(&self, files: &[PathBuf], stop: &AtomicBool) -> Result<u8, String> {
         if self.report.is_some() {
             return Err(format!("--report takes one scenario, not {}", files.len()));
+        }
+        if self.format == Format::Snapshot {
+            return Err(format!(
+                "--format=snapshot takes one scenario, not {}; --snapshot=update writes a file for each",
+                files.len()
+            ));
         }
         let print = |text: &str| {
             if self.format == Format::Text {
@@ -119,10 +222,13 @@ impl RunArgs {
         let mut codes = Vec::new();
         for file in files.iter().take_while(|_| !stop.load(Ordering::SeqCst)) {
             codes.push(self.run_file(file, stop).unwrap_or_else(|error| {
-                eprintln!("{error}");
+                eprintln!("{}", escaped(&error));
                 2
             }));
-            print("\n");
+            // A snapshot that passes takes only one line.
+            if self.snapshot.is_none() || codes.last() != Some(&0) || codes.len() == files.len() {
+                print("\n");
+            }
         }
         print(&suite::summary(files, &codes));
         let is_incomplete = codes.len() < files.len();
@@ -138,6 +244,7 @@ impl RunArgs {
             scenarios.push(load(&[&self.set[..], &self.against].concat())?);
         }
         match (&self.seeds, &scenarios[..]) {
+            (_, [scenario]) if self.takes_snapshots() => self.take_snapshot(path, scenario, stop),
             (None, [scenario]) => self.play_one(scenario),
             (seeds, _) => Ok(self.play_many(&scenarios, seeds.clone().unwrap_or(0..SEEDS), stop)),
         }
@@ -152,20 +259,62 @@ impl RunArgs {
         let all = Vec::from_iter(settings.iter().cloned().chain(level));
         let parsed = Scenario::parse_with(&path.display().to_string(), text, &all);
         let mut scenario = parsed.map_err(|error| error.to_string())?;
-        scenario.show_only(&self.node)?;
-        for (option, values) in [
-            ("--set", settings),
-            ("--node", &self.node),
-            ("--logs", self.logs.as_slice()),
-        ] {
-            for value in values {
-                scenario.flags.push(Flag {
-                    option,
-                    value: value.clone(),
-                });
-            }
+        scenario.show_only(&self.nodes())?;
+        let from = self.from.unwrap_or_default();
+        let end = self.to.unwrap_or(Time::MAX).min(scenario.until);
+        if from > end {
+            let what = if end == scenario.until {
+                "the end of the run"
+            } else {
+                "--to"
+            };
+            return Err(format!(
+                "{}: --from is later than {what}, at {}",
+                scenario.file,
+                Seconds::at(end)
+            ));
         }
+        let selection = &mut scenario.selection;
+        (selection.from, selection.to) = (from, self.to);
+        selection.is_unfolded = self.timeline == Some(Timeline::Full);
+        selection.has_packets = self.packets;
+        let set = |value: &String| Flag {
+            option: "--set",
+            value: value.clone(),
+        };
+        scenario.flags = settings
+            .iter()
+            .map(set)
+            .chain(self.timeline_flags())
+            .collect();
         Ok(scenario)
+    }
+
+    /// Prints, checks or updates the snapshot of the scenario at `path`.
+    fn take_snapshot(
+        &self,
+        path: &Path,
+        scenario: &Scenario,
+        stop: &AtomicBool,
+    ) -> Result<u8, String> {
+        let taken = match self.seeds.clone() {
+            Some(seeds) => {
+                let progress = Progress::new(seeds.end - seeds.start, "seeds");
+                let threads = super::threads(self.jobs);
+                let taken = snapshots::take_all(scenario, seeds, threads, stop, &|done| {
+                    progress.reach(done)
+                });
+                progress.finish();
+                taken
+            }
+            None => snapshots::take(scenario, self.seed.unwrap_or(scenario.seed), scenario.plays)
+                .map(|it| vec![it]),
+        };
+        if stop.load(Ordering::SeqCst) {
+            eprintln!("interrupted: no snapshot was taken");
+            return Ok(1);
+        }
+        snapshot::conclude(self.snapshot, path, scenario, taken)
     }
 
     fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>, stop: &AtomicBool) -> u8 {
@@ -177,7 +326,7 @@ impl RunArgs {
         });
         progress.finish();
         super::print(&match self.format {
-            Format::Text => trials::text(&results, &seeds),
+            Format::Text | Format::Snapshot => trials::text(&results, &seeds),
             Format::Json => trials::json(&results, &seeds)
                 .iter()
                 .map(|line| format!("{line}\n"))
@@ -223,10 +372,7 @@ impl RunArgs {
                 if let Some(json) = json {
                     json.end_in_panic(seed, panic_message(panic.as_ref()));
                 }
-                eprintln!(
-                    "panicked with seed {seed}; to repeat it:\n{}",
-                    report::repeat(scenario, seed)
-                );
+                eprintln!("{}", report::panicked(scenario, seed));
                 101
             }
         };

@@ -8,4 +8,5 @@ pub mod experiment;
 pub mod speed;
 #[cfg(test)]
 mod theory;
+#[cfg(feature = "cli")]
 pub mod tune;

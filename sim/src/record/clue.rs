@@ -21,12 +21,28 @@ pub struct Clue {
     pub since: Time,
     /// The fault.
     pub fault: String,
+    /// The fault with long lists of nodes cut off, as JSON records have it.
+    pub(crate) abbreviated: String,
+    /// The fault as it continues a "because".
+    pub(crate) cause: String,
 }
 
 impl Clue {
+    /// Returns a clue whose fault is a whole clause.
+    pub(crate) fn new(at: Time, packet: String, since: Time, fault: String) -> Self {
+        Self {
+            at,
+            packet,
+            since,
+            abbreviated: fault.clone(),
+            cause: fault.clone(),
+            fault,
+        }
+    }
+
     /// Returns the value of the key `cause` in JSON reports.
     pub(crate) fn json(&self) -> Value {
-        json!({ "t_ns": self.at.as_nanos(), "packet": self.packet, "fault_t_ns": self.since.as_nanos(), "fault": self.fault })
+        json!({ "t_ns": self.at.as_nanos(), "packet": self.packet, "fault_t_ns": self.since.as_nanos(), "fault": self.abbreviated })
     }
 }
 

@@ -46,7 +46,7 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
             [] => "no node to shut down".to_owned(),
             _ => format!(
                 "only {} to shut down by {by}",
-                words::hosts(scenario, nodes)
+                words::abbreviated_hosts(scenario, nodes)
             ),
         },
         Expectation::Converged => "all running nodes that reach each other to agree".to_owned(),
@@ -62,7 +62,7 @@ fn counted(scenario: &Scenario, what: &Counted, is_one: bool) -> String {
         Counted::Members { kind, of: Some(of) } => {
             format!(
                 "{kind} of {}",
-                words::hosts(scenario, &Vec::from_iter(of.clone()))
+                words::abbreviated_hosts(scenario, &Vec::from_iter(of.clone()))
             )
         }
         Counted::Received {
@@ -79,7 +79,11 @@ fn counted(scenario: &Scenario, what: &Counted, is_one: bool) -> String {
             }
         }
         Counted::Answers(name) => format!("response{s} to \"{name}\""),
-        Counted::Replies(text) => format!("repl{ies} containing \"{text}\""),
+        Counted::Replies {
+            text,
+            is_whole: true,
+        } => format!("repl{ies} \"{text}\" and nothing else"),
+        Counted::Replies { text, .. } => format!("repl{ies} containing \"{text}\""),
         Counted::Logs(text) => format!("log line{s} containing \"{text}\""),
     }
 }

@@ -21,6 +21,7 @@ pub use villein_page::NODES_MAX;
 use villein_page::{Belief, CHANGES_MAX, Change, Process, Traffic};
 
 use crate::record::clue::Clue;
+use crate::record::story::Story;
 use crate::record::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario};
 use crate::units::TimeExt;
@@ -124,6 +125,8 @@ pub struct History {
     /// Number of deliveries in all `spreads`.
     heard: usize,
     pub(crate) timeline: Timeline,
+    /// Empty for recordings.
+    pub(crate) story: Story,
     /// Time of the last record.
     pub(crate) end: u64,
     pub(crate) left_out: LeftOut,
@@ -160,6 +163,7 @@ impl History {
             spread_of: BTreeMap::new(),
             heard: 0,
             timeline: Timeline::with_room(ENTRIES_MAX),
+            story: Story::default(),
             end: 0,
             left_out: LeftOut::default(),
             has_begun: false,

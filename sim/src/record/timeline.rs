@@ -1,10 +1,9 @@
 //! The timeline of a run: its steps, member events, user events, replies and log lines, in order.
 //!
-//! A large cluster produces far more entries than anyone reads. So the timeline keeps a limited
-//! number from the start, and optionally a *tail* of the latest ones, which stops shortly after a
-//! failure. For display, equal events at several nodes are grouped into one line.
+//! This is the unfolded form of `--timeline=full` and `sim replay`: only equal events within 10 ms share
+//! a line. A large cluster produces millions of entries, so by default only the first ones are kept.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use villein_core::Time;
@@ -12,22 +11,14 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::Name;
 
 use crate::record::clue::Clue;
-use crate::record::words::{first_two, member_change, name_list, shutdown};
+use crate::record::words::{all_names, first_two, member_change, one_line, shutdown};
 use crate::scenario::{HostId, Scenario, addr, host_at};
 use crate::units::{Clock, TimeExt};
 
-/// Number of entries kept for the text report, which shows a few hundred. A run with 1,000 nodes
-/// has a million.
+/// Number of entries that are kept by default. A run with 1,000 nodes has a million.
 const ENTRIES_MAX: usize = 20_000;
-/// Maximum number of groups of entries in a text.
+/// Maximum number of groups of entries in the text of `sim replay`.
 const GROUPS_SHOWN: usize = 200;
-
-/// Numbers of groups that a text shows before a failure and after it.
-const GROUPS_BEFORE: usize = 25;
-const GROUPS_AFTER: usize = 5;
-/// Numbers of entries that a full timeline keeps before a failure and after it.
-const TAIL_BEFORE: usize = 2_000;
-const TAIL_AFTER: usize = 200;
 
 /// The address of a member that does not always have the same one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,20 +99,18 @@ impl Entry {
     /// the host whose name it uses.
     pub(crate) fn is_shown(&self, scenario: &Scenario, guests: &BTreeMap<HostId, HostId>) -> bool {
         let is = |host: &HostId, one: &HostId| host == one || guests.get(host) == Some(one);
-        scenario.shown.as_ref().is_none_or(|shown| match self {
+        scenario.selection.has_any(|one| match self {
             Self::Step { .. } => true,
             Self::Member {
                 host, name, place, ..
-            } => shown.iter().any(|one| {
-                let runs_there = place.as_ref().is_some_and(|place| place.addr == addr(*one));
-                is(host, one) || scenario.name(*one) == name || runs_there
-            }),
+            } => {
+                let runs_there = place.as_ref().is_some_and(|place| place.addr == addr(one));
+                is(host, &one) || scenario.name(one) == name || runs_there
+            }
             Self::Received { host, .. }
             | Self::Reply { host, .. }
-            | Self::Shutdown { host, .. } => shown.iter().any(|one| is(host, one)),
-            Self::Log { host, text } => shown
-                .iter()
-                .any(|one| is(host, one) || mentions(text, scenario.name(*one))),
+            | Self::Shutdown { host, .. } => is(host, &one),
+            Self::Log { host, text } => is(host, &one) || mentions(text, scenario.name(one)),
         })
     }
 }
@@ -143,27 +132,6 @@ pub struct Timeline {
     entries: Vec<(Time, Entry)>,
     room: usize,
     left_out: usize,
-    /// The latest of the entries that were left out.
-    tail: VecDeque<(Time, Entry)>,
-    following: Following,
-}
-
-/// Which entries a full timeline adds to its tail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Following {
-    No,
-    /// All of them, because nothing has failed yet.
-    UntilFailure,
-    /// This many more. It is at least 1.
-    AfterFailure(usize),
-}
-
-/// The lines around a failure.
-pub(crate) struct Excerpt {
-    pub(crate) before: Vec<String>,
-    pub(crate) after: Vec<String>,
-    /// `true` if these are all lines of the timeline.
-    pub(crate) is_complete: bool,
 }
 
 impl Timeline {
@@ -177,8 +145,6 @@ impl Timeline {
             entries: Vec::new(),
             room,
             left_out: 0,
-            tail: VecDeque::new(),
-            following: Following::No,
         }
     }
 
@@ -187,43 +153,16 @@ impl Timeline {
             return self.entries.push((at, entry));
         }
         self.leave_out();
-        self.following = match self.following {
-            Following::No => return,
-            Following::UntilFailure => Following::UntilFailure,
-            Following::AfterFailure(1) => Following::No,
-            Following::AfterFailure(more) => Following::AfterFailure(more - 1),
-        };
-        self.tail
-            .drain(..self.tail.len().saturating_sub(TAIL_BEFORE + TAIL_AFTER));
-        self.tail.push_back((at, entry));
     }
 
     /// Forgets all entries.
     pub(crate) fn clear(&mut self) {
-        *self = Self {
-            following: self.following,
-            ..Self::with_room(self.room)
-        };
-    }
-
-    /// Keeps the latest entries when the timeline is full.
-    pub(crate) const fn follow(&mut self) {
-        self.following = Following::UntilFailure;
-    }
-
-    /// Returns `true` if the timeline is full and keeps the latest entries.
-    pub(crate) const fn is_following(&self) -> bool {
-        matches!(self.following, Following::UntilFailure) && self.entries.len() >= self.room
-    }
-
-    /// Keeps only a few more entries.
-    pub(crate) const fn stop_following(&mut self) {
-        self.following = Following::AfterFailure(TAIL_AFTER);
+        *self = Self::with_room(self.room);
     }
 
     /// Returns `true` if another entry would be kept.
     pub(crate) const fn has_room(&self) -> bool {
-        self.entries.len() < self.room || !matches!(self.following, Following::No)
+        self.entries.len() < self.room
     }
 
     /// Counts an entry that is not kept.
@@ -268,45 +207,6 @@ impl Timeline {
         lines
     }
 
-    /// Returns the lines before a time and after it.
-    pub(crate) fn around(&self, at: Time, names: &[&str]) -> Excerpt {
-        let tail = Vec::from_iter(self.tail.iter().cloned());
-        let has_gap = tail.len() < self.left_out;
-        let is_in_head = self.entries.last().is_none_or(|(last, _)| at < *last);
-        // If entries are missing between the head and the tail, only the part with `at` is used.
-        let mut all = Vec::new();
-        if is_in_head || !has_gap {
-            all.extend(self.groups());
-        }
-        if !is_in_head || !has_gap {
-            all.extend(groups(&tail));
-        }
-        let is_complete = !has_gap && all.len() <= GROUPS_BEFORE + GROUPS_AFTER;
-        if !is_complete {
-            // One member's join or failure takes many lines to spread, and would fill the excerpt.
-            all.dedup_by(|later, kept| {
-                let is_repeat = later.at <= at
-                    && matches!((&later.what, &kept.what),
-                    (What::Shared(Some(a), b), What::Shared(Some(c), d)) if (a, b) == (c, d));
-                if is_repeat {
-                    std::mem::swap(later, kept);
-                }
-                is_repeat
-            });
-        }
-        let (mut before, mut after) = all.split_at(all.partition_point(|group| group.at <= at));
-        if !is_complete {
-            before = &before[before.len().saturating_sub(GROUPS_BEFORE)..];
-            after = &after[..after.len().min(GROUPS_AFTER)];
-        }
-        let lines = |group: &EntryGroup<'_>| group.lines(names, Clock::Run);
-        Excerpt {
-            before: before.iter().flat_map(lines).collect(),
-            after: after.iter().flat_map(lines).collect(),
-            is_complete,
-        }
-    }
-
     /// Returns the entries grouped for display.
     pub(crate) fn groups(&self) -> impl Iterator<Item = EntryGroup<'_>> {
         groups(&self.entries)
@@ -336,14 +236,14 @@ pub(crate) struct EntryGroup<'a> {
 
 impl EntryGroup<'_> {
     /// Returns the line of the text report, and one for each clue.
-    fn lines(&self, names: &[&str], clock: Clock) -> Vec<String> {
+    pub(crate) fn lines(&self, names: &[&str], clock: Clock) -> Vec<String> {
         let who = Vec::from_iter(self.hosts.iter().map(|host| names[host.index()]));
-        let who = name_list(&who) + if who.is_empty() { "" } else { ": " };
+        let who = all_names(&who) + if who.is_empty() { "" } else { ": " };
         let what = match &self.what {
             What::Single(_, text) => text.clone(),
             What::Shared(None, texts) => first_two(texts),
             What::Shared(Some(kind), names) => {
-                format!("{} {}", name_list(names), member_change(*kind))
+                format!("{} {}", all_names(names), member_change(*kind))
             }
         };
         let time = format!("{:>9}", clock.show(self.at));
@@ -392,7 +292,7 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
         match entry {
             Entry::Step { text } => single(Vec::new(), What::Single("step", text.clone())),
             Entry::Reply { host, text } => single(vec![*host], What::Single("reply", text.clone())),
-            Entry::Log { host, text } => single(vec![*host], What::Single("log", text.clone())),
+            Entry::Log { host, text } => single(vec![*host], What::Single("log", one_line(text))),
             Entry::Shutdown { host, reason } => {
                 let text = format!("shuts down ({})", shutdown(*reason));
                 single(vec![*host], What::Single("shutdown", text));

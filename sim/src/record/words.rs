@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::Finding;
+use villein::internal::log::text::{Breaks, LogText};
 use villein_core::command::{Command, KeyOutcome, Reply};
 use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
+use villein_core::{Finding, Run, ranges};
 
 use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Verb, host_at};
 use crate::units::{Seconds, Span, join};
@@ -16,13 +17,6 @@ use crate::units::{Seconds, Span, join};
 const VALUE_MAX: usize = 32;
 /// Maximum length of a list of nodes that is shown in full.
 const NAMES_MAX: usize = 8;
-
-/// Acks and responses to a query so far.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct QueryTally {
-    pub(crate) acks: Vec<String>,
-    pub(crate) answers: Vec<String>,
-}
 
 /// Returns what has happened to a member.
 pub(crate) const fn member_change(kind: MemberEventKind) -> &'static str {
@@ -122,20 +116,6 @@ fn key_outcome(outcome: &KeyOutcome) -> String {
     text
 }
 
-/// Summarizes a query that has ended. Members are sorted by name.
-pub(crate) fn query_summary(tally: QueryTally, took: Duration) -> String {
-    let listed = |mut list: Vec<String>, what| {
-        list.sort();
-        match list.len() {
-            0 => format!("0 {what}s"),
-            count => format!("{} ({})", counted(count, what), name_list(&list)),
-        }
-    };
-    let acks = listed(tally.acks, "ack");
-    let answers = listed(tally.answers, "answer");
-    format!("{acks}, {answers}, over after {}", Seconds(took))
-}
-
 /// Returns a number with its noun in the singular or plural.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
@@ -154,10 +134,59 @@ pub(crate) fn event(name: &str, payload: &str) -> String {
     }
 }
 
-/// Returns the names of hosts. Long lists are shortened.
+/// Returns one line with its control characters as `\n` or `\x1b`, so that text from a scenario can
+/// neither forge a line nor command a terminal.
+pub fn escaped(line: &str) -> String {
+    LogText(format_args!("{line}"), Breaks::None).to_string()
+}
+
+/// Escapes each line, and ends it with a newline.
+pub fn escaped_lines(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
+    lines
+        .into_iter()
+        .map(|line| escaped(line.as_ref()) + "\n")
+        .collect()
+}
+
+/// Puts a log message with a list of errors, which Serf prints on several lines, on one.
+pub(crate) fn one_line(message: &str) -> String {
+    let message = message.replace(":\n\t* ", ": ").replace("\n\t* ", "; ");
+    message.replace("\n\n", "")
+}
+
+/// Returns the names of all these hosts.
 pub(crate) fn hosts(scenario: &Scenario, hosts: &[HostId]) -> String {
-    let names: Vec<&str> = hosts.iter().map(|host| scenario.name(*host)).collect();
-    name_list(&names)
+    all_names(&Vec::from_iter(hosts.iter().map(|&it| scenario.name(it))))
+}
+
+/// Returns the names of hosts as a [`name_list`].
+pub(crate) fn abbreviated_hosts(scenario: &Scenario, hosts: &[HostId]) -> String {
+    name_list(&Vec::from_iter(hosts.iter().map(|&it| scenario.name(it))))
+}
+
+/// Joins names with commas. A long list has ranges, such as `web[1-9,12]`.
+pub(crate) fn all_names(names: &[&str]) -> String {
+    if names.len() <= NAMES_MAX {
+        return names.join(",");
+    }
+    // A member with its address is no name that a range could have.
+    let (labels, names): (Vec<&str>, Vec<&str>) = names.iter().partition(|it| it.contains(' '));
+    let folded = ranges::fold(names.iter().map(|it| it.as_bytes()));
+    let folded = String::from_utf8_lossy(&folded);
+    join(
+        [&*folded]
+            .into_iter()
+            .filter(|it| !it.is_empty())
+            .chain(labels),
+        ",",
+    )
+}
+
+/// Returns [`all_names`] in natural order.
+pub(crate) fn sorted_names(names: &[impl ToString]) -> String {
+    let mut names = Vec::from_iter(names.iter().map(ToString::to_string));
+    names.sort_by_cached_key(|it| ranges::natural_order(it.as_bytes()));
+    all_names(&Vec::from_iter(names.iter().map(String::as_str)))
 }
 
 /// Joins texts with commas. Shows only the first two if there are three or more.
@@ -221,9 +250,22 @@ pub(crate) fn keys(operation: &KeyOperation) -> String {
     }
 }
 
+/// Returns the command of a run.
+pub(crate) fn run(run: &Run) -> String {
+    format!("run {}", String::from_utf8_lossy(&run.name))
+}
+
 /// Returns a short text for a step.
 pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
-    let named = |list: &[HostId]| hosts(scenario, list);
+    verb_with(scenario, verb, &|list| hosts(scenario, list))
+}
+
+/// Returns that text with long lists cut off, as scripts find it in JSON records and warnings.
+pub(crate) fn abbreviated_verb(scenario: &Scenario, verb: &Verb) -> String {
+    verb_with(scenario, verb, &|list| abbreviated_hosts(scenario, list))
+}
+
+fn verb_with(scenario: &Scenario, verb: &Verb, named: &dyn Fn(&[HostId]) -> String) -> String {
     let sides = |groups: &[Vec<HostId>]| join(groups.iter().map(|group| named(group)), " | ");
     match verb {
         Verb::Cut { groups, reset } => {
@@ -321,11 +363,7 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
         } => format!("{} at {}", command(scenario, what), named(nodes)),
         Verb::Leave { nodes, .. } => format!("leave {}", named(nodes)),
         Verb::Key { nodes, operation } => format!("{} at {}", keys(operation), named(nodes)),
-        Verb::Run { nodes, run } => format!(
-            "run {} at {}",
-            String::from_utf8_lossy(&run.name),
-            named(nodes)
-        ),
+        Verb::Run { nodes, run: what } => format!("{} at {}", run(what), named(nodes)),
     }
 }
 

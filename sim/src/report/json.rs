@@ -9,6 +9,7 @@ use villein_core::Time;
 use super::{late, repeat, start, verdict};
 use crate::check::Violation;
 use crate::play::{Outcome, Verdict};
+use crate::record::packet::Packet;
 use crate::record::timeline::{Entry, EntrySink};
 use crate::record::words::shutdown_code;
 use crate::scenario::{HostId, Scenario};
@@ -20,6 +21,8 @@ pub struct JsonReport<'a, W> {
     /// `None` after a write has failed, for example because the reader closed the pipe.
     out: Option<W>,
     entries: usize,
+    /// The entries that wait to be merged with the packets, whose fates are known only at the end.
+    held: Vec<(Time, Value)>,
 }
 
 impl<'a, W: Write> JsonReport<'a, W> {
@@ -29,6 +32,7 @@ impl<'a, W: Write> JsonReport<'a, W> {
             scenario,
             out: Some(out),
             entries: 0,
+            held: Vec::new(),
         };
         report.line(&json!({
             "t_ns": 0, "kind": "run", "scenario": scenario.file, "title": scenario.title, "seed": seed,
@@ -43,15 +47,34 @@ impl<'a, W: Write> JsonReport<'a, W> {
         Box::new(|at, entry| {
             self.entries += 1;
             let scenario = self.scenario;
-            self.line(&entry_json(|host| scenario.name(host), at, entry));
+            let line = entry_json(|host| scenario.name(host), at, entry);
+            if scenario.selection.has_packets {
+                self.held.push((at, line));
+            } else {
+                self.line(&line);
+            }
         })
+    }
+
+    /// Writes the held entries and the packets in the order of their times.
+    fn merge(&mut self, packets: &[Packet]) {
+        let mut packets = packets.iter().peekable();
+        for (at, line) in std::mem::take(&mut self.held) {
+            while let Some(packet) = packets.next_if(|packet| packet.at < at) {
+                self.line(&packet.json());
+            }
+            self.line(&line);
+        }
+        packets.for_each(|packet| self.line(&packet.json()));
     }
 
     /// Writes the results of the run.
     pub fn end(mut self, outcome: &Outcome) {
         let scenario = self.scenario;
         let end = scenario.until.as_nanos();
-        let left_out = outcome.timeline.count().saturating_sub(self.entries);
+        self.merge(&outcome.packets.kept);
+        let left_out =
+            outcome.timeline.count().saturating_sub(self.entries) + outcome.packets.left_out;
         if left_out > 0 {
             self.line(&json!({ "t_ns": end, "kind": "left-out", "entries": left_out }));
         }
@@ -86,6 +109,7 @@ impl<'a, W: Write> JsonReport<'a, W> {
 
     /// Writes the last line of a run in which the core has panicked.
     pub fn end_in_panic(mut self, seed: u64, message: &str) {
+        self.merge(&[]);
         self.line(&json!({
             "t_ns": self.scenario.until.as_nanos(), "kind": "verdict", "as_expected": false,
             "text": format!("the core panicked: {message}"), "repeat": repeat(self.scenario, seed),

@@ -1,32 +1,47 @@
-//! The outcome of a run as text, as JSON (`json.rs`), or as the data of the HTML page (`html/`).
+//! The outcome of a run as text, as a snapshot, as JSON (`json.rs`), or as the data of the HTML page
+//! (`html/`).
 
 use std::path::Path;
 
 use villein_core::Time;
 
+use self::story::Style;
 use crate::check::Violation;
 use crate::check::expectations::Unmet;
 use crate::play::{Failure, Outcome, Verdict};
-use crate::record::words::counted;
+use crate::record::packet::Packets;
+use crate::record::words::{counted, escaped, escaped_lines};
 use crate::scenario::{Like, Scenario, Start, Warning};
 use crate::units::{Clock, SECOND, Seconds, join};
 
+mod bars;
+mod cause;
 pub mod html;
 mod json;
+mod story;
 
 pub use json::JsonReport;
 pub(crate) use json::entry_json;
 
-/// Formats the text report. That of a failed run begins with the lines around its first failure, and
-/// ends with the command that repeats it.
+/// Formats the text report. That of a failed run marks its first failure, shows what may explain it,
+/// and ends with the command that repeats the run.
 pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
     let findings = findings(scenario, outcome);
-    let mut lines = timeline(
+    let mut lines = vec![
+        format!("scenario  {}", scenario.heading()),
+        format!("seed      {}", outcome.seed),
+        format!("options   {}", options(scenario)),
+        String::new(),
+    ];
+    let first = findings.iter().min_by_key(|finding| finding.divide);
+    lines.extend(timeline(
         scenario,
         outcome,
-        findings.iter().min_by_key(|finding| finding.at),
-    );
-    lines.push(format!("\nfaults    {}", outcome.faults.line()));
+        first.filter(|it| scenario.selection.has(it.at)),
+    ));
+    lines.extend(cause::lines(scenario, outcome));
+    lines.push(String::new());
+    lines.push(format!("faults    {}", outcome.faults.line()));
     lines.extend(outcome.warnings.iter().map(Warning::to_string));
     lines.push(format!("digest    {}", outcome.digest));
     lines.extend(findings.into_iter().map(|finding| finding.text));
@@ -34,26 +49,72 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
     if outcome.verdict != Verdict::AsExpected {
         lines.push(repeat(scenario, outcome.seed));
     }
-    header(scenario, outcome.seed) + &lines.join("\n") + "\n"
+    escaped_lines(lines)
 }
 
-/// Returns the lines of the timeline, with the first failure marked. If the timeline is long, an
-/// excerpt around the failure comes first.
+/// Returns the lines of the timeline with its packets, and with a mark at the first failure.
 fn timeline(scenario: &Scenario, outcome: &Outcome, failure: Option<&Finding>) -> Vec<String> {
-    let names = Vec::from_iter(scenario.names());
-    let Some(failure) = failure else {
-        return outcome.timeline.lines(&names, Clock::Run);
-    };
-    let excerpt = outcome.timeline.around(failure.at, &names);
-    let mut lines = excerpt.before;
-    lines.push(format!("{:>9}  {}", ">>>", failure.text));
-    lines.extend(excerpt.after);
-    if !excerpt.is_complete {
-        lines.insert(0, "Around the first failure (repeats omitted):".to_owned());
-        lines.push("\nFrom the start:".to_owned());
-        lines.extend(outcome.timeline.lines(&names, Clock::Run));
+    let timed = |at, text: &str| (at, format!("{:>9}  {text}", Seconds::at(at)));
+    // The sort below is stable, so this mark precedes the other lines of its time.
+    let mut lines =
+        Vec::from_iter(failure.map(|it| (it.divide, format!("{:>9}  {}", ">>>", it.text))));
+    if scenario.selection.is_unfolded {
+        let names = Vec::from_iter(scenario.names());
+        for group in outcome.timeline.groups() {
+            let texts = group.lines(&names, Clock::Run);
+            lines.extend(texts.into_iter().map(|text| (group.at, text)));
+        }
+    } else {
+        let divide = failure.map(|it| it.divide);
+        for line in story::lines(scenario, &outcome.narration.story, Style::Timeline, divide) {
+            lines.push(timed(line.at, &line.text()));
+            lines.extend(
+                line.causes
+                    .iter()
+                    .map(|it| (line.at, format!("{:13}{it}", ""))),
+            );
+        }
     }
-    lines
+    let Packets { kept, left_out } = &outcome.packets;
+    lines.extend(kept.iter().map(|it| timed(it.at, &it.to_string())));
+    if let Some(last) = kept.last().filter(|_| *left_out > 0) {
+        lines.push(timed(
+            last.at,
+            &format!("… {left_out} more packets; --from shows later ones"),
+        ));
+    }
+    lines.sort_by_key(|&(at, _)| at);
+    lines.into_iter().map(|(_, text)| text).collect()
+}
+
+/// Formats the snapshot of a run that has met its expectations (`snapshots.rs`).
+pub fn snapshot(scenario: &Scenario, outcome: &Outcome) -> String {
+    let heading = |at: Time, text: &str| format!("at {}: {text}", Seconds::at(at).exact());
+    let start = format!(
+        "{}, {}",
+        counted(scenario.nodes.len(), "node"),
+        formation(scenario.start)
+    );
+    let mut lines = vec![heading(Time::ZERO, &start)];
+    for line in story::lines(scenario, &outcome.narration.story, Style::Snapshot, None) {
+        lines.push(match line.kind {
+            None => heading(line.at, &line.what),
+            Some(_) => format!("    {}", line.text()),
+        });
+    }
+    lines.push(heading(scenario.until, "final views"));
+    lines.extend(outcome.views.iter().map(|view| format!("    {view}")));
+    lines.push("ok: all expectations met, no invariant violated".to_owned());
+    // Editors remove the blanks at the end of a line.
+    escaped_lines(lines.iter().map(|line| line.trim_end()))
+}
+
+/// Returns the message about a run in which the core has panicked.
+pub fn panicked(scenario: &Scenario, seed: u64) -> String {
+    format!(
+        "panicked with seed {seed}; to repeat it:\n{}",
+        repeat(scenario, seed)
+    )
 }
 
 /// Returns the command that repeats a run, with the program as it was called.
@@ -63,7 +124,7 @@ pub fn repeat(scenario: &Scenario, seed: u64) -> String {
     for flag in &scenario.flags {
         words.extend([flag.option, &flag.value]);
     }
-    command(words)
+    command(words.into_iter().filter(|word| !word.is_empty()))
 }
 
 /// Returns a command for a shell, with the program as it was called.
@@ -79,17 +140,11 @@ fn quoted(word: &str) -> String {
     let is_plain = |byte: u8| {
         byte.is_ascii_alphanumeric() || b"/._-+=:,@%".contains(&byte) || !byte.is_ascii()
     };
-    if word.bytes().all(is_plain) {
+    if word.bytes().all(is_plain) && escaped(word) == word {
         word.to_owned()
     } else {
-        villein_daemon::shell::quote(word.as_bytes())
+        villein::internal::log::shell::quote(word.as_bytes())
     }
-}
-
-fn header(scenario: &Scenario, seed: u64) -> String {
-    let heading = scenario.heading();
-    let options = options(scenario);
-    format!("scenario  {heading}\nseed      {seed}\noptions   {options}\n\n")
 }
 
 /// Describes the options of a run in one line.
@@ -107,17 +162,21 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         models if models == count => format!(" like {}", Like::Serf.name()),
         models => format!(" ({models} like {})", Like::Serf.name()),
     };
-    let start = match scenario.start {
-        Start::Join => "joining at the start",
-        Start::Joined => "already joined",
-        Start::Apart => "not joined",
-    };
+    let start = formation(scenario.start);
     format!(
         "{}{like}, {} profile, {start}, {sealed}, until {}",
         counted(count, "node"),
         scenario.profile,
         Seconds::at(scenario.until),
     )
+}
+
+const fn formation(start: Start) -> &'static str {
+    match start {
+        Start::Join => "joining at the start",
+        Start::Joined => "already joined",
+        Start::Apart => "not joined",
+    }
 }
 
 const fn start(start: Start) -> &'static str {
@@ -132,12 +191,13 @@ const fn start(start: Start) -> &'static str {
 struct Finding {
     /// The time at which the failure first showed.
     at: Time,
+    /// The first time after it.
+    divide: Time,
     text: String,
 }
 
 fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut add = |at, text| findings.push(Finding { at, text });
     for unmet in &outcome.unmet {
         let at = Seconds::at(unmet.at);
         let mut text = format!(
@@ -149,8 +209,19 @@ fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<Finding> {
         if let Some(late) = late(outcome, unmet) {
             text += &format!("; met late, at {}", Seconds::at(late));
         }
-        add(unmet.at, text);
+        findings.push(Finding {
+            at: unmet.at,
+            divide: unmet.divide(),
+            text,
+        });
     }
+    let mut add = |at: Time, text| {
+        findings.push(Finding {
+            at,
+            divide: at.next(),
+            text,
+        })
+    };
     if let Some(Violation { at, host, broken }) = &outcome.broken {
         let node = host.map_or_else(String::new, |host| format!(" at {}", scenario.name(host)));
         add(

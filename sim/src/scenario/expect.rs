@@ -111,7 +111,7 @@ impl Expectation {
     pub(crate) fn reply(&self) -> Option<&str> {
         match self {
             Self::Count {
-                what: Counted::Replies(text),
+                what: Counted::Replies { text, .. },
                 ..
             } => Some(text),
             _ => None,
@@ -140,8 +140,13 @@ pub enum Counted {
     },
     /// Responses to the queries with this name that the node has sent.
     Answers(String),
-    /// Replies whose timeline entry contains this text.
-    Replies(String),
+    /// Replies to commands.
+    Replies {
+        /// A part of the timeline entry.
+        text: String,
+        /// `true` if the reply must say nothing else.
+        is_whole: bool,
+    },
     /// Log lines that contain this text.
     Logs(String),
 }

@@ -11,7 +11,7 @@ use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
 use villein_core::log::Level;
 use villein_core::types::{Name, Tags};
 
-use crate::units::Delay;
+use crate::units::{Delay, TimeExt};
 
 mod addresses;
 mod expect;
@@ -30,7 +30,7 @@ pub(crate) use node::{config, key, model_draw, seed};
 pub use parse::effective;
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
-pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Turn, Verb};
+pub use step::{Answer, DiskFault, KeyOperation, Rolling, Series, Step, Turn, Verb};
 pub(crate) use step::{HostFault, Lasting, across, one_way};
 pub(crate) use warning::WarningGroup;
 pub use warning::{NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
@@ -78,8 +78,41 @@ impl Route {
 pub struct Flag {
     /// The option, such as `--set`.
     pub option: &'static str,
-    /// Its value, as it was typed.
+    /// Its value, as it was typed. Empty if it takes none.
     pub value: String,
+}
+
+/// What the timeline of a run shows. It has no effect on the run.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// The nodes that it is about. `None` shows all.
+    pub hosts: Option<Vec<HostId>>,
+    /// The first time.
+    pub from: Time,
+    /// The last time. `None` is the end of the run.
+    pub to: Option<Time>,
+    /// `true` for every entry instead of the folded story.
+    pub is_unfolded: bool,
+    /// `true` if it has the packets.
+    pub has_packets: bool,
+}
+
+impl Selection {
+    /// Returns `true` if a time is selected. The timeline rounds times down to 10 ms, so `to` includes
+    /// all that is shown with its time.
+    pub(crate) fn has(&self, at: Time) -> bool {
+        self.from <= at
+            && self
+                .to
+                .is_none_or(|to| at.whole_millis() / 10 <= to.whole_millis() / 10)
+    }
+
+    /// Returns `true` if a selected node is involved in something.
+    pub(crate) fn has_any(&self, is_involved: impl FnMut(HostId) -> bool) -> bool {
+        self.hosts
+            .as_ref()
+            .is_none_or(|hosts| hosts.iter().copied().any(is_involved))
+    }
 }
 
 /// A checked scenario.
@@ -98,8 +131,8 @@ pub struct Scenario {
     pub until: Time,
     /// Minimum level of the nodes' log lines in the timeline. `None` shows no log lines.
     pub logs: Option<Level>,
-    /// The nodes that the timeline is about. `None` shows all.
-    pub shown: Option<Vec<HostId>>,
+    /// What the timeline shows.
+    pub selection: Selection,
     /// The options of the command line that have changed the scenario.
     pub flags: Vec<Flag>,
     /// Profile with the default timings of the nodes.
@@ -173,6 +206,9 @@ pub struct NodeSpec {
     pub swim: SwimConfig,
     /// Settings for Serf: events, queries, reaping and reconnects.
     pub serf: SerfConfig,
+    /// The agent's `retry_interval` and `retry_max_attempts`. They override those of `retry_join`.
+    retry_interval: Option<Duration>,
+    retry_max: Option<u32>,
     /// More settings of Villein's agent.
     pub options: villein_core::Options,
     /// The address of a load balancer that passes TCP connections on to this host.
@@ -287,8 +323,14 @@ impl Scenario {
     /// # Errors
     /// Returns the unknown name and the valid ones.
     pub fn show_only(&mut self, words: &[String]) -> Result<(), String> {
-        self.shown = parse::selected(&self.nodes, words)?;
+        self.selection.hosts = parse::selected(&self.nodes, words)?;
         Ok(())
+    }
+
+    /// Returns the values of `--set`.
+    pub fn settings(&self) -> impl Iterator<Item = &str> {
+        let flags = self.flags.iter().filter(|flag| flag.option == "--set");
+        flags.map(|flag| flag.value.as_str())
     }
 
     /// Returns the verbs of all steps, with those that `rolling` steps consist of.

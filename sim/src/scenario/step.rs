@@ -23,6 +23,17 @@ pub struct Step {
     pub line: usize,
     /// The action.
     pub verb: Verb,
+    /// The `[[step]]` that it comes from.
+    pub series: Series,
+}
+
+/// Identifies a `[[step]]`, which `every` expands to several steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Series {
+    /// Its index in the file.
+    pub table: usize,
+    /// The time between its steps.
+    pub every: Duration,
 }
 
 /// The action of a step.

@@ -37,7 +37,7 @@ impl Scene<'_> {
             self.why_hosts_stay(&step.verb)?
         };
         let problem = StepProblem::NoEffect {
-            step: words::verb(self.scenario, &step.verb),
+            step: words::abbreviated_verb(self.scenario, &step.verb),
             reason,
         };
         Some(Warning::Step {

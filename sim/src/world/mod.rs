@@ -32,6 +32,7 @@ mod script;
 mod start;
 mod steps;
 mod verdicts;
+mod views;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,6 +43,7 @@ use villein_core::{LamportTime, Note, Output, Request, Stimulus, Time};
 use crate::draw::Purpose;
 use crate::faults::Faults;
 use crate::record::history::History;
+use crate::record::packet::Packets;
 use crate::record::tapes::Given;
 use crate::record::timeline::EntrySink;
 use crate::scenario::{HostId, Scenario, Warning};
@@ -60,6 +62,7 @@ pub use self::deliveries::Owed;
 #[cfg(test)]
 pub(crate) use self::meter::MemberReport;
 pub(crate) use self::meter::Meter;
+pub(crate) use self::observer::Narration;
 pub(crate) use self::script::Invocation;
 
 /// Duration of one turn of a process that reads its backlog: 64 packets at 30 µs each (protocol.md
@@ -91,6 +94,8 @@ pub(crate) struct World<'a> {
     warnings: BTreeMap<usize, Warning>,
     /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
     outputs: Vec<Output>,
+    /// `true` if the result has the final member lists, which take long in a large cluster.
+    pub(crate) keeps_views: bool,
 }
 
 /// The result of a run. It needs much less memory than the world.
@@ -100,6 +105,8 @@ pub(crate) struct Played {
     /// Number of inputs that the nodes processed.
     pub(crate) inputs: u64,
     pub(crate) links: Links,
+    pub(crate) packets: Packets,
+    pub(crate) views: Vec<String>,
     /// Warnings about steps that had no effect or did not end.
     pub(crate) warnings: Vec<Warning>,
 }
@@ -126,6 +133,7 @@ impl<'a> World<'a> {
             rolling: BTreeMap::new(),
             warnings: BTreeMap::new(),
             outputs: Vec::new(),
+            keeps_views: false,
         }
     }
 
@@ -168,6 +176,12 @@ impl<'a> World<'a> {
         Played {
             faults: self.faults(),
             inputs: self.inputs(),
+            views: if self.keeps_views {
+                self.scene().views()
+            } else {
+                Vec::new()
+            },
+            packets: self.network.take_packets(),
             links: self.network.links,
             warnings: self.warnings.into_values().collect(),
             seen: self.observer.finish(),
@@ -279,7 +293,10 @@ impl<'a> World<'a> {
                 }
             }
             WorldEvent::Packet { route, bytes } => {
-                if let Some(datagram) = self.network.deliver(route, bytes, &self.hosts) {
+                if let Some(datagram) =
+                    self.network
+                        .deliver(route, bytes, &self.hosts, &self.agenda)
+                {
                     self.arrive(route.to, datagram);
                 }
             }

@@ -38,7 +38,7 @@ impl World<'_> {
                         .on_stream_write(&self.agenda, bytes.len(), is_open);
                 }
                 self.network
-                    .stream_action(host, id, action, &mut self.agenda);
+                    .stream_action(host, id, action, &self.hosts, &mut self.agenda);
             }
             Output::Resolve { id, host: question } => {
                 let after = LOOKUP_MIN + self.hosts.schedule().duration_below(LOOKUP_SPREAD);
@@ -74,7 +74,10 @@ impl World<'_> {
 
     /// Sends a datagram that no stateful filter takes for a reply. Ports are not modelled otherwise.
     pub(super) fn send_from_new_port(&mut self, host: HostId, to: SocketAddr, bytes: Box<[u8]>) {
-        if !self.network.drops_new_flow(host, to) {
+        if !self
+            .network
+            .drops_new_flow(host, to, &bytes, &self.hosts, &self.agenda)
+        {
             let activity = Activity::Serf;
             self.perform(
                 host,
@@ -100,7 +103,7 @@ impl World<'_> {
         };
         if is_refusal(&reply)
             && let Some(line) = answered.line
-            && let Some(warning) = self.scene().refused_step(line, host, &answered.text)
+            && let Some(warning) = self.scene().refused_step(line, host, &answered.reply.text)
         {
             self.warnings.entry(line).or_insert(warning);
         }
@@ -111,10 +114,10 @@ impl World<'_> {
         if reply == Reply::EventSent {
             // The nodes that receive the event add their own timeline entries.
             self.observer
-                .count_reply_line(&self.agenda, host, &answered.text);
+                .count_reply_line(&self.agenda, host, &answered.reply);
         } else {
             self.observer
-                .on_reply_line(&self.agenda, host, answered.text);
+                .on_reply_line(&self.agenda, host, answered.reply);
         }
     }
 

@@ -43,7 +43,7 @@ impl World<'_> {
         let Turn { end, start } = &rolling.turns[progress.turn];
         let wait = match progress.phase {
             Phase::End => {
-                self.act(end);
+                self.act(end, None);
                 progress.phase = Phase::Ending;
                 Duration::ZERO
             }
@@ -53,7 +53,7 @@ impl World<'_> {
                 rolling.down
             }
             Phase::Start => {
-                self.act(start);
+                self.act(start, None);
                 progress.phase = Phase::Joining;
                 POLL_INTERVAL
             }

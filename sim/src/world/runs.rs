@@ -15,9 +15,9 @@ use villein_core::{
 
 use crate::check::Broken;
 use crate::check::runs::{ONE_RESULT, RunRules};
+use crate::record::reply::ReplyLine;
 use crate::record::words;
 use crate::scenario::{DiskFault, HandlerAnswer, HostId, Scenario};
-use crate::units::join;
 use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 use crate::world::handlers::{Exit, Handler, State};
 use crate::world::hosts::{Hosts, Inbound};
@@ -226,7 +226,7 @@ impl<'a> Runs<'a> {
         run: &Run,
         hosts: &Hosts<'_>,
         now: Time,
-    ) -> Result<Inbound, String> {
+    ) -> Result<Inbound, ReplyLine> {
         let node = hosts[host]
             .core()
             .ok_or_else(|| reply(run, "no Villein process runs"))?;
@@ -260,7 +260,7 @@ impl<'a> Runs<'a> {
         note: Note,
         hosts: &mut Hosts<'_>,
         agenda: &mut Agenda,
-    ) -> Result<Option<String>, Broken> {
+    ) -> Result<Option<ReplyLine>, Broken> {
         let answers = &self.scenario.nodes[host.index()].answers;
         let answer = |offer: &RunOffer| answers.get(&*String::from_utf8_lossy(&offer.name));
         let request = match note {
@@ -306,7 +306,7 @@ impl<'a> Runs<'a> {
         update: RunUpdate,
         now: Time,
         hosts: &Hosts<'_>,
-    ) -> Result<Option<String>, Broken> {
+    ) -> Result<Option<ReplyLine>, Broken> {
         let Some(Asked { run, id, .. }) = self.asked.get_mut(&(host, request)) else {
             return Ok(None);
         };
@@ -341,8 +341,8 @@ impl<'a> Runs<'a> {
                 self.rules.result(*id, &name, &result, now)?;
                 return Ok(None);
             }
-            RunUpdate::Refused(error) => format!("error: {error}"),
-            RunUpdate::Done => summary(&self.rules.done(*id)?),
+            RunUpdate::Refused(error) => reply(run, &format!("error: {error}")),
+            RunUpdate::Done => ReplyLine::of_run(&words::run(run), &self.rules.done(*id)?),
             RunUpdate::Left(..)
             | RunUpdate::Restarting(..)
             | RunUpdate::AskerIsNext
@@ -351,7 +351,6 @@ impl<'a> Runs<'a> {
             | RunUpdate::Fetching(..)
             | _ => return Ok(None),
         };
-        let text = reply(run, &text);
         self.asked.remove(&(host, request));
         Ok(Some(text))
     }
@@ -367,14 +366,6 @@ fn result_of(handler: &HandlerAnswer) -> RunResult {
     result
 }
 
-/// Lists the members of a run by their status.
-fn summary(members: &BTreeMap<RunStatus, Vec<String>>) -> String {
-    let groups = members
-        .iter()
-        .map(|(status, names)| format!("{} {status} ({})", names.len(), words::name_list(names)));
-    join(groups, ", ")
-}
-
-fn reply(run: &Run, text: &str) -> String {
-    format!("run {}: {text}", String::from_utf8_lossy(&run.name))
+fn reply(run: &Run, text: &str) -> ReplyLine {
+    ReplyLine::plain(&words::run(run), text)
 }

@@ -13,7 +13,7 @@ use villein_core::scale::ceil_log10;
 use villein_core::time::scaled;
 
 use crate::check::{Broken, ONE_REPLY};
-use crate::record::words::{self, QueryTally};
+use crate::record::reply::{QueryTally, ReplyLine};
 use crate::scenario::{HostId, Scenario};
 use crate::units::SECOND;
 use crate::world::hosts::Hosts;
@@ -51,8 +51,7 @@ struct Pending {
 
 /// A command that has its last reply.
 pub(super) struct Answered {
-    /// The command and the reply as the timeline shows them.
-    pub(super) text: String,
+    pub(super) reply: ReplyLine,
     pub(super) ends_process: bool,
     /// The line of the step that gave it.
     pub(super) line: Option<usize>,
@@ -118,7 +117,14 @@ impl<'a> Script<'a> {
         match reply {
             Reply::QueryStarted => {}
             Reply::QueryAck { from } => tally.acks.push(from.to_string()),
-            Reply::QueryResponse { .. } => tally.answers.push(words::answer(reply)),
+            Reply::QueryResponse { from, payload } => {
+                let payload = String::from_utf8_lossy(payload).into();
+                tally
+                    .answers
+                    .entry(payload)
+                    .or_default()
+                    .push(from.to_string());
+            }
             _ => return self.on_last_reply(host, id, reply, now),
         }
         None
@@ -135,11 +141,13 @@ impl<'a> Script<'a> {
         let answer = match reply {
             // The asker's timeline entry shows the response.
             Reply::Responded => return None,
-            Reply::QueryDone => words::query_summary(pending.tally, now.since(pending.given_at)),
-            other => words::answer(other),
+            Reply::QueryDone => {
+                ReplyLine::of_query(&pending.text, pending.tally, now.since(pending.given_at))
+            }
+            other => ReplyLine::of(&pending.text, other),
         };
         Some(Answered {
-            text: format!("{}: {answer}", pending.text),
+            reply: answer,
             ends_process: *reply == Reply::Stopping || (*reply == Reply::Left && !pending.stays),
             line: pending.line,
         })

@@ -6,9 +6,9 @@ use villein_core::io::Activity;
 use villein_core::types::{JoinTarget, Name};
 use villein_core::{Status, Stimulus};
 
-use crate::record::timeline::Entry;
+use crate::record::reply::ReplyLine;
 use crate::record::words;
-use crate::scenario::{HostId, KeyOperation, Start, Verb, across, addr, one_way};
+use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, across, addr, one_way};
 use crate::world::agenda::ProcessEvent;
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
@@ -26,7 +26,7 @@ impl World<'_> {
             self.warnings.entry(step.line).or_insert(warning);
         }
         self.script.set_line(Some(step.line));
-        self.act(&step.verb);
+        self.act(&step.verb, Some(step.series));
         self.script.set_line(None);
         if let Verb::Rolling(_) = step.verb {
             self.roll(index);
@@ -34,16 +34,9 @@ impl World<'_> {
     }
 
     /// Shows the verb of a step in the timeline, and performs it.
-    pub(super) fn act(&mut self, verb: &Verb) {
+    pub(super) fn act(&mut self, verb: &Verb, series: Option<Series>) {
         self.observer.note_change();
-        // The timeline shows the replies to commands instead.
-        if !matches!(
-            verb,
-            Verb::Command { .. } | Verb::Leave { .. } | Verb::Key { .. }
-        ) {
-            let text = words::verb(self.scenario, verb);
-            self.observer.record(&self.agenda, Entry::Step { text });
-        }
+        self.observer.on_step(&self.agenda, verb, series);
         if verb.changes_links() {
             self.network
                 .links
@@ -154,7 +147,8 @@ impl World<'_> {
                         self.network
                             .forge(host, *count, &self.hosts, &mut self.agenda);
                     } else {
-                        self.network.replay(host, *count, &mut self.agenda);
+                        self.network
+                            .replay(host, *count, &self.hosts, &mut self.agenda);
                     }
                 }
             }
@@ -336,10 +330,8 @@ impl World<'_> {
     /// Gives a command to a process.
     pub(crate) fn command(&mut self, host: HostId, invocation: Invocation) {
         if self.hosts[host].node().is_none() {
-            let text = format!("{}: no process runs", invocation.text);
-            return self
-                .observer
-                .record(&self.agenda, Entry::Reply { host, text });
+            let line = ReplyLine::plain(&invocation.text, "no process runs");
+            return self.observer.record_reply(&self.agenda, host, line);
         }
         let id = self.script.give(
             host,

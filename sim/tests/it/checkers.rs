@@ -828,7 +828,7 @@ pause = ["a"]
 "#;
 
 #[test]
-fn the_json_report_has_every_entry_and_the_text_says_what_it_left_out() {
+fn the_json_report_has_every_entry_and_the_text_counts_them() {
     let output = sim(MANY, &["--format=json"]);
     let stdout = String::from_utf8(output.stdout).expect("UTF-8");
     let count = |kind: &str| {
@@ -843,6 +843,6 @@ fn the_json_report_has_every_entry_and_the_text_says_what_it_left_out() {
     );
     let output = sim(MANY, &[]);
     let stdout = String::from_utf8(output.stdout).expect("UTF-8");
-    let last = "\n           … 20802 more entries from 1.00s on; --format=json writes them all\n";
-    assert!(stdout.contains(last), "{}", &stdout[stdout.len() - 1_000..]);
+    let last = "b: event x: no process runs (21000 times)\n    2.00s  pause a\n";
+    assert!(stdout.contains(last), "{stdout}");
 }

@@ -2,7 +2,7 @@
 
 use villein_sim::play::Verdict;
 
-use super::{expects, joined, met, play, steps};
+use super::{expects, joined, met, play, play_with, steps};
 
 const CATCHES_UP: &str = "snapshot = { rejoin_after_leave = true }\nreplay = true";
 const DELIVERED: &str = "delivered = true";
@@ -257,4 +257,19 @@ fn with_hashicorps_encoding_only_a_sender_that_is_cut_off_or_had_an_answer_warns
         ("25s", "leave = \"c\""),
     ];
     check(cluster, &script, &[NO_WARNING]);
+}
+
+#[test]
+fn hosts_that_were_cut_off_together_each_report_a_small_gap() {
+    let steps = steps(&[
+        ("2s", "event = { nodes = 'a', name = 'before' }"),
+        ("5s", "cut = [['a', 'b'], ['c', 'd']]"),
+        ("1m", "event = { nodes = 'a', name = 'x{}', count = 545 }"),
+        ("12m", "heal = 'all'"),
+    ]);
+    let expects = expects(&["at = ['c', 'd']\nlogs = 'Missed user events (count: 33'"]);
+    met(&play_with(
+        &joined("a b c d", "13m", &(steps + &expects)),
+        &[],
+    ));
 }

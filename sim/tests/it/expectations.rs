@@ -239,6 +239,6 @@ fn two_hosts_with_one_name_have_not_converged() {
     unmet(
         &outcome,
         "all running nodes that reach each other to agree",
-        "z sees a at 10.0.0.2:7946, a sees it at 10.0.0.1:7946",
+        "z sees a at 10.0.0.2:7946, a sees a at 10.0.0.1:7946",
     );
 }

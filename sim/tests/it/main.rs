@@ -1,5 +1,6 @@
 //! Integration tests of the simulator: shipped scenarios, determinism, faults and checkers.
 
+mod causes;
 mod checkers;
 mod clusters;
 mod contact;
@@ -11,17 +12,22 @@ mod experiment;
 mod faults;
 mod hashicorp;
 mod incident;
+mod manual;
 mod merge;
 mod mistakes;
+mod packets;
 mod rehearsal;
 mod releases;
 mod replay;
 mod report;
 mod scenarios;
 mod shrink;
+mod snapshots;
+mod spellings;
 mod suite;
 mod surroundings;
 mod sweep;
+mod timeline;
 mod tune;
 mod why;
 
@@ -41,6 +47,20 @@ fn load(name: &str) -> Scenario {
         .expect("the scenario is there");
     Scenario::parse(&format!("scenarios/{name}.toml"), &text)
         .unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// Writes a file, with its directories.
+fn write(dir: &tempfile::TempDir, file: &str, text: &str) {
+    let path = dir.path().join(file);
+    std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+    std::fs::write(path, text).expect("it is written");
+}
+
+/// Runs `sim run` on a scenario from text. Returns the exit code and both outputs.
+fn run(text: &str, flags: &str) -> (i32, String) {
+    let dir = tempfile::tempdir().expect("a directory");
+    write(&dir, "x.toml", text);
+    incident::sim(&dir, format!("run x.toml {flags}").trim_end())
 }
 
 /// Plays a scenario from text, with its own seed.

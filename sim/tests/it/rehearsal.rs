@@ -138,7 +138,7 @@ fn an_invalid_setting_is_named_with_its_cure() {
     }
 }
 
-/// A crash that no expectation allows, behind a timeline that is longer than what a run keeps.
+/// A crash that no expectation allows, after thousands of events.
 fn late_mistake() -> String {
     joined("a b c", "400s", "")
         + "[[step]]\nat = \"1s\"\nevery = \"50ms\"\ntimes = 7000\nevent = { nodes = \"a\", name = \"tick\", payload = \"{}\" }\n"
@@ -147,13 +147,12 @@ fn late_mistake() -> String {
 }
 
 #[test]
-fn a_failed_run_begins_with_the_lines_around_its_mistake() {
+fn a_late_failure_is_marked_right_after_its_event() {
     let (code, text) = sim(&late_mistake(), "run x.toml --set plays=1");
-    let (around, _) = text.split_once("From the start").expect("two parts");
-    let (before, mistake) = around.split_once(">>>  x.toml:").expect("a mark");
+    let (before, mistake) = text.split_once(">>>  x.toml:").expect("a mark");
     assert!(
-        code == 1 && before.contains("tick \"7000\"") && before.contains(": c failed"),
-        "{around}"
+        code == 1 && before.contains("-7000]") && before.contains(": c failed"),
+        "{text}"
     );
     let time = before
         .lines()
@@ -165,8 +164,7 @@ fn a_failed_run_begins_with_the_lines_around_its_mistake() {
             time.expect("a time")
         ))
     };
-    assert!(said("a") || said("b"), "{around}");
-    assert!(text.contains("more entries from"), "{text}");
+    assert!(said("a") || said("b"), "{text}");
 }
 
 #[test]

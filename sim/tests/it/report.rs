@@ -287,6 +287,35 @@ fn a_wrong_reply_is_shown_first_and_in_full() {
 }
 
 #[test]
+fn the_page_folds_its_timeline_and_tells_long_names_apart() {
+    if !has_chromium() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let host = |numbers| format!("ip-10-0-12-{numbers}.eu-central-1.compute.internal");
+    let steps = super::steps(&[
+        (
+            "1s",
+            &format!(
+                "query = {{ nodes = '{0}', name = 'load', for = '{0}' }}",
+                host("101")
+            ),
+        ),
+        ("5s", &format!("crash = '{}'", host("112"))),
+    ]);
+    sim(
+        &dir,
+        &super::joined(&host("[101-112]"), "20s", &steps),
+        &["--report=x.html"],
+    );
+    let seen = look(&dir, include_str!("report/folded.js"));
+    seen.check("distinct labels", "12");
+    seen.check("query", &format!("reached {}", host("101")));
+    seen.check("folded", &host("[101-111]"));
+    seen.check("unfolded has more", "true");
+}
+
+#[test]
 fn the_page_follows_a_member_to_another_host() {
     if !has_chromium() {
         return;

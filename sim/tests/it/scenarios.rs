@@ -1,11 +1,12 @@
-//! Shipped scenarios end as expected, and their timelines match the snapshots.
+//! Shipped scenarios end as expected, and their outcomes match the snapshots.
 //!
 //! Each is played once. A second play would have to give the same digest, which a snapshot records.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use villein_sim::play::{Outcome, Records, Verdict, play_once, play_recorded};
+use villein_sim::Seconds;
+use villein_sim::play::{Outcome, Records, Verdict, play_for_snapshot, play_once, play_recorded};
 use villein_sim::report::{self, JsonReport};
 use villein_sim::scenario::Scenario;
 
@@ -24,19 +25,13 @@ const LARGE: [(&str, [(&str, &str); 3]); 2] = [
 
 #[test]
 fn every_shipped_scenario_ends_as_expected() {
-    play_all("", "digests", |name, outcome, text| {
+    play_all("", "digests", |name, outcome, snapshot| {
         assert_eq!(
             super::warnings(outcome),
             [""; 0],
             "{name}: a configured fault never fired"
         );
-        assert!(
-            text.lines().count() <= 80,
-            "{name}: a snapshot of {} lines is not read",
-            text.lines().count()
-        );
-        // Digests have their own snapshot, because they change more often than the text.
-        insta::assert_snapshot!(name, text.replace(&outcome.digest.to_string(), "[digest]"));
+        insta::assert_snapshot!(name, snapshot);
     });
 }
 
@@ -57,7 +52,7 @@ fn every_incident_ends_as_expected() {
     play_all("incidents/", "digests_incidents", |_, _, _| {});
 }
 
-/// Plays the scenarios of a directory, passes each name, outcome and report to `check`, and
+/// Plays the scenarios of a directory, passes each name, outcome and snapshot to `check`, and
 /// compares the digests with a snapshot.
 fn play_all(directory: &str, snapshot: &str, check: fn(&str, &Outcome, &str)) {
     let files =
@@ -78,10 +73,23 @@ fn play_all(directory: &str, snapshot: &str, check: fn(&str, &Outcome, &str)) {
         .filter(|name| !LARGE.iter().any(|(large, _)| large == name))
     {
         let scenario = super::load(&format!("{directory}{name}"));
-        let outcome = play_once(&scenario, scenario.seed);
+        let outcome = play_for_snapshot(&scenario, scenario.seed, 1);
         let text = report::text(&scenario, &outcome);
         assert_eq!(outcome.verdict, Verdict::AsExpected, "{text}");
-        check(name, &outcome, &text);
+        let mut tables = BTreeSet::new();
+        for step in scenario
+            .steps
+            .iter()
+            .filter(|it| tables.insert(it.series.table))
+        {
+            let time = format!(" {}  ", Seconds::at(step.at));
+            assert!(
+                text.replace('\n', " ").contains(&time),
+                "line {} is missing: {text}",
+                step.line
+            );
+        }
+        check(name, &outcome, &report::snapshot(&scenario, &outcome));
         let _ = writeln!(digests, "{name:<48} {}", outcome.digest);
     }
     insta::assert_snapshot!(snapshot, digests);

@@ -1,15 +1,7 @@
 //! `sim run` with several files and directories.
 
-use tempfile::TempDir;
-
 use super::incident::sim;
-use super::{joined, shipped};
-
-fn write(dir: &TempDir, file: &str, text: &str) {
-    let path = dir.path().join(file);
-    std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
-    std::fs::write(path, text).expect("it is written");
-}
+use super::{joined, shipped, write};
 
 #[test]
 fn every_file_runs_and_the_worst_result_is_the_exit_code() {

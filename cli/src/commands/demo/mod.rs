@@ -11,8 +11,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
+use villein::internal::log::shell::quote;
 use villein_core::MemberEventKind::{Failed, Join, Leave};
-use villein_daemon::shell::quote;
 use villein_daemon::sys::shell_assignment;
 
 use self::cluster::{Cluster, Stop};

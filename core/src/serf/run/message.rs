@@ -128,6 +128,24 @@ pub(in crate::serf) fn is_carrier(query: &Query) -> bool {
     *query.name == *NAME
 }
 
+/// Returns a few words for the message in a carrier.
+pub(in crate::serf) fn describe(carrier: &Query) -> Option<&'static str> {
+    let envelope: Envelope = postcard::from_bytes(&carrier.payload).ok()?;
+    Some(match envelope.message {
+        Message::Offer { .. } => "run offer",
+        Message::Confirm { .. } => "run confirmation",
+        Message::Fetch(_) => "fetch run output",
+        Message::Release => "run released",
+        Message::NeedsPayload => "run needs payload",
+        Message::Queued | Message::Behind(_) => "run queued",
+        Message::Declined(_) => "run declined",
+        Message::Ready(_) => "run ready",
+        Message::Running(_) => "run started",
+        Message::Lost(_) => "run unknown",
+        Message::Ended { .. } => "run ended",
+    })
+}
+
 /// Returns the message in a carrier, unless it is invalid or for another member.
 pub(super) fn read(carrier: &Query, me: &Name) -> Option<Envelope> {
     let envelope: Envelope = postcard::from_bytes(&carrier.payload).ok()?;

@@ -69,7 +69,7 @@ use message::{Envelope, Message, QueryIds};
 use select::Selection;
 use target::Step;
 
-pub(super) use message::is_carrier;
+pub(super) use message::{describe, is_carrier};
 pub use restart::{ProcessAnswer, Restart};
 pub(super) use transport::Transport;
 

@@ -27,7 +27,7 @@ use crate::wire::{Message, Query, Received, SerfMessage, memberlist};
 
 /// The name of the carrier query. If an encoded field of a message changes, this name must change
 /// too.
-const NAME: &[u8] = b"_serf_why1";
+pub(in crate::serf) const NAME: &[u8] = b"_serf_why1";
 
 /// A hash of a member's name. Full names would make messages too large for a link with a small MTU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -43,6 +43,8 @@ mod message;
 mod panel;
 mod report;
 
+pub(super) use message::NAME as CARRIER_NAME;
+
 use crate::api::command::{CommandError, Reply};
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};

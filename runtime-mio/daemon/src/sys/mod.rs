@@ -29,7 +29,7 @@ pub use signal::Signal;
 #[cfg(unix)]
 pub use unix::*;
 use villein::internal::os::sys::AsSocket;
-pub use villein::internal::os::sys::read_proc;
+pub use villein::internal::os::sys::{HAS_POSIX_SHELL, read_proc};
 #[cfg(windows)]
 pub use windows::*;
 

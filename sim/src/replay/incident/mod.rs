@@ -289,15 +289,15 @@ impl<'a> Incident<'a> {
                 )
             }
         };
-        Clue {
-            at: self.relative(at),
+        Clue::new(
+            self.relative(at),
             packet,
-            since: self.relative(fault.map_or(at, |fault| fault.span().start)),
-            fault: fault.map_or_else(
+            self.relative(fault.map_or(at, |fault| fault.span().start)),
+            fault.map_or_else(
                 || "the recordings do not show why".to_owned(),
                 |fault| fault.headline(&self.merged),
             ),
-        }
+        )
     }
 
     /// Returns the timeline: the faults and their ends, and what the recorded agents logged and did.

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use villein_core::Time;
 use villein_core::time::nanos;
-use villein_core::{Command, Time};
 use villein_page::Page;
 
 use crate::play::{Outcome, Verdict};
 use crate::record::history::{Explanation, History};
+use crate::record::story::Kind;
 use crate::record::timeline::{Entry, What};
 use crate::record::words;
-use crate::report;
-use crate::scenario::{Counted, Expectation, HostId, Scenario, Verb, Warning};
+use crate::report::story::{self, Line, Style};
+use crate::report::{self, bars, cause};
+use crate::scenario::{HostId, Scenario, Warning};
 use crate::units::{MILLISECOND, Seconds, TimeExt};
 
-mod bars;
-
-pub(crate) use bars::Lane;
+pub(crate) use super::bars::Lane;
 
 /// The end of a run.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,28 @@ pub enum Ending<'a> {
 
 /// Returns the HTML page about a run of `scenario` with `seed`.
 pub fn page(scenario: &Scenario, seed: u64, history: &History, ending: Ending<'_>) -> String {
-    render(header(scenario, seed, history.end, ending), history)
+    let mut page = header(scenario, seed, history.end, ending);
+    let mut divide = None;
+    if let Ending::Played(outcome) = ending {
+        page.explanation = cause::lines(scenario, outcome).join("\n");
+        divide = outcome.unmet.first().map(|unmet| unmet.divide());
+    }
+    let lines = story::lines(scenario, &history.story, Style::Timeline, divide);
+    page.story = lines.into_iter().map(story_entry).collect();
+    render(page, history)
+}
+
+fn story_entry(line: Line) -> (u64, &'static str, Vec<HostId>, Value) {
+    let kind = match line.kind {
+        None => "step",
+        Some(Kind::Member(kind)) => words::member_change(kind),
+        Some(Kind::Suspicion) => "suspected",
+        Some(Kind::Shutdown) => "shutdown",
+        Some(_) => "other",
+    };
+    let what =
+        json!({ "who": line.who, "text": line.what, "about": line.members, "causes": line.causes });
+    (line.at.whole_millis(), kind, line.hosts, what)
 }
 
 /// Adds a history to the header of a page, and returns its HTML.
@@ -130,20 +151,7 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
 /// the closest reply, or of the last event or query. By the deadline, the cluster has often recovered.
 fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<Time> {
     let unmet = outcome.unmet.first().filter(|unmet| unmet.missing)?;
-    let Expectation::Count { what, .. } = &scenario.expects[unmet.index].what else {
-        return None;
-    };
-    let sends = |verb: &Verb| match what {
-        Counted::Received { query: false, .. } => matches!(verb, Verb::Event { .. }),
-        Counted::Received { .. } | Counted::Answers(_) => {
-            matches!(verb.command(), Some(Command::Query(_)))
-        }
-        _ => false,
-    };
-    let sent = scenario
-        .steps
-        .iter()
-        .rfind(|step| step.at < unmet.at && sends(&step.verb));
+    let sent = cause::sending_step(scenario, unmet);
     let replied = unmet.closest_reply.as_ref().map(|reply| reply.at);
     replied.or_else(|| Some(sent?.at))
 }
@@ -201,7 +209,7 @@ fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<Hos
                 if labels.iter().all(|label| place(label).is_some()) {
                     (word, about.into())
                 } else {
-                    let text = format!("{} {word}", words::name_list(&labels));
+                    let text = format!("{} {word}", words::all_names(&labels));
                     (word, json!({ "text": text, "about": about }))
                 }
             }

@@ -18,8 +18,8 @@ use super::{Names, expand, expects, pasted, steps, tunables};
 use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
-    HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Start, Stateful, addr,
-    host_at,
+    HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Selection, Start,
+    Stateful, addr, host_at,
 };
 use crate::units::{Delay, SECOND, time};
 
@@ -82,8 +82,17 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let retry = set.read("retry_join", |value| retry_join(&value, &Names(&nodes)))?;
     for node in &mut nodes {
         settings(set, preset, node)?;
-        node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
+        if retry.is_some() {
+            (node.serf.retry_join, node.retry_interval, node.retry_max) =
+                (retry.clone(), None, None);
+        }
+        node.compress = set.flag("compress", node.compress)?;
         tunables::apply_singles(set, &mut node.swim, &mut node.serf)?;
+        tunables::apply_agent_keys(set, node)?;
+        if let Some(retry_join) = &mut node.serf.retry_join {
+            retry_join.interval = node.retry_interval.unwrap_or(retry_join.interval);
+            retry_join.max = node.retry_max.unwrap_or(retry_join.max);
+        }
     }
     let (mut link, mut rules) = root
         .read("link", |value| links(&value, &Names(&nodes)))?
@@ -96,7 +105,7 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
         plays: run.number("plays", 1, 2)?.unwrap_or(2),
         until: run.need("until")?.parsed(time)?,
         logs: run.read("logs", |value| logs(&value))?.flatten(),
-        shown: None,
+        selection: Selection::default(),
         flags: Vec::new(),
         profile,
         start,
@@ -168,6 +177,8 @@ fn nodes(
         swim: SwimConfig::new(profile),
         serf: SerfConfig::new(profile),
         options: villein_core::Options::default(),
+        retry_interval: None,
+        retry_max: None,
         balancer: None,
         tags: Tags::new(),
         label: String::new(),
@@ -217,7 +228,10 @@ fn names(list: &Value<'_>) -> Parsed<Vec<String>> {
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
 fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> Parsed<()> {
     if let Some(config) = table.take("config") {
-        config.whole(|table| tunables::apply(table, preset, &mut node.swim, &mut node.serf))?;
+        config.whole(|table| {
+            tunables::apply(table, preset, &mut node.swim, &mut node.serf)?;
+            tunables::apply_agent_keys(table, node)
+        })?;
     }
     files(table, &mut node.serf)?;
     if let Some(answers) = table.take("answers") {

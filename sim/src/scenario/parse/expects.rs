@@ -219,7 +219,7 @@ fn what(kind: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<Expectat
             return Ok(kinds.into_iter().map(never).collect());
         }
         "logs" => texts(value, Counted::Logs)?,
-        "replies" => texts(value, Counted::Replies)?,
+        "replies" => replies(value)?,
         "in_order" | "converged" | "delivered" if !value.flag()? => {
             return Err(value.error(format!("{kind} must be true")));
         }
@@ -314,6 +314,29 @@ fn texts(value: &Value<'_>, what: fn(String) -> Counted) -> Parsed<Expectation> 
     };
     let what = what(text.to_owned());
     Ok(Expectation::Count { what, min, max })
+}
+
+/// Parses `replies`, whose table can have `exactly` in the place of `contains`.
+fn replies(value: &Value<'_>) -> Parsed<Expectation> {
+    if !value.is_table() {
+        return texts(value, |text| Counted::Replies {
+            text,
+            is_whole: false,
+        });
+    }
+    value.whole(|table| {
+        let (min, max) = counts(table)?;
+        let (text, is_whole) = match (table.text("contains")?, table.text("exactly")?) {
+            (Some(text), None) => (text, false),
+            (None, Some(text)) => (text, true),
+            _ => {
+                table.finish()?;
+                return Err(table.error("replies needs either \"contains\" or \"exactly\""));
+            }
+        };
+        let what = Counted::Replies { text, is_whole };
+        Ok(Expectation::Count { what, min, max })
+    })
 }
 
 /// Parses `count`, or `min` and `max`. The default is at least one.

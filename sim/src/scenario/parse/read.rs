@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
+use villein::internal::log::text::{Breaks, LogText};
 use villein_core::Time;
 
 use crate::scenario::line_at;
@@ -75,10 +76,11 @@ impl fmt::Display for Problem {
 
 impl fmt::Display for ScenarioError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.line {
-            0 => write!(f, "{}: {}", self.file, self.message()),
-            line => write!(f, "{}:{line}: {}", self.file, self.message()),
-        }
+        let text = match self.line {
+            0 => format!("{}: {}", self.file, self.message()),
+            line => format!("{}:{line}: {}", self.file, self.message()),
+        };
+        LogText(format_args!("{text}"), Breaks::None).fmt(f)
     }
 }
 

@@ -13,12 +13,15 @@ const FILE: &str = "\0";
 /// The keys that only `[[node]]` has.
 const OF_SINGLE_NODES: [&str; 6] = ["advertise", "down", "drift_ppm", "key", "nat", "tags"];
 
+/// The settings whose values can be tables.
+const TABLES: [&str; 4] = ["answers", "coalesce", "retry_join", "snapshot"];
+
 /// Splits a setting, and drops a section before its key, as in `config.probe_interval`. Returns `None`
 /// if it is not one line with a `=`.
 pub(crate) fn key_and_value(setting: &str) -> Option<(&str, &str)> {
     let (key, value) = setting.split_once('=')?;
     let mut key = key.trim();
-    for section in ["run.", "link.", "cluster.", "config."] {
+    for section in ["run.", "link.", "cluster.", "config.", "gossip."] {
         key = key.strip_prefix(section).unwrap_or(key);
     }
     let key = key.trim_matches(['"', '\'']);
@@ -65,8 +68,12 @@ pub(super) fn with_table<T>(
             return Err(about(setting, remedy.into()));
         }
         if let Some((table, _)) = key.split_once('.') {
-            let remedy =
-                format!("give the whole value, as in {table}={{…}}, or a key without a dot");
+            let remedy = match TABLES.contains(&table) {
+                true => {
+                    format!("give the whole value, as in {table}={{…}}, or a key without a dot")
+                }
+                false => format!("no setting begins with \"{table}.\"; give a key without a dot"),
+            };
             return Err(about(setting, remedy.into()));
         }
         if OF_SINGLE_NODES.contains(&key) {

@@ -10,7 +10,7 @@ use villein_core::time::scaled;
 use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
 use super::{Names, commands, restarts};
-use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Scenario, Step, Verb, addr};
+use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Scenario, Series, Step, Verb, addr};
 use crate::units::{Delay, Seconds, duration, join, signed_nanos, time};
 
 /// The form of a verb's value, with the function that makes a step of it.
@@ -87,7 +87,7 @@ const TIMES_MAX: i64 = 100_000;
 
 pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> {
     let mut steps = Vec::new();
-    for item in root.items("step")? {
+    for (index, item) in root.items("step")?.iter().enumerate() {
         let table = item.table()?.named("[[step]]");
         let at_value = table.need("at")?;
         let at = at_value.parsed(time).map_err(|error| {
@@ -114,7 +114,16 @@ pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> 
                 let before = round * (numbers.end - numbers.start);
                 *numbers = numbers.start + before..numbers.end + before;
             }
-            steps.push(Step { at, line, verb });
+            let series = Series {
+                table: index,
+                every,
+            };
+            steps.push(Step {
+                at,
+                line,
+                verb,
+                series,
+            });
         }
     }
     // The sort is stable, so that steps with the same time keep the order of the file.
@@ -159,8 +168,21 @@ fn one_verb<'a>(table: &Table<'a>) -> Parsed<(Value<'a>, Form)> {
     }
 }
 
+/// Parses groups of nodes. One of them may be `"*"`, for all nodes that are in no other.
 fn groups(value: &Value<'_>, names: &Names<'_>, verb: &str) -> Parsed<Vec<Vec<HostId>>> {
-    let groups = value.each(|group| names.list(&group, verb))?;
+    let mut groups = value.each(|group| names.list(&group, verb))?;
+    let words = value.each(|group| group.texts(|word, _| Ok(word)))?;
+    if let Some(rest) = words.iter().position(|words| words == &["*"]) {
+        let mut others = std::mem::take(&mut groups[rest]);
+        let named = std::collections::BTreeSet::from_iter(groups.concat());
+        others.retain(|host| !named.contains(host));
+        if others.is_empty() {
+            return Err(value.error(format!(
+                "\"*\" in {verb} means all other nodes, but the other groups leave none"
+            )));
+        }
+        groups[rest] = others;
+    }
     let mut seen = std::collections::BTreeSet::new();
     if groups.len() < 2 || groups.iter().flatten().any(|host| !seen.insert(*host)) {
         return Err(value.error(format!(
@@ -191,10 +213,10 @@ fn cut_one_way(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 fn heal(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
     match value.text() {
         Ok("all") => Ok(Verb::Heal(None)),
-        Ok(_) => Err(value.error(
+        _ if value.is_list() => Ok(Verb::Heal(Some(groups(value, names, "heal")?))),
+        _ => Err(value.error(
             "invalid value of heal: expected \"all\" or groups such as [[\"a\"], [\"b\", \"c\"]]",
         )),
-        Err(_) => Ok(Verb::Heal(Some(groups(value, names, "heal")?))),
     }
 }
 

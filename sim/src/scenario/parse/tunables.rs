@@ -1,13 +1,15 @@
 //! Parses `config = { … }` in a scenario file. Its keys are the *tunables* of the core, the
-//! protocol settings such as `probe_interval`.
+//! protocol settings such as `probe_interval`. Each may also be spelt as in an agent's configuration.
 
 use std::time::Duration;
 
+use villein::internal::agent_key;
 use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
 use villein_core::settings::{self, Range, Tunable};
 use villein_core::time::nanos;
 
 use super::read::{ScenarioError, Table, Value};
+use crate::scenario::NodeSpec;
 use crate::units::duration;
 
 /// The two values of `lifeguard`.
@@ -56,23 +58,59 @@ pub(super) fn apply_singles(
     swim: &mut SwimConfig,
     serf: &mut SerfConfig,
 ) -> Result<(), ScenarioError> {
+    let gossip = table.read("gossip", |value| value.table())?;
     for tunable in Tunable::all() {
-        if let Some(value) = table.take(tunable.name) {
-            let number = match (tunable.lan_default(), tunable.range) {
-                (settings::Value::Time(_), _) => nanos(value.parsed(time)?),
-                (settings::Value::Flag(_), _) => value.flag()?.into(),
-                (_, Range::Within(min, max)) => {
-                    value.number(min as i64, max as i64)?.unsigned_abs()
-                }
-                _ => value.number(0, i64::MAX)?.unsigned_abs(),
-            };
-            (tunable.set)(swim, serf, number);
+        let agent_key = agent_key(tunable.name);
+        let spellings = [
+            table.take(tunable.name),
+            agent_key.and_then(|key| table.take(key)),
+            gossip
+                .as_ref()
+                .and_then(|it| it.take(tunable.key.strip_prefix("gossip_")?)),
+        ];
+        let mut values = spellings.into_iter().flatten();
+        let Some(value) = values.next() else {
+            continue;
+        };
+        if let Some(other) = values.next() {
+            return Err(other.error(format!(
+                "{} is set twice, in two spellings; keep one",
+                tunable.name
+            )));
         }
+        let number = match (tunable.lan_default(), tunable.range) {
+            (settings::Value::Time(_), _) => nanos(value.parsed(time)?),
+            (settings::Value::Flag(default), _) if Some(&*value.what) == agent_key => {
+                (value.flag()? != default).into()
+            }
+            (settings::Value::Flag(_), _) => value.flag()?.into(),
+            (_, Range::Within(min, max)) => value.number(min as i64, max as i64)?.unsigned_abs(),
+            _ => value.number(0, i64::MAX)?.unsigned_abs(),
+        };
+        (tunable.set)(swim, serf, number);
     }
+    gossip.iter().try_for_each(Table::finish)?;
     nack_timing(table, swim)?;
     if let Some(value) = table.take("coalesce") {
         serf.coalesce = coalesce(&value)?;
     }
+    Ok(())
+}
+
+/// Applies the protocol settings of an agent's configuration that are no tunables.
+pub(super) fn apply_agent_keys(
+    table: &Table<'_>,
+    node: &mut NodeSpec,
+) -> Result<(), ScenarioError> {
+    let options = &mut node.options;
+    options.direct_send = !table.flag("disable_direct_send", !options.direct_send)?;
+    options.accept_runs = !table.flag("disable_runs", !options.accept_runs)?;
+    options.replay = table.flag("replay_on_join", options.replay)?;
+    node.compress = table.flag("enable_compression", node.compress)?;
+    node.retry_interval = table.duration("retry_interval")?.or(node.retry_interval);
+    node.retry_max = table
+        .number("retry_max_attempts", 0, u32::MAX.into())?
+        .or(node.retry_max);
     Ok(())
 }
 

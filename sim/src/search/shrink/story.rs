@@ -199,7 +199,7 @@ fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<Action> {
             Expectation::Shutdown(_) | Expectation::Ordered => true,
             _ => false,
         };
-    let is_text = matches!(counted, Some(Counted::Replies(_) | Counted::Logs(_)));
+    let is_text = matches!(counted, Some(Counted::Replies { .. } | Counted::Logs(_)));
     let about = |member: &str, kind| Action {
         member: Some(member.to_owned()),
         kind,

@@ -25,7 +25,9 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
     ];
     for (label, trial) in labelled(trials) {
         let name = if label.is_empty() { "options" } else { label };
-        let settings: String = settings(trial)
+        let settings: String = trial
+            .scenario
+            .settings()
             .map(|setting| format!("{setting}: "))
             .collect();
         lines.push(format!("{name:10}{settings}{}", options(trial.scenario)));
@@ -61,9 +63,13 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
         }
     }
     for (label, trial) in labelled(trials) {
-        lines.push(format!("{label}{}", verdict(trial)));
+        lines.extend(
+            format!("{label}{}", verdict(trial))
+                .lines()
+                .map(str::to_owned),
+        );
     }
-    lines.join("\n") + "\n"
+    words::escaped_lines(lines)
 }
 
 /// Returns each configuration with the beginning of its lines.
@@ -78,20 +84,14 @@ fn labelled<'t, 'a>(
     labels.into_iter().zip(trials)
 }
 
-/// Returns the settings of a configuration. With many seeds, it has no other flags.
-fn settings<'a>(trial: &Trial<'a>) -> impl Iterator<Item = &'a str> {
-    trial.scenario.flags.iter().map(|flag| flag.value.as_str())
-}
-
 /// Describes one expectation, and its results in each configuration.
 fn expectation_lines(trials: &[Trial<'_>], index: usize) -> Vec<String> {
     let scenario = trials[0].scenario;
     let expect = &scenario.expects[index];
-    let mut lines = vec![format!(
-        "\nline {}: {}",
-        expect.line,
-        expected(scenario, expect)
-    )];
+    let mut lines = vec![
+        String::new(),
+        format!("line {}: {}", expect.line, expected(scenario, expect)),
+    ];
     let anchor = anchor(&trials[0], index);
     let zero = anchor.map_or(Time::ZERO, |step| step.at);
     if expect.what.waits() {
@@ -293,7 +293,7 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
             .map(|common| object!({ "text": common.warning.to_string(), "seeds": common.seeds }));
         lines.push(object!({
             "kind": "seeds", "configuration": label, "scenario": scenario.file, "options": options(scenario),
-            "settings": Value::from_iter(settings(trial)),
+            "settings": Value::from_iter(trial.scenario.settings()),
             "range": [seeds.start, seeds.end], "played": trial.played, "failed": trial.failed,
             "broken": trial.broken, "warnings": Value::from_iter(warnings),
             "repeat": seed_to_inspect(trial).map(|seed| repeat(scenario, seed)),

@@ -89,11 +89,17 @@ impl Network<'_> {
             let message = attacker.false_message(self.scenario, hosts);
             packets.push(attacker.seal(&victim, &message, true));
         }
-        self.attack(host, Duration::ZERO, packets, agenda);
+        self.attack(host, Duration::ZERO, packets, hosts, agenda);
     }
 
     /// Sends `count` recorded packets to a node again, if any were recorded.
-    pub(crate) fn replay(&mut self, host: HostId, count: u64, agenda: &mut Agenda) {
+    pub(crate) fn replay(
+        &mut self,
+        host: HostId,
+        count: u64,
+        hosts: &Hosts<'_>,
+        agenda: &mut Agenda,
+    ) {
         let Some(attacker) = &mut self.attacker else {
             return;
         };
@@ -103,7 +109,7 @@ impl Network<'_> {
         let packets = (0..count)
             .map(|_| attacker.draw.one_of(&attacker.recorded))
             .collect();
-        self.attack(host, Duration::ZERO, packets, agenda);
+        self.attack(host, Duration::ZERO, packets, hosts, agenda);
     }
 
     /// Delivers packets of the attacker to a node `after` some time.
@@ -112,11 +118,15 @@ impl Network<'_> {
         host: HostId,
         after: Duration,
         packets: Vec<Box<[u8]>>,
+        hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) {
         let from = attackers_addr(self.scenario.nodes.len());
         for bytes in packets {
             self.faults.forged += 1;
+            if let Some(capture) = self.capture() {
+                capture.on_forged(agenda.scenario_time(), host, after, &bytes, hosts);
+            }
             agenda.arrive(host, after, Inbound::Datagram(from, bytes));
         }
     }
@@ -176,7 +186,7 @@ impl Network<'_> {
                 packets.push(attacker.seal(&victim, &answer, false));
             }
         }
-        self.attack(host, RESPONSE_TIME, packets, agenda);
+        self.attack(host, RESPONSE_TIME, packets, hosts, agenda);
     }
 }
 

@@ -164,10 +164,7 @@ impl Links {
         faults.packets += 1;
         if self.is_cut(route) {
             faults.cut += 1;
-            if self.is_unplugged(route.from) || self.is_unplugged(route.to) {
-                return Fate::lost(LossCause::Unplugged);
-            }
-            return Fate::lost(LossCause::Cut);
+            return Fate::lost(self.barrier(route));
         }
         let link = self.link(route);
         if self.filters_datagram(&link, route, now) {
@@ -263,17 +260,22 @@ impl Links {
         waited + link.delay.draw(&mut self.draw)
     }
 
-    /// Returns `true` if a cut or filter stops a segment. A stateful filter stops only the one that
+    /// Returns the cut or filter that stops a segment. A stateful filter stops only the one that
     /// opens a stream.
-    pub(super) fn stops_segment(&self, route: Route, opens: bool, faults: &mut Faults) -> bool {
+    pub(super) fn stops_segment(
+        &self,
+        route: Route,
+        opens: bool,
+        faults: &mut Faults,
+    ) -> Option<LossCause> {
         if self.is_cut(route) {
             faults.cut += 1;
-            return true;
+            return Some(self.barrier(route));
         }
         let link = self.link(route);
         let is_blocked = link.block.stops_streams() && (opens || !link.stateful.is_on());
         faults.tcp_blocked += u64::from(is_blocked);
-        is_blocked
+        is_blocked.then_some(LossCause::Dropped(LinkProperty::Block))
     }
 
     /// Draws whether this segment causes a reset of its stream.
@@ -300,6 +302,15 @@ impl Links {
     pub(crate) fn is_cut(&self, route: Route) -> bool {
         let is_unplugged = self.is_unplugged(route.from) || self.is_unplugged(route.to);
         (is_unplugged && route.from != route.to) || self.has_cut(route)
+    }
+
+    /// Returns the reason why a route [`Self::is_cut`].
+    pub(super) fn barrier(&self, route: Route) -> LossCause {
+        if self.is_unplugged(route.from) || self.is_unplugged(route.to) {
+            LossCause::Unplugged
+        } else {
+            LossCause::Cut
+        }
     }
 
     /// Returns `true` if a step has cut a route.

@@ -2,12 +2,13 @@
 //!
 //! A datagram first finds its receiver, perhaps behind a gateway (`nat.rs`). Its link then draws its
 //! fate (`links.rs`), and its arrival is scheduled. `streams.rs` builds TCP on the same links, and
-//! `attacker.rs` adds packets of its own. Two files only remember: `past.rs` since when a link has
-//! been good, and `trail.rs` which pings were lost.
+//! `attacker.rs` adds packets of its own. Three files only remember: `past.rs` since when a link has
+//! been good, `trail.rs` which pings were lost, and `capture.rs` the packet trace.
 //!
 //! The network is perfect until [`Network::begin`], so that a cluster can always form.
 
 mod attacker;
+mod capture;
 mod links;
 mod nat;
 mod past;
@@ -21,12 +22,14 @@ use villein_core::io::{Host, ResolveError};
 use villein_core::{Name, Time};
 
 use self::attacker::Attacker;
+use self::capture::Capture;
 use self::links::Fate;
 use self::streams::Streams;
 use self::trail::{LossCause, Trail};
 use crate::faults::Faults;
 use crate::record::clue::Clue;
-use crate::scenario::{Answer, HostId, Link, Route, Scenario, host_at};
+use crate::record::packet::Packets;
+use crate::scenario::{Answer, HostId, Link, LinkProperty, Route, Scenario, host_at};
 use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Agent, Hosts, Inbound};
 
@@ -53,6 +56,8 @@ pub(crate) struct Network<'a> {
     attacker: Option<Attacker>,
     /// Set if the run explains why members are reported as failed.
     trail: Option<Trail>,
+    /// Set if the run shows its packets.
+    capture: Option<Capture<'a>>,
     /// `false` while the cluster forms before the scenario's own time.
     has_begun: bool,
     faults: Faults,
@@ -68,6 +73,7 @@ impl<'a> Network<'a> {
             names: BTreeMap::new(),
             attacker: Attacker::new(scenario, seed),
             trail: None,
+            capture: None,
             has_begun: false,
             faults: Faults::default(),
         }
@@ -88,6 +94,19 @@ impl<'a> Network<'a> {
         self.trail = Some(Trail::new());
     }
 
+    /// Captures the packets of the scenario's own time, for [`Self::take_packets`].
+    pub(crate) fn keep_packets(&mut self) {
+        self.capture = Some(Capture::new(self.scenario));
+    }
+
+    pub(crate) fn take_packets(&mut self) -> Packets {
+        self.capture.take().map(|it| it.packets).unwrap_or_default()
+    }
+
+    fn capture(&mut self) -> Option<&mut Capture<'a>> {
+        self.capture.as_mut().filter(|_| self.has_begun)
+    }
+
     /// Returns the packet and the fault behind a node's suspicion or report of a member. Returns
     /// `None` if no ping to the member and no ack of it was lost lately.
     pub(crate) fn explain(
@@ -102,8 +121,8 @@ impl<'a> Network<'a> {
             .explain(self.scenario, now, host, node, member)
     }
 
-    /// Adds a packet to the trail if its receiver will not read it in time.
-    fn add_to_trail(
+    /// Shows a datagram to the trail and the capture.
+    fn note_datagram(
         &mut self,
         route: Route,
         bytes: &[u8],
@@ -114,6 +133,9 @@ impl<'a> Network<'a> {
         if let Some(trail) = &mut self.trail {
             trail.note(agenda.scenario_time(), route, bytes, fate, hosts);
         }
+        if let Some(capture) = self.capture() {
+            capture.on_datagram(agenda.scenario_time(), route, bytes, fate, hosts);
+        }
     }
 
     /// Returns the counted faults of the network.
@@ -123,12 +145,29 @@ impl<'a> Network<'a> {
 
     /// Returns `true` if a stateful filter drops a datagram from a new port, and counts that fault.
     /// Such a datagram is never a reply, so no earlier flow lets it pass.
-    pub(crate) fn drops_new_flow(&mut self, from: HostId, to: SocketAddr) -> bool {
+    pub(crate) fn drops_new_flow(
+        &mut self,
+        from: HostId,
+        to: SocketAddr,
+        bytes: &[u8],
+        hosts: &Hosts<'_>,
+        agenda: &Agenda,
+    ) -> bool {
         let Some(to) = self.receiver(to) else {
             return false;
         };
         let is_dropped = self.links.link(Route { from, to }).block.stops_datagrams();
         self.faults.udp_blocked += u64::from(is_dropped);
+        if is_dropped && let Some(capture) = self.capture() {
+            let fate = Fate::lost(LossCause::Dropped(LinkProperty::Block));
+            capture.on_datagram(
+                agenda.scenario_time(),
+                Route { from, to },
+                bytes,
+                &fate,
+                hosts,
+            );
+        }
         is_dropped
     }
 
@@ -143,6 +182,9 @@ impl<'a> Network<'a> {
     ) {
         let Some(receiver) = self.receiver(to) else {
             self.faults.undeliverable += 1;
+            if let Some(capture) = self.capture() {
+                capture.on_stray_datagram(agenda.scenario_time(), from, to, &bytes, hosts);
+            }
             return self.answer_as_attacker(from, to, &bytes, hosts, agenda);
         };
         if let Some(attacker) = &mut self.attacker {
@@ -157,7 +199,7 @@ impl<'a> Network<'a> {
         } else {
             self.links.packet(route, bytes.len(), now, &mut self.faults)
         };
-        self.add_to_trail(route, &bytes, &fate, hosts, agenda);
+        self.note_datagram(route, &bytes, &fate, hosts, agenda);
         if let Some(travel_time) = fate.duplicate {
             let bytes = bytes.clone();
             agenda.push(travel_time, WorldEvent::Packet { route, bytes });
@@ -180,7 +222,7 @@ impl<'a> Network<'a> {
         self.faults.unsent += 1;
         if let Some(to) = host_at(to, hosts.len()) {
             let fate = Fate::lost(LossCause::Unplugged);
-            self.add_to_trail(Route { from, to }, bytes, &fate, hosts, agenda);
+            self.note_datagram(Route { from, to }, bytes, &fate, hosts, agenda);
         }
     }
 
@@ -190,7 +232,11 @@ impl<'a> Network<'a> {
         route: Route,
         bytes: Box<[u8]>,
         hosts: &Hosts<'_>,
+        agenda: &Agenda,
     ) -> Option<Inbound> {
+        if let Some(capture) = self.capture() {
+            capture.on_delivery(agenda.scenario_time(), route, &bytes, hosts);
+        }
         if hosts[route.to].node().is_none() {
             self.faults.undeliverable += 1;
             return None;
@@ -219,6 +265,9 @@ impl<'a> Network<'a> {
     /// Drops packets in flight on links that have just been cut.
     fn apply_cut(&mut self, reset: bool, agenda: &mut Agenda) {
         self.faults.cut += agenda.drop_packets(|route| self.links.is_cut(route));
+        if let Some(capture) = &mut self.capture {
+            capture.on_cut(agenda.scenario_time(), &self.links);
+        }
         self.cut_streams(reset, agenda);
     }
 

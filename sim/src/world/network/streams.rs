@@ -19,8 +19,10 @@ use std::time::Duration;
 use villein_core::Time;
 use villein_core::io::{StreamAction, StreamError, StreamEvent, StreamId};
 
+use super::capture::Refusal;
+use super::trail::LossCause;
 use super::{Arrival, Network};
-use crate::scenario::{HostId, Route, addr, host_at};
+use crate::scenario::{HostId, LinkProperty, Route, addr, host_at};
 use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Down, Hosts, Inbound};
 
@@ -50,13 +52,13 @@ pub(super) struct Streams {
 pub(crate) struct ConnectionId(u64);
 
 /// Identifies one end of a connection.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Endpoint {
     connection: ConnectionId,
     side: Side,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Side {
     Client,
     Server,
@@ -107,6 +109,17 @@ enum Segment {
     Data(Box<[u8]>),
     Fin,
     Rst,
+}
+
+impl Segment {
+    /// Returns its payload's length, if the packet trace follows this kind of segment.
+    fn captured_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Syn => Some(0),
+            Self::Data(bytes) => Some(bytes.len()),
+            Self::SynAck | Self::Refuse | Self::Ack | Self::Fin | Self::Rst => None,
+        }
+    }
 }
 
 /// Returns the time until a segment is sent again, after this many earlier retransmissions.
@@ -253,17 +266,21 @@ impl Network<'_> {
         host: HostId,
         id: StreamId,
         action: StreamAction,
+        hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) {
         if let StreamAction::Connect(to) = action {
-            return self.connect(host, id, to, agenda);
+            return self.connect(host, id, to, hosts, agenda);
         }
         let Some(&endpoint) = self.streams.usable.get(&(host, id)) else {
             return;
         };
         match action {
             StreamAction::Connect(_) => {}
-            StreamAction::Write(bytes) => self.write(endpoint, &bytes, agenda),
+            StreamAction::Write(bytes) => {
+                self.capture_write(endpoint, &bytes, hosts, agenda);
+                self.write(endpoint, &bytes, agenda);
+            }
             StreamAction::Finish => {
                 self.streams.close(endpoint, State::Finished);
                 self.send_segment(endpoint, Segment::Fin, agenda);
@@ -273,17 +290,30 @@ impl Network<'_> {
         self.streams.forget_if_over(endpoint.connection);
     }
 
-    fn connect(&mut self, host: HostId, id: StreamId, to: SocketAddr, agenda: &mut Agenda) {
+    fn connect(
+        &mut self,
+        host: HostId,
+        id: StreamId,
+        to: SocketAddr,
+        hosts: &Hosts<'_>,
+        agenda: &mut Agenda,
+    ) {
         self.faults.streams += 1;
         let failed = |error| Inbound::stream(id, StreamEvent::Failed(error));
-        if self.links.is_unplugged(host) {
+        let (is_unplugged, server) = (self.links.is_unplugged(host), self.server_at(to));
+        if (is_unplugged || server.is_none())
+            && let Some(capture) = self.capture()
+        {
+            capture.on_unreachable(agenda.scenario_time(), host, to, is_unplugged);
+        }
+        if is_unplugged {
             return agenda.arrive(
                 host,
                 Duration::ZERO,
                 failed(StreamError::NetworkUnreachable),
             );
         }
-        let Some(server) = self.server_at(to) else {
+        let Some(server) = server else {
             return agenda.arrive(host, NO_ROUTE_TIMEOUT, failed(StreamError::HostUnreachable));
         };
         let client = Endpoint {
@@ -299,7 +329,23 @@ impl Network<'_> {
             .connections
             .insert(client.connection, connection);
         self.streams.usable.insert((host, id), client);
+        self.capture_write(client, &[], hosts, agenda);
         self.send_segment(client, Segment::Syn, agenda);
+    }
+
+    fn capture_write(
+        &mut self,
+        sender: Endpoint,
+        bytes: &[u8],
+        hosts: &Hosts<'_>,
+        agenda: &Agenda,
+    ) {
+        if let Some(capture) = &mut self.capture
+            && self.has_begun
+            && let Some(route) = self.streams.route(sender)
+        {
+            capture.on_write(agenda.scenario_time(), sender, route, bytes, hosts);
+        }
     }
 
     /// Returns the host that gets the next connection to an address. The hosts behind a load balancer
@@ -366,7 +412,10 @@ impl Network<'_> {
             return None;
         }
         let opens = matches!(oldest.segment, Segment::Syn);
-        if self.stops_segment(route, opens, hosts, now) {
+        if let Some(cause) = self.stops_segment(route, opens, hosts, now) {
+            if let Some(capture) = self.capture() {
+                capture.on_stopped(agenda.scenario_time(), sender, route, cause);
+            }
             self.retransmit(sender, agenda);
             return None;
         }
@@ -382,13 +431,22 @@ impl Network<'_> {
         self.streams.forget_if_over(sender.connection);
     }
 
-    /// Returns `true` if a segment does not reach its host, and counts the fault.
-    fn stops_segment(&mut self, route: Route, opens: bool, hosts: &Hosts<'_>, now: Time) -> bool {
+    /// Returns why a segment does not reach its host, if so, and counts the fault.
+    fn stops_segment(
+        &mut self,
+        route: Route,
+        opens: bool,
+        hosts: &Hosts<'_>,
+        now: Time,
+    ) -> Option<LossCause> {
         if opens && self.is_unmapped(route, addr(route.to), now) {
             self.faults.unmapped += 1;
-            return true;
+            return Some(LossCause::Unmapped);
         }
-        hosts[route.to].is_off() || self.links.stops_segment(route, opens, &mut self.faults)
+        if hosts[route.to].is_off() {
+            return Some(LossCause::NoProcess);
+        }
+        self.links.stops_segment(route, opens, &mut self.faults)
     }
 
     /// Sends the oldest segment of an end again later, or gives the connection up.
@@ -417,9 +475,31 @@ impl Network<'_> {
     ) -> Option<Arrival> {
         let end = self.streams.end(receiver)?;
         let is_open = end.state == State::Open;
+        let refusal = match &segment {
+            Segment::Syn if hosts[route.to].node().is_none() => {
+                Some(Refusal::Connection(LossCause::NoProcess))
+            }
+            Segment::Syn if self.links.refuses(route) => Some(Refusal::Connection(
+                LossCause::Dropped(LinkProperty::Refuse),
+            )),
+            Segment::Data(_) if !is_open => Some(Refusal::Closed),
+            _ => None,
+        };
+        if let Some(capture) = &mut self.capture
+            && let Some(bytes) = segment.captured_bytes()
+        {
+            capture.on_segment(
+                agenda.scenario_time(),
+                receiver.peer(),
+                route,
+                bytes,
+                refusal,
+                hosts,
+            );
+        }
         match segment {
             Segment::Syn => {
-                if hosts[route.to].node().is_none() || self.links.refuses(route) {
+                if refusal.is_some() {
                     self.streams.close(receiver, State::Gone);
                     self.send_segment(receiver, Segment::Refuse, agenda);
                 } else {
@@ -517,6 +597,9 @@ impl Network<'_> {
         let mut errors = Vec::new();
         for side in [Side::Client, Side::Server] {
             errors.extend(self.streams.fail(Endpoint { connection, side }, error));
+            if let Some(capture) = self.capture() {
+                capture.on_broken(Endpoint { connection, side });
+            }
         }
         self.streams.connections.remove(&connection);
         errors
@@ -536,6 +619,9 @@ impl Network<'_> {
                     self.streams.close(endpoint, State::Gone);
                     if let Some(end) = self.streams.end(endpoint) {
                         end.in_flight.clear();
+                    }
+                    if let Some(capture) = self.capture() {
+                        capture.on_broken(endpoint);
                     }
                 }
             }

@@ -64,6 +64,10 @@ pub(super) enum LossCause {
 struct Origin {
     since: Time,
     text: String,
+    /// The text with long lists of nodes cut off.
+    abbreviated: String,
+    /// `true` if a process has ended, or has never started, without a step.
+    is_shutdown: bool,
 }
 
 impl Trail {
@@ -128,14 +132,11 @@ impl Trail {
             {
                 return None;
             }
+            let from = scenario.name(host);
+            let packet = format!("the pings from {from} to {member} reached no host");
             return Some(Clue {
-                at: now,
-                packet: format!(
-                    "the pings from {} to {member} reached no host",
-                    scenario.name(host)
-                ),
-                since: Time::ZERO,
-                fault: format!("it advertises {addr}"),
+                cause: format!("{member} advertises {addr}"),
+                ..Clue::new(now, packet, Time::ZERO, format!("it advertises {addr}"))
             });
         };
         let mut age_max = node.config().swim.probe_interval * INTERVALS;
@@ -186,7 +187,12 @@ impl Miss {
             at: self.at,
             packet: format!("the {kind} from {from} to {to} {}", cause.outcome()),
             since: origin.since,
+            cause: match origin.is_shutdown {
+                true => "the process had shut down, or was never started".to_owned(),
+                false => format!("of {}", origin.text),
+            },
             fault: origin.text,
+            abbreviated: origin.abbreviated,
         }
     }
 }
@@ -227,10 +233,12 @@ impl LossCause {
     /// Returns the step that has caused it at `at`, or else the part of the scenario that has.
     fn origin(self, scenario: &Scenario, at: Time, route: Route) -> Origin {
         if let Some(step) = self.step(scenario, at, route) {
-            let verb = words::verb(scenario, &step.verb);
+            let with_line = |verb| format!("{verb} (line {})", step.line);
             return Origin {
                 since: step.at,
-                text: format!("{verb} (line {})", step.line),
+                text: with_line(words::verb(scenario, &step.verb)),
+                abbreviated: with_line(words::abbreviated_verb(scenario, &step.verb)),
+                is_shutdown: false,
             };
         }
         let text = match self {
@@ -244,8 +252,15 @@ impl LossCause {
         };
         Origin {
             since: Time::ZERO,
+            abbreviated: text.clone(),
             text,
+            is_shutdown: self == Self::NoProcess,
         }
+    }
+
+    /// Returns the fault that has caused it at `at`.
+    pub(super) fn text(self, scenario: &Scenario, at: Time, route: Route) -> String {
+        self.origin(scenario, at, route).text
     }
 
     /// Returns the last step up to `at` that can have caused it.

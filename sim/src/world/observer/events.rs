@@ -13,6 +13,7 @@ use villein_core::types::Name;
 use super::Observer;
 use crate::check::{Broken, INVARIANTS_HOLD, Remembered};
 use crate::record::history::SpreadId;
+use crate::record::reply::ReplyLine;
 use crate::record::timeline::{Entry, Place};
 use crate::record::words;
 use crate::scenario::{HostId, Step, Verb};
@@ -40,6 +41,7 @@ impl Observer<'_> {
             self.on_suspicion(scene, host, member);
         }
         self.on_log_line(scene, host, log.level(), log);
+        self.narrate_log(scene, host, log);
     }
 
     fn on_suspicion(&mut self, scene: Scene<'_>, host: HostId, member: &Name) {
@@ -173,7 +175,7 @@ impl Observer<'_> {
         member: &MemberInfo,
     ) {
         // The entry is built only if it is kept, because a large cluster has millions.
-        if self.history.is_none() && self.entries.is_none() && !self.timeline.has_room() {
+        if self.narration.is_none() && !self.timeline.has_room() {
             return self.timeline.leave_out();
         }
         let name = &member.name;
@@ -280,13 +282,13 @@ impl Observer<'_> {
     }
 
     /// Records the line with a command and its last reply.
-    pub(crate) fn on_reply_line(&mut self, agenda: &Agenda, host: HostId, text: String) {
-        self.count_reply_line(agenda, host, &text);
-        self.record(agenda, Entry::Reply { host, text });
+    pub(crate) fn on_reply_line(&mut self, agenda: &Agenda, host: HostId, line: ReplyLine) {
+        self.count_reply_line(agenda, host, &line);
+        self.record_reply(agenda, host, line);
     }
 
     /// Shows such a line to the expectations only.
-    pub(crate) fn count_reply_line(&mut self, agenda: &Agenda, host: HostId, text: &str) {
-        self.judge.on_reply_line(agenda.scenario_time(), host, text);
+    pub(crate) fn count_reply_line(&mut self, agenda: &Agenda, host: HostId, line: &ReplyLine) {
+        self.judge.on_reply_line(agenda.scenario_time(), host, line);
     }
 }

@@ -9,14 +9,15 @@
 //! | [`Checkers`], [`Deliveries`] | what safety rules and `delivered` are about |
 //! | [`Judge`] | what expectations count or forbid |
 //! | [`Trace`], [`Tapes`] | all outputs, and all inputs |
-//! | [`Timeline`], [`History`] | what the reports show |
+//! | [`Timeline`], [`Narration`], [`History`] | what the reports show |
 //! | [`Meter`] | counts for a measurement, which replace nearly all of the above |
 //!
-//! This file has processes, inputs and outputs. `events.rs` has what nodes tell their operators, and
-//! `inspection.rs` the scans of their state.
+//! This file has processes, inputs and outputs. `events.rs` has what nodes tell their operators,
+//! `inspection.rs` the scans of their state, and `narration.rs` the records for reports.
 
 mod events;
 mod inspection;
+mod narration;
 mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,13 +28,14 @@ use villein_core::io::Activity;
 use villein_core::types::Name;
 use villein_core::{Output, Stimulus, Time};
 
+pub(crate) use self::narration::Narration;
 use self::timing::Timing;
 use crate::check::expectations::{Judge, Unmet};
 use crate::check::{Broken, Checkers, Violation};
 use crate::draw::{Draw, Purpose};
 use crate::record::history::History;
 use crate::record::tapes::{Given, Tapes};
-use crate::record::timeline::{Entry, EntrySink, Timeline};
+use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::Trace;
 use crate::scenario::{Expectation, HostId, Scenario};
 use crate::world::agenda::Agenda;
@@ -63,6 +65,8 @@ pub(crate) struct Observer<'a> {
     owed: Owed,
     judge: Judge<'a>,
     timeline: Timeline,
+    /// Set if the story is wanted.
+    narration: Option<Narration>,
     /// Set if a report is requested.
     history: Option<&'a mut History>,
     /// Receives each timeline entry as it is added.
@@ -110,6 +114,7 @@ impl<'a> Observer<'a> {
             owed: Owed::default(),
             judge,
             timeline: Timeline::new(),
+            narration: None,
             history,
             entries: None,
             tapes: None,
@@ -145,11 +150,6 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Keeps the entries before the first failure, even if the timeline is full by then.
-    pub(crate) const fn follow_timeline(&mut self) {
-        self.timeline.follow();
-    }
-
     /// Records each process that starts from now on.
     pub(crate) fn record_to(&mut self, tapes: Option<&'a mut Tapes>) {
         self.tapes = tapes;
@@ -173,6 +173,7 @@ impl<'a> Observer<'a> {
     /// Forgets what happened before the scenario's own time.
     pub(crate) fn begin(&mut self, scene: Scene<'_>) {
         self.timeline.clear();
+        self.narration = self.narration.take().map(|_| Narration::default());
         self.judge.clear();
         if self.measures() {
             self.measure(Meter::default());
@@ -280,6 +281,7 @@ impl<'a> Observer<'a> {
         self.deliveries.on_outputs(scene, host, outputs);
         for note in notes {
             self.trace.note(note);
+            self.keep_warning(scene.agenda, host, note.level(), note);
             self.on_log_line(scene, host, note.level(), note);
         }
     }
@@ -323,24 +325,6 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Adds a timeline entry.
-    pub(crate) fn record(&mut self, agenda: &Agenda, entry: Entry) {
-        let now = agenda.scenario_time();
-        if let Some(history) = &mut self.history {
-            history.record(now, entry.clone());
-        }
-        if !entry.is_shown(self.scenario, &self.guests) {
-            return;
-        }
-        if let Some(entries) = &mut self.entries {
-            entries(now, &entry);
-        }
-        if self.timeline.is_following() && self.judge.has_failure() {
-            self.timeline.stop_following();
-        }
-        self.timeline.add(now, entry);
-    }
-
     /// Judges an expectation.
     pub(crate) fn judge(&mut self, scene: Scene<'_>, expect: usize) {
         self.record_all_views(scene);
@@ -365,6 +349,7 @@ impl<'a> Observer<'a> {
         Seen {
             trace: self.trace,
             timeline: self.timeline,
+            narration: self.narration.unwrap_or_default(),
             met: self.judge.met,
             reached,
             owed: self.owed,
@@ -378,6 +363,7 @@ impl<'a> Observer<'a> {
 pub(crate) struct Seen {
     pub(crate) trace: Trace,
     pub(crate) timeline: Timeline,
+    pub(crate) narration: Narration,
     /// Number of expectations that were met.
     pub(crate) met: usize,
     pub(crate) unmet: Vec<Unmet>,

@@ -27,9 +27,6 @@ pub use process::{detach, shell_assignment, shell_variable};
 use rustix::process::geteuid;
 pub use signals::{die_of_broken_pipe, ignores_hangup, on_signal};
 
-/// Whether the shell follows POSIX. If not, it is `cmd`.
-pub const HAS_POSIX_SHELL: bool = true;
-
 /// The features that this system lacks, each with the message for its users.
 pub const UNSUPPORTED: &[(super::Feature, &str)] = &[];
 

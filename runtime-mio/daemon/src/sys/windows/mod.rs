@@ -13,9 +13,6 @@ pub use process::{detach, shell_assignment, shell_variable};
 pub use signals::{die_of_broken_pipe, ignores_hangup, on_signal};
 use socket2::Socket;
 
-/// Whether the shell follows POSIX. If not, it is `cmd`.
-pub const HAS_POSIX_SHELL: bool = false;
-
 /// Whether services usually run under systemd.
 pub const HAS_SYSTEMD: bool = false;
 

@@ -22,6 +22,8 @@ pub(crate) const INTERFACE_UP: InterfaceFlags = InterfaceFlags::UP;
 
 /// Whether a terminal accepts bytes that are not UTF-8.
 pub const PRINTS_ANY_BYTES: bool = true;
+/// Whether the shell follows POSIX. If not, it is `cmd`.
+pub const HAS_POSIX_SHELL: bool = true;
 
 /// Returns the name of an interface, as in Go.
 pub fn interface_name(interface: &Interface) -> &str {

@@ -18,6 +18,8 @@ pub(crate) const INTERFACE_UP: InterfaceFlags = InterfaceFlags::RUNNING;
 
 /// Whether a terminal accepts bytes that are not UTF-8. Rust refuses to write them to a console.
 pub const PRINTS_ANY_BYTES: bool = false;
+/// Whether the shell follows POSIX. If not, it is `cmd`.
+pub const HAS_POSIX_SHELL: bool = false;
 
 // Error numbers of Winsock.
 const WSAEPROTONOSUPPORT: i32 = 10_043;

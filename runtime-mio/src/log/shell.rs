@@ -1,12 +1,12 @@
-//! Quotes words for a shell, so that a command that `serf` suggests can be pasted as it is.
+//! Quotes words for a shell, so that a command that `serf` or `sim` suggests can be pasted as it is.
 
-use crate::sys;
-use villein::internal::log::text::is_hidden;
+use crate::log::text::is_hidden;
+use crate::os::sys::HAS_POSIX_SHELL;
 
 /// Returns a word as it must be typed in this system's shell.
 pub fn quote(word: &[u8]) -> String {
     match str::from_utf8(word) {
-        Ok(text) if !sys::HAS_POSIX_SHELL && !text.contains(is_hidden) => for_cmd(text),
+        Ok(text) if !HAS_POSIX_SHELL && !text.contains(is_hidden) => for_cmd(text),
         _ => for_posix(word),
     }
 }

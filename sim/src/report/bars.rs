@@ -2,19 +2,20 @@
 //! *bar* from the step that begins it to the one that ends it, and any other step is a *mark*.
 //!
 //! A fault can end piece by piece: after `pause = ["a", "b"]`, each node may be resumed separately.
-//! So an open bar keeps the [`Part`]s that have not ended. Times are in milliseconds.
+//! So an open bar keeps the [`Part`]s that have not ended. The same bars tell which faults were
+//! active when an expectation failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::Activity;
 use villein_core::command::Command;
+use villein_core::{Activity, Time};
 use villein_page::Bar;
 
 use crate::record::words;
 use crate::scenario::{
     HostFault, HostId, Lasting, LinkProperty, LinkRule, Route, Scenario, Verb, across, one_way,
 };
-use crate::units::TimeExt;
+use crate::units::{MILLISECOND, TimeExt};
 
 /// Maximum number of bars and marks.
 const BARS_MAX: usize = 4_000;
@@ -59,7 +60,8 @@ impl Lane {
 /// A fault in progress.
 struct OpenBar {
     lane: Lane,
-    from: u64,
+    from: Time,
+    line: Option<usize>,
     text: String,
     /// The parts that have not ended.
     parts: BTreeSet<Part>,
@@ -90,43 +92,120 @@ impl Part {
 /// Returns the bars and marks of all steps up to `end` (in milliseconds), and the number of those
 /// that exceed the limit.
 pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
-    let mut drawn = Drawn {
-        scenario,
-        samples: samples(scenario),
-        now: 0,
-        bars: Vec::new(),
-        open: Vec::new(),
+    let end = Time::from_millis(end);
+    let drawn = Drawn::up_to(scenario, end + MILLISECOND, samples(scenario), &|_| true);
+    let bar = |item: Item| Bar {
+        lane: item.lane.name(),
+        from: item.from.whole_millis(),
+        until: item.until.map(|until| until.min(end).whole_millis()),
+        text: item.text,
     };
-    for rule in scenario.link.faulty_rule().iter().chain(&scenario.rules) {
-        let text = words::verb(scenario, &Verb::Link(rule.clone()));
-        let parts = drawn.parts(rule);
-        drawn.open(Lane::Link, text, parts);
-    }
-    for step in &scenario.steps {
-        drawn.now = step.at.whole_millis();
-        if drawn.now <= end {
-            drawn.step(&step.verb);
+    let left_out = drawn.len().saturating_sub(BARS_MAX);
+    (
+        drawn.into_iter().take(BARS_MAX).map(bar).collect(),
+        left_out,
+    )
+}
+
+/// A fault with its line, and the time for which it affects certain nodes.
+pub(super) struct Fault {
+    pub(super) from: Time,
+    /// [`Time::MAX`] if no step ends it.
+    pub(super) until: Time,
+    pub(super) text: String,
+}
+
+/// How closely a fault must concern some nodes.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    /// It is on one of them, or on a link between two.
+    Between,
+    /// It is on any host, or on a link of one of them.
+    Around,
+}
+
+/// Returns the faults that concern `hosts` at any time.
+pub(super) fn faults(scenario: &Scenario, hosts: &[HostId], scope: Scope) -> Vec<Fault> {
+    let has = |host| hosts.contains(&host);
+    let concerns = |part| match (part, scope) {
+        (Part::Node(host, _), Scope::Between) => has(host),
+        (Part::Node(..), Scope::Around) => true,
+        (Part::Link(route) | Part::Property(_, route), Scope::Between) => {
+            has(route.from) && has(route.to)
         }
-    }
-    drawn.now = end;
-    drawn.close(|_, _| true);
-    let mut bars = drawn.bars;
-    bars.sort_by_key(|bar| bar.from);
-    let left_out = bars.len().saturating_sub(BARS_MAX);
-    bars.truncate(BARS_MAX);
-    (bars, left_out)
+        (Part::Link(route) | Part::Property(_, route), Scope::Around) => {
+            has(route.from) || has(route.to)
+        }
+    };
+    let fault = |item: Item| {
+        let text = match item.line {
+            Some(line) => format!("{} (line {line})", item.text),
+            None => format!("{} (in [link])", item.text),
+        };
+        Some(Fault {
+            from: item.from,
+            until: item.until?,
+            text,
+        })
+    };
+    let samples = [&samples(scenario), hosts].concat();
+    let items = Drawn::up_to(scenario, Time::MAX, samples, &concerns);
+    items.into_iter().filter_map(fault).collect()
+}
+
+/// A bar, or without an end, a mark.
+struct Item {
+    lane: Lane,
+    from: Time,
+    until: Option<Time>,
+    line: Option<usize>,
+    text: String,
 }
 
 struct Drawn<'a> {
     scenario: &'a Scenario,
     samples: Vec<HostId>,
-    /// Time of the current step, in milliseconds.
-    now: u64,
-    bars: Vec<Bar>,
+    /// Selects the parts that are followed.
+    is_wanted: &'a dyn Fn(Part) -> bool,
+    /// The time and the line of the current step.
+    now: Time,
+    line: Option<usize>,
+    bars: Vec<Item>,
     open: Vec<OpenBar>,
 }
 
-impl Drawn<'_> {
+impl<'a> Drawn<'a> {
+    /// Draws the steps before `end`, which ends all bars. Returns the items by their beginning.
+    fn up_to(
+        scenario: &'a Scenario,
+        end: Time,
+        samples: Vec<HostId>,
+        is_wanted: &'a dyn Fn(Part) -> bool,
+    ) -> Vec<Item> {
+        let mut drawn = Self {
+            scenario,
+            samples,
+            is_wanted,
+            now: Time::ZERO,
+            line: None,
+            bars: Vec::new(),
+            open: Vec::new(),
+        };
+        for rule in scenario.link.faulty_rule().iter().chain(&scenario.rules) {
+            let text = words::verb(scenario, &Verb::Link(rule.clone()));
+            let parts = drawn.parts(rule);
+            drawn.open(Lane::Link, text, parts);
+        }
+        for step in scenario.steps.iter().take_while(|step| step.at < end) {
+            (drawn.now, drawn.line) = (step.at, Some(step.line));
+            drawn.step(&step.verb);
+        }
+        drawn.now = end;
+        drawn.close(|_, _| true);
+        drawn.bars.sort_by_key(|bar| bar.from);
+        drawn.bars
+    }
+
     fn step(&mut self, verb: &Verb) {
         let text = words::verb(self.scenario, verb);
         if let Some(lasting) = verb.lasting() {
@@ -234,8 +313,9 @@ impl Drawn<'_> {
     }
 
     fn mark(&mut self, lane: Lane, text: String) {
-        self.bars.push(Bar {
-            lane: lane.name(),
+        self.bars.push(Item {
+            lane,
+            line: self.line,
             from: self.now,
             until: None,
             text,
@@ -247,13 +327,17 @@ impl Drawn<'_> {
             lane,
             from: self.now,
             text,
-            parts: BTreeSet::from_iter(parts),
+            line: self.line,
+            parts: parts
+                .into_iter()
+                .filter(|&it| (self.is_wanted)(it))
+                .collect(),
         });
     }
 
     /// Ends exactly these parts.
     fn end(&mut self, parts: impl IntoIterator<Item = Part>) {
-        let parts = BTreeSet::from_iter(parts);
+        let parts = BTreeSet::from_iter(parts.into_iter().filter(|&it| (self.is_wanted)(it)));
         self.close(|_, part| parts.contains(&part));
     }
 
@@ -272,8 +356,9 @@ impl Drawn<'_> {
                 [] => bar.text.clone(),
                 _ => format!("{} {}", bar.text, words::hosts(self.scenario, &hosts)),
             };
-            self.bars.push(Bar {
-                lane: bar.lane.name(),
+            self.bars.push(Item {
+                lane: bar.lane,
+                line: bar.line,
                 from: bar.from,
                 until: Some(self.now),
                 text,

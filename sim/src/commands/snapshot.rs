@@ -1,0 +1,184 @@
+//! `sim run --snapshot`: compares the snapshot of a scenario with the file beside it, or writes that.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use similar::TextDiff;
+use villein_sim::report::{command, repeat};
+use villein_sim::scenario::Scenario;
+use villein_sim::snapshots::Taken;
+use villein_sim::{SnapshotError, escaped, escaped_lines};
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Mode {
+    /// Fail with a diff if the file differs or is missing.
+    Check,
+    /// Write the file.
+    Update,
+}
+
+/// Checks or updates the file, or without a `mode`, prints the snapshot. Returns the exit code.
+pub(super) fn conclude(
+    mode: Option<Mode>,
+    path: &Path,
+    scenario: &Scenario,
+    taken: Result<Vec<Taken>, SnapshotError>,
+) -> Result<u8, String> {
+    // A printed snapshot is often redirected to a file, where an error would go unnoticed.
+    let report = |text: &str| match mode {
+        Some(_) => super::print(text),
+        None => eprint!("{text}"),
+    };
+    let taken = match taken {
+        Ok(taken) => taken,
+        Err(error) => {
+            report(&format!("{error}\n"));
+            return Ok(error.exit_code());
+        }
+    };
+    for warning in &taken[0].warnings {
+        eprintln!("{}", escaped(&format!("{}: {warning}", scenario.file)));
+    }
+    if let Some(mode) = mode {
+        let comparison = compare(mode, path, scenario, &taken)?;
+        report(&escaped_lines(comparison.lines));
+        return Ok(u8::from(!comparison.has_passed));
+    }
+    if let Some(lines) = disagreement(scenario, &taken) {
+        report(&escaped_lines(lines));
+        return Ok(1);
+    }
+    super::print(&taken[0].text);
+    Ok(0)
+}
+
+/// What to print about a scenario's snapshot.
+struct Comparison {
+    lines: Vec<String>,
+    has_passed: bool,
+}
+
+/// Checks or updates the file of the scenario at `path`. `taken` has at least one snapshot.
+fn compare(
+    mode: Mode,
+    path: &Path,
+    scenario: &Scenario,
+    taken: &[Taken],
+) -> Result<Comparison, String> {
+    let file = path.with_extension("snap");
+    let name = file.display().to_string();
+    if file == path {
+        return Err(format!(
+            "{name}: the snapshot would replace the scenario: name it *.toml"
+        ));
+    }
+    let passed = |line| {
+        Ok(Comparison {
+            lines: vec![line],
+            has_passed: true,
+        })
+    };
+    let failed = |lines| {
+        Ok(Comparison {
+            lines,
+            has_passed: false,
+        })
+    };
+    let stored = match read(&file) {
+        // An update is the remedy for a damaged file.
+        Err(_) if mode == Mode::Update => None,
+        stored => stored?,
+    };
+    let Some(other) = taken.iter().find(|it| Some(&it.text) != stored.as_ref()) else {
+        return passed(format!("unchanged {name}"));
+    };
+    if mode == Mode::Update {
+        if let Some(lines) = disagreement(scenario, taken) {
+            return failed(lines);
+        }
+        std::fs::write(&file, &other.text)
+            .map_err(|error| format!("{name}: cannot be written: {error}"))?;
+        return passed(format!("wrote     {name}"));
+    }
+    let mut lines = diff(&name, stored.as_deref().unwrap_or_default(), other);
+    if taken.len() > 1 {
+        lines.extend(by_chance(scenario, taken, other));
+    }
+    let problem = if stored.is_some() {
+        "differs"
+    } else {
+        "is missing"
+    };
+    lines.push(format!(
+        "FAILED    {name} {problem}; if the new outcome is right, run:"
+    ));
+    let seed = other.seeds[0].to_string();
+    let mut words = vec!["run", &scenario.file];
+    if !other.seeds.contains(&scenario.seed) {
+        words.extend(["--seed", &seed]);
+    }
+    words.extend(scenario.settings().flat_map(|setting| ["--set", setting]));
+    words.push("--snapshot=update");
+    lines.push(command(words));
+    failed(lines)
+}
+
+/// Describes how the seeds differ, if they do.
+fn disagreement(scenario: &Scenario, taken: &[Taken]) -> Option<Vec<String>> {
+    let [usual, other, ..] = taken else {
+        return None;
+    };
+    let mut lines = diff(&label(usual), &usual.text, other);
+    lines.extend(by_chance(scenario, taken, other));
+    lines.push(format!(
+        "FAILED    {} has no single snapshot",
+        scenario.file
+    ));
+    Some(lines)
+}
+
+fn by_chance(scenario: &Scenario, taken: &[Taken], other: &Taken) -> [String; 2] {
+    let seeds: usize = taken.iter().map(|it| it.seeds.len()).sum();
+    let advice = "Leave more time between the steps, or use expectations instead";
+    [
+        format!(
+            "{seeds} seeds give {} different snapshots. {advice}. To inspect this one:",
+            taken.len()
+        ),
+        repeat(scenario, other.seeds[0]),
+    ]
+}
+
+/// Reads a snapshot without what editors and Git add to it. Returns `None` if the file is missing.
+fn read(file: &Path) -> Result<Option<String>, String> {
+    if file
+        .metadata()
+        .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    {
+        return Ok(None);
+    }
+    let text = Scenario::read(file).map_err(|error| error.to_string())?;
+    Ok(Some(
+        text.trim_end()
+            .lines()
+            .flat_map(|line| [line.trim_end(), "\n"])
+            .collect(),
+    ))
+}
+
+fn label(taken: &Taken) -> String {
+    match taken.seeds.len() - 1 {
+        0 => format!("seed {}", taken.seeds[0]),
+        more => format!("seed {} and {more} more", taken.seeds[0]),
+    }
+}
+
+fn diff(name: &str, old: &str, new: &Taken) -> Vec<String> {
+    let diff = TextDiff::from_lines(old, &new.text);
+    let text = diff
+        .unified_diff()
+        .context_radius(5)
+        .header(name, &label(new))
+        .to_string();
+    text.lines().map(str::to_owned).collect()
+}

@@ -1,0 +1,142 @@
+//! The *story* of a run: its steps, and who saw what between them. `report/story/` folds it into the
+//! timeline of the text report, the snapshot and the page.
+//!
+//! A fold must know all of a run, and a large cluster has millions of member events. Most are the
+//! same event at another node, so each text is stored once, as a [`Topic`].
+
+use std::collections::BTreeMap;
+
+use villein_core::{MemberEventKind, Time};
+
+use crate::record::timeline::Entry;
+use crate::record::words::shutdown;
+use crate::scenario::{HostId, Series};
+
+/// The kind of a [`Topic`], which says what its text is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// A member event. The text is the member, with its address if that is of interest.
+    Member(MemberEventKind),
+    /// A user event or a query.
+    Received,
+    /// A command with its reply, as expectations match it.
+    Reply,
+    /// The same reply for a snapshot: uncut, and without durations.
+    StableReply,
+    Shutdown,
+    /// The node's own probe has made it suspect this member.
+    Suspicion,
+    Refutation,
+    /// An attempt to join. The text is the end of the sentence "1 attempt …".
+    FailedJoin,
+    Log,
+}
+
+/// Something that nodes can see or do.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Topic {
+    pub(crate) kind: Kind,
+    pub(crate) text: String,
+    /// The name of the member that it is about.
+    pub(crate) member: Option<String>,
+    /// The fault behind a failure.
+    pub(crate) cause: Option<String>,
+}
+
+impl Topic {
+    pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Self {
+        Self {
+            kind,
+            text: text.into(),
+            member: None,
+            cause: None,
+        }
+    }
+
+    /// Returns the node and the topic of an entry, unless it is a step.
+    pub(crate) fn of(entry: &Entry) -> Option<(HostId, Self)> {
+        Some(match entry {
+            Entry::Step { .. } => return None,
+            Entry::Member {
+                host,
+                kind,
+                name,
+                place,
+                clue,
+            } => {
+                let topic = Self {
+                    kind: Kind::Member(*kind),
+                    text: place.as_ref().map_or(name, |place| &place.label).clone(),
+                    member: Some(name.clone()),
+                    cause: clue.as_ref().map(|clue| clue.cause.clone()),
+                };
+                (*host, topic)
+            }
+            Entry::Received { host, text } => (*host, Self::new(Kind::Received, text)),
+            Entry::Reply { host, text } => (*host, Self::new(Kind::Reply, text)),
+            Entry::Log { host, text } => (*host, Self::new(Kind::Log, text)),
+            Entry::Shutdown { host, reason } => {
+                let text = format!("shuts down ({})", shutdown(*reason));
+                (*host, Self::new(Kind::Shutdown, text))
+            }
+        })
+    }
+}
+
+/// One occurrence of a topic at one node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sighting {
+    pub(crate) at: Time,
+    pub(crate) host: HostId,
+    topic: u32,
+}
+
+/// A step that has been performed.
+#[derive(Clone, Debug)]
+pub(crate) struct PerformedStep {
+    pub(crate) at: Time,
+    pub(crate) text: String,
+    /// `None` for a part of a rolling restart, whose time depends on the run.
+    pub(crate) series: Option<Series>,
+    /// How often it was performed. Only the first time begins a phase.
+    pub(crate) times: usize,
+    /// The number of sightings before it.
+    pub(crate) position: usize,
+}
+
+/// Steps and sightings, each in the order of their times.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Story {
+    pub(crate) steps: Vec<PerformedStep>,
+    pub(crate) sightings: Vec<Sighting>,
+    topics: Vec<Topic>,
+    topic_numbers: BTreeMap<Topic, u32>,
+}
+
+impl Story {
+    pub(crate) fn add(&mut self, at: Time, host: HostId, topic: Topic) {
+        let topic = *self.topic_numbers.entry(topic).or_insert_with_key(|topic| {
+            self.topics.push(topic.clone());
+            self.topics.len() as u32 - 1
+        });
+        self.sightings.push(Sighting { at, host, topic });
+    }
+
+    pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Option<Series>) {
+        let mut steps = self.steps.iter_mut();
+        match steps.rfind(|step| series.is_some() && step.series == series) {
+            Some(first) => first.times += 1,
+            None => self.steps.push(PerformedStep {
+                at,
+                text: text.to_owned(),
+                series,
+                times: 1,
+                position: self.sightings.len(),
+            }),
+        }
+    }
+
+    pub(crate) fn topic(&self, sighting: &Sighting) -> &Topic {
+        &self.topics[sighting.topic as usize]
+    }
+}

@@ -1,0 +1,127 @@
+//! Describes a group of sightings in the form `observers: members verb`.
+
+use std::ops::RangeInclusive;
+
+use villein_core::Time;
+use villein_core::ranges::{natural_order, runs};
+
+use super::Style;
+use super::fold::{Coverage, Group};
+use crate::record::story::Kind;
+use crate::record::words::{all_names, counted, first_two, member_change, one_line};
+use crate::scenario::Scenario;
+use crate::units::Seconds;
+
+/// Where a line need not be exact, a list with more characters than this becomes a count.
+const LIST_CHARS_MAX: usize = 48;
+/// Maximum number of causes below a line.
+const CAUSES_MAX: usize = 4;
+
+/// Returns the observers.
+pub(super) fn who(scenario: &Scenario, kind: Kind, group: &Group<'_>, style: Style) -> String {
+    let mut names = Vec::from_iter(group.hosts.keys().map(|&host| scenario.name(host)));
+    names.sort_by_cached_key(|it| natural_order(it.as_bytes()));
+    let is_minor = matches!(kind, Kind::Suspicion | Kind::Refutation);
+    if style == Style::Timeline && (is_minor || group.coverage == Coverage::Some) {
+        names_or_count(&names, "node")
+    } else {
+        all_names(&names)
+    }
+}
+
+/// Returns what the observers saw. Only the events of a snapshot can take several lines.
+pub(super) fn what(kind: Kind, group: &Group<'_>, style: Style) -> Vec<String> {
+    let mut subjects = Vec::from_iter(group.subjects.keys().copied());
+    subjects.sort_by_cached_key(|it| natural_order(it.as_bytes()));
+    let texts = match kind {
+        Kind::Member(change) => vec![members(group, &subjects, member_change(change))],
+        Kind::Suspicion => vec![members(group, &subjects, "suspected")],
+        Kind::Received => events(group, &subjects, style),
+        Kind::FailedJoin => {
+            let attempts = counted(*group.times.end(), "attempt");
+            return vec![format!("{attempts} {}", subjects[0])];
+        }
+        Kind::Log => vec![one_line(subjects[0])],
+        Kind::Reply | Kind::StableReply | Kind::Shutdown | Kind::Refutation => {
+            vec![subjects[0].to_owned()]
+        }
+    };
+    let mut ending = match (kind, style) {
+        _ if !group.is_repeated() => String::new(),
+        (Kind::Member(_), Style::Snapshot) => " (repeatedly)".to_owned(),
+        _ => format!(" ({} times)", range(&group.times)),
+    };
+    if group.coverage == Coverage::Some && kind != Kind::Suspicion {
+        ending += "; --timeline=full shows which";
+    }
+    texts.into_iter().map(|text| text + &ending).collect()
+}
+
+fn members(group: &Group<'_>, names: &[&str], verb: &str) -> String {
+    match group.coverage {
+        Coverage::All => format!("{} {verb}", all_names(names)),
+        Coverage::Others => format!("{} {verb} (except itself)", all_names(names)),
+        Coverage::Some => format!(
+            "{} of {} {verb}",
+            share(group),
+            names_or_count(names, "member")
+        ),
+    }
+}
+
+fn events(group: &Group<'_>, texts: &[&str], style: Style) -> Vec<String> {
+    let runs = runs(texts, 3);
+    if style == Style::Snapshot {
+        return runs.into_iter().map(|run| run.text).collect();
+    }
+    let list = match &runs[..] {
+        [one] => one.text.clone(),
+        [one, other] => format!("{}, {}", one.text, other.text),
+        _ => first_two(texts),
+    };
+    match group.coverage {
+        Coverage::Some => vec![format!("{} of {list}", share(group))],
+        Coverage::All | Coverage::Others => vec![list],
+    }
+}
+
+/// Returns a line for each fault behind failures, the first of which was reported at `first`.
+pub(super) fn causes(group: &Group<'_>, first: Time) -> Vec<String> {
+    let mut causes = Vec::from_iter(&group.causes);
+    causes.sort_by_key(|&(_, last)| last);
+    let first = Seconds::at(first).to_string();
+    let mut lines = Vec::new();
+    for &(cause, &last) in causes.iter().take(CAUSES_MAX) {
+        lines.push(match Seconds::at(last).to_string() {
+            last if last == first => format!("because {cause}"),
+            last => format!("because {cause}; the last at {last}"),
+        });
+    }
+    if causes.len() > CAUSES_MAX {
+        let more = counted(causes.len() - CAUSES_MAX, "more cause");
+        lines.push(format!("… {more}; --timeline=full shows them"));
+    }
+    lines
+}
+
+/// Returns how many of the subjects an observer saw.
+fn share(group: &Group<'_>) -> String {
+    let counts = || group.hosts.values().copied();
+    range(&(counts().min().unwrap_or(0)..=counts().max().unwrap_or(0)))
+}
+
+fn range(numbers: &RangeInclusive<usize>) -> String {
+    match (numbers.start(), numbers.end()) {
+        (least, most) if least == most => most.to_string(),
+        (least, most) => format!("{least} to {most}"),
+    }
+}
+
+fn names_or_count(names: &[&str], noun: &str) -> String {
+    match all_names(names) {
+        list if names.len() > 3 && list.chars().count() > LIST_CHARS_MAX => {
+            counted(names.len(), noun)
+        }
+        list => list,
+    }
+}

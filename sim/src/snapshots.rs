@@ -1,0 +1,131 @@
+//! Snapshots: the outcome of a scenario as a text that does not depend on the seed.
+//!
+//! A digest changes with every packet. A snapshot has only the steps, what the nodes' handlers and
+//! operators got between them, the final member lists and the verdict. Users keep these texts in their
+//! repositories, so a change of the wording breaks their tests.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+
+use crate::play::{Verdict, play_for_snapshot};
+use crate::report;
+use crate::scenario::Scenario;
+use crate::workers::work;
+
+/// Runs the scenario in a file with its own seed, and returns its snapshot, as
+/// `sim run FILE --format=snapshot` prints it. Pass that to `insta::assert_snapshot!`.
+///
+/// # Errors
+/// The file is unreadable or invalid, or the run has failed an expectation or an invariant.
+pub fn snapshot(path: impl AsRef<Path>) -> Result<String, SnapshotError> {
+    let scenario = Scenario::load(path.as_ref()).map_err(|error| SnapshotError {
+        report: error.to_string(),
+        exit_code: 2,
+    })?;
+    take(&scenario, scenario.seed, scenario.plays).map(|taken| taken.text)
+}
+
+/// Why a scenario has no snapshot. Both `Display` and `Debug` print what `sim run` would, so that a
+/// test that returns or unwraps this error shows the cause.
+#[derive(Clone)]
+pub struct SnapshotError {
+    report: String,
+    exit_code: u8,
+}
+
+impl SnapshotError {
+    /// Returns the code with which `sim run` exits for this error.
+    pub const fn exit_code(&self) -> u8 {
+        self.exit_code
+    }
+}
+
+impl fmt::Display for SnapshotError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.report.trim_end())
+    }
+}
+
+impl fmt::Debug for SnapshotError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for SnapshotError {}
+
+/// A snapshot, and the runs that have given it.
+#[derive(Debug)]
+pub struct Taken {
+    /// The snapshot.
+    pub text: String,
+    /// The seeds, sorted.
+    pub seeds: Vec<u64>,
+    /// The warnings of the first of them.
+    pub warnings: Vec<String>,
+}
+
+/// Takes the snapshot of one seed. A second play verifies determinism.
+///
+/// # Errors
+/// The run has failed.
+pub fn take(scenario: &Scenario, seed: u64, plays: u8) -> Result<Taken, SnapshotError> {
+    // Nothing of a failed play is used again.
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        play_for_snapshot(scenario, seed, plays)
+    }));
+    let outcome = outcome.map_err(|_| SnapshotError {
+        report: report::panicked(scenario, seed),
+        exit_code: 101,
+    })?;
+    if outcome.verdict != Verdict::AsExpected {
+        return Err(SnapshotError {
+            report: report::text(scenario, &outcome),
+            exit_code: outcome.verdict.exit_code(),
+        });
+    }
+    Ok(Taken {
+        text: report::snapshot(scenario, &outcome),
+        seeds: vec![seed],
+        warnings: outcome.warnings.iter().map(ToString::to_string).collect(),
+    })
+}
+
+/// Takes the snapshots of many seeds, until `stop` is set. Returns the distinct ones, the most
+/// frequent first. `each` receives the number of finished seeds.
+///
+/// # Errors
+/// That of the lowest seed that has failed.
+pub fn take_all(
+    scenario: &Scenario,
+    seeds: Range<u64>,
+    threads: usize,
+    stop: &AtomicBool,
+    each: &(dyn Fn(u64) + Sync),
+) -> Result<Vec<Taken>, SnapshotError> {
+    let mut results = BTreeMap::new();
+    work(
+        seeds,
+        threads,
+        stop,
+        |seed| (seed, take(scenario, seed, 1)),
+        |(seed, result)| {
+            results.insert(seed, result);
+            each(results.len() as u64);
+        },
+    );
+    let mut distinct: Vec<Taken> = Vec::new();
+    for (seed, result) in results {
+        let taken = result?;
+        match distinct.iter_mut().find(|it| it.text == taken.text) {
+            Some(known) => known.seeds.push(seed),
+            None => distinct.push(taken),
+        }
+    }
+    distinct.sort_by_key(|it| std::cmp::Reverse(it.seeds.len()));
+    Ok(distinct)
+}

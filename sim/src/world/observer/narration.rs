@@ -1,0 +1,224 @@
+//! Records what the reports tell: the timeline's entries, and the story with its steps, suspicions,
+//! refutations and attempts to join.
+//!
+//! The story of the text report has only what `--node`, `--from` and `--to` select. That of the page
+//! has everything, because the page has its own filters.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use villein_core::log::Accusation;
+use villein_core::{Incarnation, JoinError, Level, Log, Name};
+
+use super::Observer;
+use crate::record::reply::ReplyLine;
+use crate::record::story::{Kind, Story, Topic};
+use crate::record::timeline::{Entry, Timeline};
+use crate::record::words;
+use crate::scenario::{HostId, Scenario, Series, Verb, addr};
+use crate::world::agenda::Agenda;
+use crate::world::scene::Scene;
+
+/// The records that only a run with a report needs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Narration {
+    pub(crate) story: Story,
+    /// All warnings and replies, which can explain an unmet expectation.
+    pub(crate) evidence: Story,
+    /// The incarnation with which each node last suspected each member.
+    suspected: BTreeMap<(HostId, Name), Incarnation>,
+}
+
+impl Observer<'_> {
+    /// Records the story from now on.
+    pub(crate) fn narrate(&mut self) {
+        self.narration = Some(Narration::default());
+        if self.scenario.selection.is_unfolded {
+            self.timeline = Timeline::with_room(usize::MAX);
+        }
+    }
+
+    /// Adds a timeline entry other than a step.
+    pub(super) fn record(&mut self, agenda: &Agenda, entry: Entry) {
+        let now = agenda.scenario_time();
+        let is_shown =
+            self.scenario.selection.has(now) && entry.is_shown(self.scenario, &self.guests);
+        if self.narration.is_some()
+            && let Some((host, topic)) = Topic::of(&entry)
+        {
+            self.add_to_stories(agenda, host, topic, is_shown);
+        }
+        if let Some(history) = &mut self.history {
+            history.record(now, entry.clone());
+        }
+        if is_shown {
+            if let Some(entries) = &mut self.entries {
+                entries(now, &entry);
+            }
+            self.timeline.add(now, entry);
+        }
+    }
+
+    fn add_to_stories(&mut self, agenda: &Agenda, host: HostId, topic: Topic, is_shown: bool) {
+        let now = agenda.scenario_time();
+        if let Some(history) = &mut self.history {
+            history.story.add(now, host, topic.clone());
+        }
+        if is_shown && let Some(narration) = &mut self.narration {
+            narration.story.add(now, host, topic);
+        }
+    }
+
+    /// Adds a topic that has no timeline entry.
+    fn tell(&mut self, agenda: &Agenda, host: HostId, topic: Topic) {
+        let selection = &self.scenario.selection;
+        let is_involved = |one: HostId| {
+            one == host
+                || self.guests.get(&host) == Some(&one)
+                || topic.member.as_deref() == Some(self.scenario.name(one))
+        };
+        let is_shown = selection.has(agenda.scenario_time()) && selection.has_any(is_involved);
+        self.add_to_stories(agenda, host, topic, is_shown);
+    }
+
+    /// Records a step, or a part of a rolling restart, which has no `series`.
+    pub(crate) fn on_step(&mut self, agenda: &Agenda, verb: &Verb, series: Option<Series>) {
+        let now = agenda.scenario_time();
+        let text = words::verb(self.scenario, verb);
+        // The unfolded timeline shows a command together with its reply.
+        let is_entry = !matches!(
+            verb,
+            Verb::Command { .. } | Verb::Leave { .. } | Verb::Key { .. }
+        );
+        if let Some(history) = &mut self.history {
+            history.story.add_step(now, &text, series);
+            if is_entry {
+                history.record(now, Entry::Step { text: text.clone() });
+            }
+        }
+        if !self.scenario.selection.has(now) {
+            return;
+        }
+        if let Some(narration) = &mut self.narration {
+            narration.story.add_step(now, &text, series);
+        }
+        if is_entry {
+            if let Some(entries) = &mut self.entries {
+                let text = words::abbreviated_verb(self.scenario, verb);
+                entries(now, &Entry::Step { text });
+            }
+            self.timeline.add(now, Entry::Step { text });
+        }
+    }
+
+    /// Records a reply for the reports, but not for the expectations.
+    pub(crate) fn record_reply(&mut self, agenda: &Agenda, host: HostId, line: ReplyLine) {
+        if let Some(narration) = &mut self.narration {
+            let topic = Topic::new(Kind::StableReply, line.stable);
+            narration
+                .evidence
+                .add(agenda.scenario_time(), host, topic.clone());
+            self.tell(agenda, host, topic);
+        }
+        let text = line.text;
+        self.record(agenda, Entry::Reply { host, text });
+    }
+
+    /// Keeps a log line as evidence, if it is a warning or an error.
+    pub(super) fn keep_warning(
+        &mut self,
+        agenda: &Agenda,
+        host: HostId,
+        level: Level,
+        line: &dyn Display,
+    ) {
+        if level >= Level::Warn
+            && let Some(narration) = &mut self.narration
+        {
+            let topic = Topic::new(Kind::Log, format!("[{level}] {line}"));
+            narration.evidence.add(agenda.scenario_time(), host, topic);
+        }
+    }
+
+    /// Adds what only a log record tells to the story.
+    pub(super) fn narrate_log(&mut self, scene: Scene<'_>, host: HostId, log: &Log) {
+        let Some(narration) = &mut self.narration else {
+            return;
+        };
+        let retries = self.scenario.nodes[host.index()].serf.retry_join.is_some();
+        let failed_joins = |errors: &[JoinError]| {
+            errors
+                .iter()
+                .map(|it| failed_join(scene.scenario, it))
+                .collect()
+        };
+        let topics = match log {
+            Log::Suspect(name) => {
+                let Some(member) = scene.hosts[host].node().and_then(|it| it.member(name)) else {
+                    return;
+                };
+                // Each failed probe is logged, but a new suspicion needs a refutation first.
+                let before = narration
+                    .suspected
+                    .insert((host, name.clone()), member.incarnation);
+                if before == Some(member.incarnation) {
+                    return;
+                }
+                vec![Topic {
+                    member: Some(name.to_string()),
+                    ..Topic::new(Kind::Suspicion, name.to_string())
+                }]
+            }
+            Log::Refute(Accusation::Suspect, _) => {
+                vec![Topic::new(Kind::Refutation, "refuted a suspicion")]
+            }
+            Log::Refute(Accusation::Dead, _) => {
+                vec![Topic::new(Kind::Refutation, "refuted a failure report")]
+            }
+            // Without a retry-join, the attempt is a command, and its reply has the errors.
+            Log::JoinTargetFailed(error) if retries => failed_joins(std::slice::from_ref(error)),
+            Log::RetryJoinFailed(errors, _) if self.is_model[host.index()] => failed_joins(errors),
+            Log::SnapshotRejoinFailed(_) => {
+                vec![Topic::new(
+                    Kind::FailedJoin,
+                    "to join the members in its snapshot failed",
+                )]
+            }
+            _ => Vec::new(),
+        };
+        for topic in topics {
+            self.tell(scene.agenda, host, topic);
+        }
+        // Refutations are routine, and the story or a reply has the errors of joins.
+        if !matches!(
+            log,
+            Log::Refute(..) | Log::JoinFailed(_) | Log::JoinTargetFailed(_)
+        ) {
+            self.keep_warning(scene.agenda, host, log.level(), log);
+        }
+    }
+}
+
+fn failed_join(scenario: &Scenario, error: &JoinError) -> Topic {
+    let (target, reason) = match error {
+        JoinError::Resolve { target, reason } => (target.as_str(), reason.clone()),
+        JoinError::Contact { host: ip, reason } => {
+            let host = scenario.hosts().find(|&it| Ok(addr(it).ip()) == ip.parse());
+            (
+                host.map_or(ip.as_str(), |it| scenario.name(it)),
+                reason.to_string(),
+            )
+        }
+    };
+    // Go's errors begin with the operation and the target, as in "dial tcp 10.0.0.1:7946: ".
+    let reason = match reason.rsplit_once(": ") {
+        Some((before, cause)) if before.starts_with("dial ") || before.starts_with("lookup ") => {
+            cause
+        }
+        _ => &reason,
+    };
+    Topic::new(
+        Kind::FailedJoin,
+        format!("to join {target} failed: {reason}"),
+    )
+}

@@ -1,0 +1,66 @@
+//! The member lists at the end of a run, as a snapshot has them.
+
+use std::collections::BTreeMap;
+
+use villein_core::ranges::natural_order;
+use villein_core::{MemberInfo, Name};
+
+use crate::record::expected::shown;
+use crate::record::words::sorted_names;
+use crate::scenario::HostId;
+use crate::world::scene::Scene;
+
+impl Scene<'_> {
+    /// Returns lines such as `a,b: c,d failed`, in a fixed order.
+    pub(super) fn views(&self) -> Vec<String> {
+        let places = self.scenario.places();
+        let mut observers = BTreeMap::<(String, Vec<Name>), Vec<&str>>::new();
+        for host in self.scenario.hosts() {
+            let mut view = BTreeMap::<String, Vec<Name>>::new();
+            match self.hosts[host].node() {
+                None => _ = view.insert("not running".to_owned(), Vec::new()),
+                Some(node) => {
+                    for member in node.members() {
+                        let state =
+                            self.state(&member.info, places.get(&member.info.name).copied());
+                        view.entry(state).or_default().push(member.info.name);
+                    }
+                }
+            }
+            for (state, mut members) in view {
+                members.sort();
+                observers
+                    .entry((state, members))
+                    .or_default()
+                    .push(self.scenario.name(host));
+            }
+        }
+        let mut lines = Vec::new();
+        for ((state, members), hosts) in observers {
+            let who = sorted_names(&hosts);
+            lines.push(match members[..] {
+                [] => format!("{who}: {state}"),
+                _ => format!("{who}: {} {state}", sorted_names(&members)),
+            });
+        }
+        lines.sort_by_cached_key(|line| natural_order(line.as_bytes()));
+        lines
+    }
+
+    /// Returns a member's status, with its address and its tags if they differ from those that the
+    /// scenario gives to the `host` of its name.
+    fn state(&self, member: &MemberInfo, host: Option<HostId>) -> String {
+        let mut state = member.status.to_string();
+        let addr = member.addr.socket_addr();
+        if host.is_none_or(|it| self.scenario.announced(it) != addr) {
+            state += &format!(" at {}", addr.ip());
+        }
+        let tags = member.tags();
+        match host.map(|it| &self.scenario.nodes[it.index()].tags) {
+            Some(initial) if *initial == tags => state,
+            None if tags.is_empty() => state,
+            Some(_) if tags.is_empty() => state + " without tags",
+            _ => format!("{state} with{}", shown(&tags)),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What the report of a failed run says about the cause.
+
+use super::{expects, joined, run, steps};
+
+fn explanation(scenario: &str) -> String {
+    let (code, text) = run(scenario, "");
+    assert_eq!(code, 1, "{text}");
+    let (_, rest) = text.split_once("What may explain").expect(&text);
+    rest.split("\n\n").next().unwrap().to_owned()
+}
+
+#[test]
+fn a_healed_cut_is_not_blamed_for_a_wrong_key() {
+    let steps = steps(&[
+        ("10s", "cut = ['a', 'b']"),
+        ("40s", "key = { nodes = 'a', install = 'second' }"),
+        ("50s", "key = { nodes = 'a', use = 'second' }"),
+        ("70s", "heal = 'all'"),
+    ]);
+    let scenario = joined(
+        "a b",
+        "3m",
+        &format!("encrypt = true\n{steps}{}", expects(&["converged = true"])),
+    );
+    let text = explanation(&scenario);
+    assert!(
+        text.contains("none is active between these nodes; the last ended at 70.00s"),
+        "{text}"
+    );
+    assert!(text.contains("No installed keys could decrypt"), "{text}");
+    let (_, flags) = text.rsplit_once("x.toml ").unwrap();
+    let (_, packets) = run(&scenario, flags);
+    assert!(
+        packets.contains("rejected: No installed keys") && packets.contains("a sees a alive"),
+        "{packets}"
+    );
+}
+
+#[test]
+fn only_the_faults_between_the_nodes_are_listed() {
+    let steps = steps(&[
+        ("1s", "cut = ['a', '*']"),
+        ("1s", "disk_full = 'c'"),
+        // The verdict precedes a step of its time.
+        ("30s", "heal = 'all'"),
+    ]);
+    let expects = expects(&["by = '30s'\nat = 'b'\nsees = { a = 'alive' }"]);
+    let text = explanation(&joined("a b c", "40s", &(steps + &expects)));
+    assert!(
+        text.contains("cut a | b,c (line 8), active since 1.00s") && !text.contains("disk full"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_missing_response_shows_the_faults_during_its_query() {
+    let steps = steps(&[
+        ("1s", "pause = 'n7'"),
+        (
+            "2s",
+            "query = { nodes = 'n1', name = 'load', timeout = '1s' }",
+        ),
+        ("4s", "resume = 'n7'"),
+    ]);
+    let expects = expects(&["at = 'n1'\nanswers = { name = 'load', count = 12 }"]);
+    let text = explanation(&joined(
+        "n1..n12",
+        "20s",
+        &format!("answers = {{ load = '1' }}\n{steps}{expects}"),
+    ));
+    for part in [
+        "pause n7 (line 9), from 1.00s to 4.00s",
+        "11 answers (n[1-6,8-12] \"1\")",
+        "--from 2s",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}

@@ -1,0 +1,123 @@
+//! The README and the manual show what the simulator really prints, and code that runs.
+
+use super::incident::sim;
+use super::shipped;
+
+#[test]
+fn partition() -> Result<(), villein_sim::SnapshotError> {
+    insta::assert_snapshot!(villein_sim::snapshot("../scenarios/partition.toml")?, @"
+    at 0s: 5 nodes, already joined
+    at 10s: cut a,b | c,d,e
+        a,b: c,d,e failed
+        c,d,e: a,b failed
+    at 90s: heal all
+        a,b: c,d,e joined
+        c,d,e: a,b joined
+    at 200s: final views
+        a,b,c,d,e: a,b,c,d,e alive
+    ok: all expectations met, no invariant violated
+    ");
+    Ok(())
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_node_asks_its_driver_to_connect() -> Result<(), Box<dyn std::error::Error>> {
+    use villein_core::*;
+
+    let address: std::net::SocketAddr = "10.0.0.1:7946".parse()?;
+    let config = Config::new("a".into(), address.into(), Profile::Lan);
+    let seed = Seed::from_entropy([7; 32]); // Use random bytes in production.
+    let mut node = Node::new(config, seed, Time::ZERO, Saved::default())?;
+
+    let command = Command::Join { targets: vec!["10.0.0.2".into()], replay: false };
+    let stimulus = Stimulus::Command { id: RequestId(1), command };
+    let outputs = node.handle(Input { at: Time::ZERO, stimulus });
+
+    // The node opens no socket. It asks its driver to.
+    assert!(outputs.iter().any(|it| matches!(it, Output::Stream { action: StreamAction::Connect(_), .. })));
+    Ok(())
+}
+
+fn blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+    page.split("```")
+        .filter_map(move |it| it.strip_prefix(language))
+}
+
+#[test]
+fn the_readme_shows_the_tests_above() {
+    let page = std::fs::read_to_string(shipped().join("../README.md")).unwrap();
+    let compact = |code: &str| String::from_iter(code.split_whitespace());
+    let here = compact(include_str!("manual.rs")).replace("../scenarios/", "tests/");
+    let shown = Vec::from_iter(blocks(&page, "rust"));
+    assert_eq!(shown.len(), 2);
+    for code in shown {
+        assert!(here.contains(&compact(code)), "{code}");
+    }
+    assert!(page.split_whitespace().count() <= 1_200);
+}
+
+/// Runs each `$ sim run` of a page, with the page's first scenario saved as `file`. Rewrites the page
+/// and fails if an output has changed. Of a text report, pages show only the timeline.
+fn check_outputs(page: &str, file: Option<&str>) {
+    let path = shipped().join("..").join(page);
+    let old = std::fs::read_to_string(&path).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    if let Some(file) = file {
+        super::write(&dir, file, blocks(&old, "toml\n").next().unwrap());
+    }
+    let (mut new, mut is_output, mut commands) = (String::new(), false, 0);
+    for line in old.lines() {
+        is_output &= line != "```";
+        if let Some(words) = line.strip_prefix("$ sim ") {
+            for name in words
+                .split(' ')
+                .filter_map(|it| it.strip_prefix("scenarios/"))
+            {
+                let text = std::fs::read_to_string(shipped().join(name)).unwrap();
+                super::write(&dir, &format!("scenarios/{name}"), &text);
+            }
+            let (_, output) = sim(&dir, words);
+            new += &format!("{line}\n");
+            for shown in output.split("\n\n").nth(1).unwrap_or(&output).lines() {
+                // A suggested command has the path of the binary, and the quotes of the system.
+                let shown = match shown.split_once(env!("CARGO_BIN_EXE_sim")) {
+                    Some((_, words)) => format!("sim{}", words.replace(['"', '\''], "")),
+                    None => shown.to_owned(),
+                };
+                new += &(super::with_slash(&shown, "tests") + "\n");
+            }
+            (is_output, commands) = (true, commands + 1);
+        } else if !is_output {
+            new += &format!("{line}\n");
+        }
+    }
+    assert!(commands > 0);
+    if new != old {
+        std::fs::write(&path, new).unwrap();
+        panic!("{page} was out of date, and has been rewritten: check its text, and commit it");
+    }
+}
+
+#[test]
+fn the_readme_has_real_output() {
+    check_outputs("README.md", None);
+}
+
+#[test]
+fn the_lessons_have_real_output() {
+    check_outputs("docs/how-gossip-works.md", None);
+}
+
+#[test]
+fn the_introduction_has_real_output() {
+    check_outputs("docs/simulator/README.md", Some("split.toml"));
+}
+
+#[test]
+fn the_page_on_snapshots_has_real_output() {
+    check_outputs(
+        "docs/simulator/snapshot-tests.md",
+        Some("tests/retry-join.toml"),
+    );
+}

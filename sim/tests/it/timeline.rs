@@ -1,0 +1,170 @@
+//! The folded timeline of `sim run`, and the flags that select from it.
+
+use super::{joined, run, steps};
+
+/// Returns the lines of the timeline without their times.
+fn timeline(scenario: &str, flags: &str) -> Vec<String> {
+    let (code, text) = run(scenario, &format!("--set plays=1 {flags}"));
+    assert_eq!(code, 0, "{text}");
+    let lines = text.split("\n\n").nth(1).unwrap().lines();
+    lines.map(|line| line[11..].to_owned()).collect()
+}
+
+#[track_caller]
+fn assert_has(lines: &[String], wanted: &[&str]) {
+    for line in wanted {
+        assert!(lines.iter().any(|it| it == line), "{line}: {lines:#?}");
+    }
+}
+
+fn halves(heal: &str) -> String {
+    let steps = steps(&[("10s", "cut = [['n1..n25'], '*']"), (heal, "heal = 'all'")]);
+    joined("n1..n50", "70s", &steps)
+}
+
+#[test]
+fn a_large_partition_fits_on_one_screen() {
+    let lines = timeline(&halves("60s"), "");
+    assert!(lines.len() <= 15, "{lines:#?}");
+    assert_has(
+        &lines,
+        &[
+            "cut n[1-25] | n[26-50]",
+            "n[1-25]: n[26-50] failed",
+            "heal all",
+            "n[26-50]: n[1-25] joined",
+        ],
+    );
+    let full = timeline(&halves("60s"), "--timeline=full");
+    assert!(full.len() > 400);
+    assert_has(&full, &["heal all"]);
+    let (_, json) = run(&halves("60s"), "--format=json --set plays=1");
+    assert!(
+        json.contains(r#""text":"cut n1,n2,… (25) | n26,n27,… (25)""#) && !json.contains("n[1-25]")
+    );
+}
+
+#[test]
+fn views_that_differ_are_counted() {
+    let steps = steps(&[(
+        "1s",
+        "cut = ['n1', 'n2', 'n3', 'n4', 'n5', 'n6', 'n7', 'n8', 'n9', '*']",
+    )]);
+    let scenario = joined("n1..n10", "40s", &steps);
+    let (_, json) = run(&scenario, "--format=json");
+    let counts = (1..=10).map(|n| {
+        json.matches(&format!(r#""member-failed","node":"n{n}""#))
+            .count()
+    });
+    let (least, most) = (counts.clone().min().unwrap(), counts.max().unwrap());
+    let share = if least == most {
+        most.to_string()
+    } else {
+        format!("{least} to {most}")
+    };
+    let lines = timeline(&scenario, "");
+    let failed = Vec::from_iter(lines.iter().filter(|it| it.contains(" failed")));
+    assert!(
+        matches!(failed[..], [line] if line.starts_with(&format!("n[1-10]: {share} of "))),
+        "{lines:#?}"
+    );
+}
+
+#[test]
+fn a_flap_is_not_merged_with_a_single_failure() {
+    let steps = steps(&[
+        ("1s", "crash = 'c'\nevery = '30s'\ntimes = 3"),
+        ("20s", "restart = 'c'\nevery = '30s'\ntimes = 3"),
+        ("25s", "crash = 'd'"),
+    ]);
+    let lines = timeline(&joined("a b c d", "90s", &steps), "");
+    assert_has(
+        &lines,
+        &["crash c (3 times, every 30s)", "a,b: c failed (2 times)"],
+    );
+}
+
+#[test]
+fn suspicions_refutations_and_failed_joins_are_shown() {
+    let pause = steps(&[("5s", "pause = 'd'"), ("8s", "resume = 'd'")]);
+    assert_eq!(
+        timeline(&joined("a b c d", "20s", &pause), ""),
+        [
+            "pause d",
+            "a,b,c: d suspected",
+            "resume d",
+            "d: refuted a suspicion"
+        ]
+    );
+    let retries = "run = { until = '18s' }\n[cluster]\nnodes = ['web']\nretry_join = { targets = ['seed.example'], interval = '5s' }";
+    for like in ["villein", "serf-0.9"] {
+        assert_eq!(
+            timeline(retries, &format!("--set like={like}")),
+            ["web: 4 attempts to join seed.example failed: no such host"]
+        );
+    }
+    assert!(
+        timeline(retries, "--logs")
+            .iter()
+            .any(|it| it.ends_with("no such host, retrying in 5s"))
+    );
+}
+
+#[test]
+fn a_flood_of_lines_hides_no_step() {
+    let steps = steps(&[
+        ("1s", "event = { nodes = 'a', name = 'e{}', count = 300 }"),
+        ("9s", "leave = 'b'"),
+    ]);
+    let lines = timeline(&joined("a b", "15s", &steps), "--logs debug");
+    assert_has(&lines, &["a,b: event e1..300", "leave b", "a: b left"]);
+    assert!(
+        lines
+            .iter()
+            .any(|it| it.ends_with("--timeline=full shows them"))
+    );
+}
+
+#[test]
+fn a_span_and_nodes_can_be_selected() {
+    let events = steps(&[(
+        "1s",
+        "event = { nodes = 'n1', name = 'e{}' }\nevery = '1s'\ntimes = 9",
+    )]);
+    let scenario = joined("n1..n4", "10s", &events);
+    assert_eq!(
+        timeline(&scenario, "--from 3s --to 5s --node n[1,3],n4"),
+        [
+            "event e3 at n1 (3 times, every 1s)",
+            "n1,n3,n4: event e3..5"
+        ]
+    );
+    assert_eq!(run(&scenario, "--from 11s").0, 2);
+    assert_eq!(run(&scenario, "--from 5s --to 4s").0, 2);
+}
+
+#[test]
+fn text_from_a_scenario_cannot_command_a_terminal_or_forge_a_line() {
+    let odd = r#""x\u001b[2J\u202e\nforged""#;
+    let passing = format!(
+        "run = {{ until = '3s', title = {odd} }}\ncluster = {{ nodes = ['a', {odd}] }}\n\
+         step = [{{ at = '2s', event = {{ nodes = 'a', name = {odd} }} }}, {{ at = '2s', resume = {odd} }}]\n"
+    );
+    let failing = format!("{passing}expect = [{{ at = {odd}, logs = {odd} }}]");
+    let invalid = format!("{passing}{odd} = 1");
+    for scenario in [passing, failing, invalid] {
+        for flags in [
+            "--packets --logs",
+            "--timeline=full",
+            "--seeds 0..2",
+            "--snapshot=check",
+        ] {
+            let (_, text) = run(&scenario, flags);
+            assert!(text.contains(r"x\x1b[2J\u202e\nforged"), "{text}");
+            assert!(
+                !text.contains(['\x1b', '\u{202e}']) && !text.contains("\nforged"),
+                "{text}"
+            );
+        }
+    }
+}
