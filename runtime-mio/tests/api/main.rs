@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests may wait")]
 
 mod agent;
+mod banner;
 mod cluster;
 mod integration;
 mod original;
