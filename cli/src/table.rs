@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn a_text_is_wrapped_at_spaces() {
         assert_eq!(
-            super::wrap("no agent. Trying again", 9),
+            wrap("no agent. Trying again", 9),
             "no agent.\nTrying\nagain"
         );
     }

@@ -1,4 +1,4 @@
-//! The fixed service of TESTING.md, which shows only the part that has changed.
+//! The fixed service of runtime-mio/TESTING.md, which shows only the part that has changed.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

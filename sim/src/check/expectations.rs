@@ -66,7 +66,7 @@ impl Unmet {
 pub(crate) struct ClosestReply {
     pub(crate) at: Time,
     node: Name,
-    line: String,
+    pub(crate) line: String,
 }
 
 impl Display for ClosestReply {

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use similar::TextDiff;
-use villein_sim::report::{command, repeat};
+use villein_sim::report::{repeat, run_command};
 use villein_sim::scenario::Scenario;
 use villein_sim::snapshots::Taken;
 use villein_sim::{SnapshotError, escaped, escaped_lines};
@@ -112,14 +112,8 @@ fn compare(
     lines.push(format!(
         "FAILED    {name} {problem}; if the new outcome is right, run:"
     ));
-    let seed = other.seeds[0].to_string();
-    let mut words = vec!["run", &scenario.file];
-    if !other.seeds.contains(&scenario.seed) {
-        words.extend(["--seed", &seed]);
-    }
-    words.extend(scenario.settings().flat_map(|setting| ["--set", setting]));
-    words.push("--snapshot=update");
-    lines.push(command(words));
+    let seed = Some(other.seeds[0]).filter(|_| !other.seeds.contains(&scenario.seed));
+    lines.push(run_command(scenario, seed, ["--snapshot=update"]));
     failed(lines)
 }
 

@@ -1,9 +1,9 @@
 //! The line with a command and its reply, in the forms that its readers need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::{Finding, Reply, RunStatus};
+use villein_core::{Finding, JoinError, Reply, RunStatus};
 
 use crate::record::words::{answer, counted, name_list, sorted_names};
 use crate::units::{Seconds, join};
@@ -14,6 +14,8 @@ pub(crate) struct QueryTally {
     pub(crate) acks: Vec<String>,
     /// The members by the payload of their response.
     pub(crate) answers: BTreeMap<String, Vec<String>>,
+    /// The members that have a handler for the query, and have not responded.
+    pub(crate) silent: BTreeSet<String>,
 }
 
 /// A command with its last reply.
@@ -21,45 +23,89 @@ pub(crate) struct QueryTally {
 pub(crate) struct ReplyLine {
     /// For the timeline. Users' scenarios match parts of it, so it must not change.
     pub(crate) text: String,
-    /// For a snapshot: with all names, and without durations.
-    pub(crate) stable: String,
-    /// With counts, but without their lists of names.
-    pub(crate) brief: String,
+    /// For the explanation of a failure: with the members that have let the command down.
+    pub(crate) evidence: String,
+    /// The command, for a snapshot.
+    pub(crate) command: String,
+    parts: Vec<Part>,
+}
+
+/// A part of a reply, such as `2 ok (a,b)`, without durations or diagnostics.
+#[derive(Clone, Debug)]
+struct Part {
+    head: String,
+    /// The list in its parentheses, after a blank. It may be empty.
+    list: String,
+}
+
+impl Part {
+    fn new(head: String, list: &str) -> Self {
+        let list = match list {
+            "" => String::new(),
+            _ => format!(" ({list})"),
+        };
+        Self { head, list }
+    }
+}
+
+fn sentence(parts: &[Part]) -> String {
+    join(
+        parts.iter().map(|it| format!("{}{}", it.head, it.list)),
+        ", ",
+    )
 }
 
 impl ReplyLine {
     /// Returns a line that is the same in all forms.
     pub(crate) fn plain(command: &str, reply: &str) -> Self {
-        Self::new(command, reply, reply, reply)
-    }
-
-    fn new(command: &str, text: &str, stable: &str, brief: &str) -> Self {
-        let [text, stable, brief] = [text, stable, brief].map(|it| format!("{command}: {it}"));
+        let text = format!("{command}: {reply}");
         Self {
+            evidence: text.clone(),
             text,
-            stable,
-            brief,
+            command: command.to_owned(),
+            parts: vec![Part::new(reply.to_owned(), "")],
         }
     }
 
-    /// Returns `true` if one of its forms is exactly this text.
+    /// Returns the line for a snapshot.
+    pub(crate) fn stable(&self) -> String {
+        format!("{}: {}", self.command, sentence(&self.parts))
+    }
+
+    /// Returns `true` for the line of the timeline, and for the stable one with any of its lists.
     pub(crate) fn is(&self, text: &str) -> bool {
-        self.text == text || self.stable == text || self.brief == text
+        let mut rest = text.strip_prefix(&self.command);
+        for (index, part) in self.parts.iter().enumerate() {
+            let separator = if index == 0 { ": " } else { ", " };
+            let after = rest.and_then(|it| it.strip_prefix(separator)?.strip_prefix(&part.head));
+            rest = after.map(|it| it.strip_prefix(&part.list).unwrap_or(it));
+        }
+        rest == Some("") || self.text == text
     }
 
     /// Describes any reply but the end of a query.
     pub(crate) fn of(command: &str, reply: &Reply) -> Self {
-        let text = answer(reply);
+        let mut line = Self::plain(command, &answer(reply));
+        // The sentences of findings and errors have durations, and change between releases.
         match reply {
-            // The sentences of a finding have durations, and change between releases.
             Reply::Why(diagnosis) if !diagnosis.findings.is_empty() => {
-                let mut findings = Vec::from_iter(diagnosis.findings.iter().map(finding));
-                findings.sort();
-                let findings = findings.join(", ");
-                Self::new(command, &text, &findings, &findings)
+                line.parts = diagnosis.findings.iter().map(finding).collect();
+                line.parts
+                    .sort_by_cached_key(|it| (it.head.clone(), it.list.clone()));
             }
-            _ => Self::plain(command, &text),
+            Reply::Joined { contacted, errors } if !errors.is_empty() => {
+                let targets = Vec::from_iter(errors.iter().map(|error| match error {
+                    JoinError::Resolve { target, .. } => target,
+                    JoinError::Contact { host, .. } => host,
+                }));
+                line.parts = vec![
+                    Part::new(format!("contacted {contacted}"), ""),
+                    Part::new(format!("{} failed", errors.len()), &sorted_names(&targets)),
+                ];
+            }
+            _ => {}
         }
+        line
     }
 
     /// Describes a query that has ended.
@@ -71,51 +117,46 @@ impl ReplyLine {
         }
         singly.sort();
         tally.acks.sort();
-        let summary = |acks: &str, answers: &str| {
-            let acks = with_list(counted(tally.acks.len(), "ack"), acks);
-            let answers = with_list(counted(singly.len(), "answer"), answers);
-            format!("{acks}, {answers}")
+        let parts = |acks: &str, answers: &str| {
+            vec![
+                Part::new(counted(tally.acks.len(), "ack"), acks),
+                Part::new(counted(singly.len(), "answer"), answers),
+            ]
         };
-        let text = summary(&name_list(&tally.acks), &name_list(&singly));
-        Self::new(
-            command,
-            &format!("{text}, over after {}", Seconds(took)),
-            &summary(&sorted_names(&tally.acks), &grouped.join("; ")),
-            &summary("", ""),
-        )
+        let text = sentence(&parts(&name_list(&tally.acks), &name_list(&singly)));
+        let mut evidence = format!("{command}: {}", sentence(&parts("", "")));
+        let (acked, others): (Vec<_>, Vec<_>) = tally
+            .silent
+            .iter()
+            .partition(|it| tally.acks.binary_search(it).is_ok());
+        for (what, names) in [("only an ack", acked), ("nothing", others)] {
+            if !names.is_empty() {
+                evidence += &format!("; {what} from {}", sorted_names(&names));
+            }
+        }
+        Self {
+            evidence,
+            parts: parts(&sorted_names(&tally.acks), &grouped.join("; ")),
+            ..Self::plain(command, &format!("{text}, over after {}", Seconds(took)))
+        }
     }
 
     /// Describes a run that has ended, given its members by their status.
     pub(crate) fn of_run(command: &str, members: &BTreeMap<RunStatus, Vec<String>>) -> Self {
-        let summary = |list: fn(&[String]) -> String| {
-            let groups = members.iter();
-            join(
-                groups.map(|(status, names)| {
-                    with_list(format!("{} {status}", names.len()), &list(names))
-                }),
-                ", ",
-            )
+        let parts = |list: fn(&[String]) -> String| {
+            let part = |(status, names): (_, &Vec<String>)| {
+                Part::new(format!("{} {status}", names.len()), &list(names))
+            };
+            Vec::from_iter(members.iter().map(part))
         };
-        Self::new(
-            command,
-            &summary(name_list),
-            &summary(sorted_names),
-            &summary(|_| String::new()),
-        )
+        let mut line = Self::plain(command, &sentence(&parts(name_list)));
+        line.parts = parts(sorted_names);
+        line.evidence = line.stable();
+        line
     }
 }
 
-fn with_list(count: String, list: &str) -> String {
-    match list {
-        "" => count,
-        _ => format!("{count} ({list})"),
-    }
-}
-
-fn finding(finding: &Finding) -> String {
-    let text = format!("[{}] {}", finding.cause.name(), finding.member);
-    match &finding.with[..] {
-        [] => text,
-        others => format!("{text} with {}", sorted_names(others)),
-    }
+fn finding(finding: &Finding) -> Part {
+    let head = format!("[{}] {}", finding.cause.name(), finding.member);
+    Part::new(head, &sorted_names(&finding.with))
 }

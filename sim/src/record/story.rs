@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     /// An attempt to join. The text is the end of the sentence "1 attempt …".
     FailedJoin,
     Log,
+    /// A part of a rolling restart. Unlike a step, it has a time that depends on the run.
+    Turn,
 }
 
 /// Something that nodes can see or do.
@@ -96,8 +98,7 @@ pub(crate) struct Sighting {
 pub(crate) struct PerformedStep {
     pub(crate) at: Time,
     pub(crate) text: String,
-    /// `None` for a part of a rolling restart, whose time depends on the run.
-    pub(crate) series: Option<Series>,
+    pub(crate) series: Series,
     /// How often it was performed. Only the first time begins a phase.
     pub(crate) times: usize,
     /// The number of sightings before it.
@@ -122,9 +123,9 @@ impl Story {
         self.sightings.push(Sighting { at, host, topic });
     }
 
-    pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Option<Series>) {
+    pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Series) {
         let mut steps = self.steps.iter_mut();
-        match steps.rfind(|step| series.is_some() && step.series == series) {
+        match steps.rfind(|step| step.series == series) {
             Some(first) => first.times += 1,
             None => self.steps.push(PerformedStep {
                 at,

@@ -8,7 +8,7 @@ use villein::internal::log::text::{Breaks, LogText};
 use villein_core::command::{Command, KeyOutcome, Reply};
 use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
-use villein_core::{Finding, Run, ranges};
+use villein_core::{Filter, Finding, Run, ranges};
 
 use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Verb, host_at};
 use crate::units::{Seconds, Span, join};
@@ -79,9 +79,13 @@ pub(crate) fn answer(reply: &Reply) -> String {
 
 /// Returns a change of tags in the form of the command line.
 pub(crate) fn tags(set: &Tags, delete: &[Vec<u8>]) -> String {
+    tags_up_to(VALUE_MAX, set, delete)
+}
+
+fn tags_up_to(value_max: usize, set: &Tags, delete: &[Vec<u8>]) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let set = set.iter().map(|(key, value)| match text(value) {
-        long if long.chars().count() > VALUE_MAX => {
+        long if long.chars().count() > value_max => {
             format!(" -set {}={long:.8}… ({} bytes)", text(key), value.len())
         }
         value => format!(" -set {}={value}", text(key)),
@@ -169,17 +173,16 @@ pub(crate) fn all_names(names: &[&str]) -> String {
     if names.len() <= NAMES_MAX {
         return names.join(",");
     }
-    // A member with its address is no name that a range could have.
-    let (labels, names): (Vec<&str>, Vec<&str>) = names.iter().partition(|it| it.contains(' '));
     let folded = ranges::fold(names.iter().map(|it| it.as_bytes()));
-    let folded = String::from_utf8_lossy(&folded);
-    join(
-        [&*folded]
-            .into_iter()
-            .filter(|it| !it.is_empty())
-            .chain(labels),
-        ",",
-    )
+    let folded = String::from_utf8_lossy(&folded).into_owned();
+    // `fold` tries only the first and the last number, so not the one that differs in
+    // `ip-10-0-1-7.eu-west-1`. It would also escape the blank between a member and its address.
+    let runs = join(ranges::runs(names, 3).iter().map(|run| &run.text), ",");
+    if runs.len() * 2 < folded.len() || folded.contains('\\') {
+        runs
+    } else {
+        folded
+    }
 }
 
 /// Returns [`all_names`] in natural order.
@@ -240,6 +243,23 @@ pub(crate) fn command(scenario: &Scenario, command: &Command) -> String {
     }
 }
 
+/// Returns that text with whole tag values, and with the filters of a query.
+pub(crate) fn whole_command(scenario: &Scenario, what: &Command) -> String {
+    let text = String::from_utf8_lossy;
+    match what {
+        Command::SetTags { set, delete } => format!("tags{}", tags_up_to(usize::MAX, set, delete)),
+        Command::Query(question) => {
+            let filters = question.filters.iter().map(|filter| match filter {
+                Filter::Nodes(names) => format!(" -node {}", sorted_names(names)),
+                Filter::Tag { key, pattern } => format!(" -tag {}={}", text(key), text(pattern)),
+                Filter::Unreadable => String::new(),
+            });
+            command(scenario, what) + &String::from_iter(filters)
+        }
+        _ => command(scenario, what),
+    }
+}
+
 /// Returns a short text for an operation on the cluster's keys.
 pub(crate) fn keys(operation: &KeyOperation) -> String {
     match operation {
@@ -257,7 +277,14 @@ pub(crate) fn run(run: &Run) -> String {
 
 /// Returns a short text for a step.
 pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
-    verb_with(scenario, verb, &|list| hosts(scenario, list))
+    match verb {
+        Verb::Command { nodes, command } => format!(
+            "{} at {}",
+            whole_command(scenario, command),
+            hosts(scenario, nodes)
+        ),
+        _ => verb_with(scenario, verb, &|list| hosts(scenario, list)),
+    }
 }
 
 /// Returns that text with long lists cut off, as scripts find it in JSON records and warnings.

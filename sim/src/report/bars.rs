@@ -13,7 +13,8 @@ use villein_page::Bar;
 
 use crate::record::words;
 use crate::scenario::{
-    HostFault, HostId, Lasting, LinkProperty, LinkRule, Route, Scenario, Verb, across, one_way,
+    HostFault, HostId, Lasting, Link, LinkProperty, LinkRule, Route, Scenario, Verb, across,
+    one_way,
 };
 use crate::units::{MILLISECOND, TimeExt};
 
@@ -278,7 +279,7 @@ impl<'a> Drawn<'a> {
     }
 
     /// Draws a link rule. Its bar lasts until later rules have set each of its properties on each of
-    /// its links. A rule that only restores the links of the start is a mark.
+    /// its links. A rule that only ends faults, or restores the links of the start, is a mark.
     fn link(&mut self, rule: &LinkRule, text: String) {
         self.end(self.parts(rule));
         let differs = |route| {
@@ -292,7 +293,9 @@ impl<'a> Drawn<'a> {
             rule.apply(&mut now);
             now != first
         };
-        if self.links(rule).any(differs) {
+        let mut alone = Link::PERFECT;
+        rule.apply(&mut alone);
+        if alone != Link::PERFECT && self.links(rule).any(differs) {
             self.open(Lane::Link, text, self.parts(rule));
         } else {
             self.mark(Lane::Link, text);
@@ -438,7 +441,7 @@ mod tests {
             &format!("[link]\nloss = \"15%\"\n{steps}"),
             &[
                 ("link", 0, Some(9_000), "link all -> all: loss 15%"),
-                ("link", 9_000, Some(60_000), "link all -> all: loss 0%"),
+                ("link", 9_000, None, "link all -> all: loss 0%"),
             ],
         );
     }

@@ -4,26 +4,27 @@
 //! The timeline alone can mislead. It blames a failure report on the cut that caused it, even if the
 //! cut has long healed and a wrong key now keeps the member out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::{Command, Time};
+use villein_core::{Name, Time};
 
-use super::bars::{self, Fault};
-use super::command;
-use crate::check::Observation;
+use super::bars::{self, Fault, Scope};
+use super::{run_command, sending};
 use crate::check::expectations::Unmet;
 use crate::play::Outcome;
 use crate::record::story::{Kind, Sighting, Story};
 use crate::record::words;
-use crate::scenario::{Counted, Expectation, HostId, Scenario, Step, Verb};
+use crate::scenario::{Counted, Expectation, HostId, Scenario, Step};
 use crate::units::{SECOND, Seconds, TimeExt, join};
+use crate::world::ProcessChange;
 
 /// Maximum numbers of explained expectations, and of the nodes and faults of each.
 const EXPLAINED_MAX: usize = 3;
 const NODES_MAX: usize = 4;
 const FAULTS_MAX: usize = 6;
-/// Maximum number of warnings of one node.
+/// Maximum numbers of replies and warnings of one node.
+const REPLIES_MAX: usize = 3;
 const WARNINGS_MAX: usize = 3;
 /// The span of time for which packets are suggested.
 const PACKETS_FOR: Duration = Duration::from_secs(10);
@@ -54,85 +55,71 @@ pub(super) fn lines(scenario: &Scenario, outcome: &Outcome) -> Vec<String> {
     all
 }
 
-/// Returns the last step that has sent what a failed expectation lacks: an event, a query or a
-/// command. By the deadline, the fault that lost it has often ended.
-pub(super) fn sending_step<'a>(scenario: &'a Scenario, unmet: &Unmet) -> Option<&'a Step> {
-    let is_query = |verb: &Verb, wanted: Option<&str>| matches!(verb.command(), Some(Command::Query(it)) if wanted.is_none_or(|name| *it.name == *name.as_bytes()));
-    let is_event = |verb: &Verb, wanted: Option<&str>| matches!(verb, Verb::Event { name, .. } if name.contains("{}") || wanted.is_none_or(|it| it == name));
-    let sends =
-        |Step { at, verb, .. }: &Step| match (&scenario.expects[unmet.index].what, &unmet.seen) {
-            (_, Observation::MissedEvent { event, .. }) => is_event(verb, Some(&event.name)),
-            (_, Observation::IncompleteQuery { at: end, query, .. }) => {
-                at <= end && is_query(verb, Some(query))
-            }
-            (Expectation::Count { what, .. }, _) if unmet.missing => match what {
-                Counted::Received {
-                    query: false, name, ..
-                } => is_event(verb, name.as_deref()),
-                Counted::Received { name, .. } => is_query(verb, name.as_deref()),
-                Counted::Answers(name) => is_query(verb, Some(name)),
-                Counted::Replies { .. } => {
-                    matches!(
-                        verb,
-                        Verb::Command { .. }
-                            | Verb::Run { .. }
-                            | Verb::Key { .. }
-                            | Verb::Leave { .. }
-                    ) && unmet
-                        .closest_reply
-                        .as_ref()
-                        .is_none_or(|reply| *at <= reply.at)
-                }
-                Counted::Members { .. } | Counted::Logs(_) => false,
-            },
-            _ => false,
-        };
-    scenario
-        .steps
-        .iter()
-        .rfind(|step| step.at < unmet.at && sends(step))
-}
-
 /// One unmet expectation, with the nodes and the time that it is about.
 struct Inquiry<'a> {
     scenario: &'a Scenario,
     outcome: &'a Outcome,
     unmet: &'a Unmet,
     hosts: Vec<HostId>,
-    sent: Option<&'a Step>,
+    /// The steps that have sent what is missing.
+    sent: Vec<&'a Step>,
+    /// The last start or end of a process on each host before the failure.
+    processes: BTreeMap<HostId, &'a ProcessChange>,
 }
 
 impl<'a> Inquiry<'a> {
     fn new(scenario: &'a Scenario, outcome: &'a Outcome, unmet: &'a Unmet) -> Self {
-        let sent = sending_step(scenario, unmet);
-        let places = scenario.places();
-        let names = unmet.evidence().names();
-        let named = names.iter().filter_map(|name| places.get(name));
-        let counted = match &scenario.expects[unmet.index].what {
-            Expectation::Count {
-                what: Counted::Members { of, .. },
-                ..
-            } if unmet.missing => of.as_ref(),
-            _ => None,
-        };
-        let sender = sent.and_then(|step| step.verb.nodes().first());
-        let mut hosts = Vec::new();
-        for host in sender
-            .into_iter()
-            .chain(named)
-            .chain(counted.into_iter().flatten())
-        {
-            if hosts.len() < NODES_MAX && !hosts.contains(host) {
-                hosts.push(*host);
-            }
-        }
-        hosts.sort();
-        Self {
+        let changes = outcome.narration.processes.iter();
+        let past = changes.take_while(|it| it.at < unmet.divide());
+        let mut inquiry = Self {
             scenario,
             outcome,
             unmet,
-            hosts,
-            sent,
+            hosts: Vec::new(),
+            sent: sending::steps(scenario, unmet),
+            processes: past.map(|it| (it.host, it)).collect(),
+        };
+        let mut names = unmet.evidence().names();
+        if let Expectation::Count {
+            what: Counted::Members { of: Some(of), .. },
+            ..
+        } = &scenario.expects[unmet.index].what
+            && unmet.missing
+        {
+            names.extend(of.iter().map(|&host| Name::from(scenario.name(host))));
+        }
+        let mut hosts = Vec::from_iter(inquiry.sent.first().map(|step| inquiry.sender(step)));
+        for host in names
+            .iter()
+            .take(NODES_MAX)
+            .flat_map(|name| inquiry.hosts_of(name))
+        {
+            if hosts.len() < NODES_MAX && !hosts.contains(&host) {
+                hosts.push(host);
+            }
+        }
+        hosts.sort();
+        inquiry.hosts = hosts;
+        inquiry
+    }
+
+    /// Returns the node of a sending step. Of several, it prefers the one that the failure names.
+    fn sender(&self, step: &Step) -> HostId {
+        let (names, nodes) = (self.unmet.seen.names(), step.verb.nodes());
+        let is_named = |host: &&HostId| names.first() == Some(&self.scenario.name(**host).into());
+        *nodes.iter().find(is_named).unwrap_or(&nodes[0])
+    }
+
+    /// Returns the hosts on which a process has this name, or else the host of this name.
+    fn hosts_of(&self, name: &Name) -> Vec<HostId> {
+        let is_own = |host: &HostId| *name == self.scenario.name(*host).into();
+        let runs_there = |host: &HostId| match self.processes.get(host) {
+            Some(change) => change.name.as_ref() == Some(name),
+            None => is_own(host) && !self.scenario.nodes[host.index()].down,
+        };
+        match Vec::from_iter(self.scenario.hosts().filter(runs_there)) {
+            hosts if hosts.is_empty() => self.scenario.hosts().filter(is_own).collect(),
+            hosts => hosts,
         }
     }
 
@@ -143,7 +130,7 @@ impl<'a> Inquiry<'a> {
         for (label, texts) in [
             ("nodes", Vec::from_iter(nodes)),
             ("faults", self.faults()),
-            ("reply", Vec::from_iter(self.reply())),
+            ("replies", self.replies()),
             ("warnings", self.warnings()),
             ("packets", vec![self.packets()]),
         ] {
@@ -163,16 +150,19 @@ impl<'a> Inquiry<'a> {
     fn node(&self, host: HostId) -> String {
         let node = &self.scenario.nodes[host.index()];
         let others = || self.hosts.iter().map(|it| &self.scenario.nodes[it.index()]);
-        let starts =
-            |verb: &Verb| matches!(verb, Verb::Restart { nodes, .. } if nodes.contains(&host));
-        let mut past = self
-            .scenario
-            .steps
-            .iter()
-            .filter(|it| it.at < self.unmet.divide());
         let mut remarks = Vec::new();
-        if node.down && !past.any(|step| step.verb.with_parts().any(starts)) {
-            remarks.push("not started".to_owned());
+        match self
+            .processes
+            .get(&host)
+            .map(|it| (Seconds::at(it.at), &it.name))
+        {
+            None if node.down => remarks.push("not started".to_owned()),
+            Some((at, None)) => remarks.push(format!("not running since {at}")),
+            Some((at, Some(name))) if *name != node.name.as_str().into() => {
+                remarks.push(format!("runs as {name} since {at}"))
+            }
+            Some((at, Some(_))) if !at.0.is_zero() => remarks.push(format!("started at {at}")),
+            _ => {}
         }
         remarks.extend(node.nat.map(|_| "behind NAT".to_owned()));
         remarks.extend(node.advertise.map(|addr| format!("advertises {addr}")));
@@ -185,6 +175,9 @@ impl<'a> Inquiry<'a> {
                 None => "unencrypted".to_owned(),
             });
         }
+        if !node.serf.keyring_file && others().any(|other| other.serf.keyring_file) {
+            remarks.push("no keyring_file".to_owned());
+        }
         if others().any(|other| other.wire != node.wire) {
             remarks.push(format!("wire {}", node.wire));
         }
@@ -194,43 +187,45 @@ impl<'a> Inquiry<'a> {
         }
     }
 
+    /// Returns the faults that concern the nodes at any time.
+    fn near_faults(&self) -> Vec<Fault> {
+        // A single node lacks something of any other, such as a response.
+        let scope = if self.hosts.len() < 2 {
+            Scope::Around
+        } else {
+            Scope::Between
+        };
+        bars::faults(self.scenario, &self.hosts, scope)
+    }
+
     /// Lists the faults between the nodes. Without any, lists those of their surroundings.
     fn faults(&self) -> Vec<String> {
         let end = self.unmet.divide();
-        let start = self.sent.map_or(end, |step| step.at.next());
+        let start = self.sent.first().map_or(end, |step| step.at.next());
         let is_active = |it: &&Fault| it.from < end && it.until >= start;
-        let text = |fault: &Fault| match Some(fault.until).filter(|&until| until < end) {
-            Some(until) => format!(
-                "{}, from {} to {}",
-                fault.text,
-                Seconds::at(fault.from),
-                Seconds::at(until)
-            ),
-            None => format!("{}, active since {}", fault.text, Seconds::at(fault.from)),
+        let text = |fault: &Fault| {
+            let [from, until] = [fault.from, fault.until].map(Seconds::at);
+            if fault.until < end {
+                format!("{}, from {from} to {until}", fault.text)
+            } else {
+                format!("{}, active since {from}", fault.text)
+            }
         };
-        // A single node lacks something of any other, such as a response.
-        let is_single = self.hosts.len() < 2;
-        let around = || bars::faults(self.scenario, &self.hosts, bars::Scope::Around);
-        let near = if is_single {
-            around()
-        } else {
-            bars::faults(self.scenario, &self.hosts, bars::Scope::Between)
-        };
+        let near = self.near_faults();
         let mut lines = Vec::from_iter(near.iter().filter(is_active).map(text));
         if lines.is_empty() {
-            let mut line = if is_single {
-                "none is active"
-            } else {
-                "none is active between these nodes"
-            }
-            .to_owned();
-            let ended = near.iter().map(|it| it.until).filter(|&until| until < end);
-            if let Some(until) = ended.max() {
-                line += &format!("; the last ended at {}", Seconds::at(until));
-            }
-            lines.push(line);
+            let ended = near.iter().filter(|it| it.until < end);
+            lines.push(match ended.max_by_key(|it| it.until) {
+                Some(last) => format!(
+                    "none is active here; {} ended at {}",
+                    last.text,
+                    Seconds::at(last.until)
+                ),
+                None => "none is active here".to_owned(),
+            });
+            let around = bars::faults(self.scenario, &self.hosts, Scope::Around);
             lines.extend(
-                around()
+                around
                     .iter()
                     .filter(is_active)
                     .map(|it| format!("elsewhere: {}", text(it))),
@@ -254,37 +249,49 @@ impl<'a> Inquiry<'a> {
             .map(|it| (it, story.topic(it).text.as_str()))
     }
 
-    /// Returns the reply to the sending step with all its names, which the timeline may cut off.
-    fn reply(&self) -> Option<String> {
-        let step = self.sent?;
-        let host = *step.verb.nodes().first()?;
-        let command = match &step.verb {
-            Verb::Command { command, .. } => words::command(self.scenario, command),
-            Verb::Run { run, .. } => words::run(run),
-            _ => return None,
+    /// Returns the distinct replies to the sending steps, with the names that the timeline cuts off.
+    fn replies(&self) -> Vec<String> {
+        let Some(step) = self.sent.first() else {
+            return Vec::new();
         };
-        let mut replies = self.evidence(host, Kind::StableReply);
-        Some(
-            match replies.find(|(it, text)| it.at >= step.at && text.starts_with(&command)) {
-                Some((it, text)) => format!(
+        let Some(start) = sending::reply_start(self.scenario, &step.verb) else {
+            return Vec::new();
+        };
+        let host = self.sender(step);
+        let mut seen = BTreeSet::new();
+        let mut lines = Vec::new();
+        let replies = self.evidence(host, Kind::Reply);
+        for (sighting, text) in
+            replies.filter(|(it, text)| it.at >= step.at && text.starts_with(&start))
+        {
+            if lines.len() < REPLIES_MAX && seen.insert(text) {
+                lines.push(format!(
                     "{} {}: {text}",
-                    Seconds::at(it.at),
+                    Seconds::at(sighting.at),
                     self.scenario.name(host)
-                ),
-                None => format!("none yet to \"{command}\""),
-            },
-        )
+                ));
+            }
+        }
+        if lines.is_empty() {
+            lines.push(format!("{start}none yet"));
+        }
+        lines
     }
 
-    /// Returns the last warnings of each node. Those that differ only in their numbers count as one.
+    /// Returns the last warnings of each node. Those that differ only in numbers and names count as one.
     fn warnings(&self) -> Vec<String> {
+        let names = BTreeSet::from_iter(self.scenario.names());
+        let pattern = |text: &str| {
+            let words = text
+                .split([' ', '\'', ':'])
+                .filter(|it| !names.contains(it));
+            String::from_iter(words).replace(|it: char| it.is_ascii_digit(), "")
+        };
         let mut all = Vec::new();
         for &host in &self.hosts {
             let mut distinct = BTreeMap::<String, (Time, &str, usize)>::new();
             for (sighting, text) in self.evidence(host, Kind::Log) {
-                let last = distinct
-                    .entry(text.replace(|it: char| it.is_ascii_digit(), ""))
-                    .or_default();
+                let last = distinct.entry(pattern(text)).or_default();
                 *last = (sighting.at, text, last.2 + 1);
             }
             let mut distinct = Vec::from_iter(distinct.into_values());
@@ -306,27 +313,39 @@ impl<'a> Inquiry<'a> {
         all.into_iter().map(|(_, line)| line).collect()
     }
 
+    /// Returns the start of the most telling packets: a sending during a fault, or else the time before
+    /// a process ended or the expectation failed.
+    fn packets_from(&self) -> Time {
+        let faults = self.near_faults();
+        let is_disturbed = |at: &Time| faults.iter().any(|it| (it.from..it.until).contains(at));
+        let mut sent = self.sent.iter().map(|step| step.at);
+        let changes = self
+            .hosts
+            .iter()
+            .filter_map(|host| self.processes.get(host));
+        let ended = changes.filter(|it| it.name.is_none()).map(|it| it.at).max();
+        match (
+            sent.clone().find(is_disturbed).or_else(|| sent.next()),
+            ended,
+        ) {
+            (Some(sent), _) => sent,
+            (None, Some(ended)) => ended.earlier_by(PACKETS_FOR / 2),
+            (None, None) => self.unmet.at.earlier_by(PACKETS_FOR),
+        }
+    }
+
     /// Returns the command that shows the packets of the nodes.
     fn packets(&self) -> String {
-        let from = self
-            .sent
-            .map_or_else(|| self.unmet.at.earlier_by(PACKETS_FOR), |step| step.at);
+        let from = self.packets_from();
         let to = self.unmet.at.min(from + PACKETS_FOR).previous() + SECOND;
         let [from, to] = [from, to].map(|at| format!("{}s", at.since_start().as_secs()));
-        let (seed, nodes) = (
-            self.outcome.seed.to_string(),
-            words::hosts(self.scenario, &self.hosts),
-        );
-        let mut words = vec!["run", &self.scenario.file, "--seed", &seed];
-        words.extend(
-            self.scenario
-                .settings()
-                .flat_map(|setting| ["--set", setting]),
-        );
-        if !nodes.is_empty() {
-            words.extend(["--node", &nodes]);
+        let nodes = format!("--node={}", words::hosts(self.scenario, &self.hosts));
+        // `--node` would split such a name.
+        let is_odd = |&host: &HostId| self.scenario.name(host).contains([',', '[']);
+        let mut words = vec!["--from", &from, "--to", &to, "--packets"];
+        if !self.hosts.is_empty() && !self.hosts.iter().any(is_odd) {
+            words.insert(0, &nodes);
         }
-        words.extend(["--from", &from, "--to", &to, "--packets"]);
-        command(words)
+        run_command(self.scenario, Some(self.outcome.seed), words)
     }
 }

@@ -18,6 +18,7 @@ mod bars;
 mod cause;
 pub mod html;
 mod json;
+mod sending;
 mod story;
 
 pub use json::JsonReport;
@@ -104,7 +105,7 @@ pub fn snapshot(scenario: &Scenario, outcome: &Outcome) -> String {
     }
     lines.push(heading(scenario.until, "final views"));
     lines.extend(outcome.views.iter().map(|view| format!("    {view}")));
-    lines.push("ok: all expectations met, no invariant violated".to_owned());
+    lines.push("ok: no expectation or invariant failed".to_owned());
     // Editors remove the blanks at the end of a line.
     escaped_lines(lines.iter().map(|line| line.trim_end()))
 }
@@ -119,12 +120,23 @@ pub fn panicked(scenario: &Scenario, seed: u64) -> String {
 
 /// Returns the command that repeats a run, with the program as it was called.
 pub fn repeat(scenario: &Scenario, seed: u64) -> String {
-    let seed = seed.to_string();
-    let mut words = vec!["run", &scenario.file, "--seed", &seed];
-    for flag in &scenario.flags {
-        words.extend([flag.option, &flag.value]);
-    }
-    command(words.into_iter().filter(|word| !word.is_empty()))
+    let flags = scenario.flags.iter().filter(|it| it.option != "--set");
+    let words = flags.flat_map(|flag| [flag.option, &flag.value]);
+    run_command(scenario, Some(seed), words.filter(|word| !word.is_empty()))
+}
+
+/// Returns the command that runs a scenario with its settings, and with `more` words.
+pub fn run_command<'a>(
+    scenario: &'a Scenario,
+    seed: Option<u64>,
+    more: impl IntoIterator<Item = &'a str>,
+) -> String {
+    let seed = seed.map(|seed| seed.to_string());
+    let mut words = vec!["run", &scenario.file];
+    words.extend(seed.iter().flat_map(|seed| ["--seed", seed]));
+    words.extend(scenario.settings().flat_map(|setting| ["--set", setting]));
+    words.extend(&Vec::from_iter(more));
+    command(words)
 }
 
 /// Returns a command for a shell, with the program as it was called.

@@ -62,7 +62,7 @@ pub use self::deliveries::Owed;
 #[cfg(test)]
 pub(crate) use self::meter::MemberReport;
 pub(crate) use self::meter::Meter;
-pub(crate) use self::observer::Narration;
+pub(crate) use self::observer::{Narration, ProcessChange};
 pub(crate) use self::script::Invocation;
 
 /// Duration of one turn of a process that reads its backlog: 64 packets at 30 µs each (protocol.md

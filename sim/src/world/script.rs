@@ -14,6 +14,7 @@ use villein_core::time::scaled;
 
 use crate::check::{Broken, ONE_REPLY};
 use crate::record::reply::{QueryTally, ReplyLine};
+use crate::record::words;
 use crate::scenario::{HostId, Scenario};
 use crate::units::SECOND;
 use crate::world::hosts::Hosts;
@@ -41,6 +42,8 @@ impl Invocation {
 /// A command without a reply, or a query in progress. Times are true times.
 struct Pending {
     text: String,
+    /// The text for a snapshot, if the usual one is cut off.
+    whole_text: Option<String>,
     stays: bool,
     given_at: Time,
     due_at: Time,
@@ -90,13 +93,31 @@ impl<'a> Script<'a> {
         now: Time,
         addresses_max: usize,
     ) -> RequestId {
+        let mut tally = QueryTally::default();
+        let mut whole_text = None;
+        match &invocation.command {
+            Command::Query(query) => {
+                let name = String::from_utf8_lossy(&query.name);
+                let handlers = self
+                    .scenario
+                    .nodes
+                    .iter()
+                    .filter(|it| it.answers.contains_key(&*name));
+                tally.silent = handlers.map(|it| it.name.clone()).collect();
+            }
+            command @ Command::SetTags { .. } => {
+                whole_text = Some(words::whole_command(self.scenario, command))
+            }
+            _ => {}
+        }
         let pending = Pending {
+            whole_text,
             text: invocation.text.clone(),
             stays: invocation.stays,
             given_at: now,
             due_at: now + self.time_limit(host, &invocation.command, addresses_max),
             line: self.line,
-            tally: QueryTally::default(),
+            tally,
         };
         let given = self.given.entry(host).or_default();
         let id = RequestId(*given);
@@ -118,6 +139,7 @@ impl<'a> Script<'a> {
             Reply::QueryStarted => {}
             Reply::QueryAck { from } => tally.acks.push(from.to_string()),
             Reply::QueryResponse { from, payload } => {
+                tally.silent.remove(&from.to_string());
                 let payload = String::from_utf8_lossy(payload).into();
                 tally
                     .answers
@@ -138,7 +160,7 @@ impl<'a> Script<'a> {
         now: Time,
     ) -> Option<Answered> {
         let pending = self.pending.remove(&(host, id))?;
-        let answer = match reply {
+        let mut answer = match reply {
             // The asker's timeline entry shows the response.
             Reply::Responded => return None,
             Reply::QueryDone => {
@@ -146,6 +168,7 @@ impl<'a> Script<'a> {
             }
             other => ReplyLine::of(&pending.text, other),
         };
+        answer.command = pending.whole_text.unwrap_or(pending.text);
         Some(Answered {
             reply: answer,
             ends_process: *reply == Reply::Stopping || (*reply == Reply::Left && !pending.stays),

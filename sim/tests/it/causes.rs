@@ -24,7 +24,7 @@ fn a_healed_cut_is_not_blamed_for_a_wrong_key() {
     );
     let text = explanation(&scenario);
     assert!(
-        text.contains("none is active between these nodes; the last ended at 70.00s"),
+        text.contains("none is active here; cut a | b (line 9) ended at 70.00s"),
         "{text}"
     );
     assert!(text.contains("No installed keys could decrypt"), "{text}");
@@ -70,9 +70,54 @@ fn a_missing_response_shows_the_faults_during_its_query() {
     ));
     for part in [
         "pause n7 (line 9), from 1.00s to 4.00s",
-        "11 answers (n[1-6,8-12] \"1\")",
+        "11 answers; nothing from n7",
         "--from 2s",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
+}
+
+#[test]
+fn of_several_events_the_missed_one_is_explained() {
+    let steps = steps(&[
+        (
+            "1s",
+            "event = { nodes = 'a', name = 'deploy', payload = 'v{}' }\nevery = '20s'\ntimes = 3",
+        ),
+        ("15s", "crash = 'c'"),
+        ("30s", "restart = 'c'"),
+    ]);
+    for events in ["payload = 'v2'", "count = 3"] {
+        let expects = expects(&[&format!(
+            "events = {{ kind = 'user', name = 'deploy', {events} }}"
+        )]);
+        let text = explanation(&joined("a b c", "50s", &format!("{steps}{expects}")));
+        assert!(
+            text.contains("from 15.00s to 30.00s") && text.contains("--from 21s"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_member_is_followed_to_its_host_and_to_its_end() {
+    let expects = expects(&["at = 'a'\nsees = { c = 'alive' }"]);
+    let moved = steps(&[
+        ("1s", "crash = 'c'"),
+        ("9s", "restart = { nodes = 'z', as = 'c' }"),
+        ("20s", "cut = ['z', '*']"),
+    ]);
+    let text = explanation(&joined("a b c z", "50s", &(moved + &expects)));
+    assert!(
+        text.contains("z (runs as c since 9.00s)")
+            && text.contains("cut z")
+            && !text.contains("crash"),
+        "{text}"
+    );
+    let text = explanation(&joined(
+        "a c",
+        "50s",
+        &(steps(&[("9s", "leave = 'c'")]) + &expects),
+    ));
+    assert!(text.contains("c (not running since 1"), "{text}");
 }

@@ -15,7 +15,7 @@ fn partition() -> Result<(), villein_sim::SnapshotError> {
         c,d,e: a,b joined
     at 200s: final views
         a,b,c,d,e: a,b,c,d,e alive
-    ok: all expectations met, no invariant violated
+    ok: no expectation or invariant failed
     ");
     Ok(())
 }
@@ -46,7 +46,7 @@ fn blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str>
 
 #[test]
 fn the_readme_shows_the_tests_above() {
-    let page = std::fs::read_to_string(shipped().join("../README.md")).unwrap();
+    let page = std::fs::read_to_string(shipped().join("..").join("README.md")).unwrap();
     let compact = |code: &str| String::from_iter(code.split_whitespace());
     let here = compact(include_str!("manual.rs")).replace("../scenarios/", "tests/");
     let shown = Vec::from_iter(blocks(&page, "rust"));

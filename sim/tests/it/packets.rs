@@ -82,3 +82,15 @@ fn a_fault_after_the_sending_decides_the_fate() {
         }
     }
 }
+
+#[test]
+fn a_stream_without_the_label_is_rejected() {
+    let scenario = "run = { until = '2s' }\ncluster = { nodes = ['a', 'b'] }\nnode = [{ name = 'a', label = 'dc1' }]\n\
+        step = [{ at = '1s', join = { nodes = 'b', targets = 'a' } }]";
+    let (_, text) = run(scenario, "--packets");
+    let line = text
+        .lines()
+        .find(|it| it.contains("b -> a  tcp  push/pull"))
+        .expect(&text);
+    assert!(line.contains("rejected: label mismatch"), "{line}");
+}

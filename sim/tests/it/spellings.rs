@@ -84,6 +84,7 @@ fn an_exact_reply_allows_nothing_else() {
     for (reply, is_met) in [
         ("run deploy: 2 ok", false),
         ("run deploy: 2 ok, 1 failed", true),
+        ("run deploy: 2 ok, 1 failed (c)", true),
         ("run deploy: 2 ok (a,b), 1 failed (c)", true),
         ("run deploy: 2 ok (a,c), 1 failed (b)", false),
         ("query deploy: 3 acks, 2 answers", true),

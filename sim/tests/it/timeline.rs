@@ -146,11 +146,17 @@ fn a_span_and_nodes_can_be_selected() {
 #[test]
 fn text_from_a_scenario_cannot_command_a_terminal_or_forge_a_line() {
     let odd = r#""x\u001b[2J\u202e\nforged""#;
+    let node = r#""b\u200b""#;
     let passing = format!(
-        "run = {{ until = '3s', title = {odd} }}\ncluster = {{ nodes = ['a', {odd}] }}\n\
-         step = [{{ at = '2s', event = {{ nodes = 'a', name = {odd} }} }}, {{ at = '2s', resume = {odd} }}]\n"
+        "run = {{ until = '3s', title = {odd} }}\ncluster = {{ nodes = ['a', {node}] }}\n\
+         step = [{{ at = '2s', event = {{ nodes = 'a', name = {odd} }} }}, {{ at = '2s', resume = {node} }}]\n"
     );
-    let failing = format!("{passing}expect = [{{ at = {odd}, logs = {odd} }}]");
+    let failing = format!("{passing}expect = [{{ at = {node}, replies = {odd} }}]");
+    let dir = tempfile::tempdir().unwrap();
+    super::write(&dir, "x.toml", &failing);
+    let (_, shrunk) = super::incident::sim(&dir, "shrink x.toml");
+    assert_eq!(run(&shrunk, "").0, 1, "{shrunk}");
+    assert_eq!(run(&passing, "").0, 0);
     let invalid = format!("{passing}{odd} = 1");
     for scenario in [passing, failing, invalid] {
         for flags in [
@@ -162,9 +168,22 @@ fn text_from_a_scenario_cannot_command_a_terminal_or_forge_a_line() {
             let (_, text) = run(&scenario, flags);
             assert!(text.contains(r"x\x1b[2J\u202e\nforged"), "{text}");
             assert!(
-                !text.contains(['\x1b', '\u{202e}']) && !text.contains("\nforged"),
+                !text.contains(['\x1b', '\u{202e}', '\u{200b}']) && !text.contains("\nforged"),
                 "{text}"
             );
         }
     }
+}
+
+#[test]
+fn a_rolling_restart_takes_one_line_per_node() {
+    let lines = timeline(
+        &joined("n1..n12", "1m", &steps(&[("1s", "rolling = '*'")])),
+        "",
+    );
+    assert_has(
+        &lines,
+        &["restart n1", "restart n12", "n[1-12]: stop: stops"],
+    );
+    assert!(lines.len() <= 22, "{lines:#?}");
 }

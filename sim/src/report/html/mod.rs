@@ -14,7 +14,7 @@ use crate::record::story::Kind;
 use crate::record::timeline::{Entry, What};
 use crate::record::words;
 use crate::report::story::{self, Line, Style};
-use crate::report::{self, bars, cause};
+use crate::report::{self, bars, cause, sending};
 use crate::scenario::{HostId, Scenario, Warning};
 use crate::units::{MILLISECOND, Seconds, TimeExt};
 
@@ -44,7 +44,7 @@ pub fn page(scenario: &Scenario, seed: u64, history: &History, ending: Ending<'_
 
 fn story_entry(line: Line) -> (u64, &'static str, Vec<HostId>, Value) {
     let kind = match line.kind {
-        None => "step",
+        None | Some(Kind::Turn) => "step",
         Some(Kind::Member(kind)) => words::member_change(kind),
         Some(Kind::Suspicion) => "suspected",
         Some(Kind::Shutdown) => "shutdown",
@@ -151,7 +151,7 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
 /// the closest reply, or of the last event or query. By the deadline, the cluster has often recovered.
 fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<Time> {
     let unmet = outcome.unmet.first().filter(|unmet| unmet.missing)?;
-    let sent = cause::sending_step(scenario, unmet);
+    let sent = sending::steps(scenario, unmet).pop();
     let replied = unmet.closest_reply.as_ref().map(|reply| reply.at);
     replied.or_else(|| Some(sent?.at))
 }

@@ -128,8 +128,8 @@ pub(super) fn fold<'a>(
     hosts: &BTreeMap<&str, HostId>,
 ) -> Vec<Group<'a>> {
     let of_kind = (0..phase.len()).filter(|&index| story.topic(&phase[index]).kind == kind);
-    // A log is read for the order of its lines.
-    if kind == Kind::Log {
+    // These are read for their order.
+    if matches!(kind, Kind::Log | Kind::Turn) {
         return of_kind
             .map(|index| Group::of(story, phase, &[index]))
             .collect();

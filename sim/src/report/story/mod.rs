@@ -86,11 +86,9 @@ pub(super) fn lines(
     let mut lines = Vec::new();
     let mut start = 0;
     for step in &story.steps {
-        if style == Style::Timeline || step.series.is_some() {
-            lines.extend(divided(&story.sightings[start..step.position]));
-            lines.push(step_line(step));
-            start = step.position;
-        }
+        lines.extend(divided(&story.sightings[start..step.position]));
+        lines.push(step_line(step));
+        start = step.position;
     }
     lines.extend(divided(&story.sightings[start..]));
     lines
@@ -98,11 +96,11 @@ pub(super) fn lines(
 
 fn step_line(step: &PerformedStep) -> Line {
     let mut what = step.text.clone();
-    if let Some(series) = step.series.filter(|_| step.times > 1) {
+    if step.times > 1 {
         what += &format!(
             " ({} times, every {})",
             step.times,
-            Seconds(series.every).exact()
+            Seconds(step.series.every).exact()
         );
     }
     Line {
@@ -114,7 +112,7 @@ fn step_line(step: &PerformedStep) -> Line {
 
 /// What the timeline does with too many lines of one kind in one phase.
 enum Limit {
-    /// The kind has only a few different texts.
+    /// The kind has only a few different texts, or belongs to a step.
     None,
     /// Above this number, it counts the subjects.
     Summarize(usize),
@@ -127,7 +125,7 @@ impl Limit {
         match kind {
             Kind::Suspicion => Self::Summarize(2),
             Kind::Member(_) | Kind::Received => Self::Summarize(8),
-            Kind::Shutdown | Kind::Refutation => Self::None,
+            Kind::Shutdown | Kind::Refutation | Kind::Turn => Self::None,
             Kind::FailedJoin => Self::Cut(10, "about joins; --logs shows them"),
             Kind::Log => Self::Cut(200, "of logs; --timeline=full shows them"),
             Kind::Reply | Kind::StableReply => {

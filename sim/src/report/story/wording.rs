@@ -10,15 +10,21 @@ use super::fold::{Coverage, Group};
 use crate::record::story::Kind;
 use crate::record::words::{all_names, counted, first_two, member_change, one_line};
 use crate::scenario::Scenario;
-use crate::units::Seconds;
+use crate::units::{Seconds, join};
 
 /// Where a line need not be exact, a list with more characters than this becomes a count.
 const LIST_CHARS_MAX: usize = 48;
+/// This many numbered events in a row become a range, and a line lists this many events or ranges.
+const RUN_MIN: usize = 3;
+const RUNS_MAX: usize = 4;
 /// Maximum number of causes below a line.
 const CAUSES_MAX: usize = 4;
 
 /// Returns the observers.
 pub(super) fn who(scenario: &Scenario, kind: Kind, group: &Group<'_>, style: Style) -> String {
+    if kind == Kind::Turn {
+        return String::new();
+    }
     let mut names = Vec::from_iter(group.hosts.keys().map(|&host| scenario.name(host)));
     names.sort_by_cached_key(|it| natural_order(it.as_bytes()));
     let is_minor = matches!(kind, Kind::Suspicion | Kind::Refutation);
@@ -42,7 +48,7 @@ pub(super) fn what(kind: Kind, group: &Group<'_>, style: Style) -> Vec<String> {
             return vec![format!("{attempts} {}", subjects[0])];
         }
         Kind::Log => vec![one_line(subjects[0])],
-        Kind::Reply | Kind::StableReply | Kind::Shutdown | Kind::Refutation => {
+        Kind::Reply | Kind::StableReply | Kind::Shutdown | Kind::Refutation | Kind::Turn => {
             vec![subjects[0].to_owned()]
         }
     };
@@ -51,7 +57,10 @@ pub(super) fn what(kind: Kind, group: &Group<'_>, style: Style) -> Vec<String> {
         (Kind::Member(_), Style::Snapshot) => " (repeatedly)".to_owned(),
         _ => format!(" ({} times)", range(&group.times)),
     };
-    if group.coverage == Coverage::Some && kind != Kind::Suspicion {
+    let is_cut = kind == Kind::Received
+        && style == Style::Timeline
+        && runs(&subjects, RUN_MIN).len() > RUNS_MAX;
+    if is_cut || (group.coverage == Coverage::Some && kind != Kind::Suspicion) {
         ending += "; --timeline=full shows which";
     }
     texts.into_iter().map(|text| text + &ending).collect()
@@ -70,14 +79,14 @@ fn members(group: &Group<'_>, names: &[&str], verb: &str) -> String {
 }
 
 fn events(group: &Group<'_>, texts: &[&str], style: Style) -> Vec<String> {
-    let runs = runs(texts, 3);
+    let runs = runs(texts, RUN_MIN);
     if style == Style::Snapshot {
         return runs.into_iter().map(|run| run.text).collect();
     }
-    let list = match &runs[..] {
-        [one] => one.text.clone(),
-        [one, other] => format!("{}, {}", one.text, other.text),
-        _ => first_two(texts),
+    let list = if runs.len() > RUNS_MAX {
+        first_two(texts)
+    } else {
+        join(runs.iter().map(|run| &run.text), ", ")
     };
     match group.coverage {
         Coverage::Some => vec![format!("{} of {list}", share(group))],

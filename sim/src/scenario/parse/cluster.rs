@@ -329,6 +329,9 @@ fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
 }
 
 fn retry_join(value: &Value<'_>, names: &Names<'_>) -> Parsed<RetryJoin> {
+    if !value.is_table() {
+        return Err(value.error("retry_join must be a table, such as { targets = [\"a\"] }"));
+    }
     value.whole(|table| {
         Ok(RetryJoin {
             targets: names.targets(&table.need("targets")?)?,

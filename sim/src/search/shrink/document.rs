@@ -7,6 +7,9 @@
 use std::fmt;
 
 use toml_edit::{Array, Decor, DocumentMut, Item, Key, RawString, TableLike, Value};
+
+use crate::record::words::escaped;
+use crate::units::join;
 use villein_core::Time;
 
 use crate::units;
@@ -64,7 +67,7 @@ impl Document {
 
     /// Returns the whole file, with `failure` as a comment at the top.
     pub(super) fn result(&self, failure: &str) -> String {
-        let failure = failure.replace('\n', &format!("\n{INDENT}"));
+        let failure = join(failure.lines().map(escaped), &format!("\n{INDENT}"));
         let rest = format!("{}{}", self.head, self.to_string().trim_start());
         let text = format!(
             "{}\n{INDENT}{failure}\n\n{}",

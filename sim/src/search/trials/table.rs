@@ -98,7 +98,7 @@ fn expectation_lines(trials: &[Trial<'_>], index: usize) -> Vec<String> {
         let since = match anchor {
             Some(step) => format!(
                 "\"{}\" at {}",
-                words::verb(scenario, &step.verb),
+                words::abbreviated_verb(scenario, &step.verb),
                 Span::at(zero)
             ),
             None => "the start".to_owned(),

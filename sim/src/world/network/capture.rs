@@ -9,14 +9,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use villein_core::keyring::Keyring;
-use villein_core::wire::{Budget, Envelope, Incoming, Pieces, StreamMessage, open_stream};
+use villein_core::wire::{Budget, Envelope, Incoming, Pieces, open_stream};
 use villein_core::{Time, WireError};
 
 use super::links::{Fate, Links};
 use super::streams::Endpoint;
 use super::trail::LossCause;
 use crate::record::packet::{self, Packet, PacketFate, Packets, Transport};
-use crate::scenario::{HostId, Route, Scenario, host_at};
+use crate::scenario::{HostId, Route, Scenario, host_at, mapped_host};
 use crate::world::hosts::{Agent, Hosts};
 
 /// Maximum number of packets in a trace. Each takes about 300 bytes.
@@ -37,6 +37,7 @@ pub(super) struct Capture<'a> {
 struct Write {
     index: Option<usize>,
     bytes: Box<[u8]>,
+    has_label: bool,
     arrived: usize,
 }
 
@@ -201,12 +202,15 @@ impl<'a> Capture<'a> {
         to: SocketAddr,
         is_unplugged: bool,
     ) {
+        let behind_nat = mapped_host(to, &self.scenario.nodes);
         let to = host_at(to, self.scenario.nodes.len()).map_or(Party::Address(to), Party::Host);
         let index = self.add(now, [Party::Host(from), to], Transport::Tcp, 0, || {
-            readable(stream(None, &[]))
+            readable(stream(None, &[], false))
         });
         if is_unplugged {
             self.lose(index, now, Route::new(from, from), LossCause::Unplugged);
+        } else if let Some(to) = behind_nat {
+            self.lose(index, now, Route { from, to }, LossCause::Unmapped);
         } else {
             self.settle(index, no_host);
         }
@@ -221,11 +225,15 @@ impl<'a> Capture<'a> {
         bytes: &[u8],
         hosts: &Hosts<'_>,
     ) {
-        let messages = || readable(stream(hosts[route.from].node(), bytes));
+        let read = |has_label| stream(hosts[route.from].node(), bytes, has_label);
+        // Only the first message of a client begins with the label.
+        let has_label = sender.is_client() && read(true).is_ok();
+        let messages = || readable(read(has_label));
         let index = self.add(now, parties(route), Transport::Tcp, bytes.len(), messages);
         let write = Write {
             index,
             bytes: bytes.into(),
+            has_label,
             arrived: 0,
         };
         self.writes.entry(sender).or_default().push_back(write);
@@ -258,7 +266,7 @@ impl<'a> Capture<'a> {
                 }
                 Some(Refusal::Closed) => "not read: the stream is closed".to_owned(),
                 None => {
-                    let error = stream(hosts[route.to].node(), &write.bytes).err();
+                    let error = stream(hosts[route.to].node(), &write.bytes, write.has_label).err();
                     return arrival(scenario, now, route, error, hosts);
                 }
             };
@@ -336,7 +344,10 @@ fn arrival(
 type Decoded = Result<Vec<String>, WireError>;
 
 fn readable(decoded: Decoded) -> Vec<String> {
-    decoded.unwrap_or_else(|_| vec!["unreadable data".to_owned()])
+    decoded
+        .ok()
+        .filter(|it| !it.is_empty())
+        .unwrap_or_else(|| vec!["unreadable data".to_owned()])
 }
 
 /// Decodes something with the keys and the label of a node.
@@ -358,18 +369,14 @@ fn datagram(node: Option<&Agent>, bytes: &[u8]) -> Decoded {
     })
 }
 
-fn stream(node: Option<&Agent>, bytes: &[u8]) -> Decoded {
+fn stream(node: Option<&Agent>, bytes: &[u8], has_label: bool) -> Decoded {
     if bytes.is_empty() {
         return Ok(vec!["connect".to_owned()]);
     }
     as_node(node, |envelope| {
-        let open = |has_label: bool| -> Result<Option<StreamMessage>, WireError> {
-            let mut pieces = Pieces::default();
-            pieces.push(bytes);
-            open_stream(&mut pieces, envelope, has_label, &mut Default::default())
-        };
-        // Only the first message of a stream begins with the label.
-        let message = open(true).or_else(|error| open(false).map_err(|_| error))?;
+        let mut pieces = Pieces::default();
+        pieces.push(bytes);
+        let message = open_stream(&mut pieces, envelope, has_label, &mut Default::default())?;
         Ok(vec![packet::stream_message(
             &message.ok_or(WireError::Truncated)?,
         )])

@@ -128,6 +128,10 @@ pub(super) fn retransmission_timeout(retransmissions: u32) -> Duration {
 }
 
 impl Endpoint {
+    pub(super) fn is_client(self) -> bool {
+        self.side == Side::Client
+    }
+
     /// Returns the other end of the connection.
     const fn peer(self) -> Self {
         let side = match self.side {

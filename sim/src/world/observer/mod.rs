@@ -28,7 +28,7 @@ use villein_core::io::Activity;
 use villein_core::types::Name;
 use villein_core::{Output, Stimulus, Time};
 
-pub(crate) use self::narration::Narration;
+pub(crate) use self::narration::{Narration, ProcessChange};
 use self::timing::Timing;
 use crate::check::expectations::{Judge, Unmet};
 use crate::check::{Broken, Checkers, Violation};
@@ -227,6 +227,7 @@ impl<'a> Observer<'a> {
         };
         self.judge.on_running(scene.agenda.scenario_time(), host);
         self.deliveries.on_start(scene, host);
+        self.keep_process(scene.agenda, host, Some(state.name()));
         self.record_process(scene, host);
         if let (Some(tapes), Some(node)) = (&mut self.tapes, state.core()) {
             tapes.begin(host, node, scene.agenda.now(), state.last_at());
@@ -236,6 +237,7 @@ impl<'a> Observer<'a> {
     /// Records that a process ends.
     pub(crate) fn on_stop(&mut self, scene: Scene<'_>, host: HostId, exit: Exit) {
         self.deliveries.on_stop(scene, host, exit);
+        self.keep_process(scene.agenda, host, None);
         self.note_change();
         self.joined.remove(&host);
         self.record_process(scene, host);

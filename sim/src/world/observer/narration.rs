@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use villein_core::log::Accusation;
-use villein_core::{Incarnation, JoinError, Level, Log, Name};
+use villein_core::{Incarnation, JoinError, Level, Log, Name, Time};
 
 use super::Observer;
 use crate::record::reply::ReplyLine;
@@ -25,8 +25,18 @@ pub(crate) struct Narration {
     pub(crate) story: Story,
     /// All warnings and replies, which can explain an unmet expectation.
     pub(crate) evidence: Story,
+    pub(crate) processes: Vec<ProcessChange>,
     /// The incarnation with which each node last suspected each member.
     suspected: BTreeMap<(HostId, Name), Incarnation>,
+}
+
+/// The start or the end of a process.
+#[derive(Clone, Debug)]
+pub(crate) struct ProcessChange {
+    pub(crate) at: Time,
+    pub(crate) host: HostId,
+    /// The name of the process that starts.
+    pub(crate) name: Option<Name>,
 }
 
 impl Observer<'_> {
@@ -90,19 +100,24 @@ impl Observer<'_> {
             verb,
             Verb::Command { .. } | Verb::Leave { .. } | Verb::Key { .. }
         );
-        if let Some(history) = &mut self.history {
-            history.story.add_step(now, &text, series);
-            if is_entry {
-                history.record(now, Entry::Step { text: text.clone() });
+        let is_shown = self.scenario.selection.has(now);
+        let of_page = self.history.as_mut().map(|it| &mut it.story);
+        let of_text = self
+            .narration
+            .as_mut()
+            .filter(|_| is_shown)
+            .map(|it| &mut it.story);
+        for story in of_page.into_iter().chain(of_text) {
+            match series {
+                Some(series) => story.add_step(now, &text, series),
+                None if is_entry => story.add(now, verb.nodes()[0], Topic::new(Kind::Turn, &text)),
+                None => {}
             }
         }
-        if !self.scenario.selection.has(now) {
-            return;
+        if is_entry && let Some(history) = &mut self.history {
+            history.record(now, Entry::Step { text: text.clone() });
         }
-        if let Some(narration) = &mut self.narration {
-            narration.story.add_step(now, &text, series);
-        }
-        if is_entry {
+        if is_entry && is_shown {
             if let Some(entries) = &mut self.entries {
                 let text = words::abbreviated_verb(self.scenario, verb);
                 entries(now, &Entry::Step { text });
@@ -114,14 +129,20 @@ impl Observer<'_> {
     /// Records a reply for the reports, but not for the expectations.
     pub(crate) fn record_reply(&mut self, agenda: &Agenda, host: HostId, line: ReplyLine) {
         if let Some(narration) = &mut self.narration {
-            let topic = Topic::new(Kind::StableReply, line.stable);
-            narration
-                .evidence
-                .add(agenda.scenario_time(), host, topic.clone());
-            self.tell(agenda, host, topic);
+            let topic = Topic::new(Kind::Reply, &line.evidence);
+            narration.evidence.add(agenda.scenario_time(), host, topic);
+            self.tell(agenda, host, Topic::new(Kind::StableReply, line.stable()));
         }
         let text = line.text;
         self.record(agenda, Entry::Reply { host, text });
+    }
+
+    /// Keeps the start of a process with this name as evidence, or without one, the end.
+    pub(super) fn keep_process(&mut self, agenda: &Agenda, host: HostId, name: Option<&Name>) {
+        if let Some(narration) = &mut self.narration {
+            let (at, name) = (agenda.scenario_time(), name.cloned());
+            narration.processes.push(ProcessChange { at, host, name });
+        }
     }
 
     /// Keeps a log line as evidence, if it is a warning or an error.
