@@ -45,7 +45,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup update stable --no-self-update
-      - run: cargo run --release -p villein-cli -- demo
+      - run: cargo run --bin serf -- demo
       - run: cargo install --locked --path cli
       - run: cargo test --workspace --locked --no-fail-fast
 

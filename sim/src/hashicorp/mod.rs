@@ -42,6 +42,7 @@ use self::events::Recent;
 use self::io::{Io, Lamport, Timer};
 use self::joins::{Joins, Motive, Parts};
 use self::probe::Prober;
+pub(crate) use self::queries::is_selected;
 use self::queries::{Inquiry, Queries};
 use self::roster::Roster;
 use self::snapshot::Snapshot;

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use villein_core::Tags;
 use villein_core::go_regex::GoRegex;
 use villein_core::scale::ceil_log10;
 use villein_core::wire::{Message, Query, QueryResponse, Relay, SerfMessage, memberlist, tags};
@@ -110,13 +111,7 @@ impl Queries {
             return false;
         }
         let own = tags::decode(&table.own().meta);
-        let matches = |filter: &Filter| match filter {
-            Filter::Nodes(names) => names.contains(&io.config.name),
-            Filter::Tag { key, pattern } => GoRegex::new(pattern)
-                .is_ok_and(|regex| regex.is_match(own.get(&**key).map_or(&[], Vec::as_slice))),
-            Filter::Unreadable => false,
-        };
-        if query.filters.iter().all(matches) {
+        if is_selected(&query.filters, &io.config.name, &own) {
             self.accept(io, roster, query);
         }
         !query.no_broadcast
@@ -243,4 +238,14 @@ fn send(io: &mut Io, roster: &Roster, query: &Query, response: &QueryResponse) {
 pub(super) fn send_to(io: &mut Io, to: GossipAddr, message: SerfMessage) {
     let parts = [encoded(&Message::Serf(message))];
     io.send_bare(Activity::Serf, to.socket_addr(), &parts, false);
+}
+
+/// Returns `true` if the filters of a query select a member.
+pub(crate) fn is_selected(filters: &[Filter], name: &Name, tags: &Tags) -> bool {
+    filters.iter().all(|filter| match filter {
+        Filter::Nodes(names) => names.contains(name),
+        Filter::Tag { key, pattern } => GoRegex::new(pattern)
+            .is_ok_and(|regex| regex.is_match(tags.get(&**key).map_or(&[], Vec::as_slice))),
+        Filter::Unreadable => false,
+    })
 }

@@ -14,8 +14,10 @@ pub(crate) struct QueryTally {
     pub(crate) acks: Vec<String>,
     /// The members by the payload of their response.
     pub(crate) answers: BTreeMap<String, Vec<String>>,
-    /// The members that have a handler for the query, and have not responded.
+    /// The selected members that have a handler for the query, and have not responded.
     pub(crate) silent: BTreeSet<String>,
+    /// The members with such a handler that its filters do not select.
+    pub(crate) excluded: Vec<String>,
 }
 
 /// A command with its last reply.
@@ -129,9 +131,13 @@ impl ReplyLine {
             .silent
             .iter()
             .partition(|it| tally.acks.binary_search(it).is_ok());
-        for (what, names) in [("only an ack", acked), ("nothing", others)] {
+        for (what, names) in [
+            ("only an ack from", acked),
+            ("nothing from", others),
+            ("its filters exclude", tally.excluded.iter().collect()),
+        ] {
             if !names.is_empty() {
-                evidence += &format!("; {what} from {}", sorted_names(&names));
+                evidence += &format!("; {what} {}", sorted_names(&names));
             }
         }
         Self {

@@ -88,7 +88,8 @@ impl<'a> Inquiry<'a> {
         {
             names.extend(of.iter().map(|&host| Name::from(scenario.name(host))));
         }
-        let mut hosts = Vec::from_iter(inquiry.sent.first().map(|step| inquiry.sender(step)));
+        let senders = BTreeSet::from_iter(inquiry.sent.iter().map(|step| inquiry.sender(step)));
+        let mut hosts = Vec::from_iter(senders.into_iter().take(NODES_MAX - 1));
         for host in names
             .iter()
             .take(NODES_MAX)

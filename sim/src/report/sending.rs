@@ -13,10 +13,10 @@ pub(super) fn steps<'a>(scenario: &'a Scenario, unmet: &Unmet) -> Vec<&'a Step> 
     let expect = &scenario.expects[unmet.index];
     let past = scenario.steps.iter().filter(|step| step.at < unmet.at);
     let all = |sends: &dyn Fn(&Verb) -> bool| {
-        Vec::from_iter(
-            past.clone()
-                .filter(|it| it.at >= expect.from && sends(&it.verb)),
-        )
+        let steps = past.clone().filter(|it| sends(&it.verb));
+        let (before, within): (Vec<_>, Vec<_>) = steps.partition(|it| it.at < expect.from);
+        // What was sent earlier can be expected to arrive late.
+        if within.is_empty() { before } else { within }
     };
     let last = |end: Time, sends: &dyn Fn(&Verb) -> bool| {
         Vec::from_iter(past.clone().rfind(|it| it.at <= end && sends(&it.verb)))

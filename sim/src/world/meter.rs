@@ -41,6 +41,7 @@ pub(crate) struct MemberReport {
 
 /// A node delivers a user event.
 #[derive(Debug)]
+#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "for `sim tune`"))]
 pub(crate) struct Delivery {
     pub(crate) at: Time,
     pub(crate) host: HostId,

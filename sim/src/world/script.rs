@@ -6,18 +6,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::Time;
 use villein_core::command::{Command, Reply};
 use villein_core::io::RequestId;
 use villein_core::scale::ceil_log10;
 use villein_core::time::scaled;
+use villein_core::{MemberView, Question, Status, Time};
 
 use crate::check::{Broken, ONE_REPLY};
+use crate::hashicorp::is_selected;
 use crate::record::reply::{QueryTally, ReplyLine};
 use crate::record::words;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{HostId, Scenario, host_at};
 use crate::units::SECOND;
-use crate::world::hosts::Hosts;
+use crate::world::hosts::{Agent, Hosts};
+use crate::world::scene::Scene;
 
 /// A command as an operator or a handler gives it.
 #[derive(Clone)]
@@ -90,26 +92,12 @@ impl<'a> Script<'a> {
         &mut self,
         host: HostId,
         invocation: &Invocation,
+        tally: QueryTally,
         now: Time,
         addresses_max: usize,
     ) -> RequestId {
-        let mut tally = QueryTally::default();
-        let mut whole_text = None;
-        match &invocation.command {
-            Command::Query(query) => {
-                let name = String::from_utf8_lossy(&query.name);
-                let handlers = self
-                    .scenario
-                    .nodes
-                    .iter()
-                    .filter(|it| it.answers.contains_key(&*name));
-                tally.silent = handlers.map(|it| it.name.clone()).collect();
-            }
-            command @ Command::SetTags { .. } => {
-                whole_text = Some(words::whole_command(self.scenario, command))
-            }
-            _ => {}
-        }
+        let whole_text = matches!(invocation.command, Command::SetTags { .. })
+            .then(|| words::whole_command(self.scenario, &invocation.command));
         let pending = Pending {
             whole_text,
             text: invocation.text.clone(),
@@ -246,5 +234,32 @@ impl<'a> Script<'a> {
             u64::from(node.serf.query_timeout_mult * size),
             1,
         )
+    }
+}
+
+impl Scene<'_> {
+    /// Returns the tally with which a query starts. It has the members that the asker lists and that
+    /// have a handler, so that a report can say who has not responded.
+    pub(super) fn addressees(&self, asker: HostId, query: &Question) -> QueryTally {
+        let name = String::from_utf8_lossy(&query.name);
+        let nodes = &self.scenario.nodes;
+        let mut tally = QueryTally::default();
+        for MemberView { info, .. } in self.hosts[asker]
+            .node()
+            .into_iter()
+            .flat_map(Agent::members)
+        {
+            let host = host_at(info.addr.socket_addr(), nodes.len());
+            let has_handler = host.is_none_or(|it| nodes[it.index()].answers.contains_key(&*name));
+            if !has_handler || info.status == Status::Left {
+                continue;
+            }
+            if is_selected(&query.filters, &info.name, &info.tags()) {
+                tally.silent.insert(info.name.to_string());
+            } else {
+                tally.excluded.push(info.name.to_string());
+            }
+        }
+        tally
     }
 }

@@ -6,7 +6,7 @@ use villein_core::io::Activity;
 use villein_core::types::{JoinTarget, Name};
 use villein_core::{Status, Stimulus};
 
-use crate::record::reply::ReplyLine;
+use crate::record::reply::{QueryTally, ReplyLine};
 use crate::record::words;
 use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, across, addr, one_way};
 use crate::world::agenda::ProcessEvent;
@@ -333,9 +333,16 @@ impl World<'_> {
             let line = ReplyLine::plain(&invocation.text, "no process runs");
             return self.observer.record_reply(&self.agenda, host, line);
         }
+        let tally = match &invocation.command {
+            Command::Query(query) if self.observer.narrates() => {
+                self.scene().addressees(host, query)
+            }
+            _ => QueryTally::default(),
+        };
         let id = self.script.give(
             host,
             &invocation,
+            tally,
             self.agenda.now(),
             self.network.addresses_max(),
         );

@@ -58,7 +58,7 @@ fn a_missing_response_shows_the_faults_during_its_query() {
         ("1s", "pause = 'n7'"),
         (
             "2s",
-            "query = { nodes = 'n1', name = 'load', timeout = '1s' }",
+            "query = { nodes = 'n1', name = 'load', for = 'n2..n12', timeout = '1s' }",
         ),
         ("4s", "resume = 'n7'"),
     ]);
@@ -70,7 +70,7 @@ fn a_missing_response_shows_the_faults_during_its_query() {
     ));
     for part in [
         "pause n7 (line 9), from 1.00s to 4.00s",
-        "11 answers; nothing from n7",
+        "10 answers; nothing from n7; its filters exclude n1\n",
         "--from 2s",
     ] {
         assert!(text.contains(part), "{part}: {text}");

@@ -48,6 +48,10 @@ impl Observer<'_> {
         }
     }
 
+    pub(crate) const fn narrates(&self) -> bool {
+        self.narration.is_some()
+    }
+
     /// Adds a timeline entry other than a step.
     pub(super) fn record(&mut self, agenda: &Agenda, entry: Entry) {
         let now = agenda.scenario_time();
