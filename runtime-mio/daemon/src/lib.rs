@@ -55,15 +55,15 @@ mod start;
 pub mod subprocess;
 pub mod sys;
 
+pub use crate::config::CheckedSettings;
 pub use crate::handlers::event_script::{EventKind, EventScript};
 pub use crate::handlers::invocation::member_line;
 pub use crate::handlers::received::Received;
 pub use crate::limits::EVENTS_WAITING_MAX;
 pub use crate::log::LogFormat;
 pub use crate::log::syslog::{Syslog, SyslogError};
-pub use crate::mdns::{MdnsOptions, reread_mdns};
-pub use crate::metrics::TelemetryOptions;
-pub use crate::options::{DaemonOptions, LiveOptions, Options, Reload, Reloader};
+pub use crate::mdns::reread_mdns;
+pub use crate::options::{DaemonOptions, Options, Reload, Reloader};
 pub use crate::ready::notify_ready;
 pub use crate::rpc::views::member_json;
 pub use crate::signals::SignalSender;

@@ -15,7 +15,8 @@ use villein_core::io::{Persist, PersistId, StreamAction, StreamEvent};
 use villein_core::node::MemberView;
 use villein_core::{Measurement, Node, Output, Time};
 
-use crate::metrics::{Telemetry, TelemetryOptions, to_float};
+use crate::config::CheckedSettings;
+use crate::metrics::{Telemetry, to_float};
 use crate::parts::Context;
 use villein::internal::gossip::Arrival;
 use villein::internal::log::Journal;
@@ -46,11 +47,11 @@ enum Metric {
 }
 
 impl Metrics {
-    pub(super) fn new(options: &TelemetryOptions, dump: Sink, waker: &Arc<Waker>) -> Self {
+    pub(super) fn new(settings: &CheckedSettings, dump: Sink, waker: &Arc<Waker>) -> Self {
         let mut dump = Outlet::new(dump);
         dump.set_waker(Arc::clone(waker));
         Self {
-            telemetry: Telemetry::new(options, Time::ZERO),
+            telemetry: Telemetry::new(settings, Time::ZERO),
             dump,
             snapshot_writes: VecDeque::new(),
         }
@@ -262,7 +263,7 @@ mod tests {
         let poll = mio::Poll::new().expect("a poll");
         let waker = Arc::new(Waker::new(poll.registry(), mio::Token(0)).expect("a waker"));
         let (reader, sink) = villein_testing::stalled();
-        let mut metrics = Metrics::new(&TelemetryOptions::default(), Box::new(sink), &waker);
+        let mut metrics = Metrics::new(&CheckedSettings::default(), Box::new(sink), &waker);
         let mut journal = Journal::new(Box::new(std::io::sink()), Level::Err);
         let text = "x".repeat(OUTPUT_BYTES_MAX);
         let problem = "agent: measurements cannot be written: output is blocked or too slow";

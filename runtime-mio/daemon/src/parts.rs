@@ -16,13 +16,13 @@ use std::time::Duration;
 use villein_core::command::{Command, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::io::PersistId;
-use villein_core::types::JoinTarget;
 use villein_core::{LamportTime, Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
 
 use crate::deadline::earliest;
 use crate::discovery::Joiner;
 use crate::handlers::succession::Succession;
 use crate::http::HttpServer;
+use crate::mdns::MdnsOptions;
 use crate::measure::Metrics;
 use crate::options::DaemonOptions;
 use crate::ready::{Readiness, Supervisor};
@@ -46,11 +46,8 @@ pub(crate) type Context<'a> = context::Context<'a, Ticket>;
 /// All parts of the daemon.
 pub(crate) struct DaemonParts {
     banner: String,
-    start_join: Vec<JoinTarget>,
-    replay: bool,
     joiner: Option<Joiner>,
     signals: SignalSource,
-    pub(super) stop_timeout: Duration,
     pub(super) configuration: Configuration,
     scripts: Scripts,
     pub(super) clients: Clients,
@@ -127,12 +124,13 @@ impl DaemonParts {
             waker,
             journal,
         } = startup;
-        let joiner = match options.mdns {
+        let settings = options.settings;
+        let joiner = match MdnsOptions::of(&settings) {
             Some(mdns) => Some(Joiner::start(mdns, node, waker, journal)?),
             None => None,
         };
-        let clients = Clients::open(&options.rpc_addr, options.rpc_auth, registry)?;
-        let http = match options.telemetry.http.as_str() {
+        let clients = Clients::open(&settings.rpc_addr, options.rpc_auth, registry)?;
+        let http = match settings.metrics_addr.as_str() {
             "" => None,
             addr => Some(HttpServer::open(addr, registry).map_err(StartError::Http)?),
         };
@@ -144,22 +142,19 @@ impl DaemonParts {
         journal.print(format_args!("==> Starting Serf agent RPC..."));
         Ok(Self {
             banner: options.banner,
-            start_join: options.start_join,
-            replay: options.replay,
             readiness: Readiness::new(joiner.is_some()),
             joiner,
             signals: SignalSource::new(options.signals, Arc::clone(waker)),
-            stop_timeout: options.stop_timeout,
-            configuration: Configuration::new(options.reload, options.live, Arc::clone(waker)),
             scripts: Scripts::new(
                 waker,
                 Succession::open(snapshot, journal),
-                node.config().serf.rejoins_after_leave() && options.replay,
+                node.config().serf.rejoins_after_leave() && settings.replay_on_join,
             ),
             clients,
             http,
             supervisor,
-            metrics: Metrics::new(&options.telemetry, options.dump, waker),
+            metrics: Metrics::new(&settings, options.dump, waker),
+            configuration: Configuration::new(options.reload, settings, Arc::clone(waker)),
             dropped_by_streams: Vec::new(),
         })
     }
@@ -239,7 +234,7 @@ impl DaemonParts {
 
     fn poll_handlers(&mut self, context: &mut Context<'_>) {
         self.scripts
-            .poll(context, self.configuration.live(), &mut self.metrics);
+            .poll(context, self.configuration.settings(), &mut self.metrics);
         self.decline_queries(context);
         self.report_events(context);
     }
@@ -247,7 +242,7 @@ impl DaemonParts {
     pub(super) fn serve_clients(&mut self, context: &mut Context<'_>) -> Polled {
         let node = context.node;
         let now = context.now;
-        let handlers = &self.configuration.live().event_handlers;
+        let handlers = &self.configuration.settings().event_handlers;
         let stats = || stats::sections(node, handlers, &self.scripts.load(now));
         let awaits_reply = self.clients.poll(context, &mut self.metrics, &stats);
         if awaits_reply {
@@ -276,17 +271,19 @@ impl Parts for DaemonParts {
     type Ticket = Ticket;
 
     fn begin(&mut self, context: &mut Context<'_>) {
-        self.scripts.warn(context, self.configuration.live(), &[]);
+        self.scripts
+            .warn(context, self.configuration.settings(), &[]);
         self.scripts.report_runs(context);
         context
             .journal
             .print(format_args!("==> Serf agent running!\n{}", self.banner));
         self.signals.listen(context);
-        let targets = mem::take(&mut self.start_join);
+        let settings = self.configuration.settings();
+        let targets = settings.start_join.clone();
         if targets.is_empty() {
             return self.open_gate(context);
         }
-        let replay = self.replay;
+        let replay = settings.replay_on_join;
         context
             .journal
             .print(format_args!("==> Joining cluster...(replay: {replay})"));
@@ -314,7 +311,7 @@ impl Parts for DaemonParts {
             self.dropped_by_streams.push(event.ltime);
         }
         self.scripts
-            .on_event(context, self.configuration.live(), event);
+            .on_event(context, self.configuration.settings(), event);
     }
 
     fn on_reply(&mut self, context: &mut Context<'_>, ticket: &Ticket, reply: Reply) {
@@ -356,12 +353,12 @@ impl Parts for DaemonParts {
             self.clients.publish_missed(context, missed);
         }
         self.scripts
-            .on_note(context, self.configuration.live(), note);
+            .on_note(context, self.configuration.settings(), note);
     }
 
     fn on_tags(&mut self, context: &mut Context<'_>) {
         self.scripts
-            .warn_of_tags(context, self.configuration.live());
+            .warn_of_tags(context, self.configuration.settings());
     }
 
     fn poll(&mut self, part: usize, context: &mut Context<'_>) -> Option<Polled> {

@@ -2,7 +2,7 @@
 //!
 //! The files are read in a thread, because a disk that hangs must not stop the agent. Only one read
 //! runs at a time, and any number of signals during it lead to one more. When the result arrives,
-//! the loop replaces the [`LiveOptions`], the log level and the tags. If the configuration is
+//! the loop replaces the settings that are marked `Reloaded`. If the configuration is
 //! invalid, or the agent is no longer running, nothing changes.
 
 use std::mem;
@@ -13,7 +13,8 @@ use mio::Waker;
 use villein_core::command::{Command, Reply};
 use villein_core::keyring;
 
-use crate::options::{LiveOptions, Reload, Reloader};
+use crate::config::CheckedSettings;
+use crate::options::{Reload, Reloader};
 use crate::parts::Context;
 use crate::parts::Ticket;
 use crate::scripts::Scripts;
@@ -25,9 +26,9 @@ use villein::internal::os::errors::os_error;
 /// A configuration that was read, or the problems with it, line by line.
 type ReadResult = Result<Reload, Vec<String>>;
 
-/// The settings that a reload can change. Reads the configuration in a thread, one read at a time.
+/// The settings that are in effect. Reads the configuration in a thread, one read at a time.
 pub(super) struct Configuration {
-    live: LiveOptions,
+    settings: CheckedSettings,
     reloader: Option<Arc<Mutex<Reloader>>>,
     reading: Background<ReadResult>,
     /// Set if a request came during the current read. The files may have changed since, so they are
@@ -36,10 +37,14 @@ pub(super) struct Configuration {
 }
 
 impl Configuration {
-    pub(super) fn new(reloader: Option<Reloader>, live: LiveOptions, waker: Arc<Waker>) -> Self {
+    pub(super) fn new(
+        reloader: Option<Reloader>,
+        settings: CheckedSettings,
+        waker: Arc<Waker>,
+    ) -> Self {
         let reloader = reloader.map(|reloader| Arc::new(Mutex::new(reloader)));
         Self {
-            live,
+            settings,
             reloader,
             reading: Background::new("reload", waker),
             is_stale: false,
@@ -101,15 +106,16 @@ impl Configuration {
             Ok(level) => context.journal.set_level(level),
             Err(problem) => context.journal.print(format_args!("==> {problem}")),
         }
-        let known = mem::replace(&mut self.live, reload.live).event_handlers;
-        scripts.warn(context, &self.live, &known);
+        let known = mem::take(&mut self.settings.event_handlers);
+        self.settings.reload(reload.settings);
+        scripts.warn(context, &self.settings, &known);
         if let Some(tags) = reload.tags {
             context.command(Ticket::Reload, Command::ReplaceTags(tags));
         }
     }
 
-    pub(super) const fn live(&self) -> &LiveOptions {
-        &self.live
+    pub(super) const fn settings(&self) -> &CheckedSettings {
+        &self.settings
     }
 }
 

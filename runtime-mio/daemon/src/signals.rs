@@ -116,19 +116,19 @@ impl DaemonParts {
         context
             .journal
             .print(format_args!("==> Caught signal: {signal}"));
-        let live = self.configuration.live();
+        let settings = self.configuration.settings();
         let leaves = match signal {
             Signal::Hangup => return self.configuration.reload(context.journal),
             Signal::Measurements => return,
-            Signal::Interrupt => !live.skip_leave_on_interrupt,
-            Signal::Terminate => live.leave_on_terminate,
+            Signal::Interrupt => !settings.skip_leave_on_interrupt,
+            Signal::Terminate => settings.leave_on_terminate,
         };
         let on_leave = EventKind::Members(MemberEventKind::Leave);
-        let has_leave_handlers = live
+        let has_leave_handlers = settings
             .event_handlers
             .iter()
             .any(|it| it.is_for(on_leave, b""));
-        context.limit_stop(self.stop_timeout, has_leave_handlers);
+        context.limit_stop(settings.stop_timeout, has_leave_handlers);
         if !leaves {
             return context.stop(End::ABRUPT);
         }

@@ -66,7 +66,7 @@ impl Setup for DaemonSetup {
         let options = &mut self.0;
         journal.set_zone(Zone::load(options.time_zone.as_deref()));
         journal.set_format(OutputFormat {
-            format: options.log_format,
+            format: options.settings.log_format,
             has_priorities: options.log_to_journal,
         });
         if let Some(syslog) = options.syslog.take() {

@@ -80,19 +80,14 @@ fn refuse_flags(error: &FlagError) -> ExitCode {
 
 /// Checks the settings and reads the files with tags and keys. The tags become those of `config`.
 fn prepare(config: &mut AgentConfig) -> Result<(StartPlan, Kept), Refusal> {
-    let settings = &mut config.settings;
-    let plan = config::plan(settings)?;
+    let plan = config::plan(config)?;
     for notice in &plan.notices {
         ui::print(format!("==> {notice}"));
     }
     // HashiCorp's agent finds the remaining errors after it has printed this line. Without an error,
     // the daemon prints it.
-    let announce = |_: &Refusal| ui::print("==> Starting Serf agent...");
-    let kept = Kept::read(settings).inspect_err(announce)?;
-    if let Some(tags) = &kept.tags {
-        settings.tags.clone_from(tags);
-    }
-    config::check_serf(settings, &plan).inspect_err(announce)?;
+    let kept =
+        config::check_serf(config).inspect_err(|_| ui::print("==> Starting Serf agent..."))?;
     Ok((plan, kept))
 }
 
@@ -103,14 +98,9 @@ fn run(
     mut kept: Kept,
     command_line: CommandLine,
 ) -> ExitCode {
-    let AgentConfig {
-        settings,
-        live,
-        mut notes,
-        origins,
-        ..
-    } = config;
-    notes.extend(config::check_kept_files(&settings));
+    let (settings, origins) = (&config.settings, config.origins.clone());
+    let mut notes = config.notes.clone();
+    notes.extend(config::check_kept_files(settings));
     // The log appears only after the start-up join, and not at all if that fails.
     if !settings.start_join.is_empty() {
         show_notes(&notes);
@@ -118,8 +108,8 @@ fn run(
     kept.lines
         .extend(notes.iter().map(|note| (Level::Warn, note.clone())));
     raise_descriptor_limit();
-    let public = config::without_secrets(&settings);
-    let options = config::start_options(settings, live, plan, kept, command_line);
+    let public = config::without_secrets(settings);
+    let options = config::start_options(config, plan, kept, command_line);
     let daemon = match Daemon::start(options) {
         Ok(daemon) => daemon,
         Err(error) => {
@@ -141,11 +131,8 @@ fn run(
 /// Prints what a running agent would say about the files.
 fn check_reload(config: &AgentConfig) -> ExitCode {
     show_notes(&config.notes);
-    show_notes(&config::check_warnings(
-        &config.settings,
-        &config.live.event_handlers,
-    ));
-    match config::check_reload(&config.settings) {
+    show_notes(&config::check_warnings(config));
+    match config::check_reload(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(refusal) => fail(&refusal.explain(&config.origins)),
     }
@@ -154,9 +141,11 @@ fn check_reload(config: &AgentConfig) -> ExitCode {
 /// Prints the settings with their origins, what will fail on this host, and what would prevent a
 /// start. Fails only for the latter.
 fn check_start(config: AgentConfig, plan: &StartPlan, kept: Kept) -> ExitCode {
+    let node = config::check_node(&config, plan);
+    let warnings = config::check_warnings(&config);
     let AgentConfig {
         mut settings,
-        live,
+        checked,
         mut notes,
         mut origins,
         ..
@@ -171,7 +160,7 @@ fn check_start(config: AgentConfig, plan: &StartPlan, kept: Kept) -> ExitCode {
         let source = settings.tags_file.to_string_lossy().into_owned();
         origins.insert("tags", Origin { source, line: None });
     }
-    match config::check_node(&settings, plan) {
+    match node {
         Ok(Some(chosen)) => {
             settings.advertise = chosen.ip.to_string();
             let source = chosen.reason;
@@ -180,8 +169,8 @@ fn check_start(config: AgentConfig, plan: &StartPlan, kept: Kept) -> ExitCode {
         Ok(None) => {}
         Err(error) => return fail(&Refusal::of_start(&error, &settings).explain(&origins)),
     }
-    ui::print(listing::listing(&settings, &origins, plan.profile));
-    show_notes(&config::check_warnings(&settings, &live.event_handlers));
+    ui::print(listing::listing(&settings, &origins, checked.profile));
+    show_notes(&warnings);
     let problems = config::check_host(&settings, plan);
     for problem in &problems {
         ui::print(format!("==> {problem}"));

@@ -1,15 +1,15 @@
 //! The summary that an agent prints after it has started.
 
 use super::plan::StartPlan;
-use crate::config::Settings;
+use crate::config::CheckedSettings;
 
 /// Returns the lines below `==> Serf agent running!`, without a final newline.
 ///
 /// Upstream aligns all labels to the right except that of the advertised address. Scripts read
 /// these lines, so this is kept.
-pub(crate) fn banner(settings: &Settings, plan: &StartPlan) -> String {
+pub(crate) fn banner(settings: &CheckedSettings, plan: &StartPlan) -> String {
     let line = |label: &str, value: &str| format!("    {label:>27}: {value}\n");
-    let is_encrypted = plan.encrypt_key.is_some() || !settings.keyring_file.is_empty();
+    let is_encrypted = settings.encrypt_key.is_some() || !settings.keyring_file.is_empty();
     let quoted = |value: &str| format!("'{value}'");
     let mut text = String::new();
     text.push_str(&line(
@@ -26,7 +26,7 @@ pub(crate) fn banner(settings: &Settings, plan: &StartPlan) -> String {
         "Snapshot",
         &(!settings.snapshot_path.is_empty()).to_string(),
     ));
-    text.push_str(&line("Profile", &plan.profile.to_string()));
+    text.push_str(&line("Profile", &settings.profile.to_string()));
     text.push_str(&line(
         "Message Compression Enabled",
         &settings.enable_compression.to_string(),
@@ -42,11 +42,11 @@ pub(crate) fn banner(settings: &Settings, plan: &StartPlan) -> String {
 mod tests {
     use super::*;
     use crate::config::plan;
-    use crate::config::tests::settings_of;
+    use crate::config::tests::config_of;
 
     fn shown(line: &str) -> String {
-        let config = settings_of(line);
-        banner(&config, &plan(&config).unwrap())
+        let config = config_of(line);
+        banner(&config.checked, &plan(&config).unwrap())
     }
 
     #[test]

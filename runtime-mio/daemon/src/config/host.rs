@@ -17,9 +17,9 @@ use villein::internal::os::interfaces::DefaultAddress;
 use villein_core::types::JoinTarget;
 use villein_core::{Config, Node, Saved, Seed, Time};
 
-use super::Settings;
 use super::plan::StartPlan;
 use super::start::node_config;
+use super::{AgentConfig, Settings};
 use crate::handlers::event_script::EventScript;
 use crate::start::StartError;
 use crate::sys::{Access, files, socket_file};
@@ -30,7 +30,7 @@ use crate::sys::{Access, files, socket_file};
 /// # Errors
 /// Returns the error with which the agent would fail to start.
 pub fn check_node(
-    settings: &Settings,
+    config: &AgentConfig,
     plan: &StartPlan,
 ) -> Result<Option<DefaultAddress>, StartError> {
     // With port 0, a real start advertises the port that the system assigns. No socket is opened
@@ -38,7 +38,7 @@ pub fn check_node(
     let (advertise, chosen) = advertised(plan.bind, plan.advertise, plan.bind.port().max(1))?;
     let config = Config {
         advertise,
-        ..node_config(settings, plan)
+        ..node_config(config, plan)
     };
     let seed = Seed::from_entropy([0; 32]);
     Node::new(config, seed, Time::ZERO, Saved::default()).map_err(DriverError::Config)?;
@@ -106,11 +106,12 @@ fn check_start_join(targets: &[String], problems: &mut Vec<String>) {
 
 /// Returns what will fail on this host although the agent starts: event handlers, and changes
 /// of tags or keys.
-pub fn check_warnings(settings: &Settings, handlers: &[EventScript]) -> Vec<String> {
+pub fn check_warnings(config: &AgentConfig) -> Vec<String> {
+    let handlers = &config.checked.event_handlers;
     let obstacles = handlers.iter().filter_map(EventScript::obstacle);
     obstacles
         .map(|obstacle| format!("'event_handlers': {obstacle}"))
-        .chain(check_kept_files(settings))
+        .chain(check_kept_files(&config.settings))
         .collect()
 }
 

@@ -1,10 +1,9 @@
 //! Loads the configuration of an agent: merges its sources and checks the result.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
 use std::path::Path;
-use std::time::Duration;
 
+use super::checked::{CheckedSettings, Invalid, is_reloaded};
 use super::command_line::{CommandLine, Flags};
 use super::config_file::{self, Sources};
 use super::interfaces::interface_exists;
@@ -13,18 +12,17 @@ use super::merge::{Merged, Origin, Origins, Source};
 use super::refusal::Refusal;
 use super::remedies;
 use super::{Setting, Settings, hints};
-use crate::handlers::event_script::EventScript;
-use crate::limits::{HANDLER_CONCURRENCY_MAX, STOP_TIMEOUT};
-use crate::options::LiveOptions;
 
 /// The configuration of an agent. Files override the defaults in their order, and flags override
 /// files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentConfig {
-    /// The values of all settings.
+    /// The values of all settings, as they are written.
     pub settings: Settings,
-    /// The settings that a reload can change.
-    pub live: LiveOptions,
+    /// The parsed values. Those in `invalid` have their defaults.
+    pub checked: CheckedSettings,
+    /// What a start would refuse, although a reload can go on.
+    pub(super) invalid: Invalid,
     /// Warnings to print before anything else, for example about deprecated settings. Also printed
     /// at each reload.
     pub warnings: Vec<String>,
@@ -38,7 +36,7 @@ impl AgentConfig {
     /// Loads the configuration from the command line of `serf agent` and the files that it names.
     ///
     /// # Errors
-    /// Fails for an invalid setting or file. The message names its origin.
+    /// Fails for what a start and a reload both refuse. The message names its origin.
     pub fn load(command_line: &CommandLine) -> Result<Self, Refusal> {
         Self::of(command_line, Sources::Any)
     }
@@ -57,20 +55,11 @@ impl AgentConfig {
             mut notes,
             ..
         } = merge_sources(&command_line.flags, sources)?;
-        let mut event_handlers = Vec::new();
-        for (index, handler) in settings.event_handlers.iter().enumerate() {
-            let origin = handler_origins.get(index).and_then(Option::as_ref);
-            let scripts = EventScript::parse(handler);
-            event_handlers
-                .extend(scripts.map_err(|error| remedies::of_handler(error, handler, origin))?);
-            notes.extend(remedies::without_equals_sign(handler, origin));
+        for (handler, origin) in settings.event_handlers.iter().zip(&handler_origins) {
+            notes.extend(remedies::without_equals_sign(handler, origin.as_ref()));
         }
         notes.extend(command_line.notes.iter().cloned());
         notes.extend(remedies::join_targets(&settings, &origins));
-        let explain = |refusal: Refusal| refusal.explain(&origins);
-        check_interfaces(&settings).map_err(explain)?;
-        check_stop_timeout(settings.stop_timeout).map_err(explain)?;
-        let live = live_options(&settings, event_handlers).map_err(explain)?;
         if let Some(tag) = settings.tags.get(&b"role"[..])
             && !settings.role.is_empty()
             && *tag != settings.role
@@ -80,12 +69,28 @@ impl AgentConfig {
             );
         }
         let warnings = correct(&mut settings);
+        let (checked, invalid) = CheckedSettings::parse(&settings);
+        if let Err(refusal) = invalid.check(&["event_handlers"]) {
+            let origin = refusal
+                .element
+                .and_then(|index| handler_origins.get(index)?.clone());
+            return Err(
+                refusal.explain(&Origins::from_iter(origin.map(|it| ("event_handlers", it))))
+            );
+        }
+        let explain = |refusal: Refusal| refusal.explain(&origins);
+        check_interfaces(&settings).map_err(explain)?;
+        // As in upstream, a reload with an invalid level applies the other settings.
+        invalid
+            .check_all(|key| is_reloaded(key) && key != "log_level")
+            .map_err(explain)?;
         if let Some(ignored) = &command_line.ignored {
             notes.push(ignored.warning(&settings)?);
         }
         Ok(Self {
             settings,
-            live,
+            checked,
+            invalid,
             warnings,
             notes,
             origins,
@@ -147,27 +152,6 @@ impl Source for FileSource<'_> {
             line: Some(*self.lines.get(&key)?),
         })
     }
-}
-
-/// Checks and converts the settings that a reload can change.
-fn live_options(
-    settings: &Settings,
-    event_handlers: Vec<EventScript>,
-) -> Result<LiveOptions, Refusal> {
-    let handler_limit = duration(settings.event_handler_timeout);
-    let handler_concurrency = concurrency(
-        "event_handler_concurrency",
-        settings.event_handler_concurrency,
-        1,
-    )?;
-    Ok(LiveOptions {
-        leave_on_terminate: settings.leave_on_terminate,
-        skip_leave_on_interrupt: settings.skip_leave_on_interrupt,
-        event_handlers,
-        handler_limit: Some(handler_limit).filter(|limit| !limit.is_zero()),
-        handler_concurrency: handler_concurrency.unwrap_or(NonZeroUsize::MIN),
-        run_concurrency: concurrency("run_concurrency", settings.run_concurrency, 0)?,
-    })
 }
 
 /// Corrects settings that the agent cannot use as they are. Returns warnings.
@@ -237,32 +221,4 @@ fn check_interfaces(set: &Settings) -> Result<(), Refusal> {
         );
     }
     Ok(())
-}
-
-/// Checks a number of events or runs to handle at the same time. Returns `None` for 0.
-fn concurrency(key: &'static str, set: i64, least: usize) -> Result<Option<NonZeroUsize>, Refusal> {
-    match usize::try_from(set) {
-        Ok(number) if (least..=HANDLER_CONCURRENCY_MAX).contains(&number) => {
-            Ok(NonZeroUsize::new(number))
-        }
-        _ => {
-            let range = format!("Must be in range: [{least}, {HANDLER_CONCURRENCY_MAX}]");
-            Err(Refusal::of(key, format!("Invalid {key}: {set}. {range}")))
-        }
-    }
-}
-
-/// Refuses a `stop_timeout` that is too short to run the handlers of this agent's own leave.
-fn check_stop_timeout(nanos: i64) -> Result<(), Refusal> {
-    if duration(nanos) >= STOP_TIMEOUT {
-        return Ok(());
-    }
-    let least = STOP_TIMEOUT.as_secs();
-    let problem = format!("Invalid stop_timeout: must be at least {least}s");
-    Err(Refusal::of("stop_timeout", problem))
-}
-
-/// Converts nanoseconds to a duration. Negative values become zero.
-pub(super) fn duration(nanos: i64) -> Duration {
-    Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
 }

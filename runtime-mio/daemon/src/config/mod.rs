@@ -6,7 +6,8 @@
 //! | The flags that `serf` has parsed | `command_line.rs`, `ignored.rs` |
 //! | Reading a file, with hints about mistakes | `config_file.rs`, `json_file.rs`, `hints.rs` |
 //! | Merging all sources into [`Settings`] | `load.rs`, `merge.rs` |
-//! | Parsing and checking the values | `plan.rs`, `interfaces.rs`, `token.rs` |
+//! | Parsing each value into [`CheckedSettings`] | `parse.rs`, `checked.rs` |
+//! | Checking them against the host | `plan.rs`, `interfaces.rs`, `token.rs` |
 //! | The files with tags and keys | `kept.rs` |
 //! | The options of the start, and those of each reload | `start.rs`, `banner.rs`, `reloader.rs` |
 //! | What `serf agent -check` adds | `host.rs` |
@@ -24,6 +25,7 @@
 )]
 
 mod banner;
+mod checked;
 mod command_line;
 pub mod config_file;
 pub mod hints;
@@ -35,6 +37,7 @@ pub mod kept;
 mod load;
 mod merge;
 mod nearest;
+mod parse;
 mod plan;
 mod refusal;
 mod reloader;
@@ -46,6 +49,7 @@ mod tests;
 mod token;
 mod values;
 
+pub use checked::CheckedSettings;
 pub use command_line::{CommandLine, Flags};
 pub use host::{check_host, check_kept_files, check_node, check_warnings};
 pub use ignored::IgnoredArguments;
@@ -53,7 +57,8 @@ pub use kept::Kept;
 pub use load::AgentConfig;
 pub use merge::{Origin, Origins};
 pub use nearest::nearest;
-pub use plan::{StartPlan, check_reload, check_serf, log_level, plan};
+pub use parse::log_level;
+pub use plan::{StartPlan, check_reload, check_serf, plan};
 pub use refusal::{Refusal, port_in_use};
 pub use reloader::without_secrets;
 pub use remedies::target_problem;

@@ -1,72 +1,42 @@
-//! Checks the configuration before the start and parses its text settings.
+//! Checks a configuration against this host, and decides the order in which a start reports errors.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::refusal::Refusal;
-use super::remedies;
-use villein_core::config::{ConfigError, Profile, Wire};
-use villein_core::keyring::{Key, decode_base64};
-use villein_core::limits::{LABEL_BYTES_MAX, META_BYTES_MAX};
-use villein_core::log::Level;
+use villein::internal::os::address;
+use villein_core::keyring::Key;
+use villein_core::limits::META_BYTES_MAX;
 use villein_core::wire::tags;
 
-use villein::internal::driver::options::StartError as DriverError;
-use villein::internal::os::address;
-
-use super::Settings;
 use super::interfaces::interface_addr;
-use super::kept::tags_twice;
+use super::kept::{Kept, tags_twice};
+use super::parse::serf_failure;
+use super::refusal::Refusal;
 use super::token::TokenFile;
-use crate::log::LogFormat;
+use super::{AgentConfig, Settings, remedies};
 use crate::log::syslog::{SYSLOG_PATHS, Syslog, SyslogError};
 use crate::sys;
 
-/// Supported Serf protocol versions.
-const PROTOCOLS: std::ops::RangeInclusive<i64> = 2..=5;
+/// The settings that upstream refuses only after `Starting Serf agent...`, in its order.
+const REFUSED_LATE: [&str; 2] = ["protocol", "user_event_size_limit"];
 
 /// Upstream's message for an advertise address that consists only of a port.
 const NOTHING_TO_ADVERTISE: &str = "Failed to create memberlist: Failed to get final advertise address: \
                                     Failed to parse advertise address \"<nil>\"";
 
-/// Hard limit for the size of a user event in bytes.
-const USER_EVENT_SIZE_LIMIT: i64 = villein_core::limits::USER_EVENT_BYTES_MAX as i64;
-
-/// The parsed text settings of a configuration.
+/// What the settings come to on this host.
 #[derive(Debug)]
 pub struct StartPlan {
-    pub(super) log_level: Level,
-    pub(super) log_format: LogFormat,
-    /// `true` if the output goes to systemd's journal.
-    pub(super) log_to_journal: bool,
     /// Connection to syslog; `None` if it is disabled.
     pub(super) syslog: Option<Syslog>,
     /// Gossip address, with the interface's IP address if one is configured. Port 0 means any free
     /// port.
     pub(super) bind: SocketAddr,
     pub(super) advertise: Option<SocketAddr>,
-    /// `None` for no encryption. `check_serf` checks the length.
-    pub(super) encrypt_key: Option<Vec<u8>>,
     /// Token for RPC clients; empty for none.
     pub(super) rpc_auth: Vec<u8>,
-    /// The timing of the protocol.
-    pub profile: Profile,
-    pub(super) wire: Wire,
     /// Messages to print at the start.
     pub notices: Vec<String>,
-}
-
-/// Parses a log level, ignoring case. The error is a complete message, which is also used for
-/// reloads.
-pub fn log_level(text: &str) -> Result<Level, String> {
-    let name = text.to_uppercase();
-    let known = || Level::ALL.map(Level::name).join(" ");
-    Level::from_name(&name).ok_or_else(|| {
-        format!(
-            "Invalid log level: {name}. Valid log levels are: [{}]",
-            known()
-        )
-    })
 }
 
 /// Refuses the settings that this system cannot honour.
@@ -88,12 +58,11 @@ fn check_supported(settings: &Settings) -> Result<(), Refusal> {
 
 /// Performs the checks that come before `Starting Serf agent...`, in upstream's order, and
 /// connects to syslog.
-pub fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
+pub fn plan(config: &AgentConfig) -> Result<StartPlan, Refusal> {
+    let (settings, invalid) = (&config.settings, &config.invalid);
+    invalid.check(&["stop_timeout"])?;
     check_supported(settings)?;
-    let log_level =
-        log_level(&settings.log_level).map_err(|error| Refusal::of("log_level", error))?;
-    let log_format = log_format(&settings.log_format)?;
-    let log_to_journal = sys::is_output_to_journal();
+    invalid.check(&["log_level", "log_format"])?;
     let syslog = open_syslog(settings)?;
     let mut notices = Vec::new();
     let bind = bind_addr(settings, &mut notices)?;
@@ -101,53 +70,16 @@ pub fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
         "" => None,
         advertise => Some(resolve("advertise", advertise)?),
     };
-    let encrypt_key = encrypt_key(&settings.encrypt_key)?;
-    let Some(profile) = Profile::from_name(&settings.profile) else {
-        let message = format!("Unknown profile: {}", settings.profile);
-        return Err(Refusal::with_remedy(
-            "profile",
-            message,
-            "write lan, wan or local",
-        ));
-    };
-    let Some(wire) = Wire::from_name(&settings.wire) else {
-        let wire = &settings.wire;
-        let message = format!("Unknown wire: {wire}. Known are: auto, native, memberlist");
-        return Err(Refusal::of("wire", message));
-    };
-    if settings.label.len() > LABEL_BYTES_MAX {
-        let bytes = settings.label.len();
-        return Err(Refusal::of(
-            "label",
-            format!("Invalid label: it has {bytes} bytes, at most {LABEL_BYTES_MAX} are possible"),
-        ));
-    }
-    check_metrics_addr(&settings.metrics_addr)?;
+    invalid.check(&["encrypt_key", "profile", "wire"])?;
+    invalid.check_all(|key| !REFUSED_LATE.contains(&key))?;
     let rpc_auth = rpc_token(settings, &mut notices)?;
     Ok(StartPlan {
-        log_level,
-        log_format,
-        log_to_journal,
         syslog,
         bind,
         advertise,
-        encrypt_key,
         rpc_auth,
-        profile,
-        wire,
         notices,
     })
-}
-
-fn log_format(text: &str) -> Result<LogFormat, Refusal> {
-    match text {
-        "text" => Ok(LogFormat::Text),
-        "json" => Ok(LogFormat::Json),
-        other => Err(Refusal::of(
-            "log_format",
-            format!("Invalid log format: {other}. Must be text or json"),
-        )),
-    }
 }
 
 /// Connects to the syslog if that is enabled.
@@ -187,37 +119,6 @@ fn resolve(key: &'static str, text: &str) -> Result<SocketAddr, Refusal> {
     })
 }
 
-/// Decodes the key, if there is one.
-fn encrypt_key(text: &str) -> Result<Option<Vec<u8>>, Refusal> {
-    if text.is_empty() {
-        return Ok(None);
-    }
-    match decode_base64(text.as_bytes()) {
-        Ok(key) => Ok(Some(key.to_vec())),
-        Err(error) => Err(Refusal::with_remedy(
-            "encrypt_key",
-            format!("Invalid encryption key: {error}"),
-            remedies::key(text),
-        )),
-    }
-}
-
-/// Refuses an address without a port. Other mistakes show when the listener is opened.
-fn check_metrics_addr(text: &str) -> Result<(), Refusal> {
-    if text.is_empty() || text.contains(':') {
-        return Ok(());
-    }
-    let remedy = if let Ok(port) = text.parse::<u16>() {
-        format!("Write it with a host, like 127.0.0.1:{port}")
-    } else if text.contains('.') || text == "localhost" {
-        format!("Write it with a port, like {text}:7374")
-    } else {
-        "Write HOST:PORT, like 127.0.0.1:7374, or omit it to disable the server".to_owned()
-    };
-    let message = format!("Invalid metrics_addr: {text}. {remedy}");
-    Err(Refusal::of("metrics_addr", message))
-}
-
 /// Returns the token for RPC clients, from the configuration or else from its file.
 fn rpc_token(settings: &Settings, notices: &mut Vec<String>) -> Result<Vec<u8>, Refusal> {
     let path = &settings.rpc_auth_file;
@@ -239,30 +140,18 @@ fn rpc_token(settings: &Settings, notices: &mut Vec<String>) -> Result<Vec<u8>, 
 }
 
 /// Performs the checks that upstream makes after `Starting Serf agent...`, while it creates
-/// its Serf instance.
-pub fn check_serf(settings: &Settings, plan: &StartPlan) -> Result<(), Refusal> {
-    let failed = |reason: String| DriverError::Serf(reason).to_string();
-    if !PROTOCOLS.contains(&settings.protocol) {
-        let side = if settings.protocol < *PROTOCOLS.start() {
-            "low"
-        } else {
-            "high"
-        };
-        let (least, most) = PROTOCOLS.into_inner();
-        let version = settings.protocol;
-        let message = failed(format!(
-            "Protocol version '{version}' too {side}. Must be in range: [{least}, {most}]"
-        ));
-        let remedy = "remove this setting: the default works with all releases since 0.8.1";
-        return Err(Refusal::with_remedy("protocol", message, remedy));
+/// its Serf instance. Reads the files with tags and keys, and makes those tags the ones of `config`.
+pub fn check_serf(config: &mut AgentConfig) -> Result<Kept, Refusal> {
+    let settings = &mut config.settings;
+    let kept = Kept::read(settings)?;
+    if let Some(tags) = &kept.tags {
+        settings.tags.clone_from(tags);
+        config.checked.tags.clone_from(tags);
     }
-    if settings.user_event_size_limit > USER_EVENT_SIZE_LIMIT {
-        let message = failed(ConfigError::UserEventBytes.to_string());
-        return Err(Refusal::of("user_event_size_limit", message));
-    }
-    check_tags(settings).map_err(failed)?;
-    if let Some(Err(error)) = plan.encrypt_key.as_deref().map(Key::new) {
-        let message = failed(format!("Failed to create memberlist: {error}"));
+    config.invalid.check(&REFUSED_LATE)?;
+    check_tags(settings).map_err(serf_failure)?;
+    if let Some(Err(error)) = config.checked.encrypt_key.as_deref().map(Key::new) {
+        let message = serf_failure(format!("Failed to create memberlist: {error}"));
         return Err(Refusal::with_remedy(
             "encrypt_key",
             message,
@@ -271,14 +160,15 @@ pub fn check_serf(settings: &Settings, plan: &StartPlan) -> Result<(), Refusal> 
     }
     // A port alone is enough to listen, but not to advertise, because peers need an IP address.
     if matches!(address::split(&settings.advertise), Ok(("", _))) {
-        return Err(failed(NOTHING_TO_ADVERTISE.into()).into());
+        return Err(serf_failure(NOTHING_TO_ADVERTISE).into());
     }
-    Ok(())
+    Ok(kept)
 }
 
 /// Checks the settings that a running agent would refuse at a reload.
-pub fn check_reload(settings: &Settings) -> Result<(), Refusal> {
-    log_level(&settings.log_level).map_err(|error| Refusal::of("log_level", error))?;
+pub fn check_reload(config: &AgentConfig) -> Result<(), Refusal> {
+    let settings = &config.settings;
+    config.invalid.check(&["log_level"])?;
     if !settings.tags_file.is_empty() && !settings.tags.is_empty() {
         return Err(tags_twice());
     }
@@ -302,11 +192,13 @@ pub(super) fn check_tags(settings: &Settings) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::config::tests::settings_of as config;
+    use villein_core::{Level, Profile};
 
-    fn plan_of(settings: &Settings) -> Result<StartPlan, String> {
-        plan(settings).map_err(|error| error.to_string())
+    use super::*;
+    use crate::config::tests::{config_of as config, with_file};
+
+    fn plan_of(config: &AgentConfig) -> Result<StartPlan, String> {
+        plan(config).map_err(|error| error.to_string())
     }
 
     fn refusal(line: &str) -> String {
@@ -315,17 +207,15 @@ mod tests {
 
     #[test]
     fn texts_become_what_they_mean() {
-        let plan = plan_of(&config(
-            "-bind [::1]:0 -advertise 127.0.0.9 -log-level wArN -profile wan",
-        ))
-        .unwrap();
+        let loaded = config("-bind [::1]:0 -advertise 127.0.0.9 -log-level wArN -profile wan");
+        let (plan, checked) = (plan_of(&loaded).unwrap(), loaded.checked);
         assert_eq!(plan.bind.to_string(), "[::1]:0");
         assert_eq!(
             plan.advertise.map(|address| address.to_string()).as_deref(),
             Some("127.0.0.9:7946")
         );
         assert_eq!(
-            (plan.log_level, plan.profile, plan.encrypt_key),
+            (checked.log_level, checked.profile, checked.encrypt_key),
             (Level::Warn, Profile::Wan, None)
         );
         assert_eq!(
@@ -425,13 +315,13 @@ mod tests {
     #[cfg_attr(windows, ignore = "there is no syslog")]
     #[test]
     fn syslog_comes_after_the_level_and_before_the_addresses() {
-        let mut config = config("-syslog -bind ::1");
-        config.syslog_facility = "BOGUS".to_owned();
+        let file = r#"{"syslog_facility": "BOGUS"}"#;
+        let config = with_file(file, "-syslog -bind ::1");
         assert_eq!(
             plan_of(&config).unwrap_err(),
             "Syslog setup failed: invalid syslog facility: BOGUS"
         );
-        config.log_level = "x".to_owned();
+        let config = with_file(file, "-syslog -bind ::1 -log-level x");
         assert!(
             plan_of(&config)
                 .unwrap_err()
@@ -455,8 +345,9 @@ mod tests {
     #[test]
     fn serf_itself_refuses_versions_sizes_and_keys_in_this_order() {
         let serf = |line: &str| {
-            let config = config(line);
-            check_serf(&config, &plan_of(&config).unwrap()).map_err(|error| {
+            let mut config = config(line);
+            plan_of(&config).unwrap();
+            check_serf(&mut config).map(drop).map_err(|error| {
                 let text = error.to_string();
                 text.strip_prefix("Failed to start the Serf agent: Error creating Serf: ")
                     .unwrap()

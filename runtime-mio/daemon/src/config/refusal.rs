@@ -25,6 +25,8 @@ pub struct Refusal {
     /// A remedy that belongs to no single setting.
     advice: Option<&'static str>,
     is_access_denied: bool,
+    /// The index of the invalid element, if the setting is a list.
+    pub(super) element: Option<usize>,
 }
 
 /// A setting that causes a refusal.
@@ -42,6 +44,7 @@ impl From<String> for Refusal {
             causes: Vec::new(),
             advice: None,
             is_access_denied: false,
+            element: None,
         }
     }
 }
@@ -89,6 +92,11 @@ impl Refusal {
     pub(super) fn caused_by(mut self, key: &'static str, remedy: impl Into<String>) -> Self {
         let remedy = Some(remedy.into());
         self.causes.push(Cause { key, remedy });
+        self
+    }
+
+    pub(super) const fn in_element(mut self, index: usize) -> Self {
+        self.element = Some(index);
         self
     }
 

@@ -1,13 +1,19 @@
 //! Loads the configuration again, and finds what has changed.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::path::Path;
+
+use villein::internal::driver::options::StartError as DriverError;
 
 use super::command_line::CommandLine;
+use super::host::{check_host, check_node};
 use super::kept::TAGS_TWICE;
 use super::load::AgentConfig;
-use super::plan::{check_tags, log_level};
+use super::plan::{check_serf, check_tags, plan};
+use super::refusal::Refusal;
 use super::{Mark, Setting, Settings, Slot};
 use crate::options::{Reload, Reloader};
+use crate::start::StartError;
 
 /// Returns a copy of the settings that may stay in memory, because it has no keys and tokens.
 pub fn without_secrets(settings: &Settings) -> Settings {
@@ -44,34 +50,37 @@ pub(super) fn reloader(
     // The values that are in effect, to tell what a reload has changed.
     let mut applied = started.clone();
     Box::new(move || {
-        let AgentConfig {
-            settings,
-            live,
-            mut warnings,
-            notes,
-            ..
-        } = AgentConfig::reload(&command_line).map_err(|error| vec![error.to_string()])?;
-        warnings.extend(notes.into_iter().map(|note| format!("Warning: {note}")));
-        let mut accepted = hide_secrets(&settings, &hasher);
-        let waiting = accepted.changes(&started);
-        for setting in waiting.filter(|setting| !setting.is(Mark::Reloaded)) {
-            let key = setting.path();
+        let config = AgentConfig::reload(&command_line).map_err(|error| vec![error.to_string()])?;
+        let (settings, mut warnings) = (&config.settings, config.warnings.clone());
+        warnings.extend(config.notes.iter().map(|note| format!("Warning: {note}")));
+        let mut accepted = hide_secrets(settings, &hasher);
+        let waiting = Vec::from_iter(
+            accepted
+                .changes(&started)
+                .filter(|it| !it.is(Mark::Reloaded)),
+        );
+        for key in waiting.iter().map(Setting::path) {
             warnings.push(format!(
                 "'{key}' has changed: restart the agent to apply it"
             ));
         }
-        if let Some(problem) = settings.protocol_problem() {
+        if !waiting.is_empty()
+            && let Err(problem) = check_next_start(config.clone())
+        {
             warnings.push(format!("The next start would fail: {problem}"));
         }
         if has_tags_file && !settings.tags.is_empty() {
             warnings.push(format!("Failed to update tags: {TAGS_TWICE}"));
         }
         // A value that is refused must not be listed as changed.
-        let log_level = log_level(&settings.log_level);
+        let log_level = match config.invalid.check(&["log_level"]) {
+            Ok(()) => Ok(config.checked.log_level),
+            Err(refusal) => Err(refusal.to_string()),
+        };
         if log_level.is_err() {
             accepted.log_level.clone_from(&applied.log_level);
         }
-        if has_tags_file || check_tags(&settings).is_err() {
+        if has_tags_file || check_tags(settings).is_err() {
             accepted.tags.clone_from(&applied.tags);
             accepted.role.clone_from(&applied.role);
         }
@@ -84,16 +93,42 @@ pub(super) fn reloader(
         let tags = if has_tags_file {
             None
         } else {
-            Some(settings.tags)
+            Some(settings.tags.clone())
         };
         Ok(Reload {
             log_level,
-            live,
+            settings: config.checked,
             warnings,
             tags,
             changed,
         })
     })
+}
+
+/// Makes the checks of `serf agent -check`.
+fn check_next_start(mut config: AgentConfig) -> Result<(), Refusal> {
+    let settings = &mut config.settings;
+    // A pipe has been emptied by this start, and reading it again could block all later reloads.
+    let is_stream = |path: &Path| {
+        path.metadata()
+            .is_ok_and(|it| !it.is_file() && !it.is_dir())
+    };
+    for path in [&mut settings.keyring_file, &mut settings.tags_file] {
+        if is_stream(path.as_ref()) {
+            path.clear();
+        }
+    }
+    if is_stream(settings.rpc_auth_file.as_ref()) {
+        settings.rpc_auth_file.clear();
+    }
+    let plan = plan(&config)?;
+    check_serf(&mut config)?;
+    check_node(&config, &plan).map_err(|error| match error {
+        StartError::Driver(DriverError::Config(problem)) => problem.to_string(),
+        other => other.to_string(),
+    })?;
+    let problem = check_host(&config.settings, &plan).into_iter().next();
+    problem.map_or(Ok(()), |problem| Err(problem.into()))
 }
 
 #[cfg(test)]
@@ -114,7 +149,7 @@ mod tests {
         assert_eq!(reload().unwrap().warnings, [""; 0]);
         std::fs::write(
             &path,
-            r#"{"rpc_auth": "two", "bind": "127.0.0.2", "log_level": "debug"}"#,
+            r#"{"rpc_auth": "two", "bind": "127.0.0.1:7", "log_level": "debug"}"#,
         )
         .unwrap();
         let Reload {
@@ -133,7 +168,7 @@ mod tests {
     fn reloads(files: &[&str], kept_tags: Option<Tags>) -> Vec<(String, Vec<String>)> {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.json");
-        let words = command_line(&["-config-file", path.to_str().unwrap()]);
+        let words = command_line(&["-bind=127.0.0.1", "-config-file", path.to_str().unwrap()]);
         std::fs::write(&path, files[0]).unwrap();
         let mut started = AgentConfig::load(&words).unwrap().settings;
         let has_tags_file = kept_tags.is_some();

@@ -12,7 +12,7 @@ use super::{Settings, nearest};
 use crate::handlers::event_script::EventKind;
 
 /// Appends the origin and the remedy to the error message about an event handler.
-pub(crate) fn of_handler(refusal: String, handler: &str, origin: Option<&Origin>) -> String {
+pub(crate) fn of_handler(handler: &str) -> String {
     let (filters, script) = handler.split_once('=').unwrap_or_default();
     let names = EventKind::ALL.map(EventKind::as_str);
     let is_event = |filter: &str| names.contains(&filter.split(':').next().unwrap_or_default());
@@ -24,7 +24,7 @@ pub(crate) fn of_handler(refusal: String, handler: &str, origin: Option<&Origin>
         && wrong
             .bytes()
             .all(|c| matches!(c, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
-    let remedy = if is_variable {
+    if is_variable {
         format!("the first '=' ends the filter. For all events, write '*={handler}'")
     } else if is_event(wrong.trim()) {
         format!("remove the whitespace around '{}'", wrong.trim())
@@ -32,8 +32,7 @@ pub(crate) fn of_handler(refusal: String, handler: &str, origin: Option<&Origin>
         format!("did you mean '{name}'?")
     } else {
         "write events and a script, like member-join=./joined.sh".to_owned()
-    };
-    refusal + &line(origin, &remedy)
+    }
 }
 
 /// Returns a warning if a handler starts with an event name but has no `=`, as in

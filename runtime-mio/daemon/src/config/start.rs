@@ -6,35 +6,31 @@ use std::path::PathBuf;
 use villein::internal::driver::options::Options as DriverOptions;
 use villein::internal::files::recorder::RecordOptions;
 use villein::internal::files::{FileOptions, KeptFile};
+use villein_core::Config;
 use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig};
-use villein_core::types::{GossipAddr, JoinTarget, Name, Versions};
-use villein_core::{Config, limits};
+use villein_core::types::{GossipAddr, Name, Versions};
 
-use super::Settings;
 use super::banner::banner;
 use super::command_line::CommandLine;
 use super::kept::{Kept, encode_keys, encode_tags};
-use super::load::duration;
 use super::plan::StartPlan;
 use super::reloader::reloader;
-use crate::mdns::MdnsOptions;
-use crate::metrics::TelemetryOptions;
-use crate::options::{DaemonOptions, LiveOptions, Options};
+use super::{AgentConfig, CheckedSettings};
+use crate::options::{DaemonOptions, Options};
+use crate::sys;
 
 /// Returns the options with which the daemon starts. Each reload merges `command_line` again.
 pub fn start_options(
-    settings: Settings,
-    live: LiveOptions,
+    config: AgentConfig,
     plan: StartPlan,
     kept: Kept,
     command_line: CommandLine,
 ) -> Options {
-    let banner = banner(&settings, &plan);
-    let mut node = node_config(&settings, &plan);
+    let mut node = node_config(&config, &plan);
     node.keys = kept.keys;
-    let reload = reloader(command_line, &settings, kept.tags.is_some());
-    let files = files(&settings);
-    let record = record(&settings);
+    let reload = reloader(command_line, &config.settings, kept.tags.is_some());
+    let mut settings = config.checked;
+    let banner = banner(&settings, &plan);
     let mut options = villein_core::Options::default();
     options.replay = settings.replay_on_join;
     options.direct_send = !settings.disable_direct_send;
@@ -42,68 +38,56 @@ pub fn start_options(
     // The daemon has event handlers, and tells the core about their progress.
     options.run_handlers = true;
     options.reports_handled = true;
-    let daemon = DaemonOptions {
-        log_format: plan.log_format,
-        log_to_journal: plan.log_to_journal,
-        time_zone: std::env::var("TZ").ok(),
-        banner,
-        mdns: mdns(&settings),
-        replay: settings.replay_on_join,
-        live,
-        syslog: plan.syslog,
-        telemetry: TelemetryOptions {
-            http: settings.metrics_addr,
-            members: settings.metrics_members,
-            statsd: settings.statsd_addr,
-            statsite: settings.statsite_addr,
-        },
-        signals: true,
-        stop_timeout: duration(settings.stop_timeout).min(limits::DURATION_MAX),
-        first_log_lines: kept.lines,
-        reload: Some(reload),
-        start_join: targets(settings.start_join),
-        rpc_addr: settings.rpc_addr,
-        rpc_auth: plan.rpc_auth,
-        ..DaemonOptions::default()
-    };
     let driver = DriverOptions {
         node: options,
         advertise: plan.advertise,
-        encrypt_key: plan.encrypt_key,
-        log_level: plan.log_level,
-        files,
-        record,
+        // The daemon keeps the settings, but must not keep a key after its removal.
+        encrypt_key: settings.encrypt_key.take(),
+        log_level: settings.log_level,
+        files: files(&settings),
+        record: record(&settings),
         ..DriverOptions::new(node, plan.bind)
+    };
+    let daemon = DaemonOptions {
+        rpc_auth: plan.rpc_auth,
+        log_to_journal: sys::is_output_to_journal(),
+        time_zone: std::env::var("TZ").ok(),
+        first_log_lines: kept.lines,
+        banner,
+        signals: true,
+        reload: Some(reload),
+        syslog: plan.syslog,
+        ..DaemonOptions::new(settings)
     };
     Options { driver, daemon }
 }
 
 /// Converts the configuration to that of the core. The advertised address is final only when the
 /// sockets are open.
-pub(super) fn node_config(settings: &Settings, plan: &StartPlan) -> Config {
+pub(super) fn node_config(config: &AgentConfig, plan: &StartPlan) -> Config {
+    let settings = &config.checked;
     let mut node = Config::new(
         Name::new(settings.node_name.clone()),
         GossipAddr::from(plan.advertise.unwrap_or(plan.bind)),
-        plan.profile,
+        settings.profile,
     );
     node.tags = settings.tags.clone();
-    node.wire = plan.wire;
-    node.label = settings.label.clone().into();
+    node.wire = settings.wire;
+    node.label = settings.label.clone();
     node.compress = settings.enable_compression;
-    if let Ok(protocol) = u8::try_from(settings.protocol) {
-        // Only the last number, the current version of Serf's protocol, can be configured.
-        let [pmin, pmax, pcur, dmin, dmax, _] = Versions::CURRENT.0;
-        node.versions = Versions([pmin, pmax, pcur, dmin, dmax, protocol]);
-    }
-    settings.apply(&mut node);
+
+    // Only the last number, the current version of Serf's protocol, can be configured.
+    let [pmin, pmax, pcur, dmin, dmax, _] = Versions::CURRENT.0;
+    node.versions = Versions([pmin, pmax, pcur, dmin, dmax, settings.protocol]);
+    config.settings.apply(&mut node);
     node.serf.coalesce = Some(Coalesce::AGENT);
     node.serf.snapshot = Some(SnapshotConfig {
         rejoin_after_leave: settings.rejoin_after_leave,
     });
     if !settings.retry_join.is_empty() {
         node.serf.retry_join = Some(RetryJoin {
-            targets: targets(settings.retry_join.clone()),
-            interval: duration(settings.retry_interval).min(limits::DURATION_MAX),
+            targets: settings.retry_join.clone(),
+            interval: settings.retry_interval,
             // A negative number means no limit, like 0.
             max: u32::try_from(settings.retry_max_attempts.max(0)).unwrap_or(u32::MAX),
             replay: settings.replay_on_join,
@@ -113,7 +97,7 @@ pub(super) fn node_config(settings: &Settings, plan: &StartPlan) -> Config {
 }
 
 /// Returns the files that the agent keeps.
-fn files(settings: &Settings) -> FileOptions {
+fn files(settings: &CheckedSettings) -> FileOptions {
     let path = |path: &OsStr| (!path.is_empty()).then(|| PathBuf::from(path));
     FileOptions {
         snapshot: path(&settings.snapshot_path),
@@ -129,7 +113,7 @@ fn files(settings: &Settings) -> FileOptions {
 }
 
 /// Returns the options of the recording, if one is configured.
-fn record(settings: &Settings) -> Option<RecordOptions> {
+fn record(settings: &CheckedSettings) -> Option<RecordOptions> {
     if settings.record.is_empty() {
         return None;
     }
@@ -139,67 +123,38 @@ fn record(settings: &Settings) -> Option<RecordOptions> {
     })
 }
 
-/// Returns the options of mDNS discovery, if it is enabled.
-fn mdns(settings: &Settings) -> Option<MdnsOptions> {
-    if settings.discover.is_empty() {
-        return None;
-    }
-    let interface = [&settings.mdns_interface, &settings.interface]
-        .into_iter()
-        .find(|name| !name.is_empty());
-    Some(MdnsOptions {
-        cluster: settings.discover.clone(),
-        interface: interface.cloned(),
-        ipv4: !settings.mdns_disable_ipv4,
-        ipv6: !settings.mdns_disable_ipv6,
-    })
-}
-
-fn targets(texts: Vec<String>) -> Vec<JoinTarget> {
-    texts
-        .into_iter()
-        .map(|text| JoinTarget::new(text.into_bytes()))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use villein_core::config::Wire;
+    use villein_core::{JoinTarget, Wire, limits};
 
     use super::*;
     use crate::EventScript;
-    use crate::config::{AgentConfig, plan};
-
-    fn load(file: &str, line: &str) -> AgentConfig {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("agent.json");
-        std::fs::write(&path, file).unwrap();
-        let mut words = Vec::from_iter(line.split_whitespace());
-        words.extend(["-config-file", path.to_str().unwrap()]);
-        crate::config::tests::load(&words).unwrap()
-    }
+    use crate::config::plan;
+    use crate::config::tests::with_file as load;
 
     fn node(file: &str, line: &str) -> Config {
-        let config = load(file, line).settings;
+        let config = load(file, line);
         node_config(&config, &plan(&config).unwrap())
     }
 
     #[test]
-    fn every_setting_of_handlers_reaches_the_agent() {
+    fn a_reload_applies_the_settings_of_handlers_and_no_others() {
         let file = r#"{"event_handlers": ["user=x"], "event_handler_timeout": "30s", "event_handler_concurrency": 3, "run_concurrency": 2,
                        "leave_on_terminate": true, "skip_leave_on_interrupt": true}"#;
-        let wanted = LiveOptions {
+        let mut running = CheckedSettings::default();
+        running.reload(load(file, "-stop-timeout 9s").checked);
+        let wanted = CheckedSettings {
             leave_on_terminate: true,
             skip_leave_on_interrupt: true,
             event_handlers: EventScript::parse("user=x").unwrap(),
-            handler_limit: Some(Duration::from_secs(30)),
-            handler_concurrency: 3.try_into().unwrap(),
-            run_concurrency: 2.try_into().ok(),
+            event_handler_timeout: Some(Duration::from_secs(30)),
+            event_handler_concurrency: 3,
+            run_concurrency: 2,
+            ..CheckedSettings::default()
         };
-        assert_eq!(load(file, "").live, wanted);
-        assert_eq!(load("{}", "").live, LiveOptions::default());
+        assert_eq!(running, wanted);
     }
 
     #[test]

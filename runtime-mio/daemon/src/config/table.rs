@@ -1,9 +1,13 @@
 //! The table of an agent's flags and configuration keys.
 //!
-//! A row has the form `key: Type = default, "-flag=placeholder" [marks] => tunable;`, of which only
-//! the key and the type are required. The types are those of `Slot` in `values.rs`.
+//! A row has the form `key: Type = default, "-flag=placeholder" [marks] => tunable as Parsed: parser;`,
+//! of which only the key and the type are required. The types are those of `Slot` in `values.rs`.
 //! Zero and empty text mean "not set", so they never replace a default. In files, `mdns_x` is the
 //! key `x` of the object `mdns`.
+//!
+//! `as Parsed: parser` names the function in `parse.rs` that checks the value, and the type of its
+//! field in `CheckedSettings`. For a number or a time with limits, write `as usize: within(1..=64)` or
+//! `as Duration: at_least(LIMIT)`. Without a parser, the field has the value as it is.
 //!
 //! `=> tunable` links the setting to a *tunable*: a protocol parameter in the table in
 //! `core/src/api/settings/protocol.rs`, which has the default, the range and the usual help.
@@ -19,7 +23,8 @@ macro_rules! settings {
     ($(
         $(#[doc = $help:literal])?
         $key:ident: $kind:ident $(= $default:literal)? $(, $flag:literal)?
-        $([$($mark:ident),+])? $(=> $tunable:ident)?;
+        $([$($mark:ident),+])? $(=> $tunable:ident)?
+        $(as $parsed:ty: $parser:ident $(($argument:expr))?)?;
     )*) => {
         const ROWS: &[Setting] = &[$(Setting {
             key: stringify!($key),
@@ -30,9 +35,9 @@ macro_rules! settings {
             tunable: stringify!($($tunable)?),
         }),*];
 
-        /// Calls a macro with `key: Type` of each row, so that it can declare fields.
+        /// Calls a macro with `key: Type (Parsed: parser)` of each row, so that it can declare fields.
         macro_rules! with_agent_settings {
-            ($declare:ident) => { $declare! { $($key: $kind),* } };
+            ($declare:ident) => { $declare! { $($key: $kind ($($parsed: $parser($($argument)?))?)),* } };
         }
     };
 }
@@ -54,22 +59,22 @@ settings! {
     /// Address to advertise to other members (default: the bind address, or a private address of this host)
     advertise: Text, "-advertise=addr";
     /// Cluster label; agents with different labels ignore each other
-    label: Bytes, "-label=name" [Own];
+    label: Bytes, "-label=name" [Own] as Box<[u8]>: label;
     /// Timing for the type of network: lan, wan or local
-    profile: Text = "lan", "-profile=name";
+    profile: Text = "lan", "-profile=name" as Profile: profile;
     /// Serf protocol version, 2 to 5
-    protocol: Positive = 5, "-protocol=n";
+    protocol: Positive = 5, "-protocol=n" as u8: protocol;
     /// Gossip encoding: auto, native or memberlist
-    wire: Text = "auto", "-wire=name" [Own];
+    wire: Text = "auto", "-wire=name" [Own] as Wire: wire;
     /// Gossip compression
     enable_compression: Toggle = true, "-disable-compression" [IgnoredBySerf];
     /// Disable network coordinates, which estimate round-trip times
     disable_coordinates: Switch [IgnoredBySerf] => coordinates;
 
     /// Address of an agent to join; the start fails if none responds
-    start_join: List, "-join=addr";
+    start_join: List, "-join=addr" as Vec<JoinTarget>: targets;
     /// Address of an agent to join in the background, with retries
-    retry_join: List, "-retry-join=addr";
+    retry_join: List, "-retry-join=addr" as Vec<JoinTarget>: targets;
     /// Maximum number of retries for -retry-join (default no limit)
     retry_max_attempts: Integer, "-retry-max=n";
     /// Receive user events from before the join
@@ -88,7 +93,7 @@ settings! {
     rejoin_after_leave: Switch, "-rejoin";
 
     /// Gossip encryption key: 16, 24 or 32 bytes in base64
-    encrypt_key: Text, "-encrypt=key" [Secret];
+    encrypt_key: Text, "-encrypt=key" [Secret] as Option<Vec<u8>>: encrypt_key;
     /// File that keeps the encryption keys across restarts; cannot be combined with -encrypt
     keyring_file: File, "-keyring-file=path";
     /// Refuse key changes and key lists that other members request
@@ -101,11 +106,11 @@ settings! {
     rpc_auth_file: Text [Own];
 
     /// Script to run on events, as [FILTER=]SCRIPT
-    event_handlers: List, "-event-handler=script" [Reloaded];
+    event_handlers: List, "-event-handler=script" [Reloaded] as Vec<EventScript>: handlers;
     /// Number of events to handle at the same time, 1 to 64
-    event_handler_concurrency: Integer = 1 [Reloaded, Own];
+    event_handler_concurrency: Integer = 1 [Reloaded, Own] as usize: within(1..=limits::HANDLER_CONCURRENCY_MAX);
     /// Number of runs to handle at the same time in a separate queue, up to 64. With 0, runs share the queue of events
-    run_concurrency: Integer [Reloaded, Own];
+    run_concurrency: Integer [Reloaded, Own] as usize: within(0..=limits::HANDLER_CONCURRENCY_MAX);
     /// Leave the cluster on SIGTERM
     leave_on_terminate: Switch [Reloaded];
     /// Stop without leaving the cluster on SIGINT
@@ -116,17 +121,17 @@ settings! {
     reconnect_timeout: Duration => reconnect_timeout;
     tombstone_timeout: Duration => tombstone_timeout;
     /// Time between attempts of -retry-join; a target that comes up is usually found sooner
-    retry_interval: Duration = "30s", "-retry-interval=duration" [AtLeastASecond];
+    retry_interval: Duration = "30s", "-retry-interval=duration" [AtLeastASecond] as Duration: at_least(Duration::ZERO);
     broadcast_timeout: Duration, "-broadcast-timeout=duration" [AtLeastASecond] => broadcast_timeout;
     /// Maximum running time of an event handler (default no limit)
-    event_handler_timeout: Duration [Reloaded, Own];
+    event_handler_timeout: Duration [Reloaded, Own] as Option<Duration>: timeout;
     /// Maximum time from a signal to the exit, at least 8s. With 40s, a leave has its full 30s for unconfirmed events
-    stop_timeout: Duration = "8s", "-stop-timeout=duration" [Own];
+    stop_timeout: Duration = "8s", "-stop-timeout=duration" [Own] as Duration: at_least(limits::STOP_TIMEOUT);
     /// A killed process is reported after this time plus one probe interval; negative: after the suspicion timeout
     refused_grace: Duration [Own] => refused_grace;
 
     /// Maximum size of a user event in bytes. Events above about 1,300 bytes travel over TCP
-    user_event_size_limit: Integer [Capped] => user_event_bytes;
+    user_event_size_limit: Integer [Capped] => user_event_bytes as i64: event_size;
     /// Maximum size of an encoded query in bytes. Queries above about 1,300 bytes travel over TCP
     query_size_limit: Integer => query_bytes;
     /// Maximum size of this agent's responses to queries in bytes, up to 1048576. Responses above about 1,300 bytes travel over TCP
@@ -144,15 +149,15 @@ settings! {
     msgpackusenewtimeformat: Switch [Own];
 
     /// Minimum log level: trace, debug, info, warn or err
-    log_level: Text = "INFO", "-log-level=level" [Reloaded];
+    log_level: Text = "INFO", "-log-level=level" [Reloaded] as Level: level;
     /// Log format: text or json
-    log_format: Text = "text", "-log-format=name" [Own];
+    log_format: Text = "text", "-log-format=name" [Own] as LogFormat: log_format;
     /// Log to syslog as well
     enable_syslog: Switch, "-syslog";
     /// Facility of the messages to syslog
     syslog_facility: Text = "LOCAL0";
     /// Address of the HTTP server for /metrics, /healthz, /readyz and /members (default off)
-    metrics_addr: Text, "-metrics-addr=addr" [Own];
+    metrics_addr: Text, "-metrics-addr=addr" [Own] as String: metrics_addr;
     /// Add a metric for each member to /metrics
     metrics_members: Switch [Own];
     /// Address of a statsite server for metrics (TCP)

@@ -5,7 +5,6 @@ use std::fs;
 
 use villein::internal::driver::options::StartError as DriverError;
 
-use super::load::duration;
 use super::*;
 use crate::StartError;
 
@@ -41,9 +40,18 @@ pub(super) fn command_line(words: &[&str]) -> CommandLine {
     }
 }
 
-/// Returns the settings of a command line whose words have no spaces.
-pub(super) fn settings_of(line: &str) -> Settings {
-    settings(&Vec::from_iter(line.split_whitespace()))
+/// Loads a command line whose words have no spaces.
+pub(super) fn config_of(line: &str) -> AgentConfig {
+    load(&Vec::from_iter(line.split_whitespace())).unwrap()
+}
+
+/// Loads such a line together with a file that has this content.
+pub(super) fn with_file(content: &str, line: &str) -> AgentConfig {
+    let (_directory, paths) = files(&[content]);
+    load(&Vec::from_iter(
+        line.split_whitespace().chain(["-config-file", &paths[0]]),
+    ))
+    .unwrap()
 }
 
 pub(super) fn load(words: &[&str]) -> Result<AgentConfig, String> {
@@ -55,7 +63,7 @@ fn settings(words: &[&str]) -> Settings {
 }
 
 fn secs(nanos: i64) -> u64 {
-    duration(nanos).as_secs()
+    nanos.unsigned_abs() / 1_000_000_000
 }
 
 /// Creates a directory with one file for each content. Returns it with the paths.
@@ -310,10 +318,10 @@ fn from_1_to_64_events_are_handled_at_the_same_time() {
             files(&[&format!(r#"{{"event_handler_concurrency": {number}}}"#)]);
         let config = load(&["-config-file", &paths[0]])
             .map_err(|error| error.lines().next().unwrap().to_owned());
-        config.map(|config| config.live.handler_concurrency.get())
+        config.map(|config| config.checked.event_handler_concurrency)
     };
     assert_eq!([set("1"), set("64"), set("0")], [Ok(1), Ok(64), Ok(1)]);
-    assert_eq!(load(&[]).unwrap().live.handler_concurrency.get(), 1);
+    assert_eq!(load(&[]).unwrap().checked.event_handler_concurrency, 1);
     for number in ["65", "-1", "9223372036854775807"] {
         let text =
             format!("Invalid event_handler_concurrency: {number}. Must be in range: [1, 64]");
@@ -324,7 +332,7 @@ fn from_1_to_64_events_are_handled_at_the_same_time() {
         r#"{"event_handler_concurrency": 2}"#,
     ]);
     let later = load(&["-config-file", &paths[0], "-config-file", &paths[1]]).unwrap();
-    assert_eq!(later.live.handler_concurrency.get(), 2);
+    assert_eq!(later.checked.event_handler_concurrency, 2);
 }
 
 #[test]
@@ -466,9 +474,8 @@ fn a_number_that_is_ignored_replaced_or_refused_is_named_with_its_line() {
             )
         ]
     );
-    let refusal = StartError::Driver(DriverError::Config(
-        config.settings.protocol_problem().unwrap(),
-    ));
+    let node = start::node_config(&config, &plan(&config_of("-bind 127.0.0.1")).unwrap());
+    let refusal = StartError::Driver(DriverError::Config(node.validate().unwrap_err()));
     assert_eq!(
         Refusal::of_start(&refusal, &config.settings)
             .explain(&config.origins)

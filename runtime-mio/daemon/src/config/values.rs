@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::net::{Ipv4Addr, SocketAddr};
 
 use serde_json::Value;
+use villein_core::Config;
 use villein_core::settings::{self, Tunable};
-use villein_core::{Config, ConfigError, Profile};
 
 use crate::config::table::{Setting, with_agent_settings};
 use crate::go;
@@ -14,8 +13,8 @@ use crate::go::number::{parse_bool, parse_int};
 
 /// Declares the struct `Settings` with a field for each row of the table.
 macro_rules! declare {
-    ($($key:ident: $kind:ident),*) => {
-        /// The values of all settings.
+    ($($key:ident: $kind:ident $parser:tt),*) => {
+        /// The values of all settings, as they are written.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Settings {
             $(
@@ -76,16 +75,16 @@ pub enum Slot<'a> {
     Tags(&'a mut Tags),
 }
 
-type Text = String;
-type Bytes = Vec<u8>;
-type File = OsString;
-type Switch = bool;
-type Toggle = bool;
-type Integer = i64;
-type Positive = i64;
-type Duration = i64;
-type List = Vec<String>;
-type Tags = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(super) type Text = String;
+pub(super) type Bytes = Vec<u8>;
+pub(super) type File = OsString;
+pub(super) type Switch = bool;
+pub(super) type Toggle = bool;
+pub(super) type Integer = i64;
+pub(super) type Positive = i64;
+pub(super) type Duration = i64;
+pub(super) type List = Vec<String>;
+pub(super) type Tags = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl Settings {
     /// Returns the defaults of the table.
@@ -129,14 +128,6 @@ impl Settings {
                 _ => (),
             }
         }
-    }
-
-    /// Returns why an agent would not start with these settings of the protocol.
-    pub fn protocol_problem(&self) -> Option<ConfigError> {
-        let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 1)).into();
-        let mut config = Config::new("any".into(), addr, Profile::from_name(&self.profile)?);
-        self.apply(&mut config);
-        config.validate().err()
     }
 
     /// Returns each setting with its value as it would be in a file, or `None` if it is not set.

@@ -40,23 +40,11 @@ use villein_core::{Contact, Node, Stats, Time};
 use self::exposition::{Exposition, Value};
 use self::interval::{Direction, Interval, add};
 use self::sinks::Sinks;
+use crate::config::CheckedSettings;
 use crate::limits::{
     METRIC_INTERVALS_MAX, METRIC_NAME_BYTES_MAX, METRIC_NAMES_MAX, METRIC_PENDING_BYTES_MAX,
 };
 use villein::internal::os::clock::Clock;
-
-/// Servers that receive the metrics.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TelemetryOptions {
-    /// Address of a statsd server (UDP) as `host:port`; empty for none.
-    pub statsd: String,
-    /// Address for the HTTP server with metrics and health checks, as `host:port`; empty for none.
-    pub http: String,
-    /// Set to serve a metric for each member over HTTP.
-    pub members: bool,
-    /// Address of a statsite server (TCP) as `host:port`; empty for none.
-    pub statsite: String,
-}
 
 /// Prefix of every metric name.
 const PREFIX: &str = "serf-agent";
@@ -104,16 +92,16 @@ pub(crate) struct Telemetry {
 
 impl Telemetry {
     /// Creates empty metrics and starts one thread for each sink.
-    pub(crate) fn new(options: &TelemetryOptions, now: Time) -> Self {
+    pub(crate) fn new(settings: &CheckedSettings, now: Time) -> Self {
         Self {
             intervals: VecDeque::new(),
-            total: if options.http.is_empty() {
+            total: if settings.metrics_addr.is_empty() {
                 None
             } else {
                 Some(Interval::total())
             },
-            lists_members: options.members,
-            sinks: Sinks::start(options),
+            lists_members: settings.metrics_members,
+            sinks: Sinks::start(settings),
             host: gethostname::gethostname().to_string_lossy().into_owned(),
             origin: 0,
             interval_ends: now,
@@ -430,7 +418,7 @@ mod tests {
     const ORIGIN: i128 = 1_795_411_500_000_000_000;
 
     fn telemetry() -> Telemetry {
-        Telemetry::new(&TelemetryOptions::default(), Time::ZERO)
+        Telemetry::new(&CheckedSettings::default(), Time::ZERO)
     }
 
     /// Returns the time `secs` seconds after the origin and starts an interval for it, if
@@ -523,11 +511,11 @@ mod tests {
 
     #[test]
     fn event_names_that_statsd_does_not_tell_apart_are_different_labels_for_prometheus() {
-        let options = TelemetryOptions {
-            http: "127.0.0.1:0".to_owned(),
-            ..TelemetryOptions::default()
+        let settings = CheckedSettings {
+            metrics_addr: "127.0.0.1:0".to_owned(),
+            ..CheckedSettings::default()
         };
-        let mut telemetry = Telemetry::new(&options, Time::ZERO);
+        let mut telemetry = Telemetry::new(&settings, Time::ZERO);
         let now = at(&mut telemetry, 1);
         for name in ["x y", "x:y", "x_y"] {
             telemetry.count(now, format!("serf.events.{name}"), 1);
@@ -583,11 +571,11 @@ mod tests {
     #[test]
     fn what_waits_for_the_sinks_is_bounded() {
         // No server listens at this address, and nothing is sent before a flush.
-        let options = TelemetryOptions {
-            statsd: "127.0.0.1:9".to_owned(),
-            ..TelemetryOptions::default()
+        let settings = CheckedSettings {
+            statsd_addr: "127.0.0.1:9".to_owned(),
+            ..CheckedSettings::default()
         };
-        let mut telemetry = Telemetry::new(&options, Time::ZERO);
+        let mut telemetry = Telemetry::new(&settings, Time::ZERO);
         let line = "serf-agent.x:1.000000|c\n".len();
         let now = at(&mut telemetry, 1);
         let mut count = |times| {

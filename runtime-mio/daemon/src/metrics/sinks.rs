@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use super::TelemetryOptions;
+use crate::config::CheckedSettings;
 use crate::limits::{METRIC_BATCHES_MAX, METRIC_PACKET_BYTES_MAX};
 use villein::internal::os::{address, threads};
 
@@ -34,9 +34,9 @@ pub(crate) struct Sinks {
 impl Sinks {
     /// Starts the threads. Returns `None` if no server is configured. Unreachable servers are not
     /// reported.
-    pub(crate) fn start(options: &TelemetryOptions) -> Option<Self> {
-        let statsite = start("statsite", &options.statsite, connect_tcp, send_tcp);
-        let statsd = start("statsd", &options.statsd, connect_udp, send_udp);
+    pub(crate) fn start(settings: &CheckedSettings) -> Option<Self> {
+        let statsite = start("statsite", &settings.statsite_addr, connect_tcp, send_tcp);
+        let statsd = start("statsd", &settings.statsd_addr, connect_udp, send_udp);
         let senders: Vec<_> = [statsite, statsd].into_iter().flatten().collect();
         if senders.is_empty() {
             return None;
@@ -213,8 +213,8 @@ mod tests {
     fn statsd_gets_packets() {
         let server = UdpSocket::bind("127.0.0.1:0").expect("binds");
         let statsd = server.local_addr().expect("is bound").to_string();
-        let mut sinks = Sinks::start(&TelemetryOptions {
-            statsd,
+        let mut sinks = Sinks::start(&CheckedSettings {
+            statsd_addr: statsd,
             ..Default::default()
         })
         .expect("starts");
@@ -228,8 +228,8 @@ mod tests {
     fn statsite_is_connected_to_again() {
         let server = TcpListener::bind("127.0.0.1:0").expect("binds");
         let statsite = server.local_addr().expect("is bound").to_string();
-        let mut sinks = Sinks::start(&TelemetryOptions {
-            statsite,
+        let mut sinks = Sinks::start(&CheckedSettings {
+            statsite_addr: statsite,
             ..Default::default()
         })
         .expect("starts");
@@ -250,16 +250,16 @@ mod tests {
 
     #[test]
     fn a_server_that_is_not_there_stops_nobody() {
-        let options = TelemetryOptions {
-            statsd: "nosuch".to_owned(),
-            statsite: "127.0.0.1:1".to_owned(),
-            ..TelemetryOptions::default()
+        let settings = CheckedSettings {
+            statsd_addr: "nosuch".to_owned(),
+            statsite_addr: "127.0.0.1:1".to_owned(),
+            ..CheckedSettings::default()
         };
-        let mut sinks = Sinks::start(&options).expect("starts");
+        let mut sinks = Sinks::start(&settings).expect("starts");
         for _ in 0..10 * METRIC_BATCHES_MAX {
             flush(&mut sinks, "x\n");
         }
         assert_eq!(sinks.pending, "");
-        assert!(Sinks::start(&TelemetryOptions::default()).is_none());
+        assert!(Sinks::start(&CheckedSettings::default()).is_none());
     }
 }

@@ -16,6 +16,7 @@ mod health;
 mod output;
 mod warnings;
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use mio::Waker;
@@ -25,6 +26,7 @@ use villein_core::{EventId, LamportTime, Note, RunStatus, Time};
 use self::health::Health;
 pub(crate) use self::health::Load;
 pub(crate) use self::output::Response;
+use crate::config::CheckedSettings;
 use crate::handlers::Handlers;
 use crate::handlers::check::HandlerCheck;
 use crate::handlers::left_open::LateOutput;
@@ -32,7 +34,6 @@ use crate::handlers::run::decline;
 use crate::handlers::running::{Finished, ScriptSettings};
 use crate::handlers::succession::Succession;
 use crate::measure::Metrics;
-use crate::options::LiveOptions;
 use crate::parts::Context;
 use villein::internal::driver::Stage;
 use villein::internal::driver::context::Asker;
@@ -65,32 +66,38 @@ impl Scripts {
     pub(super) fn on_event(
         &mut self,
         context: &mut Context<'_>,
-        live: &LiveOptions,
+        settings: &CheckedSettings,
         event: &Event,
     ) {
         if is_ending(context) {
             return self
                 .handlers
-                .add_late(event, &live.event_handlers, context.journal);
+                .add_late(event, &settings.event_handlers, context.journal);
         }
         self.handlers
-            .add(event, &live.event_handlers, context.journal);
+            .add(event, &settings.event_handlers, context.journal);
         self.handlers
             .hurry_own_leave(event, &context.node.config().name);
-        self.start_scripts(context, live);
+        self.start_scripts(context, settings);
     }
 
     /// Queues, starts or removes a run.
-    pub(super) fn on_note(&mut self, context: &mut Context<'_>, live: &LiveOptions, note: &Note) {
+    pub(super) fn on_note(
+        &mut self,
+        context: &mut Context<'_>,
+        settings: &CheckedSettings,
+        note: &Note,
+    ) {
         match note {
             Note::RunOffered(run) if is_ending(context) => {
                 let request = decline(run.id, RunStatus::Unreachable, "the agent is stopping");
                 context.request(Asker::Nobody, request);
             }
             Note::RunOffered(run) => {
-                self.handlers.set_run_concurrency(live.run_concurrency);
                 self.handlers
-                    .offer(run, &live.event_handlers, context.journal)
+                    .set_run_concurrency(NonZeroUsize::new(settings.run_concurrency));
+                self.handlers
+                    .offer(run, &settings.event_handlers, context.journal)
             }
             Note::RunConfirmed(run) => self.handlers.confirm(run),
             Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
@@ -112,27 +119,28 @@ impl Scripts {
             | Note::Inherited(..)
             | _ => return,
         }
-        self.start_scripts(context, live);
+        self.start_scripts(context, settings);
     }
 
-    fn start_scripts(&mut self, context: &mut Context<'_>, live: &LiveOptions) {
+    fn start_scripts(&mut self, context: &mut Context<'_>, settings: &CheckedSettings) {
         if matches!(context.stage(), Stage::Stopping(_)) {
             return;
         }
         if self.catches_up && context.has_requested_leave() {
             self.handlers.hold_user_events();
         }
-        self.handlers.set_run_concurrency(live.run_concurrency);
+        self.handlers
+            .set_run_concurrency(NonZeroUsize::new(settings.run_concurrency));
         while let Some(next) = self.handlers.next_script(
-            &live.event_handlers,
-            live.handler_concurrency,
+            &settings.event_handlers,
+            NonZeroUsize::new(settings.event_handler_concurrency).unwrap_or(NonZeroUsize::MIN),
             context.journal,
         ) {
             let config = context.node.config();
             let settings = ScriptSettings {
                 node: &config.name,
                 tags: &context.node.tags(),
-                limit: live.handler_limit,
+                limit: settings.event_handler_timeout,
                 response_bytes: config.serf.query_response_bytes,
             };
             let now = context.clock.now();
@@ -183,7 +191,7 @@ impl Scripts {
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,
-        live: &LiveOptions,
+        settings: &CheckedSettings,
         metrics: &mut Metrics,
     ) {
         self.poll_check(context.journal);
@@ -205,12 +213,16 @@ impl Scripts {
             output::on_ended(invocation, ended, context);
         }
         if has_room {
-            self.start_scripts(context, live);
+            self.start_scripts(context, settings);
         }
         self.handlers.save(context.clock.now());
-        self.health.forget_removed(&live.event_handlers);
-        self.health
-            .update_metrics(&self.handlers, &live.event_handlers, context.now, metrics);
+        self.health.forget_removed(&settings.event_handlers);
+        self.health.update_metrics(
+            &self.handlers,
+            &settings.event_handlers,
+            context.now,
+            metrics,
+        );
     }
 
     /// Lets running scripts outlive the agent.

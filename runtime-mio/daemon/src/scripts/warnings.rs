@@ -7,9 +7,9 @@
 use villein_core::go_text::GoQuoted;
 use villein_core::types::Tags;
 
+use crate::config::CheckedSettings;
 use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation;
-use crate::options::LiveOptions;
 use crate::parts::Context;
 use crate::scripts::Scripts;
 use villein::internal::log::Journal;
@@ -19,10 +19,10 @@ impl Scripts {
     pub(crate) fn warn(
         &mut self,
         context: &mut Context<'_>,
-        live: &LiveOptions,
+        settings: &CheckedSettings,
         known: &[EventScript],
     ) {
-        let new: Vec<_> = live
+        let new: Vec<_> = settings
             .event_handlers
             .iter()
             .filter(|handler| !known.contains(handler))
@@ -33,13 +33,13 @@ impl Scripts {
         }
         // Missing programs are logged later, by `poll_check`.
         self.check.request(new);
-        self.warn_of_tags(context, live);
+        self.warn_of_tags(context, settings);
     }
 
     /// Warns about tags that share an environment variable in handlers. Repeats the warning only
     /// when these tags change. Without handlers there is no warning.
-    pub(crate) fn warn_of_tags(&mut self, context: &mut Context<'_>, live: &LiveOptions) {
-        let shared = if live.event_handlers.is_empty() {
+    pub(crate) fn warn_of_tags(&mut self, context: &mut Context<'_>, settings: &CheckedSettings) {
+        let shared = if settings.event_handlers.is_empty() {
             Vec::new()
         } else {
             shared_lines(&context.node.tags())

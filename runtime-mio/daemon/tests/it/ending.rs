@@ -9,7 +9,7 @@ use villein_core::config::RetryJoin;
 use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_daemon::sys::Signal;
-use villein_daemon::{Daemon, LiveOptions, Reload};
+use villein_daemon::{CheckedSettings, Daemon, Reload};
 use villein_testing::{Folder, Output};
 
 use crate::support::{Running, options, with_handlers};
@@ -64,7 +64,7 @@ fn a_termination_ends_at_once_with_1_unless_it_is_told_to_leave() {
         ]
     );
     let one = Running::start("t1", |options| {
-        options.daemon.live.leave_on_terminate = true
+        options.daemon.settings.leave_on_terminate = true
     });
     one.output.wait_for("EventMemberJoin");
     one.signal(Signal::Terminate);
@@ -74,7 +74,7 @@ fn a_termination_ends_at_once_with_1_unless_it_is_told_to_leave() {
 #[test]
 fn an_interrupt_that_must_not_leave_ends_with_1() {
     let one = Running::start("t1", |options| {
-        options.daemon.live.skip_leave_on_interrupt = true
+        options.daemon.settings.skip_leave_on_interrupt = true
     });
     one.output.wait_for("EventMemberJoin");
     one.signal(Signal::Interrupt);
@@ -260,16 +260,16 @@ fn a_hangup_takes_over_what_can_change_and_says_what_cannot() {
                     .to_owned(),
             ),
             tags: Some(long),
-            live: LiveOptions::default(),
+            settings: CheckedSettings::default(),
         }),
         Ok(Reload {
             changed: Vec::new(),
             warnings: vec!["read again".to_owned()],
             log_level: Ok(Level::Err),
             tags: None,
-            live: LiveOptions {
+            settings: CheckedSettings {
                 skip_leave_on_interrupt: true,
-                ..LiveOptions::default()
+                ..CheckedSettings::default()
             },
         }),
     ]

@@ -2,7 +2,7 @@
 //! encrypted.
 
 use villein_daemon::sys::Signal;
-use villein_daemon::{LiveOptions, Options};
+use villein_daemon::{CheckedSettings, Options};
 
 use crate::support::{Running, handlers, reloaded, with_handlers};
 
@@ -82,9 +82,9 @@ fn a_handler_that_is_a_shell_is_told_of_while_gossip_is_not_encrypted() {
         with(options, &["query:sh=sh", "query:load=uptime"], &[]);
         options.daemon.reload = Some(Box::new(move || {
             let event_handlers = reloads.next().expect("two reloads");
-            reloaded(LiveOptions {
+            reloaded(CheckedSettings {
                 event_handlers,
-                ..LiveOptions::default()
+                ..CheckedSettings::default()
             })
         }));
     });

@@ -1,11 +1,10 @@
 //! Event handlers, with real scripts (cli.md 4).
 
-use std::num::NonZeroUsize;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use villein_daemon::LiveOptions;
+use villein_daemon::CheckedSettings;
 use villein_daemon::sys::Signal;
 use villein_testing::{Client, Folder, PATIENCE, Value, map, text, wait_until};
 
@@ -300,9 +299,9 @@ fn scripts_run_one_at_a_time_and_others_from_the_next_event_on_after_a_reload() 
         with_handlers(options, &[&old]);
         options.daemon.reload = Some(Box::new(move || {
             let event_handlers = reloads.next().expect("one reload");
-            reloaded(LiveOptions {
+            reloaded(CheckedSettings {
                 event_handlers,
-                ..LiveOptions::default()
+                ..CheckedSettings::default()
             })
         }));
     });
@@ -402,7 +401,7 @@ fn a_script_that_runs_too_long_is_killed_with_all_that_it_has_started() {
             options,
             &[&format!("user:slow={line}"), "user:next=echo next"],
         );
-        options.daemon.live.handler_limit = Some(Duration::from_secs(2));
+        options.daemon.settings.event_handler_timeout = Some(Duration::from_secs(2));
     });
     let mut client = one.client();
     client.event("slow", "");
@@ -470,7 +469,7 @@ fn a_script_that_has_left_its_process_group_is_killed_too() {
             options,
             &[&format!("user:slow={line}"), "user:next=echo next"],
         );
-        options.daemon.live.handler_limit = Some(Duration::from_secs(1));
+        options.daemon.settings.event_handler_timeout = Some(Duration::from_secs(1));
     });
     let mut client = one.client();
     client.event("slow", "");
@@ -505,7 +504,7 @@ fn a_program_with_arguments_needs_no_shell() {
 fn start_two(scripts: &[&str]) -> Running {
     Running::start("t1", |options| {
         with_handlers(options, scripts);
-        options.daemon.live.handler_concurrency = NonZeroUsize::MIN.saturating_add(1);
+        options.daemon.settings.event_handler_concurrency = 2;
     })
 }
 
@@ -607,8 +606,8 @@ fn the_time_limit_ends_only_the_script_that_it_is_over_for() {
             options,
             &[&format!("user:slow={slow}"), "user:next=echo next"],
         );
-        options.daemon.live.handler_limit = Some(Duration::from_secs(2));
-        options.daemon.live.handler_concurrency = NonZeroUsize::MIN.saturating_add(1);
+        options.daemon.settings.event_handler_timeout = Some(Duration::from_secs(2));
+        options.daemon.settings.event_handler_concurrency = 2;
     });
     let mut client = one.client();
     client.event("slow", "");

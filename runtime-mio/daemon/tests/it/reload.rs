@@ -1,13 +1,12 @@
 //! Configuration reloads on SIGHUP, also from a disk that does not respond.
 
-use std::num::NonZeroUsize;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use villein::internal::driver::options::Exit;
 use villein_core::log::Level;
 use villein_daemon::sys::Signal;
-use villein_daemon::{EventScript, LiveOptions, Reload};
+use villein_daemon::{CheckedSettings, EventScript, Reload};
 use villein_testing::{Folder, PATIENCE};
 
 use crate::support::{Running, reloaded};
@@ -28,7 +27,7 @@ fn an_agent_goes_on_while_its_configuration_cannot_be_read() {
                 warnings,
                 log_level: Ok(Level::Info),
                 tags: None,
-                live: LiveOptions::default(),
+                settings: CheckedSettings::default(),
             })
         }));
     });
@@ -73,16 +72,16 @@ fn a_reload_takes_over_all_settings_of_handlers_and_signals() {
         "user=touch {path}$SERF_USER_EVENT; until [ -e {path}a ] && [ -e {path}b ]; do sleep 0.01; done; \
          echo saw both: $SERF_USER_EVENT; [ $SERF_USER_EVENT != endless ] || exec sleep 600"
     );
-    let live = LiveOptions {
+    let settings = CheckedSettings {
         leave_on_terminate: true,
         skip_leave_on_interrupt: false,
         event_handlers: EventScript::parse(&script).expect("reads"),
-        handler_limit: Some(Duration::from_secs(6)),
-        run_concurrency: None,
-        handler_concurrency: NonZeroUsize::MIN.saturating_add(1),
+        event_handler_timeout: Some(Duration::from_secs(6)),
+        event_handler_concurrency: 2,
+        ..CheckedSettings::default()
     };
     let one = Running::start("t1", |options| {
-        options.daemon.reload = Some(Box::new(move || reloaded(live.clone())));
+        options.daemon.reload = Some(Box::new(move || reloaded(settings.clone())));
     });
     one.output.wait_for("Received event: member-join");
     one.signal(Signal::Hangup);

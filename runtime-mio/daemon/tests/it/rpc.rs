@@ -33,7 +33,7 @@ fn tagged() -> Running {
             .config
             .tags
             .insert(b"role".to_vec(), b"web".to_vec());
-        options.daemon.live.event_handlers =
+        options.daemon.settings.event_handlers =
             EventScript::parse("query:load,user=load.sh").expect("reads");
     })
 }

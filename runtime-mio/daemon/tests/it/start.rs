@@ -64,7 +64,7 @@ fn an_address_of_another_host_is_refused() {
 fn a_taken_rpc_port_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("binds");
     let addr = taken.local_addr().expect("is bound").to_string();
-    let (error, output) = refused(|options| options.daemon.rpc_addr = addr.clone());
+    let (error, output) = refused(|options| options.daemon.settings.rpc_addr = addr.clone());
     assert_eq!(
         error,
         format!("Error starting RPC listener: listen tcp {addr}: bind: address already in use")
@@ -124,7 +124,7 @@ fn a_join_at_the_start_is_said_before_the_log() {
     let one = Running::start("t1", |_| ());
     let two = Running::start("t2", |options| {
         one.join()(options);
-        options.daemon.replay = true;
+        options.daemon.settings.replay_on_join = true;
     });
     two.output.wait_for("[INFO] agent: joined: 1 nodes");
     let target = one.gossip;
@@ -151,7 +151,7 @@ fn a_join_at_the_start_is_said_before_the_log() {
 #[test]
 fn a_join_that_reaches_nobody_ends_the_agent_without_a_log() {
     let one = Running::start("t1", |options| {
-        options.daemon.start_join = vec![
+        options.daemon.settings.start_join = vec![
             JoinTarget::from("127.0.0.1:1"),
             JoinTarget::from("127.0.0.1:1"),
         ];

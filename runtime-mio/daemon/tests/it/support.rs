@@ -12,7 +12,7 @@ use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_daemon::sys::Signal;
 use villein_daemon::{
-    Daemon, DaemonOptions, EventScript, LiveOptions, Options, Reload, SignalSender, StartError,
+    CheckedSettings, Daemon, DaemonOptions, EventScript, Options, Reload, SignalSender, StartError,
 };
 use villein_testing::{Client, Output, poll};
 
@@ -21,12 +21,15 @@ pub(crate) fn options(name: &str, output: &Output) -> Options {
     let bind: SocketAddr = "127.0.0.1:0".parse().expect("an address");
     let mut config = Config::new(name.into(), bind.into(), Profile::Local);
     config.serf.coalesce = Some(villein_core::config::Coalesce::AGENT);
-    let daemon = DaemonOptions {
+    let settings = CheckedSettings {
         rpc_addr: "127.0.0.1:0".to_owned(),
+        ..CheckedSettings::default()
+    };
+    let daemon = DaemonOptions {
         time_zone: Some(String::new()),
         banner: format!("                      Node name: '{name}'"),
         dump: Box::new(io::sink()),
-        ..DaemonOptions::default()
+        ..DaemonOptions::new(settings)
     };
     let driver = DriverOptions {
         sink: Box::new(output.clone()),
@@ -45,17 +48,17 @@ pub(crate) fn handlers(scripts: &[&str]) -> Vec<EventScript> {
 /// Gives an agent event handlers, and the log level at which their output is shown.
 pub(crate) fn with_handlers(options: &mut Options, scripts: &[&str]) {
     options.driver.log_level = Level::Debug;
-    options.daemon.live.event_handlers = handlers(scripts);
+    options.daemon.settings.event_handlers = handlers(scripts);
 }
 
 /// Returns the result of a successful reload.
-pub(crate) fn reloaded(live: LiveOptions) -> Result<Reload, Vec<String>> {
+pub(crate) fn reloaded(settings: CheckedSettings) -> Result<Reload, Vec<String>> {
     Ok(Reload {
         changed: Vec::new(),
         warnings: vec!["read again".to_owned()],
         log_level: Ok(Level::Debug),
         tags: None,
-        live,
+        settings,
     })
 }
 
@@ -142,7 +145,7 @@ impl Running {
     /// Returns a change of options that makes another agent join this one at its start.
     pub(crate) fn join(&self) -> impl Fn(&mut Options) + use<> {
         let target = JoinTarget::from(self.gossip.to_string().as_str());
-        move |options| options.daemon.start_join = vec![target.clone()]
+        move |options| options.daemon.settings.start_join = vec![target.clone()]
     }
 }
 

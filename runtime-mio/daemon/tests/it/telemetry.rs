@@ -63,8 +63,9 @@ fn servers_get_what_is_measured() {
     let statsite = TcpListener::bind("127.0.0.1:0").expect("binds");
     let other = Running::start("t2", |_| ());
     let agent = Running::start("t1", |options| {
-        options.daemon.telemetry.statsd = statsd.local_addr().expect("is bound").to_string();
-        options.daemon.telemetry.statsite = statsite.local_addr().expect("is bound").to_string();
+        options.daemon.settings.statsd_addr = statsd.local_addr().expect("is bound").to_string();
+        options.daemon.settings.statsite_addr =
+            statsite.local_addr().expect("is bound").to_string();
         other.join()(options);
     });
     agent.client().members();
@@ -121,8 +122,8 @@ fn servers_get_what_is_measured() {
 #[test]
 fn servers_that_are_not_there_are_no_reason_not_to_start() {
     let agent = Running::start("t1", |options| {
-        options.daemon.telemetry.statsd = "no address at all".to_owned();
-        options.daemon.telemetry.statsite = "127.0.0.1:1".to_owned();
+        options.daemon.settings.statsd_addr = "no address at all".to_owned();
+        options.daemon.settings.statsite_addr = "127.0.0.1:1".to_owned();
     });
     agent
         .output
