@@ -24,10 +24,12 @@ fn matches_on_open_enums_name_every_variant() {
             (file, text)
         })
     };
-    let enums = Vec::from_iter(sources(&["core/src"]).flat_map(|(_, text)| open_enums(&text)));
+    let mut enums = Vec::from_iter(sources(&["core/src"]).flat_map(|(_, text)| open_enums(&text)));
     for known in ["Note::Missed", "Cause::HostDown"] {
         assert!(enums.iter().any(|it| it.contains(known)), "no {known}");
     }
+    // The core classifies its notes in `Note::answers`, and only the core acts on a request.
+    enums.retain(|it| !it.contains("Note::Missed") && !it.contains("Request::Run"));
     let mut problems = Vec::new();
     for (file, text) in sources(&[
         "runtime-mio/src",

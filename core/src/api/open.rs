@@ -303,6 +303,34 @@ pub enum Note {
 }
 
 impl Note {
+    /// Returns the request that this note answers, and whether no further answer follows.
+    #[doc(hidden)]
+    pub fn answers(&self) -> Option<(RequestId, bool)> {
+        match self {
+            Self::Run(id, update) => Some((*id, update.is_last())),
+            Self::Pinged(id, _) => Some((*id, true)),
+            // A driver acts on these. A new one needs an arm in the `on_note` of each driver that it concerns.
+            Self::RunOffered(_)
+            | Self::RunWithdrawn(_)
+            | Self::RunConfirmed(_)
+            | Self::SendFromNewPort(..)
+            | Self::Missed(_)
+            | Self::Contact(_)
+            | Self::DeclaredFailed => None,
+            // These are only logged, which every driver does without knowing them.
+            Self::Coalesced(..)
+            | Self::Unhandled(..)
+            | Self::RunEnded(_)
+            | Self::Undecided(_)
+            | Self::Undelivered(_)
+            | Self::Unsent
+            | Self::Unconfirmed
+            | Self::RunReported(_)
+            | Self::Inherited(..)
+            | Self::TooOld(..) => None,
+        }
+    }
+
     /// Returns the level of its log line.
     pub const fn level(&self) -> Level {
         match self {

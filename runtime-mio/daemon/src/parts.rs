@@ -16,7 +16,7 @@ use std::time::Duration;
 use villein_core::command::{Command, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::io::PersistId;
-use villein_core::{LamportTime, Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
+use villein_core::{LamportTime, Loss, Node, Note, Output, Request, Time};
 
 use crate::deadline::earliest;
 use crate::discovery::Joiner;
@@ -35,7 +35,7 @@ use crate::start::StartError;
 use crate::{pages, reload, signals};
 use villein::internal::driver::End;
 use villein::internal::driver::context::{self, Asker};
-use villein::internal::driver::parts::{Parts, Polled, Startup};
+use villein::internal::driver::parts::{Answer, Parts, Polled, Startup};
 use villein::internal::gossip::Arrival;
 use villein::internal::log::text::{Breaks, LogText};
 use villein::internal::os::clock::Clock;
@@ -314,32 +314,22 @@ impl Parts for DaemonParts {
             .on_event(context, self.configuration.settings(), event);
     }
 
-    fn on_reply(&mut self, context: &mut Context<'_>, ticket: &Ticket, reply: Reply) {
-        match ticket {
-            Ticket::Start => self.on_start_join(context, reply),
-            Ticket::Signal => signals::on_leave_reply(context, &reply),
-            Ticket::Client(request) => {
-                self.clients.on_reply(context, request, reply);
-            }
-            Ticket::Reload => reload::on_tags_reply(context, &reply),
-            Ticket::Discovery(hosts) => {
+    fn on_answer(&mut self, context: &mut Context<'_>, ticket: &Ticket, answer: Answer) {
+        match (ticket, answer) {
+            (Ticket::Client(request), answer) => self.clients.on_answer(context, request, answer),
+            (Ticket::Start, Answer::Reply(reply)) => self.on_start_join(context, reply),
+            (Ticket::Signal, Answer::Reply(reply)) => signals::on_leave_reply(context, &reply),
+            (Ticket::Reload, Answer::Reply(reply)) => reload::on_tags_reply(context, &reply),
+            (Ticket::Discovery(hosts), Answer::Reply(reply)) => {
                 if let Some(joiner) = &mut self.joiner {
                     joiner.on_joined(context, hosts, &reply);
                 }
             }
-            Ticket::Handler(response) => self.scripts.on_reply(context, response, &reply),
-        }
-    }
-
-    fn on_update(&mut self, context: &mut Context<'_>, ticket: &Ticket, update: RunUpdate) {
-        if let Ticket::Client(request) = ticket {
-            self.clients.on_run_update(context, request, update);
-        }
-    }
-
-    fn on_pinged(&mut self, context: &mut Context<'_>, ticket: &Ticket, answered: &[Name]) {
-        if let Ticket::Client(request) = ticket {
-            self.clients.on_pinged(context, request, answered);
+            (Ticket::Handler(response), Answer::Reply(reply)) => {
+                self.scripts.on_reply(context, response, &reply)
+            }
+            // Only clients make requests that a note answers.
+            (_, Answer::Note(_)) => {}
         }
     }
 

@@ -12,10 +12,10 @@
 use villein_core::command::Reply;
 use villein_core::event::{Event, ShutdownReason};
 use villein_core::io::RequestId;
-use villein_core::{Log, Node, Note, Output, Request, RunUpdate, Stimulus};
+use villein_core::{Log, Node, Note, Output, Request, Stimulus};
 
 use crate::driver::context::Asker;
-use crate::driver::parts::Parts;
+use crate::driver::parts::{Answer, Parts};
 use crate::driver::stage::{End, STOPS_WITHOUT_LEAVE, Stage};
 use crate::driver::{Driver, program};
 
@@ -65,18 +65,11 @@ impl<P: Parts> Driver<P> {
     /// Logs a note of the core, and passes it on.
     pub(crate) fn on_note(&mut self, note: Note) {
         self.needs_housekeeping = true;
+        // Answers are not logged. The results of a run are, but they arrive as separate notes.
+        if let Some((id, is_last)) = note.answers() {
+            return self.on_answer(id, Answer::Note(note), is_last);
+        }
         match note {
-            // Updates of a run are not logged here. Only results are logged, and they arrive as a
-            // separate note.
-            Note::Run(id, update) => return self.on_run_update(id, *update),
-            Note::Pinged(id, answered) => {
-                if let Some(Asker::Part(ticket)) = &self.commands.take_asker(id) {
-                    self.call(self.last_input_at, |parts, context| {
-                        parts.on_pinged(context, ticket, &answered)
-                    });
-                }
-                return;
-            }
             Note::SendFromNewPort(to, bytes) => {
                 if self.network.send_from_new_port(to, &bytes).is_ok() {
                     self.request(Asker::Nobody, Request::SentFromNewPort(to));
@@ -86,20 +79,7 @@ impl<P: Parts> Driver<P> {
             Note::Missed(missed) => self.program.on_missed(&missed),
             Note::Contact(contact) => self.program.on_contact(contact),
             Note::DeclaredFailed => self.program.on_declared_failed(),
-            Note::Coalesced(..)
-            | Note::Unhandled(..)
-            | Note::RunOffered(..)
-            | Note::RunWithdrawn(..)
-            | Note::RunConfirmed(..)
-            | Note::RunEnded(..)
-            | Note::Undecided(..)
-            | Note::Undelivered(..)
-            | Note::Unsent
-            | Note::Unconfirmed
-            | Note::TooOld(..)
-            | Note::RunReported(..)
-            | Note::Inherited(..)
-            | _ => {}
+            _ => {}
         }
         self.journal.log(note.level(), format_args!("{note}"));
         self.call(self.last_input_at, |parts, context| {
@@ -107,17 +87,23 @@ impl<P: Parts> Driver<P> {
         });
     }
 
-    fn on_run_update(&mut self, id: RequestId, update: RunUpdate) {
+    /// Passes an answer to the part that has asked, or else to the program.
+    fn on_answer(&mut self, id: RequestId, answer: Answer, is_last: bool) {
         let Some(asker) = self.commands.take_asker(id) else {
-            if let Some(request) = self.program.on_update(id, update) {
-                self.request(Asker::Nobody, request);
+            match answer {
+                Answer::Reply(reply) => self.program.on_reply(id, reply),
+                Answer::Note(Note::Run(_, update)) => {
+                    if let Some(request) = self.program.on_update(id, *update) {
+                        self.request(Asker::Nobody, request);
+                    }
+                }
+                Answer::Note(_) => {}
             }
             return;
         };
-        let is_last = update.is_last();
         if let Asker::Part(ticket) = &asker {
             self.call(self.last_input_at, |parts, context| {
-                parts.on_update(context, ticket, update)
+                parts.on_answer(context, ticket, answer)
             });
         }
         if !is_last {
@@ -164,18 +150,8 @@ impl<P: Parts> Driver<P> {
             }
             _ => {}
         }
-        let Some(asker) = self.commands.take_asker(id) else {
-            return self.program.on_reply(id, reply);
-        };
         let is_last = program::is_last(&reply);
-        if let Asker::Part(ticket) = &asker {
-            self.call(self.last_input_at, |parts, context| {
-                parts.on_reply(context, ticket, reply)
-            });
-        }
-        if !is_last {
-            self.commands.expect_more(id, asker);
-        }
+        self.on_answer(id, Answer::Reply(reply), is_last);
     }
 }
 

@@ -15,7 +15,7 @@ use mio::{Registry, Waker};
 use villein_core::command::Reply;
 use villein_core::event::Event;
 use villein_core::io::PersistId;
-use villein_core::{Name, Node, Note, Output, RunUpdate, Time};
+use villein_core::{Node, Note, Output, Time};
 
 use crate::driver::context::Context;
 use crate::driver::options::StartError;
@@ -72,30 +72,12 @@ pub trait Parts {
     /// Handles an event of the cluster.
     fn on_event(&mut self, _context: &mut Context<'_, Self::Ticket>, _event: &Event) {}
 
-    /// Handles a reply to a command. A query has several.
-    fn on_reply(
+    /// Handles an answer to a part's command or request. A query or a run has several.
+    fn on_answer(
         &mut self,
         _context: &mut Context<'_, Self::Ticket>,
         _ticket: &Self::Ticket,
-        _reply: Reply,
-    ) {
-    }
-
-    /// Handles the progress of a run that a part has requested.
-    fn on_update(
-        &mut self,
-        _context: &mut Context<'_, Self::Ticket>,
-        _ticket: &Self::Ticket,
-        _update: RunUpdate,
-    ) {
-    }
-
-    /// Handles the result of pings that a part has requested.
-    fn on_pinged(
-        &mut self,
-        _context: &mut Context<'_, Self::Ticket>,
-        _ticket: &Self::Ticket,
-        _answered: &[Name],
+        _answer: Answer,
     ) {
     }
 
@@ -147,6 +129,15 @@ pub trait Parts {
 
     /// Measures how long a record waited for the disk.
     fn measure_persisted(&mut self, _id: PersistId, _now: Time) {}
+}
+
+/// What the core says to one asker.
+#[derive(Debug)]
+pub enum Answer {
+    /// The reply to a command, or to a request that acts like one.
+    Reply(Reply),
+    /// A note for which `Note::answers` names the request.
+    Note(Note),
 }
 
 /// The result of a part's turn.

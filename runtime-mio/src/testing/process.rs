@@ -331,22 +331,7 @@ impl Process {
                     self.request(env, OWN, request);
                 }
             }
-            Note::Coalesced(..)
-            | Note::Unhandled(..)
-            | Note::RunOffered(..)
-            | Note::RunWithdrawn(..)
-            | Note::RunConfirmed(..)
-            | Note::RunEnded(..)
-            | Note::SendFromNewPort(..)
-            | Note::Undecided(..)
-            | Note::Undelivered(..)
-            | Note::Unsent
-            | Note::Unconfirmed
-            | Note::TooOld(..)
-            | Note::RunReported(..)
-            | Note::Pinged(..)
-            | Note::Inherited(..)
-            | _ => {}
+            _ => {}
         }
     }
 

@@ -65,27 +65,7 @@ pub(super) fn request(request: &Request) -> String {
         Request::Run(run) => named("run", &run.name, &run.payload),
         Request::RunEnded(id, result) => format!("run {id} ended: {}", result.status),
         Request::JoinDiscovered(targets) => format!("join {} (discovered)", join(targets, ", ")),
-        Request::Decline(..)
-        | Request::PauseResponses(..)
-        | Request::ResumeResponses(..)
-        | Request::RecordUnhandled { .. }
-        | Request::StopRun(..)
-        | Request::EndRun(..)
-        | Request::RunReady(..)
-        | Request::Trouble(..)
-        | Request::SentFromNewPort(..)
-        | Request::EventsHandled(..)
-        | Request::HurryLeave
-        | Request::AskReleases(_)
-        | Request::SendError(..)
-        | Request::PauseEvents
-        | Request::ResumeEvents
-        | Request::EventDropped(..)
-        | Request::DrainEvents
-        | Request::RunsWaitFor(..)
-        | Request::Ping(..)
-        | Request::RunInherited(..)
-        | _ => {
+        _ => {
             let mut text = "request:".to_owned();
             for char in format!("{request:?}")
                 .chars()

@@ -276,23 +276,7 @@ impl<'a> Runs<'a> {
                 self.start_handler(host, &offer, answer, hosts, agenda)?;
                 return Ok(None);
             }
-            Note::Coalesced(..)
-            | Note::Unhandled(..)
-            | Note::RunWithdrawn(..)
-            | Note::RunEnded(..)
-            | Note::SendFromNewPort(..)
-            | Note::Undecided(..)
-            | Note::Undelivered(..)
-            | Note::Unsent
-            | Note::Unconfirmed
-            | Note::TooOld(..)
-            | Note::Missed(..)
-            | Note::RunReported(..)
-            | Note::Pinged(..)
-            | Note::Contact(..)
-            | Note::DeclaredFailed
-            | Note::Inherited(..)
-            | _ => return Ok(None),
+            _ => return Ok(None),
         };
         agenda.arrive(host, Duration::ZERO, Inbound::from_driver(request));
         Ok(None)

@@ -38,7 +38,7 @@ macro_rules! msgpack_structure {
             $($read:ident)::+ $(($($argument:expr),*))? $(=> $convert:path)?,
     )*}) => {
         impl $type {
-            fn read(
+            pub(crate) fn read(
                 reader: &mut Reader<'_>,
                 $($($parameter: $parameter_type),*)?
             ) -> Result<Self, ReadError> {

@@ -101,23 +101,7 @@ impl Scripts {
             }
             Note::RunConfirmed(run) => self.handlers.confirm(run),
             Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
-            Note::Coalesced(..)
-            | Note::Unhandled(..)
-            | Note::Run(..)
-            | Note::RunEnded(..)
-            | Note::SendFromNewPort(..)
-            | Note::Undecided(..)
-            | Note::Undelivered(..)
-            | Note::Unsent
-            | Note::Unconfirmed
-            | Note::TooOld(..)
-            | Note::Missed(..)
-            | Note::RunReported(..)
-            | Note::Pinged(..)
-            | Note::Contact(..)
-            | Note::DeclaredFailed
-            | Note::Inherited(..)
-            | _ => return,
+            _ => return,
         }
         self.start_scripts(context, settings);
     }

@@ -11,17 +11,42 @@ use crate::rpc::protocol::{
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::go_text::GoQuoted;
-use villein_core::{Loss, Missed, Name, RunUpdate};
+use villein_core::{Loss, Missed, Name, Note, RunUpdate};
 
 use crate::parts::Context;
 use crate::rpc::clients::{Clients, Pending};
 use crate::rpc::views;
 use villein::internal::driver::End;
+use villein::internal::driver::parts::Answer;
 use villein::internal::log::Journal;
 
 impl Clients {
-    /// Handles the core's reply to a client's command.
-    pub(crate) fn on_reply(&mut self, context: &mut Context<'_>, pending: &Pending, reply: Reply) {
+    /// Passes the core's answer to a client's request on.
+    pub(crate) fn on_answer(
+        &mut self,
+        context: &mut Context<'_>,
+        pending: &Pending,
+        answer: Answer,
+    ) {
+        let body = match answer {
+            Answer::Reply(reply) => return self.on_reply(context, pending, reply),
+            Answer::Note(Note::Run(_, update)) => {
+                return self.on_run_update(context, pending, *update);
+            }
+            Answer::Note(Note::Pinged(_, answered)) => Body::Pinged(names(&answered)),
+            Answer::Note(_) => Body::None,
+        };
+        self.reply(context, pending.client, &rpc::Reply::with(body));
+    }
+
+    fn reply(&mut self, context: &mut Context<'_>, id: u64, reply: &rpc::Reply) {
+        if let Some(client) = self.rpc.client(id) {
+            client.session.reply(reply);
+        }
+        self.rpc.limit_backlog(id, context.journal);
+    }
+
+    fn on_reply(&mut self, context: &mut Context<'_>, pending: &Pending, reply: Reply) {
         let id = pending.client;
         let seq = pending.seq;
         let request = &pending.request;
@@ -72,19 +97,11 @@ impl Clients {
                 rpc::Reply::error(request, log_failure(request, &error, context.journal))
             }
         };
-        if let Some(client) = self.rpc.client(id) {
-            client.session.reply(&reply);
-        }
-        self.rpc.limit_backlog(id, context.journal);
+        self.reply(context, id, &reply);
     }
 
     /// Passes the progress of a run on to its client.
-    pub(crate) fn on_run_update(
-        &mut self,
-        context: &mut Context<'_>,
-        pending: &Pending,
-        update: RunUpdate,
-    ) {
+    fn on_run_update(&mut self, context: &mut Context<'_>, pending: &Pending, update: RunUpdate) {
         let Some(client) = self.rpc.client(pending.client) else {
             return;
         };
@@ -147,21 +164,6 @@ impl Clients {
             // 0.
             RunUpdate::Left(_) => {}
             _ => {}
-        }
-        self.rpc.limit_backlog(pending.client, context.journal);
-    }
-
-    /// Tells a client which members have answered its pings.
-    pub(crate) fn on_pinged(
-        &mut self,
-        context: &mut Context<'_>,
-        pending: &Pending,
-        answered: &[Name],
-    ) {
-        if let Some(client) = self.rpc.client(pending.client) {
-            client
-                .session
-                .reply(&rpc::Reply::with(Body::Pinged(names(answered))));
         }
         self.rpc.limit_backlog(pending.client, context.journal);
     }

@@ -244,18 +244,7 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
         Request::Why { node } if node.is_empty() => Command::Why(None),
         Request::Why { node } => Command::Why(Some(Name::new(node))),
         // The session and `Clients::serve` handle the other requests themselves.
-        Request::Handshake { .. }
-        | Request::Auth { .. }
-        | Request::Members
-        | Request::MembersFiltered { .. }
-        | Request::Stream { .. }
-        | Request::Monitor { .. }
-        | Request::Stop { .. }
-        | Request::Stats
-        | Request::Run(_)
-        | Request::StopRun { .. }
-        | Request::Ping { .. }
-        | Request::GetCoordinate { .. } => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
+        _ => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
     })
 }
 

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use villein_core::msgpack::{Limits, ReadError, Reader, Scan, Value};
 
-use super::codec::{BodyKind, read_header, write_request};
+use super::codec::{read_header, write_request};
+use super::commands::BodyKind;
 use super::texts::KnownError;
 use super::{Body, Request};
 
@@ -67,7 +68,7 @@ impl Client {
     /// Assigns a number to a request. Returns the number and the encoded request.
     pub fn request(&mut self, request: &Request) -> (u64, Vec<u8>) {
         self.sent = self.sent.saturating_add(1);
-        self.waiting.insert(self.sent, BodyKind::of(request));
+        self.waiting.insert(self.sent, request.reply_kind());
         if matches!(
             request,
             Request::Stream { .. } | Request::Monitor { .. } | Request::Query(_) | Request::Run(_)

@@ -6,9 +6,8 @@
 //! upstream writes the fields in that order. `formats/msgpack/structure.rs` in the core has the details.
 
 use super::{
-    Body, Coordinate, Details, Inherited, KeyOperation, KeyReport, Member, Query, QueryRecord,
-    REQUEST_BYTES_MAX, Request, Rings, RunRequest, RunSelection, StreamEvent, WhyFinding,
-    WhyReport,
+    Body, Coordinate, Details, Inherited, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
+    Request, Rings, RunRequest, RunSelection, StreamEvent, WhyFinding, WhyReport,
 };
 use villein_core::msgpack::{
     Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
@@ -40,163 +39,6 @@ impl Header {
             1 b"Seq" => self.seq = reader.uint()?,
         )
     }
-}
-
-/// Declares the commands: the name on the wire, the variant of [`Request`], and the rows of the
-/// body if there is one. Queries, runs and key operations are not in the table, because the fields of
-/// their variants are not those of their bodies.
-macro_rules! commands {
-    ($($name:literal => $variant:ident $({$(
-        $position:literal $key:literal $field:ident:
-            $($read:ident)::+ $(($argument:expr))? $(=> $convert:path)?,
-    )*})?,)*) => {
-        /// A command that this server supports.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(super) enum CommandName {
-            $($variant,)*
-            Query,
-            Run,
-            Key(KeyOperation),
-        }
-
-        impl CommandName {
-            /// Parses the name of a command. Names are case-sensitive. Returns `None` if the
-            /// command is unknown.
-            pub(super) fn parse(name: &[u8]) -> Option<Self> {
-                match str::from_utf8(name).ok()? {
-                    $($name => Some(Self::$variant),)*
-                    "query" => Some(Self::Query),
-                    "run" => Some(Self::Run),
-                    name => KeyOperation::ALL
-                        .into_iter()
-                        .find(|operation| operation.command() == name)
-                        .map(Self::Key),
-                }
-            }
-
-            /// Returns `true` if a request with this command has a body.
-            pub(super) const fn has_body(self) -> bool {
-                match self {
-                    $(Self::$variant => {
-                        let keys: &[&[u8]] = &[$($($key),*)?];
-                        !keys.is_empty()
-                    })*
-                    Self::Query | Self::Run => true,
-                    Self::Key(operation) => !operation.is_question(),
-                }
-            }
-
-            /// Reads the body for the command. A nil body means that all fields are zero.
-            pub(super) fn read_body(self, reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-                Ok(match self {
-                    $(Self::$variant => {
-                        $(
-                            $(let mut $field = Default::default();)*
-                            read_fields!(reader, $(
-                                $position $key => $field = $($read)::+(reader, $($argument)?)?,
-                            )*)?;
-                        )?
-                        Request::$variant $({ $($field),* })?
-                    })*
-                    Self::Query => Request::Query(Query::read(reader)?),
-                    Self::Run => Request::Run(RunRequest::read(reader)?),
-                    Self::Key(operation) => {
-                        let key = if self.has_body() {
-                            reader.only_field(b"Key", text)?
-                        } else {
-                            Vec::new()
-                        };
-                        Request::Key { operation, key }
-                    }
-                })
-            }
-        }
-
-        impl Request {
-            /// Returns the name of the command on the wire.
-            pub const fn command(&self) -> &'static str {
-                match self {
-                    $(Self::$variant { .. } => $name,)*
-                    Self::Query(_) => "query",
-                    Self::Run(_) => "run",
-                    Self::Key { operation, .. } => operation.command(),
-                }
-            }
-
-            fn write_body(&self, w: &mut Writer) {
-                match self {
-                    $(Self::$variant $({ $($field),* })? => {
-                        $(w.structure()$(.field($key, $($convert)?($field)))*;)?
-                    })*
-                    Self::Query(query) => query.encode(w),
-                    Self::Run(run) => run.encode(w),
-                    Self::Key { operation, .. } if operation.is_question() => {}
-                    Self::Key { key, .. } => _ = w.structure().field(b"Key", key),
-                }
-            }
-        }
-    };
-}
-
-commands! {
-    "handshake" => Handshake {
-        0 b"Version" version: handshake_version,
-    },
-    "auth" => Auth {
-        0 b"AuthKey" key: text,
-    },
-    "event" => Event {
-        2 b"Coalesce" coalesce: Reader::boolean,
-        0 b"Name" name: text,
-        1 b"Payload" payload: Reader::blob => blob_or_nil,
-    },
-    "force-leave" => ForceLeave {
-        0 b"Node" node: text,
-        1 b"Prune" prune: Reader::boolean,
-    },
-    "join" => Join {
-        0 b"Existing" existing: Reader::list(text) => nil_if_empty,
-        1 b"Replay" replay: Reader::boolean,
-    },
-    "members" => Members,
-    "members-filtered" => MembersFiltered {
-        4 b"Details" details: unless_nil(|names| names.list(text)) => omit_none,
-        3 b"Encodings" encodings: Reader::boolean => omit_false,
-        2 b"Name" name: text,
-        1 b"Status" status: text,
-        0 b"Tags" tags: map(text),
-    },
-    "tags" => Tags {
-        1 b"DeleteTags" delete: Reader::list(text) => nil_if_empty,
-        0 b"Tags" tags: map(text),
-    },
-    "stream" => Stream {
-        0 b"Type" kind: text,
-    },
-    "monitor" => Monitor {
-        0 b"LogLevel" level: text,
-    },
-    "stop" => Stop {
-        0 b"Stop" seq: Reader::uint,
-    },
-    "leave" => Leave,
-    "respond" => Respond {
-        0 b"ID" id: Reader::uint,
-        1 b"Payload" payload: Reader::blob => blob_or_nil,
-    },
-    "stats" => Stats,
-    "get-coordinate" => GetCoordinate {
-        0 b"Node" node: text,
-    },
-    "why" => Why {
-        0 b"Node" node: text,
-    },
-    "stop-run" => StopRun {
-        0 b"Stop" seq: Reader::uint,
-    },
-    "ping" => Ping {
-        0 b"Nodes" nodes: Reader::list(text),
-    },
 }
 
 structure! {
@@ -332,22 +174,7 @@ pub(super) fn write_request(seq: u64, request: &Request) -> Vec<u8> {
 /// Encodes a reply: header and body in one buffer.
 pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
     let mut w = header(seq, error);
-    match body {
-        Body::None => {}
-        Body::Joined(contacted) => _ = w.structure().field(b"Num", contacted),
-        Body::Members(members) => _ = w.structure().field(b"Members", members),
-        Body::Stats(stats) => stats.encode(&mut w),
-        Body::Keys(report) => report.encode(&mut w),
-        Body::Why(report) => report.encode(&mut w),
-        Body::Run(selection) => selection.encode(&mut w),
-        Body::Pinged(answered) => _ = w.structure().field(b"Answered", answered),
-        Body::Coordinate(coordinate) => {
-            let zero = Coordinate::default();
-            w.structure()
-                .field(b"Coord", coordinate.as_ref().unwrap_or(&zero))
-                .field(b"Ok", coordinate.is_some());
-        }
-    }
+    body.write(&mut w);
     w.finish()
 }
 
@@ -428,115 +255,10 @@ pub(super) fn write_query_record(seq: u64, record: &QueryRecord) -> Vec<u8> {
     w.finish()
 }
 
-/// The kind of body in a reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BodyKind {
-    /// No body.
-    None,
-    /// Number of members contacted.
-    Joined,
-    /// Members.
-    Members,
-    /// Statistics.
-    Stats,
-    /// Result of a key operation.
-    Keys,
-    /// A coordinate.
-    Coordinate,
-    /// The causes of faults.
-    Why,
-    /// The members of a run.
-    Run,
-    /// The members that have answered a ping.
-    Pinged,
-}
-
-impl BodyKind {
-    /// Returns the kind of body in the reply to `request`.
-    pub const fn of(request: &Request) -> Self {
-        match request {
-            Request::Join { .. } => Self::Joined,
-            Request::Members | Request::MembersFiltered { .. } => Self::Members,
-            Request::Stats => Self::Stats,
-            Request::Key { .. } => Self::Keys,
-            Request::GetCoordinate { .. } => Self::Coordinate,
-            Request::Why { .. } => Self::Why,
-            Request::Run(_) => Self::Run,
-            Request::Ping { .. } => Self::Pinged,
-            Request::Handshake { .. }
-            | Request::Auth { .. }
-            | Request::Event { .. }
-            | Request::ForceLeave { .. }
-            | Request::Tags { .. }
-            | Request::Stream { .. }
-            | Request::Monitor { .. }
-            | Request::Stop { .. }
-            | Request::StopRun { .. }
-            | Request::Leave
-            | Request::Query(_)
-            | Request::Respond { .. } => Self::None,
-        }
-    }
-
-    /// Returns `true` if an error reply has this body too, as [`Body::after_error`] writes it. Only
-    /// some of upstream's commands do that (rpc.md 6).
-    pub(super) const fn follows_error(self) -> bool {
-        matches!(self, Self::Joined | Self::Keys | Self::Coordinate)
-    }
-
-    /// Reads the body.
-    pub(super) fn read(self, reader: &mut Reader<'_>) -> Result<Body, ReadError> {
-        Ok(match self {
-            Self::None => Body::None,
-            Self::Joined => Body::Joined(reader.only_field(b"Num", Reader::int)?),
-            Self::Members => {
-                Body::Members(reader.only_field(b"Members", |reader| reader.list(Member::read))?)
-            }
-            Self::Stats => Body::Stats(map(reader, |section| map(section, text))?),
-            Self::Keys => Body::Keys(KeyReport::read(reader)?),
-            Self::Why => Body::Why(WhyReport::read(reader)?),
-            Self::Run => Body::Run(RunSelection::read(reader)?),
-            Self::Pinged => Body::Pinged(reader.only_field(b"Answered", |names| names.list(text))?),
-            Self::Coordinate => {
-                let mut coordinate = Coordinate::default();
-                let mut known = false;
-                read_fields!(reader,
-                    0 b"Coord" => coordinate = Coordinate::read(reader)?,
-                    1 b"Ok" => known = reader.boolean()?,
-                )?;
-                Body::Coordinate(known.then_some(coordinate))
-            }
-        })
-    }
-}
-
-impl Body {
-    /// Returns the body of an error reply: all zero, if the command has one (rpc.md 6).
-    pub(super) fn after_error(request: &Request) -> Self {
-        match BodyKind::of(request) {
-            BodyKind::Joined => Self::Joined(0),
-            BodyKind::Keys => {
-                let mut report = KeyReport::default();
-                if matches!(request, Request::Key { operation, .. } if operation.is_question()) {
-                    report.keys = Some(Vec::new());
-                }
-                Self::Keys(report)
-            }
-            BodyKind::Coordinate => Self::Coordinate(None),
-            BodyKind::None
-            | BodyKind::Members
-            | BodyKind::Stats
-            | BodyKind::Why
-            | BodyKind::Run
-            | BodyKind::Pinged => Self::None,
-        }
-    }
-}
-
 /// A function that reads one value.
-type Read<'a, T> = fn(&mut Reader<'a>) -> Result<T, ReadError>;
+pub(super) type Read<'a, T> = fn(&mut Reader<'a>) -> Result<T, ReadError>;
 
-fn text(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
+pub(super) fn text(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
     Ok(reader.text()?.to_vec())
 }
 
@@ -548,7 +270,7 @@ fn version(reader: &mut Reader<'_>) -> Result<u8, ReadError> {
     reader.narrow("a version of 8 bits is wanted")
 }
 
-fn handshake_version(reader: &mut Reader<'_>) -> Result<i32, ReadError> {
+pub(super) fn handshake_version(reader: &mut Reader<'_>) -> Result<i32, ReadError> {
     i32::try_from(reader.int()?).map_err(|_| ReadError::Invalid("a version of 32 bits is wanted"))
 }
 
@@ -557,7 +279,10 @@ fn rings(reader: &mut Reader<'_>) -> Result<Rings, ReadError> {
 }
 
 /// Reads a map with text keys, in the order received.
-fn map<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Vec<(Vec<u8>, T)>, ReadError> {
+pub(super) fn map<'a, T>(
+    reader: &mut Reader<'a>,
+    read: Read<'a, T>,
+) -> Result<Vec<(Vec<u8>, T)>, ReadError> {
     let mut pairs = Vec::new();
     for _ in 0..reader.map()? {
         pairs.push((text(reader)?, read(reader)?));
@@ -566,7 +291,10 @@ fn map<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Vec<(Vec<u8>
 }
 
 /// Reads a value. Returns `None` if it is nil.
-fn unless_nil<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T>, ReadError> {
+pub(super) fn unless_nil<'a, T>(
+    reader: &mut Reader<'a>,
+    read: Read<'a, T>,
+) -> Result<Option<T>, ReadError> {
     if reader.nil()? {
         return Ok(None);
     }
@@ -583,14 +311,14 @@ pub(super) fn blob(bytes: &[u8]) -> impl Encode {
     WrittenBy(|w| _ = w.blob(bytes))
 }
 
-fn blob_or_nil(bytes: &Option<Vec<u8>>) -> impl Encode {
+pub(super) fn blob_or_nil(bytes: &Option<Vec<u8>>) -> impl Encode {
     bytes.as_deref().map(blob)
 }
 
-const fn omit_none<T>(value: &Option<T>) -> Optional<&T> {
+pub(super) const fn omit_none<T>(value: &Option<T>) -> Optional<&T> {
     Optional(value.as_ref())
 }
 
-fn omit_false(flag: &bool) -> Optional<bool> {
+pub(super) fn omit_false(flag: &bool) -> Optional<bool> {
     Optional(flag.then_some(true))
 }

@@ -11,9 +11,10 @@
 //!
 //! | File | Job |
 //! |---|---|
-//! | `mod.rs` | The requests, replies and records, and the limits of a connection |
+//! | `commands.rs` | The tables of all commands and of their replies |
+//! | `mod.rs` | The structures in them, the records, and the limits of a connection |
 //! | `run.rs` | The request, reply and records of the command `run` |
-//! | `codec.rs` | Their encoding in MessagePack, and the table of all commands |
+//! | `codec.rs` | Their encoding in MessagePack |
 //! | `session/` | The server's side of a connection |
 //! | `filter.rs` | Which events a stream gets |
 //! | [`texts`] | The error messages and other strings that clients act on |
@@ -31,6 +32,7 @@ use std::net::{IpAddr, SocketAddr};
 
 mod client;
 mod codec;
+mod commands;
 mod filter;
 mod run;
 mod session;
@@ -39,7 +41,7 @@ mod tests;
 pub mod texts;
 
 pub use client::{Client, Incoming};
-pub use codec::BodyKind;
+pub use commands::{Body, Request};
 pub use filter::StreamFilter;
 pub use run::{Inherited, RunRecord, RunRequest, RunSelection};
 pub use session::{CloseReason, Dropped, Refusal, Session, SessionAction};
@@ -72,126 +74,6 @@ pub const SUBSCRIPTIONS_MAX: usize = 1_024;
 pub const FILTER_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of different event kinds in a stream's filter.
 pub const FILTER_KINDS_MAX: usize = 256;
-
-/// A command with its body.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Request {
-    /// Opens the connection.
-    Handshake {
-        /// The client's protocol version.
-        version: i32,
-    },
-    /// Authenticates with a token.
-    Auth {
-        /// The token.
-        key: Vec<u8>,
-    },
-    /// Sends a user event.
-    Event {
-        /// Its name.
-        name: Vec<u8>,
-        /// Its payload.
-        payload: Option<Vec<u8>>,
-        /// Set if receivers may coalesce it.
-        coalesce: bool,
-    },
-    /// Marks a failed member as left.
-    ForceLeave {
-        /// Its name.
-        node: Vec<u8>,
-        /// Set if the member is also forgotten at once.
-        prune: bool,
-    },
-    /// Contacts members to join their cluster.
-    Join {
-        /// The addresses to contact.
-        existing: Vec<Vec<u8>>,
-        /// Set if past user events are delivered.
-        replay: bool,
-    },
-    /// Lists all members.
-    Members,
-    /// Lists the members that match. An empty name or status pattern matches all, but tag patterns
-    /// always apply.
-    MembersFiltered {
-        /// Patterns by tag, in the given order.
-        tags: Pairs,
-        /// Pattern for the status.
-        status: Vec<u8>,
-        /// Pattern for the name.
-        name: Vec<u8>,
-        /// Set if each member's encoding and last failure are requested too. Only our agents support
-        /// this field.
-        encodings: bool,
-        /// Set if each member's [`Details`] are requested too. The agent then asks the members in this
-        /// list for their release. Only our agents support this field.
-        details: Option<Vec<Vec<u8>>>,
-    },
-    /// Changes tags: deletes first, then sets.
-    Tags {
-        /// Tags to set.
-        tags: Pairs,
-        /// Tags to delete.
-        delete: Vec<Vec<u8>>,
-    },
-    /// Subscribes to events.
-    Stream {
-        /// The filter, as text.
-        kind: Vec<u8>,
-    },
-    /// Subscribes to log lines.
-    Monitor {
-        /// The minimum log level.
-        level: Vec<u8>,
-    },
-    /// Ends a subscription.
-    Stop {
-        /// The number of the request that started it.
-        seq: u64,
-    },
-    /// Leaves the cluster and shuts the agent down.
-    Leave,
-    /// Sends a query to the cluster.
-    Query(Query),
-    /// Responds to a query.
-    Respond {
-        /// The id of the query on this connection.
-        id: u64,
-        /// The payload of the response.
-        payload: Option<Vec<u8>>,
-    },
-    /// Installs, uses, removes or lists keys.
-    Key {
-        /// The operation.
-        operation: KeyOperation,
-        /// The key in base64. `List` and `Status` ignore it.
-        key: Vec<u8>,
-    },
-    /// Requests statistics.
-    Stats,
-    /// Requests the network coordinate of a member.
-    GetCoordinate {
-        /// The member's name.
-        node: Vec<u8>,
-    },
-    /// Finds the causes of faults. Only our agents support this command.
-    Why {
-        /// The name or IP address of one member; empty for all.
-        node: Vec<u8>,
-    },
-    /// Runs a handler on many members. Only our agents support this command.
-    Run(RunRequest),
-    /// Stops a run from starting on any further member.
-    StopRun {
-        /// The number of the request that started it.
-        seq: u64,
-    },
-    /// Pings members directly. Only our agents support this command.
-    Ping {
-        /// Their names.
-        nodes: Vec<Vec<u8>>,
-    },
-}
 
 /// A key operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -283,29 +165,6 @@ impl Reply {
             body: Body::after_error(request),
         }
     }
-}
-
-/// The body after the header of a reply.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Body {
-    /// No body.
-    None,
-    /// Number of members contacted.
-    Joined(i64),
-    /// Members.
-    Members(Vec<Member>),
-    /// Statistics in sections, all as text.
-    Stats(Stats),
-    /// Result of a key operation.
-    Keys(KeyReport),
-    /// A coordinate, or `None` if it is unknown.
-    Coordinate(Option<Coordinate>),
-    /// The causes of faults.
-    Why(WhyReport),
-    /// The members of a run.
-    Run(RunSelection),
-    /// The names of the members that have answered a ping.
-    Pinged(Vec<Vec<u8>>),
 }
 
 /// The reply to [`Request::Why`]. It has the fields of [`Diagnosis`](villein_core::Diagnosis).

@@ -21,7 +21,8 @@ use std::fmt;
 
 pub use self::output::Dropped;
 use self::output::OutputItem;
-use super::codec::{self, CommandName, Header};
+use super::codec::{self, Header};
+use super::commands::CommandName;
 use super::{
     RECORDS_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply, Request, SUBSCRIPTIONS_MAX,
     StreamFilter, VERSION, texts,
@@ -334,22 +335,7 @@ impl Session {
                 self.stop(stopped);
                 Ok(())
             }
-            request @ (Request::Event { .. }
-            | Request::ForceLeave { .. }
-            | Request::Join { .. }
-            | Request::Members
-            | Request::MembersFiltered { .. }
-            | Request::Tags { .. }
-            | Request::Leave
-            | Request::Query(_)
-            | Request::Respond { .. }
-            | Request::Key { .. }
-            | Request::Stats
-            | Request::Why { .. }
-            | Request::Ping { .. }
-            | Request::Run(_)
-            | Request::StopRun { .. }
-            | Request::GetCoordinate { .. }) => {
+            request => {
                 self.outstanding = Some(seq);
                 return Some(SessionAction::Request(request));
             }

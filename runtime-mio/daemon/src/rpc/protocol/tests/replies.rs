@@ -194,10 +194,6 @@ fn in_order(body: Body) -> Body {
             report.keys.iter_mut().for_each(|keys| keys.sort());
             Body::Keys(report)
         }
-        body @ (Body::None
-        | Body::Joined(_)
-        | Body::Coordinate(_)
-        | Body::Run(_)
-        | Body::Pinged(_)) => body,
+        body => body,
     }
 }
