@@ -71,7 +71,6 @@ mod native;
 mod on_demand;
 mod probe;
 mod promises;
-mod random_inputs;
 mod reach;
 mod reconnect;
 mod record;

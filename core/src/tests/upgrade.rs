@@ -10,31 +10,6 @@ pub(super) fn upgraded(node: &Node) -> Node {
     Node::restore(&bytes, &[9; 32]).expect("a checkpoint")
 }
 
-/// Checks that a node in any state keeps what `Node::restore` promises.
-pub(super) fn assert_survives(node: &Node) {
-    let kept = |node: &Node| {
-        let stats = node.stats();
-        let own = &node.config().name;
-        let members = node.members().into_iter();
-        let others = members.filter(|member| member.info.name != *own);
-        (
-            Vec::from_iter(others.map(|it| (it.info, it.incarnation, it.status_ltime))),
-            (stats.member_time, stats.event_time, stats.query_time),
-            (Vec::from_iter(node.keys().cloned()), stats.sealed),
-            (node.tags(), node.alive().incarnation, node.entries()),
-        )
-    };
-    let mut restored = upgraded(node);
-    assert_eq!(kept(&restored), kept(node));
-    restored.check().expect("the invariants hold");
-    for _ in 0..5 {
-        let at = restored.next_deadline().map_or(Time::ZERO, |next| next.at);
-        let stimulus = Stimulus::Tick;
-        restored.handle(Input { at, stimulus });
-        restored.check().expect("the invariants hold");
-    }
-}
-
 #[test]
 fn upgraded_nodes_stay_members_without_any_event() {
     let mut cluster = Cluster::joined(4, |config| config.keys.push(key(&[7; 16])));

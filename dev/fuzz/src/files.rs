@@ -1,5 +1,7 @@
-//! Files that an agent reads when it starts, and scenario files.
+//! Files that an agent reads when it starts, and those of the simulator.
 
+use villein_core::Node;
+use villein_core::record::Reader;
 use villein_core::snapshot::{NoticeKind, parse};
 use villein_daemon::config::json_file::JsonFile;
 use villein_daemon::config::{Settings, config_file, kept};
@@ -59,5 +61,16 @@ pub(crate) fn scenario(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     if let Err(error) = Scenario::parse("fuzz.toml", &text) {
         assert!(error.to_string().starts_with("fuzz.toml"), "{error}");
+    }
+}
+
+pub(crate) fn checkpoint(bytes: &[u8]) {
+    let _ = Node::restore(bytes, &[9; 32]);
+}
+
+pub(crate) fn recording(bytes: &[u8]) {
+    if let Ok(Some((_, mut reader))) = Reader::open(bytes) {
+        let has_ended = (0..=bytes.len()).any(|_| !matches!(reader.entry(), Ok(Some(_))));
+        assert!(has_ended, "more entries than bytes");
     }
 }

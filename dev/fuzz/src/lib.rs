@@ -1,6 +1,6 @@
 //! Fuzz targets: functions that accept any bytes and panic if they find a defect.
 //!
-//! `libfuzzer/` runs each target with coverage-guided mutation. `corpus/` stores the inputs that
+//! The script `run` gives them to libFuzzer. `corpus/` stores the inputs that
 //! reached different code, and the tests of this crate replay them on the stable compiler.
 
 pub mod corpus;
@@ -13,107 +13,44 @@ pub mod seeds;
 mod text;
 mod wire;
 
+pub use node::history;
+
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Name of its corpus and of its program.
+    /// Name of its corpus.
     pub name: &'static str,
     /// Runs the target. It accepts any bytes.
     pub run: fn(&[u8]),
 }
 
-/// All targets.
-pub const TARGETS: [Target; 20] = [
-    Target {
-        name: "packet",
-        run: wire::packet,
-    },
-    Target {
-        name: "label",
-        run: wire::label,
-    },
-    Target {
-        name: "sealed",
-        run: wire::sealed,
-    },
-    Target {
-        name: "opened",
-        run: wire::opened,
-    },
-    Target {
-        name: "compound",
-        run: wire::compound,
-    },
-    Target {
-        name: "lzw",
-        run: wire::lzw,
-    },
-    Target {
-        name: "native",
-        run: wire::native,
-    },
-    Target {
-        name: "memberlist",
-        run: wire::memberlist,
-    },
-    Target {
-        name: "stream",
-        run: wire::stream,
-    },
-    Target {
-        name: "mdns",
-        run: wire::mdns,
-    },
-    Target {
-        name: "rpc_session",
-        run: rpc::session,
-    },
-    Target {
-        name: "rpc_client",
-        run: rpc::client,
-    },
-    Target {
-        name: "msgpack",
-        run: rpc::msgpack,
-    },
-    Target {
-        name: "snapshot",
-        run: files::snapshot,
-    },
-    Target {
-        name: "tags_file",
-        run: files::tags,
-    },
-    Target {
-        name: "keyring_file",
-        run: files::keyring,
-    },
-    Target {
-        name: "config_file",
-        run: files::config,
-    },
-    Target {
-        name: "scenario",
-        run: files::scenario,
-    },
-    Target {
-        name: "filter",
-        run: text::filter,
-    },
-    Target {
-        name: "node",
-        run: node::run,
-    },
-];
-
-/// Runs the target with the given name.
-///
-/// # Panics
-/// If there is no such target, or if it finds a defect.
-pub fn run(name: &str, bytes: &[u8]) {
-    let target = TARGETS
-        .iter()
-        .find(|target| target.name == name)
-        .expect("a target");
-    (target.run)(bytes);
+const fn target(name: &'static str, run: fn(&[u8])) -> Target {
+    Target { name, run }
 }
+
+/// All targets.
+pub const TARGETS: [Target; 23] = [
+    target("packet", wire::packet),
+    target("label", wire::label),
+    target("sealed", wire::sealed),
+    target("opened", wire::opened),
+    target("compound", wire::compound),
+    target("lzw", wire::lzw),
+    target("native", wire::native),
+    target("memberlist", wire::memberlist),
+    target("stream", wire::stream),
+    target("mdns", wire::mdns),
+    target("rpc_session", rpc::session),
+    target("rpc_client", rpc::client),
+    target("msgpack", rpc::msgpack),
+    target("snapshot", files::snapshot),
+    target("tags_file", files::tags),
+    target("keyring_file", files::keyring),
+    target("config_file", files::config),
+    target("scenario", files::scenario),
+    target("filter", text::filter),
+    target("node", node::run),
+    target("http", text::http),
+    target("checkpoint", files::checkpoint),
+    target("recording", files::recording),
+];

@@ -2,7 +2,8 @@
 
 use villein_core::msgpack::{Limits, Reader, Scan, Value};
 use villein_daemon::rpc::protocol::{
-    Client, REQUEST_BYTES_MAX, Reply, Request, Session, SessionAction,
+    Client, KeyOperation, Query, REQUEST_BYTES_MAX, Reply, Request, RunRequest, Session,
+    SessionAction,
 };
 
 use crate::measure::within;
@@ -78,11 +79,10 @@ pub(crate) fn client(bytes: &[u8]) {
     within(held_max(bytes), || answers(bytes));
 }
 
-fn answers(bytes: &[u8]) {
-    let mut pick = Pick::new(bytes);
-    let step = 1 + usize::from(pick.byte());
-    let mut client = Client::new();
-    for request in [
+/// Returns a request for each kind of reply and record, and for each command that Serf lacks.
+pub(crate) fn requests() -> Vec<Request> {
+    let node = || b"n1".to_vec();
+    vec![
         Request::Members,
         Request::Stats,
         Request::Stream { kind: Vec::new() },
@@ -93,7 +93,26 @@ fn answers(bytes: &[u8]) {
         Request::Monitor {
             level: b"debug".to_vec(),
         },
-    ] {
+        Request::Query(Query::default()),
+        Request::Key {
+            operation: KeyOperation::List,
+            key: Vec::new(),
+        },
+        Request::GetCoordinate { node: node() },
+        Request::Why { node: node() },
+        Request::Run(RunRequest::default()),
+        Request::StopRun { seq: 9 },
+        Request::Ping {
+            nodes: vec![node()],
+        },
+    ]
+}
+
+fn answers(bytes: &[u8]) {
+    let mut pick = Pick::new(bytes);
+    let step = 1 + usize::from(pick.byte());
+    let mut client = Client::new();
+    for request in requests() {
         client.request(&request);
     }
     for piece in pick.rest().chunks(step) {

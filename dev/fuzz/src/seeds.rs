@@ -1,8 +1,13 @@
 //! Initial inputs of the fuzzers, taken from the captures and examples of the project's tests.
 
+use std::fs;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
 use serde_json::Value;
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming, native};
+use villein_daemon::rpc::protocol::Client;
 
 use crate::corpus::unhex;
 
@@ -24,12 +29,12 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             all.extend(prefixed(&[0, 0, 1, 3, 0], streams));
             all
         }
-        "rpc_session" => prefixed(&[0, 0, 9], rpc("request_hex")),
-        "rpc_client" => prefixed(&[9], rpc("response_hex")),
+        "rpc_session" => [prefixed(&[0, 0, 9], rpc("request_hex")), prefixed(&[0, 1, 9], requests())].concat(),
+        "rpc_client" => prefixed(&[9], [rpc("response_hex"), replies()].concat()),
         "msgpack" => rpc("request_hex"),
         "snapshot" => {
             let text = include_str!("../../../core/src/tests/vectors/snapshot.txt");
-            vec![text.as_bytes().to_vec(), b"alive: n1 127.0.0.1:7946\nclock: 4\nleave\n".to_vec()]
+            [vec![text.into(), SNAPSHOT.into()], released("snapshot")].concat()
         }
         "mdns" => MDNS.map(<[u8]>::to_vec).into(),
         "tags_file" => vec![br#"{"role": "db", "empty": null}"#.to_vec(), b"null".to_vec()],
@@ -40,10 +45,55 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         ],
         "scenario" => SCENARIOS.iter().map(|text| text.as_bytes().to_vec()).collect(),
         "filter" => PATTERNS.iter().map(|pattern| [&[6][..], b"web-01", pattern.as_bytes()].concat()).collect(),
-        "node" => vec![vec![0x80], vec![0x81, 9, 255, 1, 0, 0, 0, 10, 1, 2, 3], vec![0xc2, 18, 7, 0, 1, 0, 0]],
+        "node" => vec![random(0, 100)],
+        "http" => vec![b"GET http://host/metrics?a=b HTTP/1.1\r\nHost: host\r\n\r\n".to_vec()],
+        "checkpoint" => released("n1.checkpoint"),
+        "recording" => released("recording"),
         _ => Vec::new(),
     }
 }
+
+/// Returns random bytes that depend only on the seed.
+pub fn random(seed: u64, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    ChaCha8Rng::seed_from_u64(seed).fill_bytes(&mut bytes);
+    bytes
+}
+
+/// Returns the file with this name of each release that has one.
+fn released(name: &str) -> Vec<Vec<u8>> {
+    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/releases"))
+        .expect("the releases");
+    let paths = releases
+        .flatten()
+        .map(|it| it.path().join("files").join(name));
+    let mut files = Vec::from_iter(paths.flat_map(fs::read));
+    files.sort();
+    files
+}
+
+fn requests() -> Vec<Vec<u8>> {
+    let encode = |request| Client::new().request(request).1;
+    crate::rpc::requests().iter().map(encode).collect()
+}
+
+/// Returns a reply and a record for each of those requests. Their structures are written as arrays, so
+/// that a fuzzer finds the fields without their names.
+fn replies() -> Vec<Vec<u8>> {
+    let fields = [&[0x9f][..], &[0xc0; 15]].concat();
+    let replies = |seq| {
+        let header = [0x92, seq, 0xa0];
+        [
+            [&header[..], &fields, &header, &fields].concat(),
+            [&header[..], &header, &fields].concat(),
+        ]
+    };
+    (0..=crate::rpc::requests().len() as u8)
+        .flat_map(replies)
+        .collect()
+}
+
+const SNAPSHOT: &str = "alive: n1 127.0.0.1:7946\nclock: 4\n# failed: n2 127.0.0.2:7946\n# left: n3 5\n# pruned: n4 6\n# alone: n1\nleave\n";
 
 const SCENARIOS: [&str; 4] = [
     include_str!("../../../scenarios/partition.toml"),

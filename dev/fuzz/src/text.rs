@@ -1,7 +1,8 @@
-//! Patterns and filters from peers and clients.
+//! Patterns, filters and HTTP requests from peers and clients.
 
 use villein_core::go_regex::GoRegex;
 use villein_core::limits;
+use villein_daemon::http_request;
 use villein_daemon::rpc::protocol::StreamFilter;
 
 use crate::measure::within;
@@ -32,4 +33,16 @@ fn matched(bytes: &[u8]) {
         (Err(free), _) => _ = free.to_string(),
         (Ok(_), Err(bound)) => _ = bound.to_string(),
     }
+}
+
+/// Reads a request that arrives in two pieces.
+pub(crate) fn http(bytes: &[u8]) {
+    let half = bytes.len() / 2;
+    if !http_request::is_complete(&bytes[..half], 0) {
+        assert_eq!(
+            http_request::is_complete(bytes, half),
+            http_request::is_complete(bytes, 0)
+        );
+    }
+    let _ = http_request::Request::parse(bytes);
 }

@@ -59,6 +59,7 @@ pub use crate::config::CheckedSettings;
 pub use crate::handlers::event_script::{EventKind, EventScript};
 pub use crate::handlers::invocation::member_line;
 pub use crate::handlers::received::Received;
+pub use crate::http::request as http_request;
 pub use crate::limits::EVENTS_WAITING_MAX;
 pub use crate::log::LogFormat;
 pub use crate::log::syslog::{Syslog, SyslogError};

@@ -9,16 +9,14 @@ use std::process::ExitCode;
 use villein_fuzz::{TARGETS, corpus, seeds};
 
 const USAGE: &str =
-    "usage: corpus seeds DIR    write the inputs with which a corpus begins to DIR/TARGET/
-       corpus unpack DIR   write the inputs of each corpus to DIR/TARGET/
+    "usage: corpus unpack DIR   write the corpus and the seeds of each target to DIR/TARGET/
        corpus pack DIR     make the files of each DIR/TARGET/ that there is its corpus";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = match arguments[..] {
-        ["seeds", dir] => unpack(dir, |target| Ok(seeds::of(target))),
-        ["unpack", dir] => unpack(dir, corpus::read),
+        ["unpack", dir] => unpack(dir),
         ["pack", dir] => pack(dir),
         _ => {
             eprintln!("{USAGE}");
@@ -34,11 +32,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn unpack(dir: &str, inputs: impl Fn(&str) -> io::Result<Vec<Vec<u8>>>) -> io::Result<()> {
+fn unpack(dir: &str) -> io::Result<()> {
     for target in TARGETS {
         let folder = Path::new(dir).join(target.name);
         fs::create_dir_all(&folder)?;
-        for (number, input) in inputs(target.name)?.iter().enumerate() {
+        let inputs = [corpus::read(target.name)?, seeds::of(target.name)].concat();
+        for (number, input) in inputs.iter().enumerate() {
             fs::write(folder.join(format!("{number:04}")), input)?;
         }
     }

@@ -1,9 +1,8 @@
 //! Runs every fuzz target on its stored corpus and on variations of its seeds.
 
 mod heaviest;
+mod histories;
 
-use std::fs;
-use std::path::Path;
 use std::thread;
 
 use villein_fuzz::{TARGETS, Target, corpus, seeds};
@@ -57,21 +56,5 @@ fn every_target_bears_its_seeds_cut_short_and_with_one_byte_wrong() {
                 );
             }
         }
-    }
-}
-
-#[test]
-fn every_target_has_a_program_of_its_name() {
-    let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("libfuzzer");
-    let text = fs::read_to_string(manifest.join("Cargo.toml")).expect("the manifest");
-    for target in TARGETS {
-        let program = manifest
-            .join("fuzz_targets")
-            .join(format!("{}.rs", target.name));
-        assert!(
-            program.exists() && text.contains(&format!("name = \"{}\"", target.name)),
-            "{}",
-            target.name
-        );
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! A connection serves one request, and goes through each [`Step`] once.
 
-mod request;
+pub mod request;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};

@@ -5,7 +5,7 @@ use crate::limits::HTTP_REQUEST_BYTES_MAX;
 
 /// A request for a page.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Request<'a> {
+pub struct Request<'a> {
     pub(super) method: &'a str,
     /// The path without host and query.
     pub(super) path: &'a str,
@@ -17,7 +17,7 @@ pub(super) struct Request<'a> {
 /// A first line without a version has no further lines. That is HTTP/0.9, as some load balancers
 /// send it, or another protocol. Input that does not start with a letter, such as a TLS handshake,
 /// counts as complete at once.
-pub(super) fn is_complete(received: &[u8], seen: usize) -> bool {
+pub fn is_complete(received: &[u8], seen: usize) -> bool {
     if received.len() >= HTTP_REQUEST_BYTES_MAX {
         return true;
     }
@@ -41,7 +41,7 @@ fn contains(bytes: &[u8], part: &[u8]) -> bool {
 
 impl<'a> Request<'a> {
     /// Parses the first line. Returns `None` if it is no request of HTTP/1 or HTTP/0.9.
-    pub(super) fn parse(received: &'a [u8]) -> Option<Self> {
+    pub fn parse(received: &'a [u8]) -> Option<Self> {
         let line = received
             .trim_ascii_start()
             .split(|byte| *byte == b'\n')

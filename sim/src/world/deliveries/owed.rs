@@ -27,6 +27,8 @@ const CERTAIN_GAP_MIN: u64 = 64;
 /// Why a host need not have handled an event.
 #[derive(Clone, Copy)]
 enum Exemption {
+    /// The host coalesces, and an event of this name has a higher Lamport time.
+    Coalesced,
     /// The table of past events lets the host skip it.
     Past,
     /// The host joined while the sender was cut off or behind, so the event looks like a past one.
@@ -50,6 +52,7 @@ enum Exemption {
 impl Exemption {
     const fn name(self) -> &'static str {
         match self {
+            Self::Coalesced => "coalesced",
             Self::Past => "past",
             Self::JoinedMeanwhile => "joined_meanwhile",
             Self::HoldersStopped => "holders_stopped",
@@ -128,11 +131,13 @@ impl Deliveries {
                     continue;
                 }
                 let coalesces = scene.scenario.nodes[host.index()].serf.coalesce.is_some();
-                if (is_replaced && coalesces) || self.is_in_flight(scene, id, acceptance) {
+                if self.is_in_flight(scene, id, acceptance) {
                     continue;
                 }
                 owed.count += 1;
-                match self.exemption(scene, host, id, acceptance, kept_since) {
+                let coalesced = (is_replaced && coalesces).then_some(Exemption::Coalesced);
+                match coalesced.or_else(|| self.exemption(scene, host, id, acceptance, kept_since))
+                {
                     Some(exemption) => {
                         *owed.excused.entry(exemption.name().to_owned()).or_default() += 1
                     }

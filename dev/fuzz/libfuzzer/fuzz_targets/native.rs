@@ -1,4 +1,0 @@
-//! `native` under libFuzzer.
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| villein_fuzz::run("native", bytes));

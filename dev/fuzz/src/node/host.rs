@@ -1,0 +1,315 @@
+//! One node with the state of its driver. Each input is followed by the checks of the node's invariants,
+//! and of what the documentation of `Node` promises a driver.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Debug;
+use std::mem;
+
+use villein_core::keyring::Keyring;
+use villein_core::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
+use villein_core::{
+    Activity, Config, Event, EventId, Input, Name, Node, Note, Options, Output, Persist, PersistId,
+    QueryKey, Reply, Request, RequestId, ResolveId, RunId, RunResult, RunStatus, Saved, Seed,
+    Stimulus, StreamAction, StreamEvent, StreamId, Time, limits,
+};
+
+/// Maximum number of outputs for one input. A node sends one message at a time to each member,
+/// stream and client.
+const OUTPUTS_MAX: usize = 4_096;
+
+pub(super) struct Host {
+    pub(super) node: Node,
+    /// A copy from a checkpoint, which must behave like the node.
+    twin: Option<Node>,
+    options: Options,
+    saved: Saved,
+    pub(super) streams: BTreeSet<StreamId>,
+    pub(super) lookups: BTreeSet<ResolveId>,
+    pub(super) writes: BTreeSet<PersistId>,
+    pub(super) unanswered: BTreeSet<RequestId>,
+    /// The requests that have started a run.
+    runs: BTreeSet<RequestId>,
+    /// The requests with which a healthy driver would answer the notes so far.
+    pub(super) owed: VecDeque<Request>,
+    pub(super) last_query: Option<QueryKey>,
+    pub(super) last_run: RunId,
+    pub(super) events: Vec<EventId>,
+    /// The result of [`super::history`].
+    pub(super) seen: BTreeSet<String>,
+}
+
+impl Host {
+    pub(super) fn new(config: Config, options: Options, seed: u64) -> Self {
+        Self::start(config, options, seed, Time::ZERO, Saved::default())
+    }
+
+    fn start(config: Config, options: Options, seed: u64, at: Time, saved: Saved) -> Self {
+        let node = Node::with_options(config, &options, Seed::simulated(seed), at, saved.clone());
+        Self {
+            node: node.expect("the settings are valid"),
+            twin: None,
+            options,
+            saved,
+            streams: BTreeSet::new(),
+            lookups: BTreeSet::new(),
+            writes: BTreeSet::new(),
+            unanswered: BTreeSet::new(),
+            runs: BTreeSet::new(),
+            owed: VecDeque::new(),
+            last_query: None,
+            last_run: RunId(0),
+            events: Vec::new(),
+            seen: BTreeSet::new(),
+        }
+    }
+
+    /// Kills the node, and starts another one with its snapshot.
+    pub(super) fn restart(&mut self, at: Time, seed: u64) {
+        let (config, saved) = (self.node.config().clone(), self.saved.clone());
+        *self = Self {
+            last_run: self.last_run,
+            seen: mem::take(&mut self.seen),
+            ..Self::start(config, self.options.clone(), seed, at, saved)
+        };
+    }
+
+    /// Makes a new twin from a checkpoint, and checks that no state is lost.
+    pub(super) fn restore(&mut self) {
+        let checkpoint = self.node.checkpoint();
+        let twin = Node::restore_exact(&checkpoint).expect("a checkpoint of our own");
+        for twin in self.twin.iter().chain([&twin]) {
+            assert!(twin.checkpoint() == checkpoint, "the twins differ");
+        }
+        self.twin = Some(twin);
+        check_upgrade(&self.node, checkpoint);
+    }
+
+    pub(super) fn with_envelope<T>(&self, act: impl FnOnce(Envelope<'_>) -> T) -> T {
+        act(Envelope {
+            keyring: &Keyring::new(self.node.keys().cloned().collect()),
+            label: &self.node.config().label,
+        })
+    }
+
+    pub(super) fn handle(&mut self, at: Time, stimulus: &Stimulus<'_>) -> Vec<Output> {
+        match stimulus {
+            Stimulus::Command { id, command } => {
+                self.see("Command", command);
+                self.unanswered.insert(*id);
+            }
+            Stimulus::Datagram { bytes, .. } => self.see_queries(bytes),
+            Stimulus::Resolved { id, .. } => _ = self.lookups.remove(id),
+            Stimulus::Persisted { id, .. } => _ = self.writes.remove(id),
+            Stimulus::Stream {
+                id,
+                event: StreamEvent::Accepted { .. },
+            } => _ = self.streams.insert(*id),
+            _ => {}
+        }
+        let outputs = self.feed(at, |node| {
+            node.handle(Input {
+                at,
+                stimulus: stimulus.clone(),
+            })
+        });
+        // Only now, because timers that were due have fired before the stimulus.
+        if let Stimulus::Stream {
+            id,
+            event: StreamEvent::Failed(_),
+        } = stimulus
+        {
+            self.streams.remove(id);
+        }
+        outputs
+    }
+
+    pub(super) fn request(&mut self, at: Time, id: RequestId, request: &Request) -> Vec<Output> {
+        self.see("Request", request);
+        if matches!(
+            request,
+            Request::Run(_) | Request::Ping(_) | Request::JoinDiscovered(_)
+        ) {
+            self.unanswered.insert(id);
+        }
+        if matches!(request, Request::Run(_)) {
+            self.runs.insert(id);
+        }
+        let outputs = self.feed(at, |node| node.request(at, id, request.clone()));
+        if let Request::EndRun(run) = request
+            && self.runs.remove(run)
+        {
+            self.unanswered.remove(run);
+        }
+        outputs
+    }
+
+    fn feed(&mut self, at: Time, input: impl Fn(&mut Node) -> Vec<Output>) -> Vec<Output> {
+        let node = &mut self.node;
+        let incarnation = node.alive().incarnation;
+        let mut outputs = input(node);
+        if let Some(twin) = &mut self.twin {
+            assert_eq!(
+                (&input(twin), twin.notes(), twin.next_deadline()),
+                (&outputs, node.notes(), node.next_deadline()),
+                "the restored node does something else"
+            );
+        }
+        node.check().expect("the invariants hold");
+        assert!(outputs.len() <= OUTPUTS_MAX, "{} outputs", outputs.len());
+        assert!(node.alive().incarnation >= incarnation);
+        if let Some(deadline) = node.next_deadline() {
+            assert!(deadline.at > at, "{deadline:?} is due and not fired");
+        }
+        for note in node.notes().to_vec() {
+            self.on_note(note, &mut outputs);
+        }
+        outputs.iter().for_each(|output| self.on_output(output));
+        outputs
+    }
+
+    fn on_output(&mut self, output: &Output) {
+        match output {
+            Output::Datagram { bytes, .. } => assert!(
+                bytes.len() <= limits::PACKET_BYTES,
+                "a datagram of {} bytes",
+                bytes.len()
+            ),
+            Output::Stream { id, action, .. } => {
+                let is_possible = match action {
+                    StreamAction::Connect(_) => id.is_ours() && self.streams.insert(*id),
+                    StreamAction::Write(_) => self.streams.contains(id),
+                    StreamAction::Finish | StreamAction::Abort => self.streams.remove(id),
+                };
+                assert!(is_possible, "{action:?} on {id:?}");
+            }
+            Output::Resolve { id, .. } => assert!(self.lookups.insert(*id), "{id:?} twice"),
+            Output::Persist { id, record } => {
+                assert!(self.writes.insert(*id), "{id:?} twice");
+                self.save(record);
+            }
+            Output::Reply { id, reply } => {
+                match &**reply {
+                    Reply::Failed(error) => self.see("CommandError", error),
+                    reply => self.see("Reply", reply),
+                }
+                let has_more = matches!(
+                    **reply,
+                    Reply::QueryStarted | Reply::QueryAck { .. } | Reply::QueryResponse { .. }
+                );
+                self.on_answer(*id, !has_more, reply);
+            }
+            Output::Event(event) => match &**event {
+                Event::Query(query) => self.last_query = Some(query.key),
+                Event::User(event) => self.events.push(EventId::of(event)),
+                Event::Member { kind, .. } => self.see("Member", kind),
+                _ => {}
+            },
+            Output::Log(log) => {
+                let line = log.to_string();
+                self.seen
+                    .insert(Vec::from_iter(line.split(' ').take(2)).join(" "));
+            }
+        }
+    }
+
+    fn on_note(&mut self, note: Note, outputs: &mut Vec<Output>) {
+        self.see("Note", &note);
+        assert_ne!(note.to_string(), "");
+        if let Some((id, is_last)) = note.answers() {
+            self.on_answer(id, is_last, &note);
+        }
+        match note {
+            Note::Run(_, update) => self.see("RunUpdate", &update),
+            Note::RunOffered(offer) => {
+                self.last_run = offer.id;
+                self.owed.push_back(Request::RunReady(offer.id));
+            }
+            // An empty payload stands for a handler that hangs. A long one has an output that is fetched.
+            Note::RunConfirmed(offer) if !offer.payload.is_empty() => {
+                let mut result = RunResult::new(RunStatus::Ok, "");
+                result.stdout = offer.payload.repeat(8);
+                self.owed
+                    .push_back(Request::RunEnded(offer.id, result.into()));
+            }
+            Note::SendFromNewPort(to, bytes) => {
+                outputs.push(Output::Datagram {
+                    activity: Activity::Serf,
+                    to,
+                    bytes,
+                });
+                self.owed.push_back(Request::SentFromNewPort(to));
+            }
+            _ => {}
+        }
+    }
+
+    fn on_answer(&mut self, id: RequestId, is_last: bool, answer: &dyn Debug) {
+        assert!(self.unanswered.contains(&id), "nobody waits for {answer:?}");
+        if is_last {
+            self.unanswered.remove(&id);
+        }
+    }
+
+    fn save(&mut self, record: &Persist) {
+        match record {
+            Persist::Incarnation(incarnation) => self.saved.incarnation = Some(*incarnation),
+            Persist::Snapshot { lines, replace } => {
+                let kept = self
+                    .saved
+                    .snapshot
+                    .take()
+                    .filter(|_| !replace)
+                    .unwrap_or_default();
+                self.saved.snapshot = Some([&*kept, lines].concat().into());
+            }
+            Persist::Keyring(_) | Persist::Tags(_) => {}
+        }
+    }
+
+    /// Records the variant of an enum.
+    fn see(&mut self, kind: &str, value: &dyn Debug) {
+        let text = format!("{kind}::{value:?}");
+        self.seen
+            .extend(text.split([' ', '(']).next().map(str::to_owned));
+    }
+
+    /// Records the names of the queries in a datagram, which include the carriers of our own messages.
+    fn see_queries(&mut self, bytes: &[u8]) {
+        let mut incoming = Incoming::default();
+        _ = self.with_envelope(|envelope| {
+            incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()))
+        });
+        for received in &incoming.messages {
+            if let Message::Serf(SerfMessage::Query(query)) = &received.message {
+                self.seen.insert(Name::new(&query.name).to_string());
+            }
+        }
+    }
+}
+
+/// Checks that another release keeps from a node's checkpoint what `Node::restore` promises.
+fn check_upgrade(node: &Node, mut checkpoint: Vec<u8>) {
+    let kept = |node: &Node| {
+        let stats = node.stats();
+        let own = &node.config().name;
+        let members = node.members().into_iter();
+        let others = members.filter(|member| member.info.name != *own);
+        (
+            Vec::from_iter(others.map(|it| (it.info, it.incarnation, it.status_ltime))),
+            (stats.member_time, stats.event_time, stats.query_time),
+            (Vec::from_iter(node.keys().cloned()), stats.sealed),
+            (node.tags(), node.alive().incarnation, node.entries()),
+        )
+    };
+    // The first byte is the version of the format.
+    checkpoint[0] += 1;
+    let mut restored = Node::restore(&checkpoint, &[9; 32]).expect("a checkpoint");
+    assert_eq!(kept(&restored), kept(node));
+    restored.check().expect("the invariants hold");
+    for _ in 0..5 {
+        let at = restored.next_deadline().map_or(Time::ZERO, |next| next.at);
+        let stimulus = Stimulus::Tick;
+        restored.handle(Input { at, stimulus });
+        restored.check().expect("the invariants hold");
+    }
+}
