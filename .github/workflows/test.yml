@@ -20,10 +20,10 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init --shm-size=1g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # .ci/api needs the last release.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: |
@@ -43,22 +43,39 @@ jobs:
     env:
       CI: "false" # Tests that need Linux or HashiCorp's Serf may skip.
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: rustup update stable --no-self-update
       - run: cargo run --bin serf -- demo
       - run: cargo install --locked --path cli
       - run: cargo test --workspace --locked --no-fail-fast
 
-  stress:
+  stress-names:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    timeout-minutes: 210
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: echo "names=$(.ci/stress --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  # One job for each check, because together they would come close to the time limit of a job.
+  stress:
+    needs: stress-names
+    strategy:
+      fail-fast: false
+      matrix:
+        name: ${{ fromJSON(needs.stress-names.outputs.names) }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # Two checks build the last release.
       - run: |
           git config --global --add safe.directory "$PWD"
           rustup component add clippy
-      - run: .ci/stress
+      - run: .ci/stress ${{ matrix.name }}

@@ -205,7 +205,7 @@ def main():
                 problems.append(f"{call} {error} when={when}: {fault}")
             totals["runs"] += 1
     print(json.dumps({"calls on the files, per thread": counts, **totals, "seconds": round(time.monotonic() - begin, 1)}, indent=2))
-    if totals["calls refused"] < totals["runs"] - totals["starts refused"]:
+    if not totals["calls refused"] or totals["calls refused"] < totals["runs"] - totals["starts refused"]:
         problems.append("some faults did not happen")
     script.finish(problems)
 

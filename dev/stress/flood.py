@@ -193,6 +193,8 @@ def main():
                     print(f"    {extra}", flush=True)
         finally:
             floods.kill()
+    if not rows:
+        broken.append("no flood has such a name")
     if arguments.json:
         print(json.dumps(rows, indent=2))
     elif sys.stdout.isatty():

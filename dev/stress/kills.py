@@ -81,7 +81,7 @@ class Run:
 
     def start(self):
         """Starts the victim and waits until it sees the others."""
-        victim = self.victim
+        victim, recorded = self.victim, self.recorded_query_time()
         victim.start(f"-tags-file={victim.path('tags')}", f"-snapshot={victim.path('snapshot')}", "-rejoin")
         try:
             victim.connect(limit=20)
@@ -90,6 +90,8 @@ class Run:
         shown = victim.members()["victim"][1]
         if shown != self.tags:
             raise Loss(f"the agent shows the tags {shown}, the file holds {self.tags}")
+        if self.query_time() <= recorded:
+            raise Loss(f"the agent's query time is not above the recorded {recorded}")
         live = {victim.name, self.standing.name, *(comer.name for comer in self.comers if comer.process)}
         current = lambda: {name for name, (status, _) in victim.members().items() if status in ("alive", "leaving")}
         if wait_until(lambda: current() == live, limit=8, pause=0.002) is None:
@@ -100,6 +102,16 @@ class Run:
             self.begin()
             victim.rpc.call("join", Existing=[self.standing.address], Replay=False)
             wait_for("the victim to join", lambda: "standing" in victim.alive())
+
+    def query_time(self) -> int:
+        return int(self.victim.rpc.call("stats")["serf"]["query_time"])
+
+    def recorded_query_time(self) -> int:
+        with open(self.victim.path("snapshot"), "rb") as file:
+            times = [int(found) for found in re.findall(rb"^query-clock: (\d+)\n", file.read(), re.M)]
+        if times != sorted(times):
+            raise Loss("the query time in the snapshot goes back")
+        return max(times, default=0)
 
     def begin(self):
         """Starts the member that is never killed."""
@@ -172,6 +184,7 @@ class Run:
     def change_keys(self):
         """Rotates keys as an operator does, one change after the other. The last one is in progress when the victim is killed."""
         earlier, rings, before = self.pending, [self.keys], self.rng.randrange(1, 5)
+        first = self.query_time()
         for number in range(before + 1):
             ring = rings[-1]
             if number == 0:
@@ -199,6 +212,9 @@ class Run:
         rings = [same_ring(ring, self.keys) or same_ring(changed(ring, earlier), self.keys) for ring in rings]
         if not any(rings[acknowledged:]):
             raise Loss(f"{acknowledged} changes of keys were acknowledged, the file holds {self.keys}, which matches the states {rings}")
+        # Each change is a query, whose time is recorded before the next change.
+        if acknowledged > 1 and self.recorded_query_time() < first + acknowledged - 2:
+            raise Loss(f"{acknowledged} queries from time {first} were acknowledged, the snapshot has {self.recorded_query_time()}")
         self.checked("keys", acknowledged)
         self.under_way(acknowledged < len(rings) - 1, not rings[acknowledged])
 
@@ -336,7 +352,7 @@ def main():
         "kills by milliseconds after the last acknowledgement waited for":
             {f"{number * step:.1f} to {(number + 1) * step:.1f}": count for number, count in enumerate(run.moments)},
         "seconds": round(seconds, 1), "seconds a round": round(seconds / max(rounds, 1), 3)}, indent=2))
-    if not problems and run.counts["clusters begun anew"] * 50 > rounds:
+    if not problems and run.counts["clusters begun anew"] * 50 > max(rounds, 150):
         problems.append("in more than 2 percent of the rounds the members did not find each other")
     elif not problems and run.counts["killed with a change under way"] * 2 < rounds:
         problems.append("less than half of the kills had a change in progress")

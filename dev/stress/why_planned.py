@@ -52,13 +52,13 @@ def play(args: argparse.Namespace, name: str) -> list[list[str]]:
     with tempfile.TemporaryDirectory() as folder:
         originals = set(range(2, 8)) if name.startswith("upgrade") else set()
         lab, done = Lab(args, folder, originals=originals), threading.Event()
-        changer = threading.Thread(target=change, args=(lab, name, done))
+        changer = concurrent.futures.ThreadPoolExecutor(1)
         try:
             lab.build({})
-            changer.start()
+            changes = changer.submit(change, lab, name, done)
             replies = [json.loads(lab.serf("why", "-format=json").stdout) for _ in range(args.runs)]
             done.set()
-            changer.join()
+            changes.result()  # Raises if the changes have failed, which voids the answers.
         finally:
             done.set()
             lab.close()

@@ -1,5 +1,5 @@
 //! Checks that the deliberate defects in `sim/mutants/` and `runtime-mio/mutants/` still fit the
-//! code. `.ci/stress` runs only five of them.
+//! code. Only `.ci/stress` runs them.
 
 use std::process::Command;
 

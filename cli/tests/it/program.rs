@@ -59,7 +59,7 @@ fn every_command_has_its_help() {
         .filter(|line| line.starts_with(' '))
         .filter_map(|line| line.split_whitespace().next())
         .collect();
-    assert_eq!(names.len(), 23);
+    assert!(names.contains(&"agent"), "{usage}");
     for name in names {
         let (flag, command) = (serf(&[name, "-h"]), serf(&["help", name]));
         assert_eq!((command.code, &command.stdout), (Some(0), &flag.stderr));

@@ -1,7 +1,6 @@
 //! Every limit on what peers and clients can make a node hold, in one table.
 //!
-//! Whatever exceeds a limit is counted and logged. Each limit has a test at the limit and one
-//! beyond it.
+//! Whatever exceeds a limit is counted and logged.
 
 use core::time::Duration;
 
