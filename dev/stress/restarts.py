@@ -138,6 +138,8 @@ def faults(arguments: argparse.Namespace, folder: str, agents: list[Agent]) -> l
             cut(side, [it for it in agents if it not in side], rng.uniform(2, 15))
         else:
             interrupt(rng.choice(agents[2:]), how, rng.uniform(0.2, 5), agents)
+    if not all(sender.is_alive() for sender in senders):
+        return ["a sender has failed, so the faults have met too few events"]
     stop.set()
     for sender in senders:
         sender.join()

@@ -152,6 +152,7 @@ pub(crate) mod tests {
     use villein_testing::{PATIENCE, stalled};
 
     use super::*;
+    use crate::config::CheckedSettings;
     use crate::rpc::clients::tests::{client_of, owe, serve};
     use crate::sys::Signal;
 
@@ -169,10 +170,13 @@ pub(crate) mod tests {
             sink,
             ..DriverOptions::new(Config::new("t1".into(), bind.into(), Profile::Local), bind)
         };
-        let daemon = DaemonOptions {
+        let settings = CheckedSettings {
             rpc_addr: "127.0.0.1:0".to_owned(),
+            ..CheckedSettings::default()
+        };
+        let daemon = DaemonOptions {
             dump,
-            ..DaemonOptions::default()
+            ..DaemonOptions::new(settings)
         };
         Daemon::start(Options { driver, daemon }).expect("starts").0
     }

@@ -7,12 +7,14 @@ use std::time::Duration;
 use villein_core::command::{Command, Reply};
 use villein_core::event::{Event, QueryEvent};
 use villein_core::io::{Activity, RequestId, StreamAction};
+use villein_core::keyring::Keyring;
+use villein_core::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
 use villein_core::{Output, Request, Stimulus};
 
 use crate::scenario::HostId;
 use crate::world::agenda::ProcessEvent;
 use crate::world::effects::is_refusal;
-use crate::world::hosts::Inbound;
+use crate::world::hosts::{Agent, Inbound};
 use crate::world::{Invocation, World};
 
 /// A name lookup takes this time, and up to the next constant more.
@@ -66,8 +68,13 @@ impl World<'_> {
             let error = Inbound::other(Stimulus::SendFailed { to, activity });
             return self.agenda.arrive(host, Duration::ZERO, error);
         }
+        let may_be_large = || {
+            self.hosts[host]
+                .node()
+                .is_some_and(|it| is_relayed(it, &bytes))
+        };
         self.observer
-            .on_datagram(&self.agenda, host, activity, &bytes);
+            .on_datagram(&self.agenda, host, activity, &bytes, may_be_large);
         self.network
             .send(host, to, bytes, &self.hosts, &mut self.agenda);
     }
@@ -166,4 +173,20 @@ impl World<'_> {
         self.agenda
             .push_for(host, Duration::ZERO, ProcessEvent::Stop { revives });
     }
+}
+
+/// Returns `true` for a response on its way through a relay. As in Serf, it may exceed a packet.
+fn is_relayed(sender: &Agent, datagram: &[u8]) -> bool {
+    let config = sender.config();
+    let envelope = Envelope {
+        keyring: &Keyring::new(sender.keys().cloned().collect()),
+        label: &config.label,
+    };
+    let mut incoming = Incoming::default();
+    _ = incoming.open(datagram, envelope, &mut Budget::datagram(datagram.len()));
+    incoming.messages.iter().any(|it| match &it.message {
+        Message::Serf(SerfMessage::Relay(_)) => true,
+        Message::Serf(SerfMessage::Response(response)) => response.from != config.name,
+        _ => false,
+    })
 }

@@ -204,6 +204,22 @@ fn a_leave_does_not_wait_for_members_that_cannot_confirm() {
 }
 
 #[test]
+fn the_rule_counts_the_events_that_coalescing_excuses() {
+    let event = |payload| {
+        format!(
+            "event = {{ nodes = [\"a\"], name = \"e\", payload = \"{payload}\", coalesce = true }}"
+        )
+    };
+    let script = steps(&[("5s", &event(1)), ("5.1s", &event(2))]);
+    let cluster = joined("a b", "30s", "config = { coalesce = true }");
+    let outcome = play(&format!("{cluster}{script}{}", expects(&[DELIVERED])));
+    assert_eq!(
+        outcome.owed.line(),
+        "4 deliveries owed; excused: coalesced 2"
+    );
+}
+
+#[test]
 fn the_rule_owes_an_event_that_only_its_sender_has() {
     // The event is too large for a datagram, and no stream gets through.
     let event = format!(
@@ -272,4 +288,16 @@ fn hosts_that_were_cut_off_together_each_report_a_small_gap() {
         &joined("a b c d", "13m", &(steps + &expects)),
         &[],
     ));
+}
+
+#[test]
+fn a_relayed_response_may_exceed_a_packet() {
+    let payload = String::from_iter((0..1_500).map(|number| number.to_string()));
+    let settings =
+        format!("answers = {{ load = {payload:?} }}\nconfig = {{ query_response_bytes = 9000 }}");
+    let query = "query = { nodes = [\"a\"], name = \"load\", relay_factor = 1 }";
+    let outcome = play(
+        &(joined("a b c", "30s", &settings) + &steps(&[("5s", query)]) + &expects(&[DELIVERED])),
+    );
+    assert_eq!(outcome.verdict, Verdict::Ok);
 }

@@ -138,7 +138,7 @@ fn ping(pick: &mut Pick<'_>) -> Ping {
 
 fn alive(pick: &mut Pick<'_>) -> Alive {
     let number = pick.below(NODES + 2);
-    let mut alive = Alive::new(name(number), addr(number).into());
+    let mut alive = Alive::new(name(number), addr(number));
     alive.incarnation = incarnation(pick);
     match pick.below(8) {
         0 | 1 => alive.addr = address(pick),

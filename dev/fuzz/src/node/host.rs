@@ -170,7 +170,7 @@ impl Host {
     fn on_output(&mut self, output: &Output) {
         match output {
             Output::Datagram { bytes, .. } => assert!(
-                bytes.len() <= limits::PACKET_BYTES,
+                bytes.len() <= limits::PACKET_BYTES || self.is_relayed(bytes),
                 "a datagram of {} bytes",
                 bytes.len()
             ),
@@ -201,7 +201,7 @@ impl Host {
             Output::Event(event) => match &**event {
                 Event::Query(query) => self.last_query = Some(query.key),
                 Event::User(event) => self.events.push(EventId::of(event)),
-                Event::Member { kind, .. } => self.see("Member", kind),
+                Event::Members { kind, .. } => self.see("Member", kind),
                 _ => {}
             },
             Output::Log(log) => {
@@ -273,13 +273,31 @@ impl Host {
             .extend(text.split([' ', '(']).next().map(str::to_owned));
     }
 
-    /// Records the names of the queries in a datagram, which include the carriers of our own messages.
-    fn see_queries(&mut self, bytes: &[u8]) {
+    fn open(&self, bytes: &[u8]) -> Incoming {
         let mut incoming = Incoming::default();
         _ = self.with_envelope(|envelope| {
             incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()))
         });
-        for received in &incoming.messages {
+        incoming
+    }
+
+    /// Returns `true` for a response on its way through a relay. As in Serf, it may exceed a packet.
+    fn is_relayed(&self, bytes: &[u8]) -> bool {
+        self.open(bytes)
+            .messages
+            .iter()
+            .any(|it| match &it.message {
+                Message::Serf(SerfMessage::Relay(_)) => true,
+                Message::Serf(SerfMessage::Response(response)) => {
+                    response.from != self.node.config().name
+                }
+                _ => false,
+            })
+    }
+
+    /// Records the names of the queries in a datagram. Some are carriers of our own messages.
+    fn see_queries(&mut self, bytes: &[u8]) {
+        for received in &self.open(bytes).messages {
             if let Message::Serf(SerfMessage::Query(query)) = &received.message {
                 self.seen.insert(Name::new(&query.name).to_string());
             }

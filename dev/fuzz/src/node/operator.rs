@@ -42,6 +42,13 @@ pub(super) fn settings(pick: &mut Pick<'_>) -> Vec<(Config, Options)> {
                 replay: pick.coin(),
             });
         }
+        if pick.coin() {
+            (
+                serf.user_event_bytes,
+                serf.query_bytes,
+                serf.query_response_bytes,
+            ) = (9_000, 9_000, 9_000);
+        }
         // Short enough that members are forgotten within one input.
         serf.reconnect_timeout = Duration::from_secs(60);
         serf.tombstone_timeout = Duration::from_secs(40);

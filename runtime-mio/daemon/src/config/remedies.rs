@@ -11,7 +11,7 @@ use super::merge::{Origin, Origins};
 use super::{Settings, nearest};
 use crate::handlers::event_script::EventKind;
 
-/// Appends the origin and the remedy to the error message about an event handler.
+/// Returns the remedy for an invalid event handler.
 pub(crate) fn of_handler(handler: &str) -> String {
     let (filters, script) = handler.split_once('=').unwrap_or_default();
     let names = EventKind::ALL.map(EventKind::as_str);
@@ -253,15 +253,12 @@ mod tests {
 
     #[test]
     fn a_variable_before_the_script_of_a_handler_needs_a_filter_before_it() {
-        let remedy = of_handler(String::new(), "FOO=bar ./h.sh", None);
+        let remedy = of_handler("FOO=bar ./h.sh");
         assert_eq!(
             remedy,
-            "\n    the first '=' ends the filter. For all events, write '*=FOO=bar ./h.sh'"
+            "the first '=' ends the filter. For all events, write '*=FOO=bar ./h.sh'"
         );
-        assert_eq!(
-            of_handler(String::new(), "USER=./x.sh", None),
-            "\n    did you mean 'user'?"
-        );
+        assert_eq!(of_handler("USER=./x.sh"), "did you mean 'user'?");
     }
 
     #[test]
@@ -279,8 +276,8 @@ mod tests {
 
     #[test]
     fn a_blank_in_the_filter_of_a_handler_is_named() {
-        let remedy = of_handler(String::new(), "member-join, member-leave=./x.sh", None);
-        assert_eq!(remedy, "\n    remove the whitespace around 'member-leave'");
+        let remedy = of_handler("member-join, member-leave=./x.sh");
+        assert_eq!(remedy, "remove the whitespace around 'member-leave'");
     }
 
     #[test]

@@ -303,7 +303,7 @@ fn handlers_of_files_run_before_those_of_flags() {
     let (_directory, paths) = files(&[r#"{"event_handlers": ["user:a=1.sh"]}"#]);
     let config = load(&["-event-handler", "2.sh", "-config-file", &paths[0]]).unwrap();
     let scripts: Vec<&str> = config
-        .live
+        .checked
         .event_handlers
         .iter()
         .map(|script| script.script.as_str())

@@ -295,13 +295,16 @@ impl<'a> Observer<'a> {
         host: HostId,
         activity: Activity,
         bytes: &[u8],
+        may_be_large: impl FnOnce() -> bool,
     ) {
         if let Some(meter) = &mut self.meter {
             meter.datagram(activity, bytes);
         }
         let most = self.scenario.nodes[host.index()].swim.packet_bytes + CHECKSUM;
         let checked = self.checkers.datagram(bytes.len(), most);
-        self.check(agenda, host, checked);
+        if checked.is_err() && !may_be_large() {
+            self.check(agenda, host, checked);
+        }
         if let Some(history) = &mut self.history {
             history.packet_sent(agenda.scenario_time(), bytes.len());
         }

@@ -1,0 +1,12 @@
+//! One agent: its start, its files, its signals and what it tells monitoring systems.
+
+mod container;
+mod disk;
+mod kept;
+mod metrics;
+mod monitoring;
+mod recorded;
+mod refusals;
+mod reload;
+mod signals;
+mod start;

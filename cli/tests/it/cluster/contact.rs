@@ -1,0 +1,136 @@
+//! What the agent and the commands say while the member list cannot be trusted.
+
+use rustix::process::Signal;
+use villein_testing::Folder;
+
+use crate::support::process::{Agent, original, three};
+
+fn wait_for_contact(agent: &Agent, state: &str) {
+    let line = format!("contact = {state}\n");
+    agent.wait_until(&line, |it| it.ask(&["info"]), |info| info.contains(&line));
+}
+
+/// Checks that each command that depends on the member list warns, and still does its work.
+fn assert_commands_warn(agent: &Agent, warning: &str) {
+    for words in [
+        &["members", "-format=json"][..],
+        &["query", "-timeout=50ms", "load"],
+        &["run", "-dry-run", "-node", &agent.name, "deploy"],
+    ] {
+        let run = agent.run(words);
+        assert!(run.stderr.contains(warning), "{run}");
+        assert!(
+            run.stdout.contains(&agent.name) && !run.stdout.contains(warning),
+            "{run}"
+        );
+        assert_eq!(run.code, Some(0), "{run}");
+    }
+}
+
+#[test]
+fn commands_warn_while_the_agent_is_joining_or_cut_off() {
+    let net = net!();
+    let handler = "-event-handler=query:deploy=true";
+    let one = Agent::start(net, 11, "n1", &[handler, "-retry-join", &net.ip(12)]);
+    wait_for_contact(&one, "joining");
+    assert_commands_warn(&one, "still joining");
+    assert_eq!(one.run(&["health"]).code, Some(1));
+
+    let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
+    one.process
+        .output
+        .wait_for("[INFO] serf: Contact changed to connected");
+    one.ask(&["members"]);
+
+    two.process.signal(Signal::STOP);
+    one.process
+        .output
+        .wait_for("[WARN] serf: Contact changed to cut-off");
+    wait_for_contact(&one, "cut-off");
+    assert_commands_warn(&one, "cut off");
+    assert_eq!(one.run(&["health"]).code, Some(2));
+
+    one.wait_for_members("n1 alive, n2 failed");
+    two.process.signal(Signal::CONT);
+    two.process
+        .output
+        .wait_for("[WARN] serf: Other members had declared this one failed");
+    wait_for_contact(&one, "connected");
+    two.ask(&["leave"]);
+    wait_for_contact(&one, "alone");
+    one.ask(&["members"]);
+}
+
+#[test]
+fn a_restarted_agent_lists_the_failed_member_and_runs_no_handler_for_it() {
+    let (net, folder) = (net!(), Folder::new());
+    let [one, two, down] = three(net, &[]);
+    drop(down);
+    one.wait_for_members("n1 alive, n2 alive, n3 failed");
+    drop(two);
+    let log = format!(
+        "-event-handler=cat >>{}; echo $SERF_EVENT >>{0}",
+        folder.write("log", "")
+    );
+    let two = Agent::start(net, 12, "n2", &["-join", &one.ip, &log]);
+    two.wait_for_members("n1 alive, n2 alive, n3 failed");
+    let health = two.run(&["health"]);
+    assert!(
+        health.stdout.contains("1 of 3 members failed (n3)"),
+        "{health}"
+    );
+    one.ask(&["event", "done"]);
+    let handled = two.wait_until("user", |_| folder.read("log"), |it| it.contains("user"));
+    assert!(
+        handled.contains("n1") && !handled.contains("n3"),
+        "{handled}"
+    );
+}
+
+#[test]
+fn health_does_not_vouch_for_the_handlers_of_an_agent_that_cannot_tell() {
+    let Some(program) = original() else { return };
+    let agent = Agent::start_program(program, net!(), 11, "n1", &[]);
+    let run = agent.run(&["health", "-check-handlers"]);
+    assert!(run.code == Some(3) && run.stdout.contains("0.2.2"), "{run}");
+}
+
+#[test]
+fn health_warns_on_request_until_a_failed_member_handler_succeeds() {
+    let folder = Folder::new();
+    let member = format!(
+        "-event-handler=member-join,member-update=test -e {}",
+        folder.path("ok")
+    );
+    let agent = Agent::start(net!(), 11, "n1", &[&member, "-event-handler=user=false"]);
+    let check = |agent: &Agent| agent.run(&["health", "-check-handlers"]).stdout;
+    let line = agent.wait_until("WARNING", check, |it| it.starts_with("WARNING"));
+    assert!(
+        line.contains("'test -e ") && line.contains("(member-join: exit status 1)"),
+        "{line}"
+    );
+    assert!(agent.ask(&["health"]).starts_with("OK"));
+
+    folder.write("ok", "");
+    agent.ask(&["event", "fails"]);
+    agent.process.output.wait_for("'false'");
+    agent.ask(&["tags", "-set", "role=web"]);
+    agent.wait_until("OK", check, |it| it.starts_with("OK"));
+}
+
+#[test]
+fn health_only_warns_of_failed_members_after_the_last_peer_has_left() {
+    let [one, two, down] = three(net!(), &[]);
+    drop(down);
+    one.wait_for_members("n1 alive, n2 alive, n3 failed");
+    two.ask(&["leave"]);
+    wait_for_contact(&one, "cut-off");
+    let health = one.run(&["health"]);
+    assert!(
+        health
+            .stdout
+            .starts_with("WARNING: 1 of 2 members failed (n3)"),
+        "{health}"
+    );
+    assert_eq!(one.run(&["health", "-min-alive=2"]).code, Some(2));
+}

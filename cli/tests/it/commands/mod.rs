@@ -1,0 +1,16 @@
+//! The client commands.
+
+mod basics;
+mod client;
+mod demo;
+mod mistakes;
+mod monitor;
+mod program;
+mod requests;
+mod rollouts;
+mod runs;
+mod status;
+mod watch;
+mod why;
+mod xray;
+mod xray_rules;

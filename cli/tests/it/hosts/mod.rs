@@ -1,0 +1,9 @@
+//! Agents on hosts with several interfaces, name servers and other programs.
+
+mod address;
+mod balancer;
+mod daemons;
+mod discovery;
+mod folders;
+mod interface;
+mod names;

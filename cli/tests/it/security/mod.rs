@@ -1,0 +1,7 @@
+//! The promises of the threat model.
+
+mod attacks;
+mod escapes;
+mod floods;
+mod memory;
+mod rpc_access;
