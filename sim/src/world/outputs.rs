@@ -8,8 +8,8 @@ use villein_core::command::{Command, Reply};
 use villein_core::event::{Event, QueryEvent};
 use villein_core::io::{Activity, RequestId, StreamAction};
 use villein_core::keyring::Keyring;
-use villein_core::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
-use villein_core::{Output, Request, Stimulus};
+use villein_core::wire::{Budget, Envelope, Incoming};
+use villein_core::{Output, Request, Stimulus, may_exceed_packet};
 
 use crate::scenario::HostId;
 use crate::world::agenda::ProcessEvent;
@@ -71,7 +71,7 @@ impl World<'_> {
         let may_be_large = || {
             self.hosts[host]
                 .node()
-                .is_some_and(|it| is_relayed(it, &bytes))
+                .is_some_and(|it| has_large_response(it, &bytes))
         };
         self.observer
             .on_datagram(&self.agenda, host, activity, &bytes, may_be_large);
@@ -175,8 +175,7 @@ impl World<'_> {
     }
 }
 
-/// Returns `true` for a response on its way through a relay. As in Serf, it may exceed a packet.
-fn is_relayed(sender: &Agent, datagram: &[u8]) -> bool {
+fn has_large_response(sender: &Agent, datagram: &[u8]) -> bool {
     let config = sender.config();
     let envelope = Envelope {
         keyring: &Keyring::new(sender.keys().cloned().collect()),
@@ -184,9 +183,8 @@ fn is_relayed(sender: &Agent, datagram: &[u8]) -> bool {
     };
     let mut incoming = Incoming::default();
     _ = incoming.open(datagram, envelope, &mut Budget::datagram(datagram.len()));
-    incoming.messages.iter().any(|it| match &it.message {
-        Message::Serf(SerfMessage::Relay(_)) => true,
-        Message::Serf(SerfMessage::Response(response)) => response.from != config.name,
-        _ => false,
-    })
+    incoming
+        .messages
+        .iter()
+        .any(|it| may_exceed_packet(&it.message, &config.name))
 }

@@ -299,5 +299,5 @@ fn a_relayed_response_may_exceed_a_packet() {
     let outcome = play(
         &(joined("a b c", "30s", &settings) + &steps(&[("5s", query)]) + &expects(&[DELIVERED])),
     );
-    assert_eq!(outcome.verdict, Verdict::Ok);
+    assert_eq!(outcome.verdict, Verdict::AsExpected);
 }

@@ -1,7 +1,5 @@
 //! The agent as process 1 of a container.
 
-use std::fs;
-
 use rustix::process::{Pid, Signal, kill_process};
 use villein_testing::poll;
 

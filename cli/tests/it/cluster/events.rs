@@ -1,8 +1,5 @@
 //! Events and queries of real agents: restarts, handlers under pressure, and large answers.
 
-use std::path::Path;
-use std::process::Command;
-
 use rustix::process::Signal;
 use villein_testing::{Folder, installed};
 

@@ -4,7 +4,7 @@ use villein_testing::{Value, map, text};
 
 use crate::support::fake_agent::{self, Answer, FakeAgent, Step};
 use crate::support::scripted::{against, failure, member, success};
-use crate::support::serf::{Run, command, serf, transcript, without_hints};
+use crate::support::serf::{Run, command, serf, transcript};
 
 fn members(members: Vec<Value>) -> Vec<Step> {
     vec![Step::body("members-filtered", fake_agent::members(members))]

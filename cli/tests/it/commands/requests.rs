@@ -7,9 +7,9 @@ use rustix::process::Signal;
 use villein_core::keyring::Key;
 use villein_testing::{KEY, Value, map, text};
 
-use crate::support::fake_agent::{self, Answer, FakeAgent, Step, header};
+use crate::support::fake_agent::{self, Answer, FakeAgent, Step};
 use crate::support::process::Process;
-use crate::support::scripted::{against, failure, member, query, record, success};
+use crate::support::scripted::{against, failure, member, query, success};
 use crate::support::serf::{command, serf, transcript};
 
 /// Query records of the transcripts' cluster.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use villein_testing::{Folder, wait_until};
 
 use crate::support::process::{Agent, Process, is_running, original, three, three_with};
-use crate::support::runs::{blocked, deploy, json, report, run, spawn, unblock, wait_for_start};
+use crate::support::runs::{deploy, json, report, run, spawn, unblock, wait_for_start};
 use crate::support::serf::{command, serf};
 
 #[test]

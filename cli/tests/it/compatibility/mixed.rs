@@ -3,7 +3,7 @@
 use villein_testing::{KEY, OTHER_KEY, side_by_side};
 
 use crate::support::mixed::{ALL, gossip, mixed, no_complaints, wait_for_encoding};
-use crate::support::process::{Agent, Net, Process, Program, original, wait_for_members};
+use crate::support::process::{Agent, Process, Program, original, wait_for_members};
 
 #[test]
 fn they_form_one_cluster_plain_or_encrypted_compressed_or_not() {

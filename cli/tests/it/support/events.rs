@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use rustix::process::Signal;
-use villein_testing::{Folder, installed};
+use villein_testing::Folder;
 
-use crate::support::process::{Agent, wait_for_members};
+use crate::support::process::Agent;
 
 /// Returns a handler for the event `block` that runs for as long as the file `blocked` exists.
 pub(crate) fn blocking_handler(folder: &Folder) -> String {

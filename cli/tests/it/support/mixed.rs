@@ -1,8 +1,6 @@
 //! Clusters with HashiCorp's agents and ours.
 
-use villein_testing::{KEY, OTHER_KEY, side_by_side};
-
-use crate::support::process::{Agent, Net, Process, Program, original, wait_for_members};
+use crate::support::process::{Agent, Net, Program, wait_for_members};
 
 /// All members alive, in the format of `wait_for_members`.
 pub(crate) const ALL: &str = "n1 alive, n2 alive, n3 alive";

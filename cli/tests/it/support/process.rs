@@ -151,8 +151,7 @@ impl Drop for Process {
 
 /// Returns `true` if the process with this pid, as a script prints it, has not exited.
 pub(crate) fn is_running(pid: &str) -> bool {
-    std::fs::read_to_string(format!("/proc/{}/stat", pid.trim()))
-        .is_ok_and(|it| !it.contains(") Z"))
+    fs::read_to_string(format!("/proc/{}/stat", pid.trim())).is_ok_and(|it| !it.contains(") Z"))
 }
 
 /// The last line of an agent's output before its log.

@@ -1,14 +1,12 @@
 //! Runs with real agents, and handlers for them.
 
 use std::fs;
-use std::process::Stdio;
 
-use rustix::process::Signal;
 use serde_json::Value;
 use villein_testing::{Folder, wait_until};
 
-use crate::support::process::{Agent, Process, is_running, original, three, three_with};
-use crate::support::serf::{command, serf};
+use crate::support::process::{Agent, Process};
+use crate::support::serf::command;
 
 /// Starts a command in the background.
 pub(crate) fn spawn(agent: &Agent, words: &[&str]) -> Process {

@@ -2,8 +2,8 @@
 
 use villein_testing::{Value, map, text};
 
-use crate::support::fake_agent::{self, Answer, FakeAgent, Step};
-use crate::support::serf::{Run, command, serf, transcript, without_hints};
+use crate::support::fake_agent::{Answer, FakeAgent, Step, header};
+use crate::support::serf::{Run, command, without_hints};
 
 /// Runs a command against a fake agent that follows `steps` after the handshake. Returns the result
 /// and the request bodies.
@@ -81,7 +81,7 @@ pub(crate) fn query(seq: u64, records: &[(&str, &str, &str)]) -> Step {
 
 /// Returns a query record. `seq` is 2 if the query follows the handshake, or 3 if it follows a
 /// request for the members.
-pub(crate) fn record(seq: u64, kind: &str, from: &str, payload: &str) -> [Value; 2] {
+fn record(seq: u64, kind: &str, from: &str, payload: &str) -> [Value; 2] {
     let payload = Value::Blob(payload.as_bytes().to_vec());
     [
         header("", seq),

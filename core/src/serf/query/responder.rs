@@ -467,3 +467,13 @@ pub(super) fn response_limit(config: &Config, key: QueryKey) -> usize {
         limit.min(limits::QUERY_BYTES_MAX)
     }
 }
+
+/// Returns `true` if `sender` may send this message in a datagram that exceeds a packet: as in Serf, a
+/// response through a relay, or to an asker that cannot fetch it. The simulator and the fuzzer check that.
+pub fn may_exceed_packet(message: &Message, sender: &Name) -> bool {
+    if let Message::Serf(SerfMessage::Response(response)) = message {
+        let (ltime, id) = (response.ltime, response.id);
+        return response.from != *sender || !can_retry(QueryKey { ltime, id });
+    }
+    matches!(message, Message::Serf(SerfMessage::Relay(_)))
+}

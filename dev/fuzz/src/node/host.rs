@@ -10,7 +10,7 @@ use villein_core::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
 use villein_core::{
     Activity, Config, Event, EventId, Input, Name, Node, Note, Options, Output, Persist, PersistId,
     QueryKey, Reply, Request, RequestId, ResolveId, RunId, RunResult, RunStatus, Saved, Seed,
-    Stimulus, StreamAction, StreamEvent, StreamId, Time, limits,
+    Stimulus, StreamAction, StreamEvent, StreamId, Time, limits, may_exceed_packet,
 };
 
 /// Maximum number of outputs for one input. A node sends one message at a time to each member,
@@ -170,9 +170,10 @@ impl Host {
     fn on_output(&mut self, output: &Output) {
         match output {
             Output::Datagram { bytes, .. } => assert!(
-                bytes.len() <= limits::PACKET_BYTES || self.is_relayed(bytes),
-                "a datagram of {} bytes",
-                bytes.len()
+                bytes.len() <= limits::PACKET_BYTES || self.may_be_large(bytes),
+                "a datagram of {} bytes: {:?}",
+                bytes.len(),
+                self.open(bytes).messages
             ),
             Output::Stream { id, action, .. } => {
                 let is_possible = match action {
@@ -281,18 +282,12 @@ impl Host {
         incoming
     }
 
-    /// Returns `true` for a response on its way through a relay. As in Serf, it may exceed a packet.
-    fn is_relayed(&self, bytes: &[u8]) -> bool {
-        self.open(bytes)
+    fn may_be_large(&self, datagram: &[u8]) -> bool {
+        let name = &self.node.config().name;
+        self.open(datagram)
             .messages
             .iter()
-            .any(|it| match &it.message {
-                Message::Serf(SerfMessage::Relay(_)) => true,
-                Message::Serf(SerfMessage::Response(response)) => {
-                    response.from != self.node.config().name
-                }
-                _ => false,
-            })
+            .any(|it| may_exceed_packet(&it.message, name))
     }
 
     /// Records the names of the queries in a datagram. Some are carriers of our own messages.

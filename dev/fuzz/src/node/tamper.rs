@@ -49,6 +49,7 @@ pub(super) fn packet(
             *part = mutated(part, pick).into();
         }
     }
+    parts.retain(|part| !part.is_empty());
     let form = PacketForm {
         crc: pick.coin(),
         compress: pick.coin(),
