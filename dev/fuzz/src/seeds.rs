@@ -48,7 +48,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "node" => vec![random(0, 100)],
         "http" => vec![b"GET http://host/metrics?a=b HTTP/1.1\r\nHost: host\r\n\r\n".to_vec()],
         "checkpoint" => released("n1.checkpoint"),
-        "recording" => released("recording"),
+        "recording" => released("recording/00000000.villein"),
         _ => Vec::new(),
     }
 }

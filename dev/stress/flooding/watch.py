@@ -24,8 +24,6 @@ LINES_AT_ONCE = {"WARN": 10, "ERR": 10, "INFO": 10}
 MORE_AT_ONCE = {"Accepted client": 600, "Dropping event to ipc.client": 60}
 # Seconds for file descriptors to be closed after a flood.
 SETTLE = 25
-# Seconds after which a ping counts as lost: the kernel drops packets when the flood has filled the socket's buffer.
-PING_LOST = 1.0
 STAMP = re.compile(r"^ *\d{4}/\d\d/\d\d \d\d:\d\d:\d\d \[(\w+)\] (.*?)(?: \(and (\d+) more like it\))?$", re.M)
 
 
@@ -52,30 +50,23 @@ def dropped(ip):
 
 
 class Pings:
-    """Sends unencrypted pings, one at a time, from an address that sends nothing else."""
+    """Sends unencrypted pings from an address that sends nothing else."""
 
     def __init__(self, victim):
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.bind(("127.78.98.1", 0))
         self.socket.connect((victim.ip, GOSSIP_PORT))
-        self.seq, self.sent, self.took, self.lost = 1 << 20, None, [], 0
+        self.seq, self.sent, self.took = 1 << 20, {}, []
 
     def wait(self, seconds):
-        """Waits for the ack of the current ping, or sends one and waits."""
-        end = time.monotonic() + seconds
-        while True:
-            now = time.monotonic()
-            if self.sent is not None and now - self.sent > PING_LOST:
-                self.sent, self.lost = None, self.lost + 1
-            if now >= end:
-                return
-            if self.sent is None:
-                self.seq, self.sent = self.seq + 1, now
-                self.socket.send(wire.ping("", self.seq))
-            if select.select([self.socket], [], [], end - now)[0] and pack(self.seq) in wire.expanded(self.socket.recv(65536)):
-                self.took.append((time.monotonic() - self.sent) * 1000)
-                self.sent = None
-                time.sleep(max(0.0, end - time.monotonic()))
+        """Sends a ping and collects acks. The kernel drops many pings, so none waits for an earlier one, and a late ack still counts."""
+        self.seq += 1
+        now = self.sent[pack(self.seq)] = time.monotonic()
+        self.socket.send(wire.ping("", self.seq))
+        while select.select([self.socket], [], [], max(0.0, now + seconds - time.monotonic()))[0]:
+            ack = wire.expanded(self.socket.recv(65536))
+            for seq in [seq for seq in self.sent if seq in ack]:
+                self.took.append((time.monotonic() - self.sent.pop(seq)) * 1000)
 
 
 class Watch:
@@ -138,7 +129,7 @@ class Watch:
         rest = {kind: count for kind, count in lines.items() if not re.search("Accepted client|Received event", kind[1])}
         worst = max(rest, key=rest.get, default=None)
         sent = counts.get("sent", 0)
-        pings = self.pings and {"acks": len(self.pings.took), "lost": self.pings.lost, "p99 ms": part(self.pings.took, 0.99)}
+        pings = self.pings and {"acks": len(self.pings.took), "lost": len(self.pings.sent), "p99 ms": part(self.pings.took, 0.99)}
         return {"seconds": round(self.seconds, 1), "sent/s": round(sent / self.seconds), "opened": counts.get("opened", 0),
                 "at once": counts.get("most", 0),
                 "taken/s": round((sent - (dropped(self.victim.ip) - self.before["dropped"])) / self.seconds) if sent else 0,

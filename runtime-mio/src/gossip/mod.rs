@@ -34,6 +34,7 @@ use villein_core::{Activity, Cause, Request, Stimulus, Time};
 
 use crate::gossip::tcp::Streams;
 use crate::gossip::udp::Udp;
+use crate::limits::DATAGRAMS_IN_A_ROW_MAX;
 use crate::log::Journal;
 use crate::os::errors::os_error;
 use crate::os::listener::{Listener, accept_tcp};
@@ -47,8 +48,8 @@ pub(crate) struct Network {
     streams: Streams,
     /// Events that are known without reading a stream: accepted, connected or failed.
     stream_events: VecDeque<(StreamId, StreamEvent<'static>)>,
-    /// Set if the last arrival was a datagram. Streams are then read first.
-    is_streams_turn: bool,
+    /// Datagrams since the streams had their turn.
+    datagrams_in_a_row: usize,
     /// The last error of the listener, until it is logged.
     accept_error: Option<io::Error>,
 }
@@ -96,7 +97,7 @@ impl Network {
             )?,
             streams: Streams::default(),
             stream_events: VecDeque::new(),
-            is_streams_turn: false,
+            datagrams_in_a_row: 0,
             accept_error: None,
         })
     }
@@ -148,6 +149,12 @@ impl Network {
         buffer: &mut [u8],
         reads_streams: bool,
     ) -> Option<Arrival> {
+        if self.datagrams_in_a_row < DATAGRAMS_IN_A_ROW_MAX
+            && let Some(datagram) = self.next_datagram(buffer)
+        {
+            return Some(datagram);
+        }
+        self.datagrams_in_a_row = 0;
         // Read the accepted streams before accepting more. Otherwise the core would consider them
         // idle, and it closes the oldest idle connections when there are too many.
         if self.stream_events.is_empty() && !self.streams.has_unread() {
@@ -156,22 +163,16 @@ impl Network {
         if let Some((id, event)) = self.stream_events.pop_front() {
             return Some(Arrival::Stream(id, event));
         }
-        if self.is_streams_turn
-            && reads_streams
-            && let Some(arrival) = self.streams.read(buffer)
-        {
-            self.is_streams_turn = false;
+        if reads_streams && let Some(arrival) = self.streams.read(buffer) {
             return Some(arrival);
         }
-        if let Some((len, from)) = self.udp.receive(buffer) {
-            self.is_streams_turn = true;
-            return Some(Arrival::Datagram(from, len));
-        }
-        if reads_streams {
-            self.streams.read(buffer)
-        } else {
-            None
-        }
+        self.next_datagram(buffer)
+    }
+
+    fn next_datagram(&mut self, buffer: &mut [u8]) -> Option<Arrival> {
+        let (len, from) = self.udp.receive(buffer)?;
+        self.datagrams_in_a_row += 1;
+        Some(Arrival::Datagram(from, len))
     }
 
     fn accept(&mut self, now: Time, registry: &Registry) {
@@ -287,6 +288,30 @@ mod tests {
 
     use super::*;
     use crate::limits::ACCEPTED_PER_TURN;
+
+    #[test]
+    fn new_connections_and_datagrams_take_turns() {
+        let poll = Poll::new().expect("a poll");
+        let gossip = Gossip::open("127.0.0.1:0".parse().expect("an address")).expect("opens");
+        let to = gossip.tcp.local_addr().expect("is bound");
+        let mut network = Network::new(gossip, poll.registry()).expect("registers");
+        let _peers = [(); 2].map(|()| std::net::TcpStream::connect(to).expect("connects"));
+        let sender = std::net::UdpSocket::bind("127.0.0.1:0").expect("binds");
+        for _ in 0..=2 * DATAGRAMS_IN_A_ROW_MAX {
+            sender.send_to(b"x", to).expect("sends");
+        }
+        villein_testing::settle();
+        for source in [Source::Udp, Source::Listener] {
+            network.on_ready(source.token(), true, false);
+        }
+        let next = || network.next_arrival(Time::ZERO, poll.registry(), &mut [0; 8], true);
+        let arrivals = Vec::from_iter(std::iter::from_fn(next));
+        let rows = arrivals.split(|it| matches!(it, Arrival::Stream(..)));
+        assert_eq!(
+            Vec::from_iter(rows.map(<[_]>::len)),
+            [DATAGRAMS_IN_A_ROW_MAX, DATAGRAMS_IN_A_ROW_MAX, 1]
+        );
+    }
 
     /// Otherwise the core would take all streams of a crowd for silent ones, and close some.
     #[test]

@@ -15,12 +15,13 @@ use villein::internal::os::address;
 use villein::internal::os::errors::os_error;
 use villein::internal::os::interfaces::DefaultAddress;
 use villein_core::types::JoinTarget;
-use villein_core::{Config, Node, Saved, Seed, Time};
+use villein_core::{Config, Name, Node, Saved, Seed, Time};
 
 use super::plan::StartPlan;
 use super::start::node_config;
 use super::{AgentConfig, Settings};
 use crate::handlers::event_script::EventScript;
+use crate::mdns;
 use crate::start::StartError;
 use crate::sys::{Access, files, socket_file};
 
@@ -57,6 +58,12 @@ pub fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
     }
     check_listeners(settings, plan.bind, &mut problems);
     check_start_join(&settings.start_join, &mut problems);
+    if !settings.discover.is_empty()
+        && let Some(problem) =
+            mdns::name_problem(&settings.discover, &Name::new(&settings.node_name))
+    {
+        problems.push(format!("'discover': {problem}"));
+    }
     if let Some(problem) = file_problem(&settings.snapshot_path, Writing::Appends) {
         problems.push(format!("'snapshot_path': {problem}"));
     }

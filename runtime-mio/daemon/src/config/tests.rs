@@ -63,7 +63,7 @@ fn settings(words: &[&str]) -> Settings {
 }
 
 fn secs(nanos: i64) -> u64 {
-    nanos.unsigned_abs() / 1_000_000_000
+    nanos.max(0) / 1_000_000_000
 }
 
 /// Creates a directory with one file for each content. Returns it with the paths.

@@ -99,6 +99,11 @@ pub(crate) struct Announcement {
     addr: SocketAddr,
 }
 
+/// Returns why the name of the cluster or the node cannot be announced.
+pub(crate) fn name_problem(cluster: &str, node: &Name) -> Option<String> {
+    Names::new(cluster, node).err()
+}
+
 /// The names in our records.
 struct Names {
     service: DomainName,
