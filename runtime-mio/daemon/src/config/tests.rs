@@ -63,7 +63,7 @@ fn settings(words: &[&str]) -> Settings {
 }
 
 fn secs(nanos: i64) -> u64 {
-    nanos.max(0) / 1_000_000_000
+    u64::try_from(nanos).unwrap_or(0) / 1_000_000_000
 }
 
 /// Creates a directory with one file for each content. Returns it with the paths.
