@@ -12,9 +12,6 @@ use villein_core::limits::{PERSISTS_MAX, STREAMS_BYTES_MAX};
 
 /// Network inputs per turn (ARCHITECTURE.md: the contract, 2).
 pub(crate) const INPUTS_PER_TURN: usize = 64;
-/// Datagrams that are read for each input of a stream, while both are waiting. A connection costs much
-/// more than a datagram, and pings must not wait behind a crowd of connections.
-pub(crate) const DATAGRAMS_IN_A_ROW_MAX: usize = 7;
 /// Bytes read from streams per turn. The rest of the turn reads only datagrams, so that clients and
 /// timers do not wait.
 pub(crate) const STREAM_BYTES_PER_TURN: usize = 1 << 20;

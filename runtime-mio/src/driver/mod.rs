@@ -66,8 +66,8 @@ use crate::files::Files;
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
 use crate::gossip::resolver::Resolver;
-use crate::gossip::{Arrival, Network};
-use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN, LOG_WAIT_MAX, STREAM_BYTES_PER_TURN};
+use crate::gossip::{Network, Spent};
+use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN, LOG_WAIT_MAX};
 use crate::log::Journal;
 use crate::os::clock::Clock;
 use crate::os::pause::{PROTOCOL, PauseDetector};
@@ -333,16 +333,13 @@ impl<P: Parts> Driver<P> {
     /// Passes arrivals from the network to the core, up to the limits per turn.
     fn take_network(&mut self, now: Time) {
         let mut buffer = mem::take(&mut self.buffer);
-        let mut stream_bytes = 0;
+        let (mut spent, mut began) = (Spent::default(), now);
         for _ in 0..INPUTS_PER_TURN {
-            let reads_streams = stream_bytes < STREAM_BYTES_PER_TURN;
-            let arrival =
-                self.network
-                    .next_arrival(now, self.poll.registry(), &mut buffer, reads_streams);
+            let registry = self.poll.registry();
+            let arrival = self
+                .network
+                .next_arrival(now, registry, &mut buffer, &spent);
             let Some(arrival) = arrival else { break };
-            if let Arrival::Bytes(_, len) = arrival {
-                stream_bytes += len;
-            }
             // Give the input a time just before the core's next deadline. An ack that has been
             // waiting in the socket then counts before its probe times out.
             let at = match self.core_deadline() {
@@ -351,6 +348,9 @@ impl<P: Parts> Driver<P> {
             };
             self.parts.measure_arrival(&arrival, now);
             self.feed(at, arrival.stimulus(&buffer));
+            let ended = self.now();
+            spent.add(&arrival, ended.since(began));
+            began = ended;
         }
         self.buffer = buffer;
     }

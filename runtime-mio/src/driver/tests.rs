@@ -116,7 +116,7 @@ fn of_the_network_so_much_is_taken_in_one_turn() {
         let waiting = std::iter::from_fn(|| {
             agent
                 .network
-                .next_arrival(now, agent.poll.registry(), &mut buffer, true)
+                .next_arrival(now, agent.poll.registry(), &mut buffer, &Spent::default())
         })
         .count();
         agent.buffer = buffer;

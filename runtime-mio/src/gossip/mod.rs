@@ -3,7 +3,8 @@
 //! [`Network`] combines the gossip sockets into one source of inputs. The system reports a socket as
 //! ready only once, and a turn of the loop reads a limited amount. So [`Network::on_ready`] only
 //! records what is ready, and [`Network::next_arrival`] reads it piece by piece. Datagrams and streams
-//! take turns, so that neither starves the other.
+//! get equal shares of a turn's time, so that neither starves the other. Counting inputs would not do,
+//! because a sender decides what each one costs.
 //!
 //! No call waits. What cannot be sent now is queued, and a failure comes back as *feedback*: a
 //! [`Stimulus`] that the driver passes to the core.
@@ -25,6 +26,7 @@ mod udp;
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Registry, Token};
@@ -34,7 +36,7 @@ use villein_core::{Activity, Cause, Request, Stimulus, Time};
 
 use crate::gossip::tcp::Streams;
 use crate::gossip::udp::Udp;
-use crate::limits::DATAGRAMS_IN_A_ROW_MAX;
+use crate::limits::STREAM_BYTES_PER_TURN;
 use crate::log::Journal;
 use crate::os::errors::os_error;
 use crate::os::listener::{Listener, accept_tcp};
@@ -48,8 +50,6 @@ pub(crate) struct Network {
     streams: Streams,
     /// Events that are known without reading a stream: accepted, connected or failed.
     stream_events: VecDeque<(StreamId, StreamEvent<'static>)>,
-    /// Datagrams since the streams had their turn.
-    datagrams_in_a_row: usize,
     /// The last error of the listener, until it is logged.
     accept_error: Option<io::Error>,
 }
@@ -68,9 +68,9 @@ pub enum Arrival {
 impl Arrival {
     /// Converts the arrival to an input for the core. `buffer` must be the one that was passed for
     /// reading.
-    pub(crate) fn stimulus(self, buffer: &[u8]) -> Stimulus<'_> {
+    pub(crate) fn stimulus<'a>(&self, buffer: &'a [u8]) -> Stimulus<'a> {
         let bytes = |len| buffer.get(..len).unwrap_or_default();
-        match self {
+        match *self {
             Self::Datagram(from, len) => Stimulus::Datagram {
                 from,
                 bytes: bytes(len),
@@ -80,6 +80,30 @@ impl Arrival {
                 event: StreamEvent::Bytes(bytes(len)),
             },
             Self::Stream(id, event) => Stimulus::Stream { id, event },
+        }
+    }
+}
+
+/// What one turn of the loop has spent on arrivals.
+#[derive(Default)]
+pub(crate) struct Spent {
+    on_datagrams: Duration,
+    on_streams: Duration,
+    stream_bytes: usize,
+}
+
+impl Spent {
+    /// Records that reading and handling an arrival took this long.
+    pub(crate) fn add(&mut self, arrival: &Arrival, took: Duration) {
+        // With a coarse clock, both still take turns.
+        let took = took.max(Duration::from_nanos(1));
+        match arrival {
+            Arrival::Datagram(..) => self.on_datagrams += took,
+            Arrival::Stream(..) => self.on_streams += took,
+            Arrival::Bytes(_, len) => {
+                self.on_streams += took;
+                self.stream_bytes += len;
+            }
         }
     }
 }
@@ -97,7 +121,6 @@ impl Network {
             )?,
             streams: Streams::default(),
             stream_events: VecDeque::new(),
-            datagrams_in_a_row: 0,
             accept_error: None,
         })
     }
@@ -140,21 +163,19 @@ impl Network {
         .min()
     }
 
-    /// Returns the next arrival. Datagrams and streams take turns. Without `reads_streams`, no
-    /// stream is read.
+    /// Returns the next arrival, if possible of the kind that has had less time in this turn.
     pub(crate) fn next_arrival(
         &mut self,
         now: Time,
         registry: &Registry,
         buffer: &mut [u8],
-        reads_streams: bool,
+        spent: &Spent,
     ) -> Option<Arrival> {
-        if self.datagrams_in_a_row < DATAGRAMS_IN_A_ROW_MAX
+        if spent.on_datagrams <= spent.on_streams
             && let Some(datagram) = self.next_datagram(buffer)
         {
             return Some(datagram);
         }
-        self.datagrams_in_a_row = 0;
         // Read the accepted streams before accepting more. Otherwise the core would consider them
         // idle, and it closes the oldest idle connections when there are too many.
         if self.stream_events.is_empty() && !self.streams.has_unread() {
@@ -163,7 +184,9 @@ impl Network {
         if let Some((id, event)) = self.stream_events.pop_front() {
             return Some(Arrival::Stream(id, event));
         }
-        if reads_streams && let Some(arrival) = self.streams.read(buffer) {
+        if spent.stream_bytes < STREAM_BYTES_PER_TURN
+            && let Some(arrival) = self.streams.read(buffer)
+        {
             return Some(arrival);
         }
         self.next_datagram(buffer)
@@ -171,7 +194,6 @@ impl Network {
 
     fn next_datagram(&mut self, buffer: &mut [u8]) -> Option<Arrival> {
         let (len, from) = self.udp.receive(buffer)?;
-        self.datagrams_in_a_row += 1;
         Some(Arrival::Datagram(from, len))
     }
 
@@ -289,28 +311,40 @@ mod tests {
     use super::*;
     use crate::limits::ACCEPTED_PER_TURN;
 
-    #[test]
-    fn new_connections_and_datagrams_take_turns() {
+    /// Returns the order in which 4 datagrams and 4 connections arrive, if each takes this many
+    /// microseconds.
+    fn order(per_datagram: u64, per_connection: u64) -> String {
         let poll = Poll::new().expect("a poll");
         let gossip = Gossip::open("127.0.0.1:0".parse().expect("an address")).expect("opens");
         let to = gossip.tcp.local_addr().expect("is bound");
         let mut network = Network::new(gossip, poll.registry()).expect("registers");
-        let _peers = [(); 2].map(|()| std::net::TcpStream::connect(to).expect("connects"));
         let sender = std::net::UdpSocket::bind("127.0.0.1:0").expect("binds");
-        for _ in 0..=2 * DATAGRAMS_IN_A_ROW_MAX {
+        let _peers = [(); 4].map(|()| {
             sender.send_to(b"x", to).expect("sends");
-        }
+            std::net::TcpStream::connect(to).expect("connects")
+        });
         villein_testing::settle();
         for source in [Source::Udp, Source::Listener] {
             network.on_ready(source.token(), true, false);
         }
-        let next = || network.next_arrival(Time::ZERO, poll.registry(), &mut [0; 8], true);
-        let arrivals = Vec::from_iter(std::iter::from_fn(next));
-        let rows = arrivals.split(|it| matches!(it, Arrival::Stream(..)));
-        assert_eq!(
-            Vec::from_iter(rows.map(<[_]>::len)),
-            [DATAGRAMS_IN_A_ROW_MAX, DATAGRAMS_IN_A_ROW_MAX, 1]
-        );
+        let (mut spent, mut order) = (Spent::default(), String::new());
+        while let Some(it) = network.next_arrival(Time::ZERO, poll.registry(), &mut [0; 8], &spent)
+        {
+            let (letter, cost) = match it {
+                Arrival::Datagram(..) => ('d', per_datagram),
+                _ => ('c', per_connection),
+            };
+            spent.add(&it, Duration::from_micros(cost));
+            order.push(letter);
+        }
+        order
+    }
+
+    #[test]
+    fn connections_and_datagrams_share_the_time() {
+        assert_eq!(order(1, 3), "dcdddccc");
+        assert_eq!(order(3, 1), "dcccdcdd");
+        assert_eq!(order(0, 0), "dcdcdcdc");
     }
 
     /// Otherwise the core would take all streams of a crowd for silent ones, and close some.
@@ -334,7 +368,8 @@ mod tests {
         events
             .iter()
             .for_each(|event| network.on_ready(event.token(), true, true));
-        let mut next = || network.next_arrival(Time::ZERO, poll.registry(), &mut [0; 8], true);
+        let spent = Spent::default();
+        let mut next = || network.next_arrival(Time::ZERO, poll.registry(), &mut [0; 8], &spent);
         let arrivals: Vec<_> = std::iter::from_fn(&mut next).collect();
         let is_accept =
             |arrival: &Arrival| matches!(arrival, Arrival::Stream(_, StreamEvent::Accepted { .. }));
