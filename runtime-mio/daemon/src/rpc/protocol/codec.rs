@@ -1,17 +1,8 @@
-//! Encodes and decodes the headers and bodies of the RPC protocol (rpc.md 2 and 3).
-//!
-//! Each structure is declared once, for both directions. A row such as `1 b"Prune" prune:
-//! Reader::boolean` has the field's position in Go's struct, its key, its name here, and the function
-//! that reads it. A function after `=>` converts it for writing. The rows are sorted by name, because
-//! upstream writes the fields in that order. `formats/msgpack/structure.rs` in the core has the details.
+//! Encodes and decodes headers and records, and the values of fields (rpc.md 2 and 3).
 
-use super::{
-    Body, Coordinate, Details, Inherited, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
-    Request, Rings, RunRequest, RunSelection, StreamEvent, WhyFinding, WhyReport,
-};
+use super::{Body, QueryRecord, REQUEST_BYTES_MAX, Request, Rings, StreamEvent};
 use villein_core::msgpack::{
-    Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
-    read_fields, structure,
+    Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, read_fields,
 };
 
 /// Limits for decoding requests.
@@ -38,126 +29,6 @@ impl Header {
             0 b"Command" => self.command = text(reader)?,
             1 b"Seq" => self.seq = reader.uint()?,
         )
-    }
-}
-
-structure! {
-    Query {
-        0 b"FilterNodes" filter_nodes: Reader::list(text) => nil_if_empty,
-        1 b"FilterTags" filter_tags: map(text) => nil_if_empty,
-        5 b"Name" name: text,
-        6 b"Payload" payload: Reader::blob => blob_or_nil,
-        3 b"RelayFactor" relay_factor: Reader::narrow("a relay factor of 8 bits is wanted"),
-        2 b"RequestAck" request_ack: Reader::boolean,
-        4 b"Timeout" timeout: Reader::int,
-    }
-}
-
-structure! {
-    RunRequest {
-        0 b"Batch" batch: text,
-        1 b"DryRun" dry_run: Reader::boolean,
-        8 b"Exclude" exclude: Reader::list(text),
-        2 b"FilterNodes" filter_nodes: unless_nil(|names| names.list(text)),
-        3 b"FilterTags" filter_tags: map(text) => nil_if_empty,
-        9 b"Heartbeat" heartbeat: Reader::uint,
-        4 b"MaxErrors" max_errors: text,
-        5 b"Name" name: text,
-        10 b"Pause" pause: Reader::uint,
-        6 b"Payload" payload: bytes => blob,
-        7 b"Timeout" timeout: Reader::uint,
-        11 b"WaitForRestart" wait_for_restart: Reader::uint,
-    }
-}
-
-structure! {
-    RunSelection {
-        0 b"ID" id: text,
-        4 b"Inherited" inherited: unless_nil(|runs| runs.list(Inherited::read)),
-        1 b"Left" left: Reader::list(text),
-        2 b"Members" members: Reader::list(text),
-        3 b"Process" process: text,
-    }
-}
-
-structure! {
-    Inherited {
-        0 b"ID" id: text,
-        1 b"Orderly" is_orderly: Reader::boolean,
-        2 b"Reason" reason: text,
-        3 b"State" state: text,
-    }
-}
-
-structure! {
-    Member {
-        1 b"Addr" addr: bytes => blob,
-        10 b"DelegateCur" delegate[2]: version,
-        9 b"DelegateMax" delegate[1]: version,
-        8 b"DelegateMin" delegate[0]: version,
-        13 b"Details" details: present(Details::read) => omit_none,
-        11 b"Encoding" encoding: present(text) => omit_none,
-        12 b"Failure" failure: present(text) => omit_none,
-        0 b"Name" name: text,
-        2 b"Port" port: Reader::narrow("a port is wanted"),
-        7 b"ProtocolCur" protocol[2]: version,
-        6 b"ProtocolMax" protocol[1]: version,
-        5 b"ProtocolMin" protocol[0]: version,
-        4 b"Status" status: text,
-        3 b"Tags" tags: map(text),
-    }
-}
-
-structure! {
-    Details {
-        0 b"Age" age: present(Reader::uint) => omit_none,
-        1 b"Pending" is_pending: Reader::boolean,
-        2 b"Reason" reason: text,
-        3 b"Release" release: text,
-        4 b"Since" since: present(Reader::uint) => omit_none,
-        5 b"Suspected" is_suspected: Reader::boolean,
-    }
-}
-
-structure! {
-    KeyReport {
-        0 b"Keys" keys: unless_nil(|reader| map(reader, Reader::uint)),
-        1 b"Messages" messages: map(text),
-        2 b"NumErr" errors: Reader::uint,
-        3 b"NumNodes" nodes: Reader::uint,
-        4 b"NumResp" responses: Reader::uint,
-        5 b"Rings" rings: present(rings) => omit_none,
-    }
-}
-
-structure! {
-    Coordinate {
-        0 b"Adjustment" adjustment: Reader::float,
-        1 b"Error" error: Reader::float,
-        2 b"Height" height: Reader::float,
-        3 b"Vec" vec: Reader::list(Reader::float) => nil_if_empty,
-    }
-}
-
-structure! {
-    WhyReport {
-        0 b"Answered" answered: Reader::uint,
-        1 b"Asked" asked: Reader::uint,
-        2 b"Evidence" evidence: Reader::list(text),
-        3 b"Findings" findings: Reader::list(WhyFinding::read),
-        4 b"Matrix" matrix: map(|row| row.list(text)),
-        5 b"Notes" notes: Reader::list(text),
-    }
-}
-
-structure! {
-    WhyFinding {
-        0 b"Cause" cause: text,
-        1 b"Evidence" evidence: Reader::list(text),
-        2 b"Member" member: text,
-        3 b"Since" since: text,
-        4 b"Text" text: text,
-        5 b"With" with: Reader::list(text),
     }
 }
 
@@ -262,11 +133,11 @@ pub(super) fn text(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
     Ok(reader.text()?.to_vec())
 }
 
-fn bytes(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
+pub(super) fn bytes(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
     Ok(reader.raw()?.into_owned())
 }
 
-fn version(reader: &mut Reader<'_>) -> Result<u8, ReadError> {
+pub(super) fn version(reader: &mut Reader<'_>) -> Result<u8, ReadError> {
     reader.narrow("a version of 8 bits is wanted")
 }
 
@@ -274,7 +145,7 @@ pub(super) fn handshake_version(reader: &mut Reader<'_>) -> Result<i32, ReadErro
     i32::try_from(reader.int()?).map_err(|_| ReadError::Invalid("a version of 32 bits is wanted"))
 }
 
-fn rings(reader: &mut Reader<'_>) -> Result<Rings, ReadError> {
+pub(super) fn rings(reader: &mut Reader<'_>) -> Result<Rings, ReadError> {
     map(reader, |ring| unless_nil(ring, |keys| keys.list(text)))
 }
 
@@ -302,7 +173,10 @@ pub(super) fn unless_nil<'a, T>(
 }
 
 /// Reads a field that is `None` only if it is missing.
-fn present<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T>, ReadError> {
+pub(super) fn present<'a, T>(
+    reader: &mut Reader<'a>,
+    read: Read<'a, T>,
+) -> Result<Option<T>, ReadError> {
     read(reader).map(Some)
 }
 

@@ -14,9 +14,9 @@ use super::{
 };
 
 /// Declares the commands. A row has the name on the wire, the variant of [`Request`] with its fields,
-/// and after `->` the row of `bodies!` for its reply. Fields are written as in `codec.rs`, but with
-/// their types. Queries, runs and key operations have no row, because the fields of their variants are
-/// not those of their bodies.
+/// and after `->` the row of `bodies!` for its reply. Fields are written as in `structures.rs`.
+/// Queries, runs and key operations have no row, because the fields of their variants are not those of
+/// their bodies.
 macro_rules! commands {
     ($($(#[$doc:meta])* $name:literal => $variant:ident $({$(
         $(#[$field_doc:meta])* $position:literal $key:literal $field:ident: $type:ty =

@@ -12,9 +12,10 @@
 //! | File | Job |
 //! |---|---|
 //! | `commands.rs` | The tables of all commands and of their replies |
-//! | `mod.rs` | The structures in them, the records, and the limits of a connection |
-//! | `run.rs` | The request, reply and records of the command `run` |
-//! | `codec.rs` | Their encoding in MessagePack |
+//! | `structures.rs` | The structures in them |
+//! | `mod.rs` | The records, and the limits of a connection |
+//! | `run.rs` | The records of the command `run`, and its conversions |
+//! | `codec.rs` | Headers, records and single values in MessagePack |
 //! | `session/` | The server's side of a connection |
 //! | `filter.rs` | Which events a stream gets |
 //! | [`texts`] | The error messages and other strings that clients act on |
@@ -28,14 +29,13 @@
     clippy::cast_possible_truncation
 )]
 
-use std::net::{IpAddr, SocketAddr};
-
 mod client;
 mod codec;
 mod commands;
 mod filter;
 mod run;
 mod session;
+mod structures;
 #[cfg(test)]
 mod tests;
 pub mod texts;
@@ -43,8 +43,9 @@ pub mod texts;
 pub use client::{Client, Incoming};
 pub use commands::{Body, Request};
 pub use filter::StreamFilter;
-pub use run::{Inherited, RunRecord, RunRequest, RunSelection};
+pub use run::RunRecord;
 pub use session::{CloseReason, Dropped, Refusal, Session, SessionAction};
+pub use structures::*;
 
 /// The only protocol version.
 pub const VERSION: i32 = 1;
@@ -116,25 +117,6 @@ impl KeyOperation {
     }
 }
 
-/// The parameters of a query.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Query {
-    /// Names of the members to ask; empty for all.
-    pub filter_nodes: Vec<Vec<u8>>,
-    /// Patterns by tag.
-    pub filter_tags: Pairs,
-    /// Set if acks are requested.
-    pub request_ack: bool,
-    /// Number of other members that also relay each response.
-    pub relay_factor: u8,
-    /// Timeout in nanoseconds; 0 for the default.
-    pub timeout: i64,
-    /// Its name.
-    pub name: Vec<u8>,
-    /// Its payload.
-    pub payload: Option<Vec<u8>>,
-}
-
 /// The reply to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reply {
@@ -167,149 +149,14 @@ impl Reply {
     }
 }
 
-/// The reply to [`Request::Why`]. It has the fields of [`Diagnosis`](villein_core::Diagnosis).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WhyReport {
-    /// Number of members that were tested.
-    pub asked: u64,
-    /// Number of members that sent their own results.
-    pub answered: u64,
-    /// The faults, worst first.
-    pub findings: Vec<WhyFinding>,
-    /// Sentences about what could not be tested.
-    pub notes: Vec<Vec<u8>>,
-    /// Sentences about the member that the request named.
-    pub evidence: Vec<Vec<u8>>,
-    /// Each member with the results of its pings.
-    pub matrix: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
-}
-
-/// One fault.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WhyFinding {
-    /// The name of its cause.
-    pub cause: Vec<u8>,
-    /// The member to look at.
-    pub member: Vec<u8>,
-    /// The other members that it concerns.
-    pub with: Vec<Vec<u8>>,
-    /// The time of its first sign, as in RFC 3339.
-    pub since: Vec<u8>,
-    /// The fault and its remedy.
-    pub text: Vec<u8>,
-    /// Sentences about the member.
-    pub evidence: Vec<Vec<u8>>,
-}
-
 /// Pairs of text, in the order received.
 pub type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Statistics: sections by name, each with its entries, all as text.
 pub type Stats = Vec<(Vec<u8>, Pairs)>;
 
-/// A member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
-    /// Its name.
-    pub name: Vec<u8>,
-    /// Its address: 4 or 16 bytes.
-    pub addr: Vec<u8>,
-    /// Its port.
-    pub port: u16,
-    /// Its tags.
-    pub tags: Pairs,
-    /// The status: alive, leaving, left, failed or none.
-    pub status: Vec<u8>,
-    /// Memberlist protocol versions: minimum, maximum, in use.
-    pub protocol: [u8; 3],
-    /// Serf protocol versions: minimum, maximum, in use.
-    pub delegate: [u8; 3],
-    /// The best encoding that the member supports, by name. `None` if it was not requested or is
-    /// not known.
-    pub encoding: Option<Vec<u8>>,
-    /// Time and reason of its last failure. Only sent if `encodings` was requested and the member
-    /// has failed before.
-    pub failure: Option<Vec<u8>>,
-    /// `None` if they were not requested, or if the agent is older than 0.2.2.
-    pub details: Option<Details>,
-}
-
-/// What `serf status` shows of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Details {
-    /// For how many nanoseconds it has had its status, if that is known.
-    pub age: Option<u64>,
-    /// When that status began, in seconds since 1970. Unlike a time that a client computes from
-    /// `age`, it does not vary with the delay of the reply. `None` before 0.2.3.
-    pub since: Option<u64>,
-    /// Its Villein version, or `<0.2.2` for an older one, or `serf` for HashiCorp's Serf. Empty if
-    /// unknown.
-    pub release: Vec<u8>,
-    /// Why it has failed. Empty if it has not, or if that is unknown.
-    pub reason: Vec<u8>,
-    /// Set if it is alive, but has missed a probe.
-    pub is_suspected: bool,
-    /// Set if asking the member for its release may bring a newer result. To ask, a client lists it
-    /// in the `details` of another `members-filtered` request.
-    pub is_pending: bool,
-}
-
-impl Member {
-    /// Returns the IP address, unless its length is invalid. Like Go, treats an IPv4-mapped IPv6
-    /// address as IPv4.
-    pub fn ip(&self) -> Option<IpAddr> {
-        match <[u8; 4]>::try_from(&self.addr[..]) {
-            Ok(v4) => Some(v4.into()),
-            Err(_) => Some(IpAddr::from(<[u8; 16]>::try_from(&self.addr[..]).ok()?).to_canonical()),
-        }
-    }
-
-    /// Returns the address as `ip:port` or `[v6]:port`.
-    pub fn address(&self) -> String {
-        match self.ip() {
-            Some(ip) => SocketAddr::new(ip, self.port).to_string(),
-            None if self.addr.is_empty() => format!(":{}", self.port),
-            None => {
-                let digits: String = self.addr.iter().map(|byte| format!("{byte:02x}")).collect();
-                format!("?{digits}:{}", self.port)
-            }
-        }
-    }
-}
-
-/// Result of a key operation.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyReport {
-    /// Messages by node.
-    pub messages: Pairs,
-    /// Number of nodes that have each key. `None` if no keys were requested.
-    pub keys: Option<Vec<(Vec<u8>, u64)>>,
-    /// Number of nodes that were asked.
-    pub nodes: u64,
-    /// Number of nodes that failed.
-    pub errors: u64,
-    /// Number of nodes that responded.
-    pub responses: u64,
-    /// The keys of each node, primary first; `None` for a node that did not respond. Only
-    /// [`KeyOperation::Status`] sets this field.
-    pub rings: Option<Rings>,
-}
-
 /// Nodes with their keys in base64.
 pub type Rings = Vec<(Vec<u8>, Option<Vec<Vec<u8>>>)>;
-
-/// A network coordinate.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Coordinate {
-    /// Adjustment, in seconds.
-    pub adjustment: f64,
-    /// Error, without unit.
-    pub error: f64,
-    /// Height, in seconds.
-    pub height: f64,
-    /// Position, in seconds.
-    pub vec: Vec<f64>,
-}
 
 /// An event for the subscribers of streams.
 #[derive(Clone, Debug, PartialEq, Eq)]

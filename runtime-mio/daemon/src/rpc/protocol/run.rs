@@ -1,47 +1,17 @@
-//! The request, the reply and the records of the command `run`, and their conversion from and to the
-//! core's types.
+//! The records of the command `run`, and its conversions from and to the core's types.
 //!
-//! The client sends a [`RunRequest`]. The reply is a [`RunSelection`] with the members that will run
+//! The client sends a [`RunRequest`]. The reply is a `RunSelection` with the members that will run
 //! the handler. [`RunRecord`]s then report each member's progress, up to `Done`. Client and agent may
 //! be of different releases, so a reader skips what it does not know.
 
 use std::time::Duration;
 
-use super::Pairs;
 use super::codec::{blob, header};
+use super::{Inherited, RunRequest};
 use villein_core::msgpack::{Value, WrittenBy};
 use villein_core::time::nanos;
 use villein_core::types::Name;
 use villein_core::{Amount, InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
-
-/// The parameters of a run. They are those of [`villein_core::Run`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RunRequest {
-    /// The name of the handlers.
-    pub name: Vec<u8>,
-    /// Their input.
-    pub payload: Vec<u8>,
-    /// Names of the members; `None` for all.
-    pub filter_nodes: Option<Vec<Vec<u8>>>,
-    /// Patterns by tag.
-    pub filter_tags: Pairs,
-    /// The size of a batch, such as `5` or `10%`; empty for all.
-    pub batch: Vec<u8>,
-    /// The error limit in the same form; empty for 0.
-    pub max_errors: Vec<u8>,
-    /// Timeout in nanoseconds; 0 for the default.
-    pub timeout: u64,
-    /// Set if the members are only selected.
-    pub dry_run: bool,
-    /// Names that are removed from the selection.
-    pub exclude: Vec<Vec<u8>>,
-    /// The pause after each member, in nanoseconds.
-    pub pause: u64,
-    /// The wait for a restart in nanoseconds; 0 if none is expected.
-    pub wait_for_restart: u64,
-    /// No member starts while the client has sent nothing for this many nanoseconds; 0 for no limit.
-    pub heartbeat: u64,
-}
 
 impl From<&villein_core::Run> for RunRequest {
     fn from(run: &villein_core::Run) -> Self {
@@ -102,34 +72,6 @@ fn amount(field: &str, text: &[u8]) -> Result<Option<Amount>, String> {
         Ok(amount) => Ok(Some(amount)),
         Err(error) => Err(format!("invalid {field}: {error}")),
     }
-}
-
-/// The reply to a run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RunSelection {
-    /// The id of the run.
-    pub id: Vec<u8>,
-    /// The selected members, in the order in which they start.
-    pub members: Vec<Vec<u8>>,
-    /// Members that match, but have left. An agent that runs 0.2.0 lists the named ones instead.
-    pub left: Vec<Vec<u8>>,
-    /// The id of the agent's process. It is empty in 0.2.0.
-    pub process: Vec<u8>,
-    /// The runs that were started under earlier agent processes on its host
-    /// (`handlers/succession.rs`). `None` before 0.2.2.
-    pub inherited: Option<Vec<Inherited>>,
-}
-
-/// An [`InheritedRun`] in a [`RunSelection`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Inherited {
-    /// The id of the run.
-    pub id: Vec<u8>,
-    /// Set if the agent process that started the run, and all later ones, stopped without crashing.
-    pub(super) is_orderly: bool,
-    /// `running`, `ended`, or the status of the handlers' result.
-    pub(super) state: Vec<u8>,
-    pub(super) reason: Vec<u8>,
 }
 
 impl From<&InheritedRun> for Inherited {
