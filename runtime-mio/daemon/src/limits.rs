@@ -9,6 +9,8 @@ use villein_core::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
 /// Time from a signal to the exit, unless the operator allows more. Container runtimes kill an agent
 /// after 10 seconds.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time that a reload waits to learn whether the next start would fail.
+pub(crate) const START_CHECK_MAX: Duration = Duration::from_secs(2);
 /// File descriptors that RPC clients must leave for gossip, files and scripts (`rpc/bounds.rs`).
 pub(crate) const DESCRIPTORS_KEPT: u64 = 256;
 

@@ -13,7 +13,7 @@ use crate::support::surroundings::Host;
 fn odd_values(setting: &Setting) -> Vec<Value> {
     match Settings::default().slot(setting) {
         Slot::Text(_) | Slot::Bytes(_) => vec![json!("["), json!("[".repeat(600))],
-        Slot::File(_) => vec![json!("/dev/null/x")],
+        Slot::File(_) => vec![json!("/dev/null/x"), json!("/dev/null")],
         Slot::Switch(_) | Slot::Toggle(_) => vec![json!(true), json!(false)],
         Slot::Integer(_) | Slot::Positive(_) => vec![json!(-1), json!(2_000_000_000)],
         Slot::Duration(_) => vec![json!("1ns"), json!("99999h")],
@@ -74,4 +74,27 @@ fn a_reload_advises_no_restart_without_saying_that_it_would_fail() {
     for key in ["metrics_addr", "encrypt_key", "stop_timeout", "bind"] {
         assert!(warned.contains(&key), "{key} is not in {warned:?}");
     }
+}
+
+#[test]
+fn a_silent_name_server_does_not_hold_up_a_reload() {
+    let Some(host) = Host::new("true") else {
+        return;
+    };
+    // The agent has that port, and answers no query.
+    let resolver = "nameserver 127.0.0.53\noptions timeout:30 attempts:5\n";
+    host.replace("/etc/resolv.conf", resolver);
+    let mut file = json!({ "node_name": "n1", "bind": "127.0.0.53:53", "rpc_addr": "off" });
+    let path = host.folder.write("c.json", &file.to_string());
+    let agent = host.spawn(command(&["agent", "-config-file", &path]));
+    assert!(keeps_running(&agent));
+    file["advertise"] = json!("n1.service.test");
+    file["tags"] = json!({ "drain": "true" });
+    host.folder.write("c.json", &file.to_string());
+    agent.signal(Signal::HUP);
+    agent
+        .output
+        .wait_for("Configuration reloaded, changed: tags");
+    let said = agent.output.text();
+    assert!(said.contains("The next start was not checked"), "{said}");
 }

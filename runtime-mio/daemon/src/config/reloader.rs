@@ -2,8 +2,11 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
 
 use villein::internal::driver::options::StartError as DriverError;
+use villein_core::keyring;
 
 use super::command_line::CommandLine;
 use super::host::{check_host, check_node};
@@ -12,6 +15,7 @@ use super::load::AgentConfig;
 use super::plan::{check_serf, check_tags, plan};
 use super::refusal::Refusal;
 use super::{Mark, Setting, Settings, Slot};
+use crate::limits::START_CHECK_MAX;
 use crate::options::{Reload, Reloader};
 use crate::start::StartError;
 
@@ -64,10 +68,8 @@ pub(super) fn reloader(
                 "'{key}' has changed: restart the agent to apply it"
             ));
         }
-        if !waiting.is_empty()
-            && let Err(problem) = check_next_start(config.clone())
-        {
-            warnings.push(format!("The next start would fail: {problem}"));
+        if !waiting.is_empty() {
+            warnings.extend(warning_of_next_start(config.clone()));
         }
         if has_tags_file && !settings.tags.is_empty() {
             warnings.push(format!("Failed to update tags: {TAGS_TWICE}"));
@@ -105,13 +107,35 @@ pub(super) fn reloader(
     })
 }
 
+/// Returns a warning unless the next start would succeed. The checks look up names, and a name server
+/// that is down must not hold up the reload, so they run in a thread that may be abandoned.
+fn warning_of_next_start(mut config: AgentConfig) -> Option<String> {
+    let (sender, receiver) = mpsc::channel();
+    // A failure to start the thread drops the sender.
+    _ = thread::Builder::new().spawn(move || {
+        let result = check_next_start(&mut config).map_err(|it| it.explain(&config.origins));
+        keyring::wipe_stack();
+        _ = sender.send(result);
+    });
+    match receiver.recv_timeout(START_CHECK_MAX) {
+        Ok(result) => result
+            .err()
+            .map(|problem| format!("The next start would fail: {problem}")),
+        Err(_) => {
+            Some("The next start was not checked in time: run 'serf agent -check' first".into())
+        }
+    }
+}
+
 /// Makes the checks of `serf agent -check`.
-fn check_next_start(mut config: AgentConfig) -> Result<(), Refusal> {
+fn check_next_start(config: &mut AgentConfig) -> Result<(), Refusal> {
     let settings = &mut config.settings;
-    // A pipe has been emptied by this start, and reading it again could block all later reloads.
+    // Reading a pipe would block, or take its content from the next start.
     let is_stream = |path: &Path| {
-        path.metadata()
-            .is_ok_and(|it| !it.is_file() && !it.is_dir())
+        path != "/dev/null"
+            && path
+                .metadata()
+                .is_ok_and(|it| !it.is_file() && !it.is_dir())
     };
     for path in [&mut settings.keyring_file, &mut settings.tags_file] {
         if is_stream(path.as_ref()) {
@@ -121,9 +145,9 @@ fn check_next_start(mut config: AgentConfig) -> Result<(), Refusal> {
     if is_stream(settings.rpc_auth_file.as_ref()) {
         settings.rpc_auth_file.clear();
     }
-    let plan = plan(&config)?;
-    check_serf(&mut config)?;
-    check_node(&config, &plan).map_err(|error| match error {
+    let plan = plan(config)?;
+    check_serf(config)?;
+    check_node(config, &plan).map_err(|error| match error {
         StartError::Driver(DriverError::Config(problem)) => problem.to_string(),
         other => other.to_string(),
     })?;

@@ -176,7 +176,7 @@ commands! {
     /// Lists the members that match. An empty name or status pattern matches all, but tag patterns
     /// always apply.
     "members-filtered" => MembersFiltered {
-        /// Set if each member's [`Details`] are requested too. The agent then asks the members in this
+        /// Set if each member's [`Details`](super::Details) are requested too. The agent then asks the members in this
         /// list for their release. Only our agents support this field.
         4 b"Details" details: Option<Vec<Vec<u8>>> = unless_nil(|names| names.list(text)) => omit_none,
         /// Set if each member's encoding and last failure are requested too. Only our agents support
