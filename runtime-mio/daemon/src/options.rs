@@ -44,7 +44,7 @@ pub struct DaemonOptions {
 }
 
 impl DaemonOptions {
-    /// Returns the options of an agent that has nothing of its process but standard error.
+    /// Returns the options of an agent that writes to standard error, and handles no signals.
     pub fn new(settings: CheckedSettings) -> Self {
         Self {
             settings,

@@ -131,7 +131,7 @@ pub trait Parts {
     fn measure_persisted(&mut self, _id: PersistId, _now: Time) {}
 }
 
-/// What the core says to one asker.
+/// A reply or a note of the core for one requester.
 #[derive(Debug)]
 pub enum Answer {
     /// The reply to a command, or to a request that acts like one.

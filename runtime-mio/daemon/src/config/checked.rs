@@ -35,7 +35,8 @@ macro_rules! parsed {
 /// Declares the struct `CheckedSettings` with a field for each row of the table.
 macro_rules! declare {
     ($($key:ident: $kind:ident $parser:tt),*) => {
-        /// The parsed values of all settings.
+        /// The parsed values of all settings. A running agent keeps its tags, keys, RPC token and log
+        /// level elsewhere, so its parts must not read those here.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct CheckedSettings {
             $(

@@ -24,7 +24,7 @@ const REFUSED_LATE: [&str; 2] = ["protocol", "user_event_size_limit"];
 const NOTHING_TO_ADVERTISE: &str = "Failed to create memberlist: Failed to get final advertise address: \
                                     Failed to parse advertise address \"<nil>\"";
 
-/// What the settings come to on this host.
+/// The settings as resolved on this host.
 #[derive(Debug)]
 pub struct StartPlan {
     /// Connection to syslog; `None` if it is disabled.
