@@ -471,9 +471,14 @@ pub(super) fn response_limit(config: &Config, key: QueryKey) -> usize {
 /// Returns `true` if `sender` may send this message in a datagram that exceeds a packet: as in Serf, a
 /// response through a relay, or to an asker that cannot fetch it. The simulator and the fuzzer check that.
 pub fn may_exceed_packet(message: &Message, sender: &Name) -> bool {
-    if let Message::Serf(SerfMessage::Response(response)) = message {
-        let (ltime, id) = (response.ltime, response.id);
-        return response.from != *sender || !can_retry(QueryKey { ltime, id });
-    }
-    matches!(message, Message::Serf(SerfMessage::Relay(_)))
+    let (response, is_relayed) = if let Message::Serf(SerfMessage::Relay(relay)) = message {
+        (&relay.response, true)
+    } else if let Message::Serf(SerfMessage::Response(response)) = message {
+        (response, response.from != *sender)
+    } else {
+        return false;
+    };
+    let (ltime, id) = (response.ltime, response.id);
+    (1..=limits::QUERY_BYTES_MAX).contains(&response.payload.len())
+        && (is_relayed || !can_retry(QueryKey { ltime, id }))
 }
