@@ -119,6 +119,7 @@ class Floods:
         watch = Watch(self.cluster(kind))
         jobs = [(datagrams.send, victim.ip, name, 1, recorded)] * self.arguments.senders
         jobs += [(streams.loris, (victim.ip, port), 1_000, start) for port, start in ((GOSSIP_PORT, GOSSIP_START), (RPC_PORT, RPC_START))]
+        jobs += [(streams.join, self.cluster(kind).agents[2].ip, victim.ip)]
         # Acks may take longer, because pings wait in a full socket buffer.
         return self.finish(watch, jobs, MEMORY_MAX, ack_ms_max=3 * ANSWER_MS_MAX)
 

@@ -10,7 +10,7 @@ reads the files:
 - An acknowledged `tags`, `install-key`, `use-key` or `remove-key` must be in its file.
 - A change of members counts as acknowledged if it was seen in `members` and a later change of tags was acknowledged, because records are
   written in order. Changes that were seen but not confirmed in this way are counted separately.
-- The next round's agent must read the files and show the same tags.
+- The next round's agent must read the files and show the same tags and keys.
 
 Sometimes the snapshot is extended, so that the next agent compacts it. All agents are encrypted, on 127.79.0.1 to 127.79.0.4.
 Exit code 1: an acknowledged change is lost, or a file cannot be read.
@@ -102,6 +102,16 @@ class Run:
             self.begin()
             victim.rpc.call("join", Existing=[self.standing.address], Replay=False)
             wait_for("the victim to join", lambda: "standing" in victim.alive())
+        self.listed_keys()
+
+    def listed_keys(self) -> None:
+        """Checks that the victim has the keys of its file."""
+        self.victim.rpc.send("key-status")
+        while not (answers := self.victim.rpc.receive()):
+            pass
+        ring = [key.decode() for key in answers[0].body["Rings"]["victim"]]
+        if not (same_ring(ring, self.keys) or same_ring(ring, changed(self.keys, self.pending))):
+            raise Loss(f"the agent has the keys {ring}, the file holds {self.keys}")
 
     def query_time(self) -> int:
         return int(self.victim.rpc.call("stats")["serf"]["query_time"])
@@ -215,6 +225,8 @@ class Run:
         # Each change is a query, whose time is recorded before the next change.
         if acknowledged > 1 and self.recorded_query_time() < first + acknowledged - 2:
             raise Loss(f"{acknowledged} queries from time {first} were acknowledged, the snapshot has {self.recorded_query_time()}")
+        if self.recorded_query_time() >= first + len(rings) - 1:
+            raise Loss(f"{len(rings) - 1} queries from time {first} were sent, the snapshot has {self.recorded_query_time()}")
         self.checked("keys", acknowledged)
         self.under_way(acknowledged < len(rings) - 1, not rings[acknowledged])
 
@@ -320,7 +332,7 @@ class Run:
             if left:
                 raise Loss(f"files left behind: {left}")
             self.counts["snapshot written anew"] += long is not None and os.path.getsize(self.victim.path("snapshot")) < long
-            long = self.lengthen() if self.rng.random() < 0.25 else None
+            long = self.lengthen() if self.rng.random() < 0.25 or not self.counts["snapshot written anew"] else None
             if time.monotonic() - printed > 60:
                 printed = time.monotonic()
                 print(f"{number + 1} rounds in {printed - begin:.0f} s", file=sys.stderr)
@@ -352,8 +364,10 @@ def main():
         "kills by milliseconds after the last acknowledgement waited for":
             {f"{number * step:.1f} to {(number + 1) * step:.1f}": count for number, count in enumerate(run.moments)},
         "seconds": round(seconds, 1), "seconds a round": round(seconds / max(rounds, 1), 3)}, indent=2))
-    if not problems and run.counts["clusters begun anew"] * 50 > max(rounds, 150):
-        problems.append("in more than 2 percent of the rounds the members did not find each other")
+    if not problems and run.counts["clusters begun anew"] > max(3, rounds / 50):
+        problems.append("in more than 3 rounds and 2 percent of them the members did not find each other")
+    elif not problems and not run.counts["snapshot written anew"]:
+        problems.append("the snapshot was never compacted")
     elif not problems and run.counts["killed with a change under way"] * 2 < rounds:
         problems.append("less than half of the kills had a change in progress")
     script.finish(problems)

@@ -6,7 +6,7 @@ from villein.msgpack import Incomplete, pack, unpack
 
 # Commands whose response has a body. Those in the second set have one even with an error.
 WITH_BODY = {"members", "members-filtered", "stats"}
-WITH_BODY_ALWAYS = {"join", "install-key", "use-key", "remove-key", "list-keys"}
+WITH_BODY_ALWAYS = {"join", "install-key", "use-key", "remove-key", "list-keys", "key-status"}
 # Commands whose first response has no body, and that then send a series of bodies.
 SUBSCRIPTIONS = {"stream", "query", "monitor"}
 

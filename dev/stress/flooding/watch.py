@@ -14,6 +14,8 @@ MIB = 1024
 EVERY, MEMORY_EVERY = 0.02, 0.25
 # Milliseconds for the 99th percentile of RPC responses and acks.
 ANSWER_MS_MAX = 100
+# A weaker flood, or fewer acks, would prove nothing.
+SENT_PER_SECOND_MIN, ACKS_MIN = 10_000, 10
 MEMORY_MAX = 8 * MIB
 # STREAMS_BYTES_MAX in core/src/base/limits.rs: the allocator may keep the memory of closed streams.
 STREAMS_MAX = 64 * MIB + MEMORY_MAX
@@ -148,8 +150,12 @@ class Watch:
 
     def problems(self, found, memory_max, ack_ms_max):
         """Yields the limits that were exceeded."""
-        if found["counts"].get("sent") == 0:
-            yield "no packet was sent: the flood was too short"
+        if "sent" in found["counts"] and found["sent/s"] < SENT_PER_SECOND_MIN:
+            yield f"only {found['sent/s']} packets per second were sent: the flood was too short, or the host is busy"
+        if found["pings"] and found["pings"]["acks"] < ACKS_MIN:
+            yield f"only {found['pings']['acks']} pings were answered, and {found['pings']['lost']} were not"
+        if found["counts"].get("joins") == 0:
+            yield "no join succeeded"
         if found["failures"]:
             yield f"false failures: {', '.join(found['failures'])}"
         if found["unanswered"]:
