@@ -176,14 +176,21 @@ fn text_from_a_scenario_cannot_command_a_terminal_or_forge_a_line() {
 }
 
 #[test]
-fn a_rolling_restart_takes_one_line_per_node() {
+fn a_rolling_restart_shows_one_node_after_the_other() {
     let lines = timeline(
         &joined("n1..n12", "1m", &steps(&[("1s", "rolling = '*'")])),
         "",
     );
-    assert_has(
-        &lines,
-        &["restart n1", "restart n12", "n[1-12]: stop: stops"],
+    let is_turn = |line: &&String| line.starts_with("stop at") || line.starts_with("restart");
+    let turns = (1..=12).flat_map(|n| [format!("stop at n{n}"), format!("restart n{n}")]);
+    assert!(
+        lines.iter().filter(is_turn).cloned().eq(turns),
+        "{lines:#?}"
     );
-    assert!(lines.len() <= 22, "{lines:#?}");
+    let stops = lines.iter().position(|it| it == "n[1-12]: stop: stops");
+    assert!(
+        lines[stops.unwrap() + 1].contains("the last at"),
+        "{lines:#?}"
+    );
+    assert!(lines.len() <= 38, "{lines:#?}");
 }

@@ -28,6 +28,8 @@ pub(super) struct Group<'a> {
     pub(super) times: RangeInclusive<usize>,
     /// The index of the first sighting in the phase.
     pub(super) first: usize,
+    /// The time of the last one.
+    pub(super) last: Time,
     /// The faults behind failures, each with its last sighting.
     pub(super) causes: BTreeMap<&'a str, Time>,
 }
@@ -57,6 +59,7 @@ impl<'a> Group<'a> {
             coverage: Coverage::All,
             times: indices.len()..=indices.len(),
             first: indices[0],
+            last: phase[indices[indices.len() - 1]].at,
             causes: indices.iter().filter_map(cause).collect(),
         }
     }
@@ -69,6 +72,7 @@ impl<'a> Group<'a> {
         self.times =
             *self.times.start().min(other.times.start())..=*self.times.end().max(other.times.end());
         self.first = self.first.min(other.first);
+        self.last = self.last.max(other.last);
         for (cause, at) in other.causes {
             let last = self.causes.entry(cause).or_insert(at);
             *last = at.max(*last);

@@ -210,7 +210,7 @@ impl Folder<'_> {
             members: members.clone().copied().collect(),
             who: wording::who(self.scenario, kind, group, self.style),
             what,
-            causes: wording::causes(group, first.at),
+            causes: wording::causes(kind, group, first.at),
         };
         wording::what(kind, group, self.style)
             .into_iter()

@@ -1,6 +1,7 @@
 //! Describes a group of sightings in the form `observers: members verb`.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use villein_core::Time;
 use villein_core::ranges::{natural_order, runs};
@@ -19,6 +20,9 @@ const RUN_MIN: usize = 3;
 const RUNS_MAX: usize = 4;
 /// Maximum number of causes below a line.
 const CAUSES_MAX: usize = 4;
+/// A line that covers more time than this says when it ends. Otherwise a rolling restart would look
+/// like an outage of all nodes at once.
+const BRIEF: Duration = Duration::from_secs(5);
 
 /// Returns the observers.
 pub(super) fn who(scenario: &Scenario, kind: Kind, group: &Group<'_>, style: Style) -> String {
@@ -94,8 +98,12 @@ fn events(group: &Group<'_>, texts: &[&str], style: Style) -> Vec<String> {
     }
 }
 
-/// Returns a line for each fault behind failures, the first of which was reported at `first`.
-pub(super) fn causes(group: &Group<'_>, first: Time) -> Vec<String> {
+/// Returns the remarks below a line that begins at `first`: the faults behind failures, or its end.
+pub(super) fn causes(kind: Kind, group: &Group<'_>, first: Time) -> Vec<String> {
+    let is_minor = matches!(kind, Kind::Suspicion | Kind::Refutation | Kind::FailedJoin);
+    if group.causes.is_empty() && !is_minor && group.last.since(first) > BRIEF {
+        return vec![format!("the last at {}", Seconds::at(group.last))];
+    }
     let mut causes = Vec::from_iter(&group.causes);
     causes.sort_by_key(|&(_, last)| last);
     let first = Seconds::at(first).to_string();

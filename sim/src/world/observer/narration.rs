@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use villein_core::log::Accusation;
-use villein_core::{Incarnation, JoinError, Level, Log, Name, Time};
+use villein_core::{Incarnation, JoinError, Level, Log, MemberEventKind, Name, Time};
 
 use super::Observer;
 use crate::record::reply::ReplyLine;
@@ -55,6 +55,17 @@ impl Observer<'_> {
     /// Adds a timeline entry other than a step.
     pub(super) fn record(&mut self, agenda: &Agenda, entry: Entry) {
         let now = agenda.scenario_time();
+        // A member that was forgotten can return with the same incarnation.
+        if let Some(narration) = &mut self.narration
+            && let Entry::Member {
+                host,
+                kind: MemberEventKind::Join,
+                name,
+                ..
+            } = &entry
+        {
+            narration.suspected.remove(&(*host, name.as_str().into()));
+        }
         let is_shown =
             self.scenario.selection.has(now) && entry.is_shown(self.scenario, &self.guests);
         if self.narration.is_some()
@@ -114,8 +125,7 @@ impl Observer<'_> {
         for story in of_page.into_iter().chain(of_text) {
             match series {
                 Some(series) => story.add_step(now, &text, series),
-                None if is_entry => story.add(now, verb.nodes()[0], Topic::new(Kind::Turn, &text)),
-                None => {}
+                None => story.add(now, verb.nodes()[0], Topic::new(Kind::Turn, &text)),
             }
         }
         if is_entry && let Some(history) = &mut self.history {
