@@ -109,6 +109,7 @@ pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
 }
 
 /// A fault with its line, and the time for which it affects certain nodes.
+#[derive(PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) from: Time,
     /// [`Time::MAX`] if no step ends it.
@@ -125,7 +126,8 @@ pub(super) enum Scope {
     Around,
 }
 
-/// Returns the faults that concern `hosts` at any time.
+/// Returns the faults that concern `hosts` at any time, except for ended processes. When those end and
+/// start again depends on the run.
 pub(super) fn faults(scenario: &Scenario, hosts: &[HostId], scope: Scope) -> Vec<Fault> {
     let has = |host| hosts.contains(&host);
     let concerns = |part| match (part, scope) {
@@ -151,7 +153,10 @@ pub(super) fn faults(scenario: &Scenario, hosts: &[HostId], scope: Scope) -> Vec
     };
     let samples = [&samples(scenario), hosts].concat();
     let items = Drawn::up_to(scenario, Time::MAX, samples, &concerns);
-    items.into_iter().filter_map(fault).collect()
+    let items = items
+        .into_iter()
+        .filter(|it| it.lane != Lane::Host(HostFault::Down));
+    items.filter_map(fault).collect()
 }
 
 /// A bar, or without an end, a mark.

@@ -15,7 +15,7 @@ use crate::check::expectations::Unmet;
 use crate::play::Outcome;
 use crate::record::story::{Kind, Sighting, Story};
 use crate::record::words;
-use crate::scenario::{Counted, Expectation, HostId, Scenario, Step};
+use crate::scenario::{Counted, Expectation, HostId, KeyOperation, Scenario, Step, Verb};
 use crate::units::{SECOND, Seconds, TimeExt, join};
 use crate::world::ProcessChange;
 
@@ -176,8 +176,13 @@ impl<'a> Inquiry<'a> {
                 None => "unencrypted".to_owned(),
             });
         }
-        if !node.serf.keyring_file && others().any(|other| other.serf.keyring_file) {
-            remarks.push("no keyring_file".to_owned());
+        let started = self.processes.get(&host).filter(|it| it.name.is_some());
+        let is_lost = |step: &Step| {
+            matches!(&step.verb, Verb::Key { operation, .. } if !matches!(operation, KeyOperation::List))
+                && started.is_some_and(|it| step.at < it.at)
+        };
+        if !node.serf.keyring_file && self.scenario.steps.iter().any(is_lost) {
+            remarks.push("without the earlier key changes, as it has no keyring_file".to_owned());
         }
         if others().any(|other| other.wire != node.wire) {
             remarks.push(format!("wire {}", node.wire));
@@ -196,7 +201,54 @@ impl<'a> Inquiry<'a> {
         } else {
             Scope::Between
         };
-        bars::faults(self.scenario, &self.hosts, scope)
+        self.faults_in(scope)
+    }
+
+    fn faults_in(&self, scope: Scope) -> Vec<Fault> {
+        let mut faults = bars::faults(self.scenario, &self.hosts, scope);
+        let mut changes = BTreeMap::<HostId, Vec<&ProcessChange>>::new();
+        for change in &self.outcome.narration.processes {
+            if matches!(scope, Scope::Around) || self.hosts.contains(&change.host) {
+                changes.entry(change.host).or_default().push(change);
+            }
+        }
+        for changes in changes.values() {
+            faults.extend((0..changes.len()).filter_map(|index| self.outage(changes, index)));
+        }
+        faults.sort_by_key(|it| it.from);
+        faults.dedup();
+        faults
+    }
+
+    /// Returns the time without a process, if this one of a host's changes is an end that a step caused.
+    fn outage(&self, changes: &[&ProcessChange], index: usize) -> Option<Fault> {
+        let (earlier, [end @ ProcessChange { name: None, .. }, later @ ..]) =
+            changes.split_at(index)
+        else {
+            return None;
+        };
+        let last_end = earlier.iter().rfind(|it| it.name.is_none());
+        let is_cause = |step: &&Step| {
+            // A process can start after a rolling restart has begun, and still get its turn.
+            let is_spent = match step.verb {
+                Verb::Rolling(_) => last_end.is_some_and(|it| step.at <= it.at),
+                _ => earlier.last().is_some_and(|start| step.at < start.at),
+            };
+            !is_spent
+                && step.at <= end.at
+                && step.verb.with_parts().any(|it| it.ends_process(end.host))
+        };
+        let step = self.scenario.steps.iter().rfind(is_cause)?;
+        let fault = Fault {
+            from: end.at,
+            until: later.first().map_or(Time::MAX, |next| next.at),
+            text: format!(
+                "{} (line {})",
+                words::verb(self.scenario, &step.verb),
+                step.line
+            ),
+        };
+        (fault.from < fault.until).then_some(fault)
     }
 
     /// Lists the faults between the nodes. Without any, lists those of their surroundings.
@@ -224,7 +276,7 @@ impl<'a> Inquiry<'a> {
                 ),
                 None => "none is active here".to_owned(),
             });
-            let around = bars::faults(self.scenario, &self.hosts, Scope::Around);
+            let around = self.faults_in(Scope::Around);
             lines.extend(
                 around
                     .iter()

@@ -353,6 +353,16 @@ impl Verb {
         })
     }
 
+    /// Returns `true` if the step ends the process of a host, and starts none.
+    pub(crate) fn ends_process(&self, host: HostId) -> bool {
+        if let Self::Leave { nodes, stay } = self {
+            return !stay && nodes.contains(&host);
+        }
+        self.lasting().is_some_and(|it| {
+            it.fault == HostFault::Down && it.begins.is_some() && it.nodes.contains(&host)
+        })
+    }
+
     /// Returns `true` if the step can change which packets pass between two hosts.
     pub(crate) const fn changes_links(&self) -> bool {
         matches!(

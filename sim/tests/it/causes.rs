@@ -121,3 +121,54 @@ fn a_member_is_followed_to_its_host_and_to_its_end() {
     ));
     assert!(text.contains("c (not running since 1"), "{text}");
 }
+
+#[test]
+fn a_process_is_down_for_as_long_as_it_was_in_the_run() {
+    let cause = |script: &[(&str, &str)], expect: &str| {
+        explanation(&joined(
+            "a b c",
+            "50s",
+            &(steps(script) + &expects(&[expect])),
+        ))
+    };
+    let rolling = "rolling = { nodes = 'c', end = 'crash', down = '8s' }";
+    let text = cause(&[("10s", rolling)], "never_events = ['member-failed']");
+    assert!(
+        text.contains("rolling restart of c (line 8), active since 10.00s"),
+        "{text}"
+    );
+    let text = cause(
+        &[("1s", "crash = 'c'"), ("20s", "rolling = 'c'")],
+        "sees = { c = 'failed' }",
+    );
+    assert!(
+        text.contains("none is active here; crash c (line 8) ended at 21.00s"),
+        "{text}"
+    );
+    let text = cause(
+        &[("1s", "leave = 'c'"), ("20s", "crash = 'c'")],
+        "sees = { c = 'alive' }",
+    );
+    assert!(
+        text.contains("leave c (line 8), active") && !text.contains("crash"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_restart_that_loses_a_key_is_pointed_out() {
+    let steps = steps(&[
+        ("1s", "key = { nodes = 'a', install = 'second' }"),
+        ("3s", "key = { nodes = 'a', use = 'second' }"),
+        ("5s", "restart = 'b'"),
+    ]);
+    let expects = expects(&["sees = { b = 'alive' }"]);
+    let text = explanation(&joined(
+        "a b",
+        "40s",
+        &format!("encrypt = true\n{steps}{expects}"),
+    ));
+    let nodes =
+        "a, b (started at 5.00s, without the earlier key changes, as it has no keyring_file)";
+    assert!(text.contains(nodes), "{text}");
+}

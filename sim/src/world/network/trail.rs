@@ -14,7 +14,7 @@ use villein_core::types::Name;
 use super::links::Fate;
 use crate::record::clue::{Clue, Probe, Sniffer};
 use crate::record::words;
-use crate::scenario::{HostFault, HostId, LinkProperty, Route, Scenario, Step, Verb, host_at};
+use crate::scenario::{HostId, LinkProperty, Route, Scenario, Step, Verb, host_at};
 use crate::units::{Chance, TimeExt};
 use crate::world::hosts::{Agent, Hosts};
 
@@ -311,13 +311,10 @@ impl LossCause {
                     || rule.clog.is_some_and(|interval| !interval.is_zero());
                 rule.covers(route) && delays
             }
-            (Self::Unread, Verb::Pause(nodes) | Verb::Stall { nodes, .. })
-            | (Self::NoProcess, Verb::Leave { nodes, stay: false }) => nodes.contains(&route.to),
-            (Self::NoProcess, _) => verb.lasting().is_some_and(|lasting| {
-                lasting.fault == HostFault::Down
-                    && lasting.begins.is_some()
-                    && lasting.nodes.contains(&route.to)
-            }),
+            (Self::Unread, Verb::Pause(nodes) | Verb::Stall { nodes, .. }) => {
+                nodes.contains(&route.to)
+            }
+            (Self::NoProcess, _) => verb.ends_process(route.to),
             _ => false,
         }
     }
