@@ -6,6 +6,7 @@ use std::time::Duration;
 use villein_core::{Finding, JoinError, Reply, RunStatus};
 
 use crate::record::words::{answer, counted, name_list, sorted_names};
+use crate::scenario::Series;
 use crate::units::{Seconds, join};
 
 /// Acks and responses to a query so far.
@@ -25,10 +26,12 @@ pub(crate) struct QueryTally {
 pub(crate) struct ReplyLine {
     /// For the timeline. Users' scenarios match parts of it, so it must not change.
     pub(crate) text: String,
-    /// For the explanation of a failure: with the members that have let the command down.
+    /// For the explanation of a failure: with the members that have failed or not responded.
     pub(crate) evidence: String,
     /// The command, for a snapshot.
     pub(crate) command: String,
+    /// The step that gave the command, if the reply can come after further steps.
+    pub(crate) step: Option<Series>,
     parts: Vec<Part>,
 }
 
@@ -36,7 +39,7 @@ pub(crate) struct ReplyLine {
 #[derive(Clone, Debug)]
 struct Part {
     head: String,
-    /// The list in its parentheses, after a blank. It may be empty.
+    /// The list in its parentheses, after a space. It may be empty.
     list: String,
 }
 
@@ -65,6 +68,7 @@ impl ReplyLine {
             evidence: text.clone(),
             text,
             command: command.to_owned(),
+            step: None,
             parts: vec![Part::new(reply.to_owned(), "")],
         }
     }

@@ -43,6 +43,8 @@ pub(crate) struct Topic {
     pub(crate) member: Option<String>,
     /// The fault behind a failure.
     pub(crate) cause: Option<String>,
+    /// The step in whose phase it belongs, whenever it occurs.
+    pub(crate) step: Option<Series>,
 }
 
 impl Topic {
@@ -52,6 +54,7 @@ impl Topic {
             text: text.into(),
             member: None,
             cause: None,
+            step: None,
         }
     }
 
@@ -71,6 +74,7 @@ impl Topic {
                     text: place.as_ref().map_or(name, |place| &place.label).clone(),
                     member: Some(name.clone()),
                     cause: clue.as_ref().map(|clue| clue.cause.clone()),
+                    step: None,
                 };
                 (*host, topic)
             }
@@ -116,11 +120,21 @@ pub(crate) struct Story {
 
 impl Story {
     pub(crate) fn add(&mut self, at: Time, host: HostId, topic: Topic) {
+        let own = topic
+            .step
+            .and_then(|step| self.steps.iter().position(|it| it.series == step));
+        let later = own.map_or(&mut [][..], |own| &mut self.steps[own + 1..]);
+        // At the end of its phase, it takes the time of that end, which keeps the order.
+        let (position, at) = later
+            .first()
+            .map_or((self.sightings.len(), at), |next| (next.position, next.at));
+        later.iter_mut().for_each(|step| step.position += 1);
         let topic = *self.topic_numbers.entry(topic).or_insert_with_key(|topic| {
             self.topics.push(topic.clone());
             self.topics.len() as u32 - 1
         });
-        self.sightings.push(Sighting { at, host, topic });
+        self.sightings
+            .insert(position, Sighting { at, host, topic });
     }
 
     pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Series) {

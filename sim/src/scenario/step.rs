@@ -28,7 +28,7 @@ pub struct Step {
 }
 
 /// Identifies a `[[step]]`, which `every` expands to several steps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Series {
     /// Its index in the file.
     pub table: usize,

@@ -17,7 +17,7 @@ use crate::check::Broken;
 use crate::check::runs::{ONE_RESULT, RunRules};
 use crate::record::reply::ReplyLine;
 use crate::record::words;
-use crate::scenario::{DiskFault, HandlerAnswer, HostId, Scenario};
+use crate::scenario::{DiskFault, HandlerAnswer, HostId, Scenario, Series};
 use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 use crate::world::handlers::{Exit, Handler, State};
 use crate::world::hosts::{Hosts, Inbound};
@@ -39,6 +39,8 @@ pub(super) struct Runs<'a> {
 /// A run in progress.
 struct Asked {
     run: Run,
+    /// The step that has started it.
+    step: Option<Series>,
     /// The id that the core has drawn. It is 0 until the members are selected.
     id: RunId,
     /// The true time of its start.
@@ -224,6 +226,7 @@ impl<'a> Runs<'a> {
         &mut self,
         host: HostId,
         run: &Run,
+        step: Option<Series>,
         hosts: &Hosts<'_>,
         now: Time,
     ) -> Result<Inbound, ReplyLine> {
@@ -239,6 +242,7 @@ impl<'a> Runs<'a> {
         };
         let asked = Asked {
             run: run.clone(),
+            step,
             id: RunId(0),
             started_at: now,
             time_limit: scaled(each, rounds, 1),
@@ -291,10 +295,10 @@ impl<'a> Runs<'a> {
         now: Time,
         hosts: &Hosts<'_>,
     ) -> Result<Option<ReplyLine>, Broken> {
-        let Some(Asked { run, id, .. }) = self.asked.get_mut(&(host, request)) else {
+        let Some(Asked { run, id, step, .. }) = self.asked.get_mut(&(host, request)) else {
             return Ok(None);
         };
-        let text = match update {
+        let mut text = match update {
             RunUpdate::Selected {
                 id: drawn, members, ..
             } => {
@@ -335,6 +339,7 @@ impl<'a> Runs<'a> {
             | RunUpdate::Fetching(..)
             | _ => return Ok(None),
         };
+        text.step = *step;
         self.asked.remove(&(host, request));
         Ok(Some(text))
     }

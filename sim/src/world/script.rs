@@ -16,7 +16,7 @@ use crate::check::{Broken, ONE_REPLY};
 use crate::hashicorp::is_selected;
 use crate::record::reply::{QueryTally, ReplyLine};
 use crate::record::words;
-use crate::scenario::{HostId, Scenario, host_at};
+use crate::scenario::{HostId, Scenario, Step, host_at};
 use crate::units::SECOND;
 use crate::world::hosts::{Agent, Hosts};
 use crate::world::scene::Scene;
@@ -42,15 +42,15 @@ impl Invocation {
 }
 
 /// A command without a reply, or a query in progress. Times are true times.
-struct Pending {
+struct Pending<'a> {
     text: String,
     /// The text for a snapshot, if the usual one is cut off.
     whole_text: Option<String>,
     stays: bool,
     given_at: Time,
     due_at: Time,
-    /// The line of the step that gave it.
-    line: Option<usize>,
+    /// The step that gave it.
+    step: Option<&'a Step>,
     tally: QueryTally,
 }
 
@@ -65,11 +65,11 @@ pub(super) struct Answered {
 /// The commands of a run.
 pub(crate) struct Script<'a> {
     scenario: &'a Scenario,
-    pending: BTreeMap<(HostId, RequestId), Pending>,
+    pending: BTreeMap<(HostId, RequestId), Pending<'a>>,
     /// Number of commands that each host has received.
     given: BTreeMap<HostId, u64>,
-    /// The line of the step that is being performed.
-    line: Option<usize>,
+    /// The step that is being performed, which gives the next commands.
+    pub(super) step: Option<&'a Step>,
 }
 
 impl<'a> Script<'a> {
@@ -78,13 +78,8 @@ impl<'a> Script<'a> {
             scenario,
             pending: BTreeMap::new(),
             given: BTreeMap::new(),
-            line: None,
+            step: None,
         }
-    }
-
-    /// Sets the line of the step that gives the next commands.
-    pub(crate) const fn set_line(&mut self, line: Option<usize>) {
-        self.line = line;
     }
 
     /// Records a command, and returns its id. No name resolves to more than `addresses_max` addresses.
@@ -104,7 +99,7 @@ impl<'a> Script<'a> {
             stays: invocation.stays,
             given_at: now,
             due_at: now + self.time_limit(host, &invocation.command, addresses_max),
-            line: self.line,
+            step: self.step,
             tally,
         };
         let given = self.given.entry(host).or_default();
@@ -157,10 +152,11 @@ impl<'a> Script<'a> {
             other => ReplyLine::of(&pending.text, other),
         };
         answer.command = pending.whole_text.unwrap_or(pending.text);
+        answer.step = pending.step.map(|it| it.series);
         Some(Answered {
             reply: answer,
             ends_process: *reply == Reply::Stopping || (*reply == Reply::Left && !pending.stays),
-            line: pending.line,
+            line: pending.step.map(|it| it.line),
         })
     }
 

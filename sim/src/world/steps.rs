@@ -25,9 +25,9 @@ impl World<'_> {
         if let Some(warning) = self.scene().useless_step(step) {
             self.warnings.entry(step.line).or_insert(warning);
         }
-        self.script.set_line(Some(step.line));
+        self.script.step = Some(step);
         self.act(&step.verb, Some(step.series));
-        self.script.set_line(None);
+        self.script.step = None;
         if let Verb::Rolling(_) = step.verb {
             self.roll(index);
         }
@@ -134,8 +134,9 @@ impl World<'_> {
                 }
             }
             Verb::Run { nodes, run } => {
+                let step = self.script.step.map(|it| it.series);
                 for &host in nodes {
-                    match self.runs.start(host, run, &self.hosts, now) {
+                    match self.runs.start(host, run, step, &self.hosts, now) {
                         Ok(request) => self.arrive(host, request),
                         Err(text) => self.observer.on_reply_line(&self.agenda, host, text),
                     }

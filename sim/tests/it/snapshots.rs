@@ -165,3 +165,25 @@ fn a_failed_run_has_no_snapshot() {
             .starts_with("none.toml: cannot be read")
     );
 }
+
+#[test]
+fn a_reply_stands_below_its_command_however_late_it_comes() {
+    let steps = steps(&[
+        ("1s", "query = { nodes = 'a', name = 'load' }"),
+        ("1s", "run = { nodes = 'a', name = 'deploy', for = 'a' }"),
+        ("3s", "event = { nodes = 'a', name = 'x' }"),
+    ]);
+    let answers = "answers = { deploy = { payload = '', after = '4s' } }";
+    let text = snapshot(&joined("a b", "20s", &format!("{answers}\n{steps}")), "");
+    let lines = [
+        "query load at",
+        "query load: 2 acks",
+        "run deploy at",
+        "run deploy: 1 ok",
+        "event x at",
+    ];
+    assert!(
+        lines.map(|it| text.find(it).expect(&text)).is_sorted(),
+        "{text}"
+    );
+}

@@ -145,7 +145,11 @@ impl Observer<'_> {
         if let Some(narration) = &mut self.narration {
             let topic = Topic::new(Kind::Reply, &line.evidence);
             narration.evidence.add(agenda.scenario_time(), host, topic);
-            self.tell(agenda, host, Topic::new(Kind::StableReply, line.stable()));
+            let stable = Topic {
+                step: line.step,
+                ..Topic::new(Kind::StableReply, line.stable())
+            };
+            self.tell(agenda, host, stable);
         }
         let text = line.text;
         self.record(agenda, Entry::Reply { host, text });
