@@ -58,6 +58,11 @@ fn a_fault_after_the_sending_decides_the_fate() {
             "not read yet: pause b",
         ),
         (
+            "stall = 'b'",
+            "not read yet: stall b",
+            "not read yet: stall b",
+        ),
+        (
             "cut = ['a', 'b']\n[[step]]\nat = '2s'\nheal = 'all'",
             "lost: cut a | b",
             "arrived after 1",
@@ -93,4 +98,33 @@ fn a_stream_without_the_label_is_rejected() {
         .find(|it| it.contains("b -> a  tcp  push/pull"))
         .expect(&text);
     assert!(line.contains("rejected: label mismatch"), "{line}");
+}
+
+#[test]
+fn an_encoding_that_the_receiver_refuses_is_rejected() {
+    let scenario = "run = { until = '2s' }\ncluster = { nodes = ['a', 'b'] }\nnode = [{ name = 'a', wire = 'memberlist' }]";
+    let (_, text) = run(scenario, "--packets");
+    let line = text
+        .lines()
+        .find(|it| it.contains("b -> a  tcp  push/pull"));
+    assert!(
+        line.expect(&text)
+            .contains("rejected: the peer speaks native"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_full_socket_buffer_loses_datagrams() {
+    let payload = "y".repeat(400);
+    let events =
+        format!("event = {{ nodes = 'a', name = 'x', payload = '{payload}', count = 8000 }}");
+    let steps = steps(&[("1s", "pause = 'c'"), ("2s", &events)]);
+    let all = records(&joined("a b c", "10s", &steps), "--packets --set plays=1");
+    let lost = all
+        .iter()
+        .filter(|it| it["lost"] == "the receiver's socket buffer is full");
+    let faults = all.iter().find(|it| it["kind"] == "faults").unwrap();
+    assert!(faults["overflowed"].as_u64() > Some(0), "{faults}");
+    assert_eq!(lost.count(), faults["overflowed"]);
 }

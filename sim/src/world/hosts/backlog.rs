@@ -101,14 +101,18 @@ impl Host {
         self.is_closed(activity)
     }
 
+    /// Returns `true` if the socket buffer has room for a datagram of this length.
+    pub(crate) const fn has_room_for(&self, len: usize) -> bool {
+        self.backlog_bytes + len + BUFFER_OVERHEAD <= BUFFER_BYTES
+    }
+
     /// Adds an input to the backlog. Returns `false` if the socket buffer is full and the datagram
     /// is dropped.
     fn hold(&mut self, input: Inbound) -> bool {
-        let bytes = input.cost();
-        if bytes > 0 && self.backlog_bytes + bytes > BUFFER_BYTES {
+        if matches!(&input, Inbound::Datagram(_, bytes) if !self.has_room_for(bytes.len())) {
             return false;
         }
-        self.backlog_bytes += bytes;
+        self.backlog_bytes += input.cost();
         self.backlog.push_back(input);
         true
     }

@@ -9,8 +9,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use villein_core::keyring::Keyring;
-use villein_core::wire::{Budget, Envelope, Incoming, Pieces, open_stream};
-use villein_core::{Time, WireError};
+use villein_core::wire::{
+    Budget, Encoding, Envelope, Incoming, Pieces, open_stream, stream_encoding,
+};
+use villein_core::{Activity, Time, Wire, WireError};
 
 use super::links::{Fate, Links};
 use super::streams::Endpoint;
@@ -164,7 +166,14 @@ impl<'a> Capture<'a> {
             readable(read())
         });
         self.settle(index, |it| {
-            arrival(it, now + after, Route::new(to, to), read().err(), hosts)
+            arrival(
+                it,
+                now + after,
+                Route::new(to, to),
+                Activity::Receiver,
+                read().err(),
+                hosts,
+            )
         });
     }
 
@@ -175,7 +184,10 @@ impl<'a> Capture<'a> {
         };
         let error = || datagram(hosts[route.to].node(), bytes).err();
         self.settle(pending.pop_front().flatten(), |it| {
-            arrival(it, now, route, error(), hosts)
+            if !hosts[route.to].has_room_for(bytes.len()) {
+                return PacketFate::Lost("the receiver's socket buffer is full".to_owned());
+            }
+            arrival(it, now, route, Activity::Receiver, error(), hosts)
         });
         if !pending.is_empty() {
             self.datagrams.insert((route, now), pending);
@@ -239,7 +251,7 @@ impl<'a> Capture<'a> {
         self.writes.entry(sender).or_default().push_back(write);
     }
 
-    /// Records the arrival of a segment with so many bytes. `problem` says why nobody reads it.
+    /// Records the arrival of a segment with this many bytes. `problem` says why nobody reads it.
     pub(super) fn on_segment(
         &mut self,
         now: Time,
@@ -267,7 +279,7 @@ impl<'a> Capture<'a> {
                 Some(Refusal::Closed) => "not read: the stream is closed".to_owned(),
                 None => {
                     let error = stream(hosts[route.to].node(), &write.bytes, write.has_label).err();
-                    return arrival(scenario, now, route, error, hosts);
+                    return arrival(scenario, now, route, Activity::Stream, error, hosts);
                 }
             };
             PacketFate::Arrived {
@@ -318,11 +330,12 @@ fn no_host(_: &Scenario) -> PacketFate {
     PacketFate::Lost("no host has this address".to_owned())
 }
 
-/// Returns the fate of a packet at its host, where decoding it has given this `error`.
+/// Returns the fate of a packet at its host, where `reader` takes it, and decoding gives this `error`.
 fn arrival(
     scenario: &Scenario,
     at: Time,
     route: Route,
+    reader: Activity,
     error: Option<WireError>,
     hosts: &Hosts<'_>,
 ) -> PacketFate {
@@ -330,7 +343,7 @@ fn arrival(
     if receiver.node().is_none() {
         return PacketFate::Lost(LossCause::NoProcess.text(scenario, at, route));
     }
-    let problem = if receiver.runs() {
+    let problem = if receiver.runs() && !receiver.is_closed(reader) {
         error.map(|error| format!("rejected: {error}"))
     } else {
         Some(format!(
@@ -357,10 +370,21 @@ fn as_node(node: Option<&Agent>, decode: impl FnOnce(Envelope<'_>) -> Decoded) -
     decode(Envelope { keyring, label })
 }
 
+/// Fails for an encoding that a node does not accept.
+fn check_encoding(node: Option<&Agent>, encoding: Option<Encoding>) -> Result<(), WireError> {
+    if encoding == Some(Encoding::Native)
+        && node.is_some_and(|it| it.config().wire == Wire::Memberlist)
+    {
+        return Err(WireError::NotSpoken(Encoding::Native));
+    }
+    Ok(())
+}
+
 fn datagram(node: Option<&Agent>, bytes: &[u8]) -> Decoded {
     as_node(node, |envelope| {
         let mut incoming = Incoming::default();
         incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()))?;
+        check_encoding(node, Some(incoming.encoding))?;
         Ok(incoming
             .messages
             .iter()
@@ -373,6 +397,7 @@ fn stream(node: Option<&Agent>, bytes: &[u8], has_label: bool) -> Decoded {
     if bytes.is_empty() {
         return Ok(vec!["connect".to_owned()]);
     }
+    check_encoding(node, stream_encoding(bytes, has_label))?;
     as_node(node, |envelope| {
         let mut pieces = Pieces::default();
         pieces.push(bytes);
