@@ -1,7 +1,7 @@
 //! Short descriptions of steps, commands, replies and events, as the timeline and the reports show
 //! them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use villein::internal::log::text::{Breaks, LogText};
@@ -10,13 +10,15 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
 use villein_core::{Filter, Finding, Run, ranges};
 
-use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Verb, host_at};
+use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Step, Verb, host_at};
 use crate::units::{Seconds, Span, join};
 
 /// Maximum length of a tag value that is shown in full, in characters.
 const VALUE_MAX: usize = 32;
 /// Maximum length of a list of nodes that is shown in full.
 const NAMES_MAX: usize = 8;
+/// A list of nodes or a step with more characters than this is shortened if possible.
+const LONG_TEXT: usize = 100;
 
 /// Returns what has happened to a member.
 pub(crate) const fn member_change(kind: MemberEventKind) -> &'static str {
@@ -160,7 +162,27 @@ pub(crate) fn one_line(message: &str) -> String {
 
 /// Returns the names of all these hosts.
 pub(crate) fn hosts(scenario: &Scenario, hosts: &[HostId]) -> String {
-    all_names(&Vec::from_iter(hosts.iter().map(|&it| scenario.name(it))))
+    nodes(
+        scenario,
+        &Vec::from_iter(hosts.iter().map(|&it| scenario.name(it))),
+    )
+}
+
+/// Returns [`all_names`], or `all but a,b` if that is much shorter, as with names without numbers.
+pub(crate) fn nodes(scenario: &Scenario, names: &[&str]) -> String {
+    let list = all_names(names);
+    if names.len() <= NAMES_MAX || list.len() <= LONG_TEXT {
+        return list;
+    }
+    let names = BTreeSet::from_iter(names.iter().copied());
+    let rest = Vec::from_iter(scenario.names().filter(|it| !names.contains(it)));
+    // A member can have a name that no host has, or an address behind its name.
+    let are_hosts = names.len() + rest.len() == scenario.nodes.len();
+    match sorted_names(&rest) {
+        rest if !are_hosts || rest.len() * 2 > list.len() => list,
+        rest if rest.is_empty() => "all nodes".to_owned(),
+        rest => format!("all but {rest}"),
+    }
 }
 
 /// Returns the names of hosts as a [`name_list`].
@@ -176,7 +198,7 @@ pub(crate) fn all_names(names: &[&str]) -> String {
     let folded = ranges::fold(names.iter().map(|it| it.as_bytes()));
     let folded = String::from_utf8_lossy(&folded).into_owned();
     // `fold` tries only the first and the last number, so not the one that differs in
-    // `ip-10-0-1-7.eu-west-1`. It would also escape the blank between a member and its address.
+    // `ip-10-0-1-7.eu-west-1`. It would also escape the space between a member and its address.
     let runs = join(ranges::runs(names, 3).iter().map(|run| &run.text), ",");
     if runs.len() * 2 < folded.len() || folded.contains('\\') {
         runs
@@ -287,7 +309,20 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
     }
 }
 
-/// Returns that text with long lists cut off, as scripts find it in JSON records and warnings.
+/// Returns a step with its line, as the cause of something. A long one has the numbers of its
+/// nodes instead of their names, which the timeline has already shown.
+pub(crate) fn cause(scenario: &Scenario, step: &Step) -> String {
+    let mut text = verb(scenario, &step.verb);
+    if text.len() > LONG_TEXT {
+        text = verb_with(scenario, &step.verb, &|list| match list {
+            [host] => scenario.name(*host).to_owned(),
+            list => counted(list.len(), "node"),
+        });
+    }
+    format!("{text} (line {})", step.line)
+}
+
+/// Returns the text of [`verb`] with long lists cut off, as scripts find it in JSON records and warnings.
 pub(crate) fn abbreviated_verb(scenario: &Scenario, verb: &Verb) -> String {
     verb_with(scenario, verb, &|list| abbreviated_hosts(scenario, list))
 }

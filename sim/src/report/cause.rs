@@ -242,11 +242,7 @@ impl<'a> Inquiry<'a> {
         let fault = Fault {
             from: end.at,
             until: later.first().map_or(Time::MAX, |next| next.at),
-            text: format!(
-                "{} (line {})",
-                words::verb(self.scenario, &step.verb),
-                step.line
-            ),
+            text: words::cause(self.scenario, step),
         };
         (fault.from < fault.until).then_some(fault)
     }

@@ -6,7 +6,7 @@ use villein_core::ranges::natural_order;
 use villein_core::{MemberInfo, Name};
 
 use crate::record::expected::shown;
-use crate::record::words::sorted_names;
+use crate::record::words::nodes;
 use crate::scenario::HostId;
 use crate::world::scene::Scene;
 
@@ -14,7 +14,7 @@ impl Scene<'_> {
     /// Returns lines such as `a,b: c,d failed`, in a fixed order.
     pub(super) fn views(&self) -> Vec<String> {
         let places = self.scenario.places();
-        let mut observers = BTreeMap::<(String, Vec<Name>), Vec<&str>>::new();
+        let mut observers = BTreeMap::<(String, Vec<Name>), Vec<String>>::new();
         for host in self.scenario.hosts() {
             let mut view = BTreeMap::<String, Vec<Name>>::new();
             match self.hosts[host].node() {
@@ -32,15 +32,25 @@ impl Scene<'_> {
                 observers
                     .entry((state, members))
                     .or_default()
-                    .push(self.scenario.name(host));
+                    .push(self.scenario.name(host).to_owned());
             }
         }
+        let list = |mut names: Vec<String>| {
+            names.sort_by_cached_key(|it| natural_order(it.as_bytes()));
+            nodes(
+                self.scenario,
+                &Vec::from_iter(names.iter().map(String::as_str)),
+            )
+        };
         let mut lines = Vec::new();
         for ((state, members), hosts) in observers {
-            let who = sorted_names(&hosts);
+            let who = list(hosts);
             lines.push(match members[..] {
                 [] => format!("{who}: {state}"),
-                _ => format!("{who}: {} {state}", sorted_names(&members)),
+                _ => format!(
+                    "{who}: {} {state}",
+                    list(members.iter().map(Name::to_string).collect())
+                ),
             });
         }
         lines.sort_by_cached_key(|line| natural_order(line.as_bytes()));

@@ -194,3 +194,24 @@ fn a_rolling_restart_shows_one_node_after_the_other() {
     );
     assert!(lines.len() <= 38, "{lines:#?}");
 }
+
+#[test]
+fn many_names_without_numbers_are_not_repeated_in_each_line() {
+    let names = Vec::from_iter(('a'..='t').map(|it| format!("checkout-7d9f8b6c5d-{it}{it}x")));
+    let lone = &names[0];
+    let steps = steps(&[
+        ("1s", &format!("cut = ['{lone}', '*']")),
+        ("30s", &format!("crash = '{lone}'")),
+    ]);
+    let scenario = joined(&names.join(" "), "31s", &steps);
+    let failure = format!("all but {lone}: {lone} failed");
+    let lines = timeline(&scenario, "");
+    assert_has(&lines, &[&format!("cut {lone} | all but {lone}"), &failure]);
+    assert!(lines.iter().all(|it| it.len() < 160), "{lines:#?}");
+    let (_, snapshot) = run(&scenario, "--format=snapshot");
+    let view = format!("all but {lone}: all but {lone} alive");
+    assert!(
+        snapshot.contains(&failure) && snapshot.contains(&view),
+        "{snapshot}"
+    );
+}

@@ -212,7 +212,7 @@ impl Folder<'_> {
             what,
             causes: wording::causes(kind, group, first.at),
         };
-        wording::what(kind, group, self.style)
+        wording::what(self.scenario, kind, group, self.style)
             .into_iter()
             .map(line)
             .collect()

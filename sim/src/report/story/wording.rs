@@ -9,7 +9,7 @@ use villein_core::ranges::{natural_order, runs};
 use super::Style;
 use super::fold::{Coverage, Group};
 use crate::record::story::Kind;
-use crate::record::words::{all_names, counted, first_two, member_change, one_line};
+use crate::record::words::{all_names, counted, first_two, member_change, nodes, one_line};
 use crate::scenario::Scenario;
 use crate::units::{Seconds, join};
 
@@ -35,17 +35,22 @@ pub(super) fn who(scenario: &Scenario, kind: Kind, group: &Group<'_>, style: Sty
     if style == Style::Timeline && (is_minor || group.coverage == Coverage::Some) {
         names_or_count(&names, "node")
     } else {
-        all_names(&names)
+        nodes(scenario, &names)
     }
 }
 
 /// Returns what the observers saw. Only the events of a snapshot can take several lines.
-pub(super) fn what(kind: Kind, group: &Group<'_>, style: Style) -> Vec<String> {
+pub(super) fn what(
+    scenario: &Scenario,
+    kind: Kind,
+    group: &Group<'_>,
+    style: Style,
+) -> Vec<String> {
     let mut subjects = Vec::from_iter(group.subjects.keys().copied());
     subjects.sort_by_cached_key(|it| natural_order(it.as_bytes()));
     let texts = match kind {
-        Kind::Member(change) => vec![members(group, &subjects, member_change(change))],
-        Kind::Suspicion => vec![members(group, &subjects, "suspected")],
+        Kind::Member(change) => vec![members(scenario, group, &subjects, member_change(change))],
+        Kind::Suspicion => vec![members(scenario, group, &subjects, "suspected")],
         Kind::Received => events(group, &subjects, style),
         Kind::FailedJoin => {
             let attempts = counted(*group.times.end(), "attempt");
@@ -70,10 +75,10 @@ pub(super) fn what(kind: Kind, group: &Group<'_>, style: Style) -> Vec<String> {
     texts.into_iter().map(|text| text + &ending).collect()
 }
 
-fn members(group: &Group<'_>, names: &[&str], verb: &str) -> String {
+fn members(scenario: &Scenario, group: &Group<'_>, names: &[&str], verb: &str) -> String {
     match group.coverage {
-        Coverage::All => format!("{} {verb}", all_names(names)),
-        Coverage::Others => format!("{} {verb} (except itself)", all_names(names)),
+        Coverage::All => format!("{} {verb}", nodes(scenario, names)),
+        Coverage::Others => format!("{} {verb} (except itself)", nodes(scenario, names)),
         Coverage::Some => format!(
             "{} of {} {verb}",
             share(group),

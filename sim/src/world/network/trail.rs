@@ -233,11 +233,11 @@ impl LossCause {
     /// Returns the step that has caused it at `at`, or else the part of the scenario that has.
     fn origin(self, scenario: &Scenario, at: Time, route: Route) -> Origin {
         if let Some(step) = self.step(scenario, at, route) {
-            let with_line = |verb| format!("{verb} (line {})", step.line);
+            let abbreviated = words::abbreviated_verb(scenario, &step.verb);
             return Origin {
                 since: step.at,
-                text: with_line(words::verb(scenario, &step.verb)),
-                abbreviated: with_line(words::abbreviated_verb(scenario, &step.verb)),
+                text: words::cause(scenario, step),
+                abbreviated: format!("{abbreviated} (line {})", step.line),
                 is_shutdown: false,
             };
         }
