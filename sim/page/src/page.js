@@ -226,7 +226,8 @@ function writeSpreads() {
     const reached = new Set(heard.map(([, node]) => node));
     const nodes = (isReached) => someNames([...names.keys()].filter((node) => reached.has(node) === isReached));
     // A node that a query's filter excludes has missed nothing.
-    if (reached.size < count) what.append(make("div", text.startsWith("query ") ? `reached ${nodes(true)}` : `missed by ${nodes(false)}`, "remark"));
+    const ofQuery = () => (reached.size * 2 > count ? `reached all but ${nodes(false)}` : `reached ${nodes(true)}`);
+    if (reached.size < count) what.append(make("div", text.startsWith("query ") ? ofQuery() : `missed by ${nodes(false)}`, "remark"));
     spreadRows.push({ heard, curve, now });
   }
 }

@@ -269,7 +269,7 @@ impl RunArgs {
                 "--to"
             };
             return Err(format!(
-                "{}: --from is later than {what}, at {}",
+                "{}: --from is later than {what} ({})",
                 scenario.file,
                 Seconds::at(end)
             ));

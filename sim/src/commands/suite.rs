@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use villein_sim::printable;
+use villein_sim::escaped;
 
 /// Returns the files among `paths`, and the scenarios in the directories. A directory without any is
 /// an error, so that a wrong path cannot pass as a test.
@@ -57,7 +57,7 @@ pub(super) fn summary(files: &[PathBuf], codes: &[u8]) -> String {
             Some(2) => "INVALID",
             Some(_) => "FAILED",
         };
-        text += &format!("{result:10}{}\n", printable(&file.to_string_lossy()));
+        text += &format!("{result:10}{}\n", escaped(&file.to_string_lossy()));
     }
     let passed = codes.iter().filter(|code| **code == 0).count();
     text + &format!("{passed} of {} scenarios passed\n", files.len())

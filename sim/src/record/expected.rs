@@ -82,7 +82,7 @@ fn counted(scenario: &Scenario, what: &Counted, is_one: bool) -> String {
         Counted::Replies {
             text,
             is_whole: true,
-        } => format!("repl{ies} \"{text}\" and nothing else"),
+        } => format!("repl{ies} with exactly the text \"{text}\""),
         Counted::Replies { text, .. } => format!("repl{ies} containing \"{text}\""),
         Counted::Logs(text) => format!("log line{s} containing \"{text}\""),
     }

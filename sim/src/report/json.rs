@@ -4,6 +4,7 @@
 use std::io::Write;
 
 use serde_json::{Value, json};
+use villein::internal::log::text::is_hidden;
 use villein_core::Time;
 
 use super::{late, repeat, start, verdict};
@@ -117,7 +118,21 @@ impl<'a, W: Write> JsonReport<'a, W> {
     }
 
     fn line(&mut self, line: &Value) {
-        self.out.take_if(|out| writeln!(out, "{line}").is_err());
+        // JSON allows some characters that command a terminal or hide text. They occur only in strings.
+        let mut text = String::new();
+        for character in line.to_string().chars() {
+            if is_hidden(character) {
+                text.extend(
+                    character
+                        .encode_utf16(&mut [0; 2])
+                        .iter()
+                        .map(|it| format!("\\u{it:04x}")),
+                );
+            } else {
+                text.push(character);
+            }
+        }
+        self.out.take_if(|out| writeln!(out, "{text}").is_err());
     }
 }
 

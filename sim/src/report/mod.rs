@@ -106,7 +106,7 @@ pub fn snapshot(scenario: &Scenario, outcome: &Outcome) -> String {
     lines.push(heading(scenario.until, "final views"));
     lines.extend(outcome.views.iter().map(|view| format!("    {view}")));
     lines.push("ok: no expectation or invariant failed".to_owned());
-    // Editors remove the blanks at the end of a line.
+    // Editors remove the spaces at the end of a line.
     escaped_lines(lines.iter().map(|line| line.trim_end()))
 }
 

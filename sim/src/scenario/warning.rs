@@ -35,6 +35,8 @@ pub enum Warning {
     FilterPassedAll(&'static str),
     /// This setting is Villein's own, and a node that runs the model of HashiCorp's agent has it.
     IgnoredByModel(&'static str),
+    /// A setting changes the retry-join, and no node that has it retries.
+    RetryWithoutJoin,
     /// A link is stateful, and none has a filter.
     StatefulWithoutBlock,
     /// An expectation is about a member that never exists, such as a spare host.
@@ -225,6 +227,9 @@ impl Warning {
                 "{setting} has no effect on nodes like {}",
                 Like::Serf.name()
             ),
+            Self::RetryWithoutJoin => f.write_str(
+                "retry_interval and retry_max_attempts have no effect without retry_join",
+            ),
             Self::StatefulWithoutBlock => f.write_str("stateful has no effect without block"),
             Self::AbsentMember {
                 line,
@@ -370,6 +375,11 @@ impl Scenario {
         }
         if models.iter().any(|node| !node.persist) {
             warnings.push(Warning::IgnoredByModel("persist"));
+        }
+        let is_tuned = |node: &&NodeSpec| node.retry_interval.is_some() || node.retry_max.is_some();
+        let mut tuned = self.nodes.iter().filter(is_tuned).peekable();
+        if tuned.peek().is_some() && tuned.all(|node| node.serf.retry_join.is_none()) {
+            warnings.push(Warning::RetryWithoutJoin);
         }
         if self.is_stateful() && !self.has_filter() {
             warnings.push(Warning::StatefulWithoutBlock);

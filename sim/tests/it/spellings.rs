@@ -38,6 +38,13 @@ fn a_setting_can_be_spelt_as_for_the_agent() {
         let in_file = format!("config = {{ {agent} }}");
         assert_eq!(wanted, node(&in_file, &[]), "{agent}");
     }
+    assert_eq!(
+        node(
+            "snapshot = true\nconfig = { rejoin_after_leave = true }",
+            &[]
+        ),
+        node("snapshot = { rejoin_after_leave = true }", &[])
+    );
     // The command line wins in either spelling.
     for (file, set) in [
         ("retry_interval='2s'", "retry_join={targets='a'}"),
@@ -59,6 +66,11 @@ fn mistakes_have_a_hint() {
         (
             expects(&["replies = { exact = 'x' }"]),
             "did you mean \"exactly\"",
+        ),
+        (expects(&["sees = { a.example = 'alive' }"]), "in quotes"),
+        (
+            "config = { rejoin_after_leave = true }".into(),
+            "needs snapshot",
         ),
         (
             "config = { gossip.suspicion_mul = 6 }".into(),
@@ -95,5 +107,21 @@ fn an_exact_reply_allows_nothing_else() {
             &[],
         );
         assert_eq!(outcome.unmet.is_empty(), is_met, "{reply}");
+    }
+}
+
+#[test]
+fn a_retry_setting_without_a_retry_join_gets_a_warning() {
+    for (more, warnings) in [
+        ("", 1),
+        ("[[node]]\nname = 'b'\nretry_join = { targets = 'a' }", 0),
+    ] {
+        let text = joined(
+            "a b",
+            "1s",
+            &format!("config = {{ retry_max_attempts = 2 }}\n{more}"),
+        );
+        let scenario = Scenario::parse("x", &text).unwrap();
+        assert_eq!(scenario.idle_settings().len(), warnings, "{more}");
     }
 }

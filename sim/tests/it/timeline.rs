@@ -157,6 +157,11 @@ fn text_from_a_scenario_cannot_command_a_terminal_or_forge_a_line() {
     let (_, shrunk) = super::incident::sim(&dir, "shrink x.toml");
     assert_eq!(run(&shrunk, "").0, 1, "{shrunk}");
     assert_eq!(run(&passing, "").0, 0);
+    let (_, json) = run(&failing, "--format=json");
+    assert!(
+        json.contains(r"\u202e") && !json.contains(['\u{202e}', '\u{200b}']),
+        "{json}"
+    );
     let invalid = format!("{passing}{odd} = 1");
     for scenario in [passing, failing, invalid] {
         for flags in [

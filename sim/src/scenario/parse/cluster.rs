@@ -227,13 +227,13 @@ fn names(list: &Value<'_>) -> Parsed<Vec<String>> {
 
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
 fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> Parsed<()> {
+    files(table, &mut node.serf)?;
     if let Some(config) = table.take("config") {
         config.whole(|table| {
             tunables::apply(table, preset, &mut node.swim, &mut node.serf)?;
             tunables::apply_agent_keys(table, node)
         })?;
     }
-    files(table, &mut node.serf)?;
     if let Some(answers) = table.take("answers") {
         for (query, value) in answers.table()?.entries() {
             node.answers.insert(query, answer(&value)?);

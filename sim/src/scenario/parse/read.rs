@@ -282,7 +282,12 @@ impl<'a> Value<'a> {
 
     fn wanted(&self, wanted: &str) -> ScenarioError {
         let kind = kind(self.value);
-        self.error(format!("{} must be {wanted}, not {kind}", self.what))
+        let hint = if self.is_table() && wanted == "a string" {
+            "; put a name with dots in quotes"
+        } else {
+            ""
+        };
+        self.error(format!("{} must be {wanted}, not {kind}{hint}", self.what))
     }
 
     pub(crate) fn text(&self) -> Parsed<&'a str> {
