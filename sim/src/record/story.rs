@@ -91,7 +91,7 @@ impl Topic {
 
 /// One occurrence of a topic at one node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sighting {
+pub(crate) struct Occurrence {
     pub(crate) at: Time,
     pub(crate) host: HostId,
     topic: u32,
@@ -105,15 +105,15 @@ pub(crate) struct PerformedStep {
     pub(crate) series: Series,
     /// How often it was performed. Only the first time begins a phase.
     pub(crate) times: usize,
-    /// The number of sightings before it.
+    /// The number of occurrences before it.
     pub(crate) position: usize,
 }
 
-/// Steps and sightings, each in the order of their times.
+/// Steps and occurrences, each in the order of their times.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Story {
     pub(crate) steps: Vec<PerformedStep>,
-    pub(crate) sightings: Vec<Sighting>,
+    pub(crate) occurrences: Vec<Occurrence>,
     topics: Vec<Topic>,
     topic_numbers: BTreeMap<Topic, u32>,
 }
@@ -125,16 +125,16 @@ impl Story {
             .and_then(|step| self.steps.iter().position(|it| it.series == step));
         let later = own.map_or(&mut [][..], |own| &mut self.steps[own + 1..]);
         // At the end of its phase, it takes the time of that end, which keeps the order.
-        let (position, at) = later
-            .first()
-            .map_or((self.sightings.len(), at), |next| (next.position, next.at));
+        let (position, at) = later.first().map_or((self.occurrences.len(), at), |next| {
+            (next.position, next.at)
+        });
         later.iter_mut().for_each(|step| step.position += 1);
         let topic = *self.topic_numbers.entry(topic).or_insert_with_key(|topic| {
             self.topics.push(topic.clone());
             self.topics.len() as u32 - 1
         });
-        self.sightings
-            .insert(position, Sighting { at, host, topic });
+        self.occurrences
+            .insert(position, Occurrence { at, host, topic });
     }
 
     pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Series) {
@@ -146,12 +146,12 @@ impl Story {
                 text: text.to_owned(),
                 series,
                 times: 1,
-                position: self.sightings.len(),
+                position: self.occurrences.len(),
             }),
         }
     }
 
-    pub(crate) fn topic(&self, sighting: &Sighting) -> &Topic {
-        &self.topics[sighting.topic as usize]
+    pub(crate) fn topic(&self, occurrence: &Occurrence) -> &Topic {
+        &self.topics[occurrence.topic as usize]
     }
 }

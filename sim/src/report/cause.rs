@@ -13,7 +13,7 @@ use super::bars::{self, Fault, Scope};
 use super::{run_command, sending};
 use crate::check::expectations::Unmet;
 use crate::play::Outcome;
-use crate::record::story::{Kind, Sighting, Story};
+use crate::record::story::{Kind, Occurrence, Story};
 use crate::record::words;
 use crate::scenario::{Counted, Expectation, HostId, KeyOperation, Scenario, Step, Verb};
 use crate::units::{SECOND, Seconds, TimeExt, join};
@@ -33,7 +33,7 @@ const PACKETS_FOR: Duration = Duration::from_secs(10);
 pub(super) fn lines(scenario: &Scenario, outcome: &Outcome) -> Vec<String> {
     let mut paragraphs: Vec<(Vec<usize>, Vec<String>)> = Vec::new();
     for unmet in &outcome.unmet {
-        let body = Inquiry::new(scenario, outcome, unmet).lines();
+        let body = Context::new(scenario, outcome, unmet).lines();
         if let Some((lines, _)) = paragraphs.iter_mut().find(|(_, known)| *known == body) {
             lines.push(unmet.line);
         } else if paragraphs.len() < EXPLAINED_MAX {
@@ -56,7 +56,7 @@ pub(super) fn lines(scenario: &Scenario, outcome: &Outcome) -> Vec<String> {
 }
 
 /// One unmet expectation, with the nodes and the time that it is about.
-struct Inquiry<'a> {
+struct Context<'a> {
     scenario: &'a Scenario,
     outcome: &'a Outcome,
     unmet: &'a Unmet,
@@ -67,11 +67,11 @@ struct Inquiry<'a> {
     processes: BTreeMap<HostId, &'a ProcessChange>,
 }
 
-impl<'a> Inquiry<'a> {
+impl<'a> Context<'a> {
     fn new(scenario: &'a Scenario, outcome: &'a Outcome, unmet: &'a Unmet) -> Self {
         let changes = outcome.narration.processes.iter();
         let past = changes.take_while(|it| it.at < unmet.divide());
-        let mut inquiry = Self {
+        let mut context = Self {
             scenario,
             outcome,
             unmet,
@@ -88,20 +88,20 @@ impl<'a> Inquiry<'a> {
         {
             names.extend(of.iter().map(|&host| Name::from(scenario.name(host))));
         }
-        let senders = BTreeSet::from_iter(inquiry.sent.iter().map(|step| inquiry.sender(step)));
+        let senders = BTreeSet::from_iter(context.sent.iter().map(|step| context.sender(step)));
         let mut hosts = Vec::from_iter(senders.into_iter().take(NODES_MAX - 1));
         for host in names
             .iter()
             .take(NODES_MAX)
-            .flat_map(|name| inquiry.hosts_of(name))
+            .flat_map(|name| context.hosts_of(name))
         {
             if hosts.len() < NODES_MAX && !hosts.contains(&host) {
                 hosts.push(host);
             }
         }
         hosts.sort();
-        inquiry.hosts = hosts;
-        inquiry
+        context.hosts = hosts;
+        context
     }
 
     /// Returns the node of a sending step. Of several, it prefers the one that the failure names.
@@ -287,11 +287,15 @@ impl<'a> Inquiry<'a> {
         lines
     }
 
-    /// Returns the sightings of a kind at a node up to the failure, with their texts.
-    fn evidence(&self, host: HostId, kind: Kind) -> impl Iterator<Item = (&'a Sighting, &'a str)> {
+    /// Returns the occurrences of a kind at a node up to the failure, with their texts.
+    fn evidence(
+        &self,
+        host: HostId,
+        kind: Kind,
+    ) -> impl Iterator<Item = (&'a Occurrence, &'a str)> {
         let story: &Story = &self.outcome.narration.evidence;
         let past = story
-            .sightings
+            .occurrences
             .iter()
             .take_while(|it| it.at <= self.unmet.at);
         past.filter(move |it| it.host == host && story.topic(it).kind == kind)
@@ -310,13 +314,13 @@ impl<'a> Inquiry<'a> {
         let mut seen = BTreeSet::new();
         let mut lines = Vec::new();
         let replies = self.evidence(host, Kind::Reply);
-        for (sighting, text) in
+        for (occurrence, text) in
             replies.filter(|(it, text)| it.at >= step.at && text.starts_with(&start))
         {
             if lines.len() < REPLIES_MAX && seen.insert(text) {
                 lines.push(format!(
                     "{} {}: {text}",
-                    Seconds::at(sighting.at),
+                    Seconds::at(occurrence.at),
                     self.scenario.name(host)
                 ));
             }
@@ -339,9 +343,9 @@ impl<'a> Inquiry<'a> {
         let mut all = Vec::new();
         for &host in &self.hosts {
             let mut distinct = BTreeMap::<String, (Time, &str, usize)>::new();
-            for (sighting, text) in self.evidence(host, Kind::Log) {
+            for (occurrence, text) in self.evidence(host, Kind::Log) {
                 let last = distinct.entry(pattern(text)).or_default();
-                *last = (sighting.at, text, last.2 + 1);
+                *last = (occurrence.at, text, last.2 + 1);
             }
             let mut distinct = Vec::from_iter(distinct.into_values());
             distinct.sort();

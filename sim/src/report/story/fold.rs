@@ -1,8 +1,8 @@
-//! Merges the sightings of one kind within one phase: first the observers that saw the same thing,
+//! Merges the occurrences of one kind within one phase: first the observers that saw the same thing,
 //! then the things that the same observers saw.
 //!
 //! Invariants:
-//! - Each sighting is in exactly one [`Group`].
+//! - Each occurrence is in exactly one [`Group`].
 //! - A group's [`Coverage`] and its number of `times` hold for each of its observers.
 //! - A repeated event never shares a group with a single one, so that no flap is hidden.
 
@@ -11,13 +11,13 @@ use std::ops::RangeInclusive;
 
 use villein_core::Time;
 
-use crate::record::story::{Kind, Sighting, Story, Topic};
+use crate::record::story::{Kind, Occurrence, Story, Topic};
 use crate::scenario::HostId;
 
 /// Fewer members that all see each other are easier to read with a line each.
 const MUTUAL_MIN: usize = 3;
 
-/// Sightings that one line describes.
+/// Occurrences that one line describes.
 pub(super) struct Group<'a> {
     /// The observers, each with the number of subjects that it saw.
     pub(super) hosts: BTreeMap<HostId, usize>,
@@ -26,11 +26,11 @@ pub(super) struct Group<'a> {
     pub(super) coverage: Coverage,
     /// How often an observer saw a subject.
     pub(super) times: RangeInclusive<usize>,
-    /// The index of the first sighting in the phase.
+    /// The index of the first occurrence in the phase.
     pub(super) first: usize,
     /// The time of the last one.
     pub(super) last: Time,
-    /// The faults behind failures, each with its last sighting.
+    /// The faults behind failures, each with its last occurrence.
     pub(super) causes: BTreeMap<&'a str, Time>,
 }
 
@@ -45,13 +45,13 @@ pub(super) enum Coverage {
 }
 
 impl<'a> Group<'a> {
-    /// Returns the group of one node's sightings of one subject, given their indices.
-    fn of(story: &'a Story, phase: &[Sighting], indices: &[usize]) -> Self {
+    /// Returns the group of one node's occurrences of one subject, given their indices.
+    fn of(story: &'a Story, phase: &[Occurrence], indices: &[usize]) -> Self {
         let first = &phase[indices[0]];
         let topic = story.topic(first);
         let cause = |&index: &usize| {
-            let sighting = &phase[index];
-            Some((story.topic(sighting).cause.as_deref()?, sighting.at))
+            let occurrence = &phase[index];
+            Some((story.topic(occurrence).cause.as_deref()?, occurrence.at))
         };
         Self {
             hosts: [(first.host, 1)].into(),
@@ -127,7 +127,7 @@ fn merge_by<'a, K: Ord>(
 /// Returns the exact groups of one kind. `hosts` has the hosts by their names.
 pub(super) fn fold<'a>(
     story: &'a Story,
-    phase: &[Sighting],
+    phase: &[Occurrence],
     kind: Kind,
     hosts: &BTreeMap<&str, HostId>,
 ) -> Vec<Group<'a>> {

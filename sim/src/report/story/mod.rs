@@ -1,6 +1,6 @@
 //! Folds the story of a run into lines. The text report, the snapshot and the page all show these.
 //!
-//! Steps divide a run into *phases*. Within a phase, `fold.rs` merges the sightings of each kind, and
+//! Steps divide a run into *phases*. Within a phase, `fold.rs` merges the occurrences of each kind, and
 //! `wording.rs` describes the result. Limits apply to each kind in each phase, so a step is never
 //! dropped, and a flood of one kind hides no other.
 
@@ -13,7 +13,7 @@ use villein_core::ranges::natural_order;
 use villein_core::{MemberEventKind, Time};
 
 use self::fold::{Group, fold, summarize};
-use crate::record::story::{Kind, PerformedStep, Sighting, Story};
+use crate::record::story::{Kind, Occurrence, PerformedStep, Story};
 use crate::scenario::{HostId, Scenario};
 use crate::units::Seconds;
 
@@ -41,11 +41,11 @@ pub(super) enum Style {
 /// A line of the folded story.
 #[derive(Default)]
 pub(super) struct Line {
-    /// The time of its first sighting.
+    /// The time of its first occurrence.
     pub(super) at: Time,
     /// `None` for a step.
     pub(super) kind: Option<Kind>,
-    /// The observers and the members. Those of the first sighting come first.
+    /// The observers and the members. Those of the first occurrence come first.
     pub(super) hosts: Vec<HostId>,
     pub(super) members: Vec<HostId>,
     /// The observers as text. Empty if there are none.
@@ -78,19 +78,19 @@ pub(super) fn lines(
         style,
         hosts: scenario.names().zip(scenario.hosts()).collect(),
     };
-    let divided = |sightings: &[Sighting]| {
-        let before = sightings.partition_point(|it| divide.is_some_and(|at| it.at < at));
-        let (before, after) = sightings.split_at(before);
+    let divided = |occurrences: &[Occurrence]| {
+        let before = occurrences.partition_point(|it| divide.is_some_and(|at| it.at < at));
+        let (before, after) = occurrences.split_at(before);
         folder.phase(before).into_iter().chain(folder.phase(after))
     };
     let mut lines = Vec::new();
     let mut start = 0;
     for step in &story.steps {
-        lines.extend(divided(&story.sightings[start..step.position]));
+        lines.extend(divided(&story.occurrences[start..step.position]));
         lines.push(step_line(step));
         start = step.position;
     }
-    lines.extend(divided(&story.sightings[start..]));
+    lines.extend(divided(&story.occurrences[start..]));
     lines
 }
 
@@ -143,14 +143,14 @@ struct Folder<'a> {
 }
 
 impl Folder<'_> {
-    fn phase(&self, phase: &[Sighting]) -> Vec<Line> {
+    fn phase(&self, phase: &[Occurrence]) -> Vec<Line> {
         match self.style {
             Style::Timeline => self.for_timeline(phase),
             Style::Snapshot => self.for_snapshot(phase),
         }
     }
 
-    fn for_snapshot(&self, phase: &[Sighting]) -> Vec<Line> {
+    fn for_snapshot(&self, phase: &[Occurrence]) -> Vec<Line> {
         let mut all = Vec::new();
         for kind in IN_SNAPSHOT {
             let groups = fold(self.story, phase, kind, &self.hosts);
@@ -162,7 +162,7 @@ impl Folder<'_> {
         all
     }
 
-    fn for_timeline(&self, phase: &[Sighting]) -> Vec<Line> {
+    fn for_timeline(&self, phase: &[Occurrence]) -> Vec<Line> {
         let mut kinds = BTreeSet::new();
         kinds.extend(phase.iter().map(|it| self.story.topic(it).kind));
         kinds.remove(&Kind::StableReply);
@@ -194,7 +194,7 @@ impl Folder<'_> {
         by_index.into_values().flatten().collect()
     }
 
-    fn lines(&self, phase: &[Sighting], kind: Kind, group: &Group<'_>) -> Vec<Line> {
+    fn lines(&self, phase: &[Occurrence], kind: Kind, group: &Group<'_>) -> Vec<Line> {
         let first = &phase[group.first];
         let mut hosts = Vec::from_iter(group.hosts.keys().copied());
         hosts.sort_by_key(|&host| host != first.host);

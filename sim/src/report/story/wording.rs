@@ -1,4 +1,4 @@
-//! Describes a group of sightings in the form `observers: members verb`.
+//! Describes a group of occurrences in the form `observers: members verb`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -16,7 +16,7 @@ use crate::record::history::SpreadId;
 use crate::record::reply::ReplyLine;
 use crate::record::timeline::{Entry, Place};
 use crate::record::words;
-use crate::scenario::{HostId, Step, Verb};
+use crate::scenario::{HostId, Step};
 use crate::world::agenda::Agenda;
 use crate::world::meter::{Delivery, MemberReport};
 use crate::world::scene::Scene;
@@ -147,13 +147,12 @@ impl Observer<'_> {
     /// members or has an attacker with the key.
     fn check_reap(&mut self, scene: Scene<'_>, host: HostId, name: &Name) {
         let prunes = |Step { verb, .. }: &Step| {
-            matches!(verb, Verb::Forge { key: true, .. })
-                || matches!(
-                    verb.command(),
-                    Some(Command::ForceLeave { prune: true, .. })
-                )
+            matches!(
+                verb.command(),
+                Some(Command::ForceLeave { prune: true, .. })
+            )
         };
-        if self.scenario.steps.iter().any(prunes) {
+        if self.scenario.has_keyed_attacker() || self.scenario.steps.iter().any(prunes) {
             return;
         }
         let serf = &self.scenario.nodes[host.index()].serf;

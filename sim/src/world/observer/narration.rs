@@ -95,7 +95,7 @@ impl Observer<'_> {
     }
 
     /// Adds a topic that has no timeline entry.
-    fn tell(&mut self, agenda: &Agenda, host: HostId, topic: Topic) {
+    fn add_topic(&mut self, agenda: &Agenda, host: HostId, topic: Topic) {
         let selection = &self.scenario.selection;
         let is_involved = |one: HostId| {
             one == host
@@ -149,7 +149,7 @@ impl Observer<'_> {
                 step: line.step,
                 ..Topic::new(Kind::StableReply, line.stable())
             };
-            self.tell(agenda, host, stable);
+            self.add_topic(agenda, host, stable);
         }
         let text = line.text;
         self.record(agenda, Entry::Reply { host, text });
@@ -226,7 +226,7 @@ impl Observer<'_> {
             _ => Vec::new(),
         };
         for topic in topics {
-            self.tell(scene.agenda, host, topic);
+            self.add_topic(scene.agenda, host, topic);
         }
         // Refutations are routine, and the story or a reply has the errors of joins.
         if !matches!(
