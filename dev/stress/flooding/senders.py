@@ -1,6 +1,5 @@
 """Sending processes, which are separate from the measuring one."""
 import multiprocessing
-import os
 import resource
 import time
 
@@ -38,7 +37,6 @@ class Senders:
 
 
 def run(pipe, work, number, until, arguments):
-    os.nice(19)  # An attacker on another host takes no processor time from the agent.
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     try:
