@@ -10,14 +10,14 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
 use villein_core::{Filter, Finding, Run, ranges};
 
-use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Step, Verb, host_at};
+use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Verb, host_at};
 use crate::units::{Seconds, Span, join};
 
 /// Maximum length of a tag value that is shown in full, in characters.
 const VALUE_MAX: usize = 32;
 /// Maximum length of a list of nodes that is shown in full.
 const NAMES_MAX: usize = 8;
-/// A list of nodes or a step with more characters than this is shortened if possible.
+/// A list of nodes with more characters than this is shortened if possible.
 const LONG_TEXT: usize = 100;
 
 /// Returns what has happened to a member.
@@ -309,17 +309,17 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
     }
 }
 
-/// Returns a step with its line, as the cause of something. A long one has the numbers of its
-/// nodes instead of their names, which the timeline has already shown.
-pub(crate) fn cause(scenario: &Scenario, step: &Step) -> String {
-    let mut text = verb(scenario, &step.verb);
-    if text.len() > LONG_TEXT {
-        text = verb_with(scenario, &step.verb, &|list| match list {
-            [host] => scenario.name(*host).to_owned(),
-            list => counted(list.len(), "node"),
-        });
+/// Returns a step as the cause of something. The timeline has already shown its long lists.
+pub(crate) fn short_verb(scenario: &Scenario, verb: &Verb) -> String {
+    verb_with(scenario, verb, &|list| hosts_or_count(scenario, list))
+}
+
+/// Returns the names of hosts, or only their number if the list is long.
+pub(crate) fn hosts_or_count(scenario: &Scenario, list: &[HostId]) -> String {
+    match hosts(scenario, list) {
+        long if long.len() > LONG_TEXT && list.len() > 1 => counted(list.len(), "node"),
+        names => names,
     }
-    format!("{text} (line {})", step.line)
 }
 
 /// Returns the text of [`verb`] with long lists cut off, as scripts find it in JSON records and warnings.

@@ -109,7 +109,6 @@ pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
 }
 
 /// A fault with its line, and the time for which it affects certain nodes.
-#[derive(PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) from: Time,
     /// [`Time::MAX`] if no step ends it.
@@ -126,8 +125,7 @@ pub(super) enum Scope {
     Around,
 }
 
-/// Returns the faults that concern `hosts` at any time, except for ended processes. When those end and
-/// start again depends on the run.
+/// Returns the faults that concern `hosts` at any time, except for those of `outages.rs`.
 pub(super) fn faults(scenario: &Scenario, hosts: &[HostId], scope: Scope) -> Vec<Fault> {
     let has = |host| hosts.contains(&host);
     let concerns = |part| match (part, scope) {
@@ -198,7 +196,7 @@ impl<'a> Drawn<'a> {
             open: Vec::new(),
         };
         for rule in scenario.link.faulty_rule().iter().chain(&scenario.rules) {
-            let text = words::verb(scenario, &Verb::Link(rule.clone()));
+            let text = words::short_verb(scenario, &Verb::Link(rule.clone()));
             let parts = drawn.parts(rule);
             drawn.open(Lane::Link, text, parts);
         }
@@ -213,7 +211,7 @@ impl<'a> Drawn<'a> {
     }
 
     fn step(&mut self, verb: &Verb) {
-        let text = words::verb(self.scenario, verb);
+        let text = words::short_verb(self.scenario, verb);
         if let Some(lasting) = verb.lasting() {
             self.host_fault(lasting);
         }
@@ -362,7 +360,11 @@ impl<'a> Drawn<'a> {
             let text = match hosts[..] {
                 [] if ended.is_empty() || !bar.parts.is_empty() => continue,
                 [] => bar.text.clone(),
-                _ => format!("{} {}", bar.text, words::hosts(self.scenario, &hosts)),
+                _ => format!(
+                    "{} {}",
+                    bar.text,
+                    words::hosts_or_count(self.scenario, &hosts)
+                ),
             };
             self.bars.push(Item {
                 lane: bar.lane,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use villein_core::{Name, Time};
 
 use super::bars::{self, Fault, Scope};
-use super::{run_command, sending};
+use super::{outages, run_command, sending};
 use crate::check::expectations::Unmet;
 use crate::play::Outcome;
 use crate::record::story::{Kind, Occurrence, Story};
@@ -181,7 +181,8 @@ impl<'a> Context<'a> {
             matches!(&step.verb, Verb::Key { operation, .. } if !matches!(operation, KeyOperation::List))
                 && started.is_some_and(|it| step.at < it.at)
         };
-        if !node.serf.keyring_file && self.scenario.steps.iter().any(is_lost) {
+        if node.key.is_some() && !node.serf.keyring_file && self.scenario.steps.iter().any(is_lost)
+        {
             remarks.push("without the earlier key changes, as it has no keyring_file".to_owned());
         }
         if others().any(|other| other.wire != node.wire) {
@@ -206,51 +207,27 @@ impl<'a> Context<'a> {
 
     fn faults_in(&self, scope: Scope) -> Vec<Fault> {
         let mut faults = bars::faults(self.scenario, &self.hosts, scope);
-        let mut changes = BTreeMap::<HostId, Vec<&ProcessChange>>::new();
-        for change in &self.outcome.narration.processes {
-            if matches!(scope, Scope::Around) || self.hosts.contains(&change.host) {
-                changes.entry(change.host).or_default().push(change);
-            }
-        }
-        for changes in changes.values() {
-            faults.extend((0..changes.len()).filter_map(|index| self.outage(changes, index)));
-        }
+        let is_wanted = |host| matches!(scope, Scope::Around) || self.hosts.contains(&host);
+        let changes = &self.outcome.narration.processes;
+        faults.extend(outages::faults(
+            self.scenario,
+            changes,
+            is_wanted,
+            self.span(),
+        ));
         faults.sort_by_key(|it| it.from);
-        faults.dedup();
         faults
     }
 
-    /// Returns the time without a process, if this one of a host's changes is an end that a step caused.
-    fn outage(&self, changes: &[&ProcessChange], index: usize) -> Option<Fault> {
-        let (earlier, [end @ ProcessChange { name: None, .. }, later @ ..]) =
-            changes.split_at(index)
-        else {
-            return None;
-        };
-        let last_end = earlier.iter().rfind(|it| it.name.is_none());
-        let is_cause = |step: &&Step| {
-            // A process can start after a rolling restart has begun, and still get its turn.
-            let is_spent = match step.verb {
-                Verb::Rolling(_) => last_end.is_some_and(|it| step.at <= it.at),
-                _ => earlier.last().is_some_and(|start| step.at < start.at),
-            };
-            !is_spent
-                && step.at <= end.at
-                && step.verb.with_parts().any(|it| it.ends_process(end.host))
-        };
-        let step = self.scenario.steps.iter().rfind(is_cause)?;
-        let fault = Fault {
-            from: end.at,
-            until: later.first().map_or(Time::MAX, |next| next.at),
-            text: words::cause(self.scenario, step),
-        };
-        (fault.from < fault.until).then_some(fault)
+    /// Returns the times between which a fault matters: from the first sending to the failure.
+    fn span(&self) -> [Time; 2] {
+        let end = self.unmet.divide();
+        [self.sent.first().map_or(end, |step| step.at.next()), end]
     }
 
     /// Lists the faults between the nodes. Without any, lists those of their surroundings.
     fn faults(&self) -> Vec<String> {
-        let end = self.unmet.divide();
-        let start = self.sent.first().map_or(end, |step| step.at.next());
+        let [start, end] = self.span();
         let is_active = |it: &&Fault| it.from < end && it.until >= start;
         let text = |fault: &Fault| {
             let [from, until] = [fault.from, fault.until].map(Seconds::at);

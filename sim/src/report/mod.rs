@@ -18,6 +18,7 @@ mod bars;
 mod cause;
 pub mod html;
 mod json;
+mod outages;
 mod sending;
 mod story;
 

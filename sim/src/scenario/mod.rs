@@ -209,6 +209,8 @@ pub struct NodeSpec {
     /// The agent's `retry_interval` and `retry_max_attempts`. They override those of `retry_join`.
     retry_interval: Option<Duration>,
     retry_max: Option<u32>,
+    /// The agent's setting, which overrides that of `snapshot`.
+    rejoin_after_leave: Option<bool>,
     /// More settings of Villein's agent.
     pub options: villein_core::Options,
     /// The address of a load balancer that passes TCP connections on to this host.

@@ -35,8 +35,8 @@ pub enum Warning {
     FilterPassedAll(&'static str),
     /// This setting is Villein's own, and a node that runs the model of HashiCorp's agent has it.
     IgnoredByModel(&'static str),
-    /// A setting changes the retry-join, and no node that has it retries.
-    RetryWithoutJoin,
+    /// The first setting needs the second, and no node has both.
+    Needs(&'static str, &'static str),
     /// A link is stateful, and none has a filter.
     StatefulWithoutBlock,
     /// An expectation is about a member that never exists, such as a spare host.
@@ -227,9 +227,7 @@ impl Warning {
                 "{setting} has no effect on nodes like {}",
                 Like::Serf.name()
             ),
-            Self::RetryWithoutJoin => f.write_str(
-                "retry_interval and retry_max_attempts have no effect without retry_join",
-            ),
+            Self::Needs(setting, other) => write!(f, "{setting} has no effect without {other}"),
             Self::StatefulWithoutBlock => f.write_str("stateful has no effect without block"),
             Self::AbsentMember {
                 line,
@@ -376,11 +374,24 @@ impl Scenario {
         if models.iter().any(|node| !node.persist) {
             warnings.push(Warning::IgnoredByModel("persist"));
         }
-        let is_tuned = |node: &&NodeSpec| node.retry_interval.is_some() || node.retry_max.is_some();
-        let mut tuned = self.nodes.iter().filter(is_tuned).peekable();
-        if tuned.peek().is_some() && tuned.all(|node| node.serf.retry_join.is_none()) {
-            warnings.push(Warning::RetryWithoutJoin);
-        }
+        let mut needs = |setting, other, has: fn(&NodeSpec) -> (bool, bool)| {
+            let any = |wanted| self.nodes.iter().any(|node| has(node) == wanted);
+            if any((true, false)) && !any((true, true)) {
+                warnings.push(Warning::Needs(setting, other));
+            }
+        };
+        needs("retry_interval", "retry_join", |it| {
+            (it.retry_interval.is_some(), it.serf.retry_join.is_some())
+        });
+        needs("retry_max_attempts", "retry_join", |it| {
+            (it.retry_max.is_some(), it.serf.retry_join.is_some())
+        });
+        needs("rejoin_after_leave", "snapshot", |it| {
+            (
+                it.rejoin_after_leave == Some(true),
+                it.serf.snapshot.is_some(),
+            )
+        });
         if self.is_stateful() && !self.has_filter() {
             warnings.push(Warning::StatefulWithoutBlock);
         }

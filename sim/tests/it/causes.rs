@@ -156,6 +156,27 @@ fn a_process_is_down_for_as_long_as_it_was_in_the_run() {
 }
 
 #[test]
+fn a_step_that_ends_many_processes_takes_one_line_with_those_that_are_down() {
+    let steps = steps(&[
+        ("1s", "leave = 'n3..n12'"),
+        ("9s", "restart = 'n3'"),
+        ("20s", "cut = ['n1', 'n2']"),
+        ("21s", "query = { nodes = 'n1', name = 'load' }"),
+    ]);
+    let expects = expects(&["at = 'n1'\nanswers = { name = 'load', count = 12 }"]);
+    let text = explanation(&joined(
+        "n1..n12",
+        "30s",
+        &format!("answers = {{ load = '1' }}\n{steps}{expects}"),
+    ));
+    assert_eq!(text.matches("leave").count(), 1, "{text}");
+    assert!(
+        text.contains("leave n[4-12]") && text.contains("cut n1 | n2"),
+        "{text}"
+    );
+}
+
+#[test]
 fn a_restart_that_loses_a_key_is_pointed_out() {
     let steps = steps(&[
         ("1s", "key = { nodes = 'a', install = 'second' }"),

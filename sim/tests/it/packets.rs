@@ -58,6 +58,11 @@ fn a_fault_after_the_sending_decides_the_fate() {
             "not read yet: pause b",
         ),
         (
+            "pause = 'b'\n[[step]]\nat = '1.06s'\nstall = { nodes = 'b', activities = ['probe'] }",
+            "not read yet: pause b",
+            "not read yet: pause b",
+        ),
+        (
             "stall = 'b'",
             "not read yet: stall b",
             "not read yet: stall b",

@@ -69,10 +69,6 @@ fn mistakes_have_a_hint() {
         ),
         (expects(&["sees = { a.example = 'alive' }"]), "in quotes"),
         (
-            "config = { rejoin_after_leave = true }".into(),
-            "needs snapshot",
-        ),
-        (
             "config = { gossip.suspicion_mul = 6 }".into(),
             "did you mean \"suspicion_mult\"",
         ),
@@ -111,17 +107,16 @@ fn an_exact_reply_allows_nothing_else() {
 }
 
 #[test]
-fn a_retry_setting_without_a_retry_join_gets_a_warning() {
-    for (more, warnings) in [
-        ("", 1),
-        ("[[node]]\nname = 'b'\nretry_join = { targets = 'a' }", 0),
+fn a_setting_warns_if_no_node_has_the_one_that_it_needs() {
+    for (setting, other) in [
+        ("retry_max_attempts = 2", "retry_join = { targets = 'a' }"),
+        ("retry_interval = '2s'", "retry_join = { targets = 'a' }"),
+        ("rejoin_after_leave = true", "snapshot = true"),
     ] {
-        let text = joined(
-            "a b",
-            "1s",
-            &format!("config = {{ retry_max_attempts = 2 }}\n{more}"),
-        );
-        let scenario = Scenario::parse("x", &text).unwrap();
-        assert_eq!(scenario.idle_settings().len(), warnings, "{more}");
+        for (more, warnings) in [("", 1), (other, 0)] {
+            let text = format!("config = {{ {setting} }}\n[[node]]\nname = 'b'\n{more}");
+            let scenario = Scenario::parse("x", &joined("a b", "1s", &text)).unwrap();
+            assert_eq!(scenario.idle_settings().len(), warnings, "{text}");
+        }
     }
 }

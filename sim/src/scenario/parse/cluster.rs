@@ -93,6 +93,11 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
             retry_join.interval = node.retry_interval.unwrap_or(retry_join.interval);
             retry_join.max = node.retry_max.unwrap_or(retry_join.max);
         }
+        if let Some(snapshot) = &mut node.serf.snapshot {
+            snapshot.rejoin_after_leave = node
+                .rejoin_after_leave
+                .unwrap_or(snapshot.rejoin_after_leave);
+        }
     }
     let (mut link, mut rules) = root
         .read("link", |value| links(&value, &Names(&nodes)))?
@@ -179,6 +184,7 @@ fn nodes(
         options: villein_core::Options::default(),
         retry_interval: None,
         retry_max: None,
+        rejoin_after_leave: None,
         balancer: None,
         tags: Tags::new(),
         label: String::new(),
@@ -227,13 +233,13 @@ fn names(list: &Value<'_>) -> Parsed<Vec<String>> {
 
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
 fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> Parsed<()> {
-    files(table, &mut node.serf)?;
     if let Some(config) = table.take("config") {
         config.whole(|table| {
             tunables::apply(table, preset, &mut node.swim, &mut node.serf)?;
             tunables::apply_agent_keys(table, node)
         })?;
     }
+    files(table, &mut node.serf)?;
     if let Some(answers) = table.take("answers") {
         for (query, value) in answers.table()?.entries() {
             node.answers.insert(query, answer(&value)?);

@@ -283,7 +283,7 @@ impl<'a> Value<'a> {
     fn wanted(&self, wanted: &str) -> ScenarioError {
         let kind = kind(self.value);
         let hint = if self.is_table() && wanted == "a string" {
-            "; put a name with dots in quotes"
+            "; if that is a name with dots, put it in quotes"
         } else {
             ""
         };

@@ -111,12 +111,8 @@ pub(super) fn apply_agent_keys(
     node.retry_max = table
         .number("retry_max_attempts", 0, u32::MAX.into())?
         .or(node.retry_max);
-    if let Some(value) = table.take("rejoin_after_leave") {
-        let Some(snapshot) = &mut node.serf.snapshot else {
-            return Err(value.error("rejoin_after_leave needs snapshot = true"));
-        };
-        snapshot.rejoin_after_leave = value.flag()?;
-    }
+    let rejoins = table.read("rejoin_after_leave", |value| value.flag())?;
+    node.rejoin_after_leave = rejoins.or(node.rejoin_after_leave);
     Ok(())
 }
 

@@ -177,11 +177,6 @@ impl Host {
         self.runs() && !self.draining
     }
 
-    /// Returns `true` if a process reads datagrams when they arrive.
-    pub(crate) fn reads_datagrams(&self) -> bool {
-        self.runs() && self.gates[Activity::Receiver.index()] == Gate::Open
-    }
-
     /// Returns the true time since which the process has run without a fault. Returns `None` if it
     /// does not run, is stalled or slow, or reads a backlog.
     pub(crate) fn steady_since(&self) -> Option<Time> {

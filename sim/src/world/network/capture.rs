@@ -343,13 +343,9 @@ fn arrival(
     if receiver.node().is_none() {
         return PacketFate::Lost(LossCause::NoProcess.text(scenario, at, route));
     }
-    let problem = if receiver.runs() && !receiver.is_closed(reader) {
-        error.map(|error| format!("rejected: {error}"))
-    } else {
-        Some(format!(
-            "not read yet: {}",
-            LossCause::Unread.text(scenario, at, route)
-        ))
+    let problem = match LossCause::unread(receiver, reader) {
+        Some(cause) => Some(format!("not read yet: {}", cause.text(scenario, at, route))),
+        None => error.map(|error| format!("rejected: {error}")),
     };
     PacketFate::Arrived { at, problem }
 }

@@ -8,15 +8,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::Time;
 use villein_core::types::Name;
+use villein_core::{Activity, Time};
 
 use super::links::Fate;
 use crate::record::clue::{Clue, Probe, Sniffer};
 use crate::record::words;
 use crate::scenario::{HostId, LinkProperty, Route, Scenario, Step, Verb, host_at};
 use crate::units::{Chance, TimeExt};
-use crate::world::hosts::{Agent, Hosts};
+use crate::world::hosts::{Agent, Host, Hosts};
 
 /// Number of probe intervals before a suspicion in which a missed packet can explain it. A node
 /// with the worst health score stretches a probe to eight.
@@ -52,8 +52,9 @@ pub(super) enum LossCause {
     /// It travels for more than half of the probe timeout.
     Late,
     NoProcess,
-    /// The process is frozen or stalled.
-    Unread,
+    Paused,
+    /// The activity that reads it is stalled.
+    Stalled(Activity),
     /// One of the two hosts has a slow processor.
     Slow,
     /// A gateway has not let it in.
@@ -207,8 +208,8 @@ impl LossCause {
             .is_ok_and(|flight| flight.travel_time > probe_timeout / 2);
         if receiver.node().is_none() {
             Some(Self::NoProcess)
-        } else if !receiver.reads_datagrams() {
-            Some(Self::Unread)
+        } else if let Some(cause) = Self::unread(receiver, Activity::Receiver) {
+            Some(cause)
         } else if fate.cause().is_some() && fate.duplicate.is_none() {
             fate.cause()
         } else if is_late {
@@ -220,24 +221,32 @@ impl LossCause {
         }
     }
 
+    /// Returns the reason why the process of a host does not read what `reader` takes.
+    pub(super) fn unread(host: &Host, reader: Activity) -> Option<Self> {
+        if !host.runs() {
+            return Some(Self::Paused);
+        }
+        host.is_closed(reader).then_some(Self::Stalled(reader))
+    }
+
     const fn outcome(self) -> &'static str {
         match self {
             Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped => "was lost",
             Self::Damaged(_) => "was damaged",
             Self::Late | Self::Slow => "was delayed",
             Self::NoProcess => "got no reply",
-            Self::Unread => "was not read",
+            Self::Paused | Self::Stalled(_) => "was not read",
         }
     }
 
     /// Returns the step that has caused it at `at`, or else the part of the scenario that has.
     fn origin(self, scenario: &Scenario, at: Time, route: Route) -> Origin {
         if let Some(step) = self.step(scenario, at, route) {
-            let abbreviated = words::abbreviated_verb(scenario, &step.verb);
+            let with_line = |verb| format!("{verb} (line {})", step.line);
             return Origin {
                 since: step.at,
-                text: words::cause(scenario, step),
-                abbreviated: format!("{abbreviated} (line {})", step.line),
+                text: with_line(words::short_verb(scenario, &step.verb)),
+                abbreviated: with_line(words::abbreviated_verb(scenario, &step.verb)),
                 is_shutdown: false,
             };
         }
@@ -246,7 +255,7 @@ impl LossCause {
             Self::Late => "delays in [link]".to_owned(),
             Self::Unmapped => format!("nat of {}", scenario.name(route.to)),
             Self::NoProcess => "it shut down, or was never started".to_owned(),
-            Self::Cut | Self::Unplugged | Self::Unread | Self::Slow => {
+            Self::Cut | Self::Unplugged | Self::Paused | Self::Stalled(_) | Self::Slow => {
                 "not caused by a step".to_owned()
             }
         };
@@ -311,8 +320,9 @@ impl LossCause {
                     || rule.clog.is_some_and(|interval| !interval.is_zero());
                 rule.covers(route) && delays
             }
-            (Self::Unread, Verb::Pause(nodes) | Verb::Stall { nodes, .. }) => {
-                nodes.contains(&route.to)
+            (Self::Paused, Verb::Pause(nodes)) => nodes.contains(&route.to),
+            (Self::Stalled(reader), Verb::Stall { nodes, activities }) => {
+                nodes.contains(&route.to) && activities.contains(&reader)
             }
             (Self::NoProcess, _) => verb.ends_process(route.to),
             _ => false,
