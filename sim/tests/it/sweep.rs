@@ -67,6 +67,10 @@ fn slow_seeds_that_once_failed_stay_green() {
             "a small gap that a peer shares need not be reported by both",
         ),
         (
+            &[940_009_591],
+            "a repair is in order only if the sender has stopped sending its large events",
+        ),
+        (
             &[9_129_872],
             "a host that crashes before its supervisor restarts it stays down, because another has its name",
         ),

@@ -231,10 +231,11 @@ impl Load {
         if self.draw.chance(50) {
             self.send(BEGIN, &other[0], false);
         }
-        // By then the gossip has ended.
-        let heals = BEGIN + LASTS + 50_000;
-        self.script.on(heals, "heal", "all");
+        // By then the sender has given up. Large events, of which there are at most 40, take longer,
+        // because each waits for its streams. Those still to be sent would overtake the others.
         let (_, events) = self.streams[0];
+        let heals = BEGIN + LASTS + if events <= 40 { 90_000 } else { 50_000 };
+        self.script.on(heals, "heal", "all");
         if events > 1 {
             let in_order = format!("at = {other:?}\nin_order = true");
             self.script.expect_from(heals, &in_order);
