@@ -125,11 +125,13 @@ fn a_full_socket_buffer_loses_datagrams() {
     let events =
         format!("event = {{ nodes = 'a', name = 'x', payload = '{payload}', count = 8000 }}");
     let steps = steps(&[("1s", "pause = 'c'"), ("2s", &events)]);
-    let all = records(&joined("a b c", "10s", &steps), "--packets --set plays=1");
-    let lost = all
-        .iter()
-        .filter(|it| it["lost"] == "the receiver's socket buffer is full");
-    let faults = all.iter().find(|it| it["kind"] == "faults").unwrap();
-    assert!(faults["overflowed"].as_u64() > Some(0), "{faults}");
-    assert_eq!(lost.count(), faults["overflowed"]);
+    let (_, text) = run(&joined("a b c", "10s", &steps), "--packets --set plays=1");
+    let lost = text
+        .matches("lost: the receiver's socket buffer is full")
+        .count();
+    let faults = text.lines().find(|it| it.starts_with("faults")).unwrap();
+    assert!(
+        faults.contains(&format!("overflowed {lost},")),
+        "{lost}: {faults}"
+    );
 }
