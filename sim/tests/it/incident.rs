@@ -62,7 +62,13 @@ pub(crate) fn sim(dir: &TempDir, words: &str) -> (i32, String) {
         .current_dir(dir.path())
         .output()
         .expect("it runs");
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+    let [mut text, errors] =
+        [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
+    text.extend(
+        errors
+            .split_inclusive('\n')
+            .filter(|it| !super::rehearsal::is_progress(it)),
+    );
     (output.status.code().expect("a code"), text)
 }
 

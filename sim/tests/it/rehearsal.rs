@@ -34,7 +34,7 @@ pub(crate) fn sim(file: &str, words: &str) -> (i32, String) {
 }
 
 /// Returns `true` for a line such as `3 of 20 seeds`, which only a slow machine prints.
-fn is_progress(line: &str) -> bool {
+pub(crate) fn is_progress(line: &str) -> bool {
     let words = Vec::from_iter(line.split_whitespace());
     matches!(
         words[..],
