@@ -16,7 +16,11 @@ fn give(target: Target, what: &str, bytes: &[u8]) {
 
 fn replay_corpus(target: Target) {
     let inputs = corpus::read(target.name).expect("a corpus");
-    assert!(!inputs.is_empty(), "{} has no corpus", target.name);
+    assert!(
+        inputs.len() > 1,
+        "{} needs a search with --keep",
+        target.name
+    );
     for (number, bytes) in inputs.iter().enumerate() {
         give(target, &format!("line {} of its corpus", number + 1), bytes);
     }
