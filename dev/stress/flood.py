@@ -24,7 +24,7 @@ import time
 from flooding import datagrams, events, streams
 from flooding.cluster import OTHER_KEY, Cluster, member, record
 from flooding.senders import Senders
-from flooding.watch import ANSWER_MS_MAX, BACKLOG_MAX, MEMORY_MAX, STREAMS_MAX, Watch
+from flooding.watch import ACKS_MIN, ANSWER_MS_MAX, BACKLOG_MAX, MEMORY_MAX, STREAMS_MAX, Watch
 from villein import script
 from villein.agent import GOSSIP_PORT, KEYS, RPC_PORT
 
@@ -32,6 +32,8 @@ SEALED = ["random", "long random", "mutated", "replayed", "wrong key", "wrong ke
           "wrong key" + datagrams.FROM_MEMBER, "plaintext"]
 PLAIN = ["random", "mutated", "replayed", "typed random", "accusations", "nested compounds", "full compounds", "LZW bombs", "pings",
          "acks for nobody", "indirect pings"]
+# These use up the rate of replies to unverified peers, and the script's own pings come from such a peer.
+WITH_PINGS = ["replayed", "pings", "indirect pings"]
 GOSSIP_START = b"\x0a\x01\x40\x00\x00\x01"  # The start of an encrypted message of 20 MiB.
 RPC_START = b"\x82\xa7Command\xdb\x00\x0f\x00\x00"  # The start of a text of 960 KiB.
 STREAMS = {
@@ -102,7 +104,7 @@ class Floods:
 
     def datagrams(self, kind, name):
         recorded, victim = self.recorded(kind, name), self.cluster(kind).victim
-        watch = Watch(self.cluster(kind))
+        watch = Watch(self.cluster(kind), 0 if name in WITH_PINGS else ACKS_MIN)
         return self.finish(watch, [(datagrams.send, victim.ip, name, 1, recorded)] * self.arguments.senders, MEMORY_MAX)
 
     def streams(self, port, start, memory_max, work):

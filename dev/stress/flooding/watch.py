@@ -74,8 +74,8 @@ class Pings:
 class Watch:
     """Measures the victim during one flood."""
 
-    def __init__(self, cluster):
-        self.cluster, self.victim = cluster, cluster.victim
+    def __init__(self, cluster, acks_min=ACKS_MIN):
+        self.cluster, self.victim, self.acks_min = cluster, cluster.victim, acks_min
         self.pings = None if cluster.encrypted else Pings(cluster.victim)
         self.client = Rpc(self.victim.rpc_address)
         time.sleep(0.2)
@@ -152,7 +152,7 @@ class Watch:
         """Yields the limits that were exceeded."""
         if "sent" in found["counts"] and found["sent/s"] < SENT_PER_SECOND_MIN:
             yield f"only {found['sent/s']} packets per second were sent: the flood was too short, or the host is busy"
-        if found["pings"] and found["pings"]["acks"] < ACKS_MIN:
+        if found["pings"] and found["pings"]["acks"] < self.acks_min:
             yield f"only {found['pings']['acks']} pings were answered, and {found['pings']['lost']} were not"
         if found["counts"].get("joins") == 0:
             yield "no join succeeded"
@@ -162,7 +162,7 @@ class Watch:
             yield f"a connected client got no response: {found['unanswered']}"
         if found["p99 ms"] > ANSWER_MS_MAX:
             yield f"99th percentile of RPC responses is {found['p99 ms']} ms (limit {ANSWER_MS_MAX} ms)"
-        if found["pings"] and found["ack ms"] > ack_ms_max:
+        if found["pings"] and found["pings"]["acks"] and found["ack ms"] > ack_ms_max:
             yield f"99th percentile of acks is {found['ack ms']} ms (limit {ack_ms_max} ms)"
         if found["memory +KiB"] > memory_max:
             yield f"memory grew by {found['memory +KiB']} KiB (limit {memory_max} KiB)"
