@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
+use socket2::{Domain, Socket, Type};
 use villein_core::lamport::LamportTime;
 use villein_core::msgpack::{Dialect, Writer};
 use villein_core::types::{GossipAddr, Meta, QueryId};
@@ -356,13 +356,11 @@ fn a_recorded_key_operation_is_not_repeated_after_a_restart() {
 
 /// Connects from any loopback address, which need not be an agent's.
 fn connect_from(ip: &str, to: GossipAddr) -> TcpStream {
-    let socket = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
-    bind(
-        &socket,
-        &SocketAddr::new(ip.parse().expect("an address"), 0),
-    )
-    .expect("binds");
-    connect(&socket, &to.socket_addr()).expect("connects");
+    // Unlike the plain system call, this keeps the agents of other tests from inheriting the socket.
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    let from = SocketAddr::new(ip.parse().expect("an address"), 0);
+    socket.bind(&from.into()).expect("binds");
+    socket.connect(&to.socket_addr().into()).expect("connects");
     socket.into()
 }
 
