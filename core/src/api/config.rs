@@ -269,6 +269,17 @@ impl SwimConfig {
         let min = suspicion_min(self.suspicion_mult, members, self.probe_interval);
         (min, min.saturating_mul(self.suspicion_max_mult))
     }
+
+    /// Returns the maximum bytes of a gossip packet that has only one message. By default that is
+    /// all that Serf gossips, because its agents may get the message in no other way.
+    #[doc(hidden)]
+    pub const fn lone_packet_bytes(&self) -> usize {
+        if self.packet_bytes == limits::PACKET_BYTES {
+            limits::SERF_PACKET_BYTES
+        } else {
+            self.packet_bytes
+        }
+    }
 }
 
 impl Lifeguard {

@@ -6,8 +6,11 @@ use core::time::Duration;
 
 /// Maximum bytes of a received datagram. UDP allows no longer ones (gossip-wire.md 1.6).
 pub const DATAGRAM_BYTES_MAX: usize = 65_536;
-/// Maximum bytes that a sender packs into one datagram (gossip-wire.md 1.6).
-pub const PACKET_BYTES: usize = 1_400;
+/// Maximum bytes that a sender packs into one datagram. That fits into IPv6's smallest MTU, and so
+/// through any common tunnel (U-147).
+pub const PACKET_BYTES: usize = 1_200;
+/// The same for HashiCorp's Serf, and for Villein up to 0.2.2 (gossip-wire.md 1.6).
+pub const SERF_PACKET_BYTES: usize = 1_400;
 /// Bytes that decoding a datagram may process per byte of its length (gossip-wire.md 10.3).
 pub const WORK_PER_BYTE: usize = 64;
 /// Bytes that decoding a datagram may process in addition to [`WORK_PER_BYTE`].

@@ -1,8 +1,9 @@
-//! Names the messages that travel in carriers (`carrier.rs`), for the simulator's packet trace.
+//! Names the messages that travel in carriers (`carrier.rs`), for the simulator's packet trace and checks.
 
+use crate::api::io::Activity;
 use crate::serf::control::{Control, MemberControl};
 use crate::serf::{run, why};
-use crate::wire::Query;
+use crate::wire::{Message, Query, Received};
 
 /// Returns a few words for the message in a query, if the query is a carrier.
 pub fn carried_message(query: &Query) -> Option<&'static str> {
@@ -35,4 +36,12 @@ pub fn carried_message(query: &Query) -> Option<&'static str> {
         Control::Members(MemberControl::AskRelease(_)) => "ask for release",
         Control::Members(MemberControl::Release(_)) => "release",
     })
+}
+
+/// Returns `true` if a datagram with these messages may be as large as Serf's: a lone broadcast, or a
+/// test of `serf why`. The simulator and the fuzzer check that.
+pub fn may_fill_lone_packet(activity: Activity, messages: &[Received]) -> bool {
+    let is_test =
+        |it: &Received| matches!(&it.message, Message::Serf(it) if why::payload(it).is_some());
+    (activity == Activity::Gossip && messages.len() == 1) || messages.first().is_some_and(is_test)
 }

@@ -172,7 +172,8 @@ fn a_message_that_no_packet_has_room_for_is_not_queued_and_holds_nobody_up() {
     // After this time no other message is gossiped.
     lone.wait(10 * SECOND);
     lone.out.clear();
-    let most = limits::PACKET_BYTES - memberlist::packet_overhead(OPEN) - memberlist::PART_OVERHEAD;
+    let most =
+        limits::SERF_PACKET_BYTES - memberlist::packet_overhead(OPEN) - memberlist::PART_OVERHEAD;
     let payload = most - encoded_len(&event(1, 10, 1_000)) + 1_000;
     let fits = event(1, 99, payload);
     // The search for a message that fits stops after this many misfits.

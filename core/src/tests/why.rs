@@ -556,3 +556,27 @@ fn damaged_messages_do_not_keep_a_command_from_its_reply() {
         assert!(matches!(nodes[0].replies()[..], [Reply::Why(_)]));
     }
 }
+
+#[test]
+fn an_mtu_of_1280_is_a_fault_only_beside_agents_with_larger_packets() {
+    let findings = |mtu, newcomer| {
+        let mut cluster = Cluster::joined(3, |config| config.wire = Wire::Auto);
+        cluster.set_change(newcomer);
+        cluster.add(0);
+        cluster.run(10 * SECOND);
+        cluster.mtu = mtu;
+        let found = causes(&why(&mut cluster, 0, None));
+        found.first().map(|(cause, _)| *cause)
+    };
+    let ours: fn(&mut Config) = |config| config.wire = Wire::Auto;
+    assert_eq!(findings(1_232, ours), None);
+    assert_eq!(findings(1_150, ours), Some(Cause::Mtu));
+    // To the others, this one looks like HashiCorp's.
+    assert_eq!(
+        findings(1_232, |it| it.wire = Wire::Memberlist),
+        Some(Cause::Mtu)
+    );
+    let larger =
+        |config: &mut Config| (config.wire, config.swim.packet_bytes) = (Wire::Auto, 1_400);
+    assert_eq!(findings(1_232, larger), Some(Cause::Mtu));
+}

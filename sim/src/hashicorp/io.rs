@@ -204,7 +204,7 @@ impl Io {
         let mut parts = Vec::from_iter(message.map(encoded));
         let own = parts.first().map_or(0, |part| part.len() + PART_OVERHEAD);
         let used = own + memberlist::packet_overhead(self.envelope());
-        let room = self.config.swim.packet_bytes.saturating_sub(used);
+        let room = self.config.swim.lone_packet_bytes().saturating_sub(used);
         self.queues
             .fill(&mut parts, room, self.config.swim.retransmit_mult);
         let has_parts = !parts.is_empty();

@@ -317,7 +317,7 @@ fn is_good(link: &Link, node: &NodeSpec) -> bool {
         Duration::ZERO
     };
     let is_reliable = !loss.is_possible() && !corrupt.is_possible() && !truncate.is_possible();
-    let fits_all = mtu.is_none_or(|mtu| mtu as usize >= node.swim.packet_bytes + CHECKSUM);
+    let fits_all = mtu.is_none_or(|mtu| mtu as usize >= node.swim.lone_packet_bytes() + CHECKSUM);
     let is_fast = clog.is_zero() && delay.longest() + held_back <= node.swim.probe_timeout / 4;
     is_reliable && fits_all && is_fast
 }

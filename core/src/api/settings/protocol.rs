@@ -104,7 +104,8 @@ tunables! {
         /// Time during which the last incarnation of a forgotten member is remembered.
         /// See U-05.
         tombstone: Duration = [DAY], Any, only villein;
-        /// Maximum bytes of a datagram that this node sends.
+        /// Maximum bytes that this node packs into a datagram.
+        /// With the default, a longer message is gossiped alone in up to 1,400 bytes, as in Serf.
         packet_bytes: usize = [limits::PACKET_BYTES], Within(512, limits::DATAGRAM_BYTES_MAX - 1024);
     }
     other(profile) {

@@ -132,7 +132,7 @@ impl Round {
         }
         // The encoding can change during a round, so each step packs the batch again.
         let encoding = ctx.active_encoding();
-        let packets = self.pack(encoding, ctx.broadcast_room(encoding));
+        let packets = self.pack(encoding, ctx.packet_room(encoding));
         let audience = if self.is_for_all {
             Audience::All
         } else {

@@ -25,6 +25,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::faults::PAUSE_MIN;
+use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::GossipAddr;
 use crate::diagnosis::survey::{Link, MUTE_MIN, Mark};
@@ -183,9 +184,14 @@ impl Gauge {
 
     /// Returns the size to try next, or `None` if the test has ended.
     fn next_size(&self, full: u8) -> Option<u8> {
-        let middle = self
-            .largest_passed
-            .midpoint(self.smallest_lost.unwrap_or(full));
+        let lost = self.smallest_lost.unwrap_or(full);
+        // Try the usual size of packets first, because a slow link leaves time for few steps.
+        let usual = saturating_u8(limits::PACKET_BYTES / usize::from(SIZE_STEP));
+        let middle = if self.largest_passed < usual && usual < lost {
+            usual
+        } else {
+            self.largest_passed.midpoint(lost)
+        };
         if self.full_lost >= FULL_TRIES && middle > self.largest_passed {
             Some(middle)
         } else if self.full_lost < 2 * FULL_TRIES {

@@ -102,6 +102,9 @@ pub(super) enum Part {
     Crash(Id, Failure),
     /// The targets to which the sender's own host has refused to send.
     CannotSend(Vec<(Id, SendError)>),
+    /// The sender's `packet_bytes`. It shares the datagram of `Own`, so that a report without it
+    /// is known to come from 0.2.2 or older.
+    PacketBytes(usize),
 }
 
 impl Part {

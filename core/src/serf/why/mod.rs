@@ -305,9 +305,10 @@ impl Why {
             return;
         }
         // One part per datagram, so that the report also passes a link with a small MTU.
-        for part in self.on_ask(ctx, asker, call) {
+        let parts = self.on_ask(ctx, asker, call);
+        for parts in parts.chunk_by(|first, _| matches!(first, Part::PacketBytes(_))) {
             if self.take_token(ctx.now, from) {
-                let report = WhyMessage::new(&ctx.config.name, asker, Body::Report([part].into()));
+                let report = WhyMessage::new(&ctx.config.name, asker, Body::Report(parts.into()));
                 ctx.send(Activity::Serf, from, &[report.for_packet(ctx, clock)]);
             }
         }

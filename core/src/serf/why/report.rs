@@ -52,6 +52,7 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
             parts.push(Part::Links(chunk.to_vec()));
         }
     }
+    parts.push(Part::PacketBytes(ctx.config.swim.packet_bytes));
     parts.push(Part::Own {
         own: Own {
             announced: ctx.config.advertise,

@@ -3,8 +3,8 @@
 //! Queueing a message encodes it, removes the messages that it makes obsolete, and arms the gossip
 //! timer. Unlike in memberlist:
 //!
-//! - Every queued message fits into an empty packet. A longer message is refused, because it would
-//!   never be sent and so never leave its queue (U-76).
+//! - Every queued message fits into a packet of its own. A longer message is refused, because it
+//!   would never be sent and so never leave its queue (U-76).
 //! - While this node distrusts unproven members (`state/members/proofs.rs`), membership broadcasts
 //!   about them are *deferred*: they rank behind the rest of their queue. A broadcast stays
 //!   deferred until its member is proven, even if the distrust ends earlier.
@@ -143,12 +143,21 @@ impl Ctx<'_> {
         reached_threshold
     }
 
-    /// Returns the length of the longest message that fits into a packet of broadcasts.
+    /// Returns the length of the longest message that fits into an ordinary packet.
+    pub(crate) fn packet_room(&self, encoding: Encoding) -> usize {
+        self.room_in(self.config.swim.packet_bytes, encoding)
+    }
+
+    /// Returns the length of the longest message that can be gossiped, if need be alone.
     pub(crate) fn broadcast_room(&self, encoding: Encoding) -> usize {
+        self.room_in(self.config.swim.lone_packet_bytes(), encoding)
+    }
+
+    fn room_in(&self, packet_bytes: usize, encoding: Encoding) -> usize {
         let overhead = encoding
             .packet_overhead(self.envelope())
             .saturating_add(encoding.part_overhead());
-        self.config.swim.packet_bytes.saturating_sub(overhead)
+        packet_bytes.saturating_sub(overhead)
     }
 
     /// Encodes a message for gossip, or logs that it is too long.

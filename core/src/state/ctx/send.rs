@@ -13,7 +13,8 @@
 //! Invariants:
 //!
 //! - All messages in a packet have the encoding of its destination, [`To`].
-//! - Broadcasts only fill a packet up to `packet_bytes` and [`limits::PARTS_MAX`] messages.
+//! - Broadcasts only fill a packet up to `packet_bytes` and [`limits::PARTS_MAX`] messages. A
+//!   longer broadcast gets a gossip packet of its own, so that a small MTU loses nothing else.
 //! - A transmission is only counted for broadcasts that are in the packet.
 //!
 //! memberlist counts every transmission. Here the caller decides whether a packet counts. Otherwise
@@ -240,13 +241,24 @@ impl Ctx<'_> {
         });
     }
 
-    /// Sends one packet of queued broadcasts. Returns `false` if there is nothing to send.
+    /// Sends one packet of queued broadcasts, and a second one if a broadcast is due that is too long
+    /// for the first. Returns `false` if there is nothing to send.
     pub(crate) fn send_gossip(&mut self, to: To, transmission: Transmission) -> bool {
         self.sync_encoding();
+        let swim = &self.config.swim;
         let overhead = self.queues.encoding.packet_overhead(self.envelope());
+        let room = swim.packet_bytes.saturating_sub(overhead);
         self.queues.scratch.picked.clear();
-        self.queues
-            .pick(self.config.swim.packet_bytes.saturating_sub(overhead));
+        self.queues.pick(room);
+        let has_packed = self.send_picked(to, transmission, swim.packet_bytes);
+        self.queues.scratch.picked.clear();
+        self.queues.pick_longer_than(room);
+        let has_lone = self.send_picked(to, transmission, swim.lone_packet_bytes());
+        has_packed || has_lone
+    }
+
+    /// Sends the picked broadcasts in up to `packet_bytes`. Returns `false` if there are none.
+    fn send_picked(&mut self, to: To, transmission: Transmission, packet_bytes: usize) -> bool {
         if self.queues.scratch.picked.is_empty() {
             return false;
         }
@@ -258,7 +270,7 @@ impl Ctx<'_> {
             // A member that is gone gets the fallback encoding, which can differ from that of the
             // queues. Convert the broadcasts: if the member has come back, it can then read and
             // refute the accusations against it.
-            let parts = self.transcode_picked(to.encoding);
+            let parts = self.transcode_picked(to.encoding, packet_bytes);
             if parts.is_empty() {
                 // After the conversion, even the first broadcast is too large. Let the gossip round
                 // continue, because the next receiver may need no conversion.
@@ -274,12 +286,8 @@ impl Ctx<'_> {
 
     /// Converts the picked broadcasts to `encoding`, and stops at the first that does not fit into
     /// the packet.
-    fn transcode_picked(&self, encoding: Encoding) -> Vec<Box<[u8]>> {
-        let mut room = self
-            .config
-            .swim
-            .packet_bytes
-            .saturating_sub(encoding.packet_overhead(self.envelope()));
+    fn transcode_picked(&self, encoding: Encoding, packet_bytes: usize) -> Vec<Box<[u8]>> {
+        let mut room = packet_bytes.saturating_sub(encoding.packet_overhead(self.envelope()));
         let mut parts = Vec::new();
         for part in self
             .queues

@@ -36,24 +36,36 @@ fn user_events(cluster: &Cluster, number: u8) -> Vec<String> {
     }))
 }
 
+/// Returns the configuration of a node with the defaults of a release, which a stored one keeps.
+fn config_of(release: &str, number: u8) -> Config {
+    let mut config = config(number);
+    if matches!(release, "0.1.0" | "0.2.0" | "0.2.1" | "0.2.2") {
+        config.swim.packet_bytes = 1_400;
+    }
+    config
+}
+
 #[test]
 fn a_serialized_config_has_the_same_values() {
-    for (_, files) in releases() {
+    for (release, files) in releases() {
         let bytes = fs::read(files.join("config.postcard")).expect("a file");
         let stored: Config = postcard::from_bytes(&bytes).expect("it is a Config");
-        assert_eq!(format!("{stored:#?}"), format!("{:#?}", config(1)));
+        assert_eq!(
+            format!("{stored:#?}"),
+            format!("{:#?}", config_of(&release, 1))
+        );
         assert_eq!(stored.keys, config(1).keys);
     }
 }
 
 #[test]
 fn a_checkpoint_keeps_settings_keys_members_and_clocks() {
-    for (_, files) in releases() {
+    for (release, files) in releases() {
         for number in 1..=3 {
             let node = restore(&files, number);
             let described = fs::read_to_string(files.join(format!("n{number}.txt")));
             assert_eq!(describe(&node), described.expect("a file"));
-            let (stored, made) = (node.config(), config(number));
+            let (stored, made) = (node.config(), config_of(&release, number));
             assert_eq!((&stored.swim, &stored.serf), (&made.swim, &made.serf));
         }
     }

@@ -53,7 +53,7 @@ pub(super) const KINDS: [(Cause, DrawFault); 20] = [
         incident.impair(at, &format!("loss = \"{percent}%\""))
     }),
     (Cause::Mtu, |incident, at| {
-        let bytes = 350 + incident.draw.below(1_000);
+        let bytes = 350 + incident.draw.below(800);
         incident.impair(at, &format!("mtu = {bytes}"))
     }),
     (Cause::WrongKey, |incident, at| {
