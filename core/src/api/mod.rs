@@ -9,6 +9,7 @@ pub mod config;
 pub(crate) mod deadline;
 pub mod event;
 pub mod fact;
+pub mod forget_after;
 pub mod io;
 pub mod log;
 pub(crate) mod measurement;

@@ -11,6 +11,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
+use crate::api::forget_after::Invalid;
 use crate::api::io::RequestId;
 use crate::api::run::{InheritedRun, Run, RunId, RunOffer, RunResult, RunUpdate};
 use crate::api::why::{Cause, SendError};
@@ -300,6 +301,10 @@ pub enum Note {
     /// This many user events of this node, from the first Lamport time to the second, are too old to
     /// be delivered, and no member has confirmed them.
     TooOld(u64, LamportTime, LamportTime),
+    /// This many user events were discarded, because no push/pull has told whether they are new.
+    Discarded(usize),
+    /// This node's tag `forget_after` has this value, which is no duration.
+    InvalidForgetAfter(Box<[u8]>),
 }
 
 impl Note {
@@ -327,7 +332,9 @@ impl Note {
             | Self::Unconfirmed
             | Self::RunReported(_)
             | Self::Inherited(..)
-            | Self::TooOld(..) => None,
+            | Self::TooOld(..)
+            | Self::InvalidForgetAfter(_)
+            | Self::Discarded(_) => None,
         }
     }
 
@@ -350,6 +357,8 @@ impl Note {
             | Self::Unsent
             | Self::Unconfirmed
             | Self::TooOld(..)
+            | Self::InvalidForgetAfter(_)
+            | Self::Discarded(_)
             | Self::Missed(_) => Level::Warn,
         }
     }
@@ -386,6 +395,11 @@ impl fmt::Display for Note {
                 f,
                 "serf: No member confirmed user events of this agent (count: {count}, LTime: {first} to {last}), and they are now too old to be delivered: they may not have arrived"
             ),
+            Self::InvalidForgetAfter(value) => write!(f, "serf: The tag {}", Invalid(value)),
+            Self::Discarded(count) => write!(
+                f,
+                "serf: Discarded user events (count: {count}): gossip arrives, but no join has completed, so they may be old. Check TCP and the MTU between the hosts"
+            ),
             Self::Missed(Missed {
                 first,
                 last,
@@ -406,6 +420,7 @@ impl fmt::Display for Note {
                 RunUpdate::Left(name) => write!(f, "serf: Run omits '{name}', which has left"),
                 RunUpdate::Deferred(name) => write!(f, "serf: Run defers '{name}', which has left"),
                 RunUpdate::Interrupted(name) => write!(f, "serf: Run waits for the handlers that have outlived '{name}'"),
+                RunUpdate::Latecomer(name) => write!(f, "serf: Run omits '{name}', which has joined meanwhile"),
                 RunUpdate::AskerStops => f.write_str("serf: Run ends with the stop of this node"),
                 RunUpdate::Restarting(name, _) => write!(f, "serf: Run waits for the restart of '{name}'"),
                 RunUpdate::Fetching(name, _) => write!(f, "serf: Run fetches the output of '{name}'"),

@@ -441,6 +441,8 @@ pub enum RunUpdate {
     /// This member has restarted before its handlers ended. Their end is awaited, and then a reboot
     /// that may follow.
     Interrupted(Name),
+    /// This member matches, but has joined after the selection. It takes no part, and gets no result.
+    Latecomer(Name),
 }
 
 impl RunUpdate {

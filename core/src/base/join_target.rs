@@ -50,6 +50,11 @@ impl JoinTarget {
         }
     }
 
+    /// Returns `true` if the target needs a lookup.
+    pub(crate) fn is_name(&self) -> bool {
+        matches!(self.read(0), TargetAddr::Host(..))
+    }
+
     /// Parses the target. A missing port becomes `default_port` (cli.md 2.6). An IPv6 address
     /// without a port needs no brackets. The error texts are those of a Serf agent.
     pub(crate) fn read(&self, default_port: u16) -> TargetAddr {

@@ -291,6 +291,7 @@ impl Node {
         let swim = Swim::new(
             &mut ctx,
             saved.incarnation.unwrap_or_default().max(recorded),
+            recalled.as_ref().map(|snapshot| &snapshot.book),
         );
         let serf = Serf::new(&mut ctx, &swim, options, recalled.as_ref(), file.len());
         Ok(Self {
@@ -533,6 +534,7 @@ impl Node {
                     if is_for_us(ctx.config, &ping) {
                         swim.streams()
                             .answer(ctx, id, &StreamMessage::Ack(ping.seq));
+                        swim.on_stream_ping(ctx);
                     } else {
                         swim.streams().abort(ctx, id);
                     }

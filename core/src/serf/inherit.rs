@@ -31,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
 use crate::api::event::Status;
+use crate::api::forget_after;
 use crate::api::open::Note;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -47,6 +48,7 @@ use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::members::{Inherited, Member};
 use crate::swim::alive::{About, is_valid};
+use crate::wire::tags;
 
 /// Number of members that a search asks at a time.
 const INFORMANTS_AT_ONCE: usize = 3;
@@ -275,7 +277,9 @@ impl Serf {
             reason,
         } = failed;
         let name = alive.node.clone();
-        let remaining = ctx.config.serf.reconnect_timeout.checked_sub(age)?;
+        let limit = forget_after::of(&tags::decode(&alive.meta));
+        let timeout = reap::shortened(ctx.config.serf.reconnect_timeout, limit);
+        let remaining = timeout.checked_sub(age)?;
         if ctx.table.slot(&name).is_some()
             || !self.may_be_failed(ctx, &name, ltime)
             || !ctx.clock.believes(ctx.now, ltime)
@@ -306,6 +310,7 @@ impl Serf {
         // As after any failure, Serf needs the first line to drop the member.
         ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
         ctx.append_to_snapshot(&Line::Failed(name.clone(), alive.addr));
+        self.snapshot.record_expiry(ctx, slot);
         Some(name)
     }
 

@@ -7,6 +7,9 @@
 //! | member that left, old address of a member that moved | `tombstone_timeout` |
 //! | buffered intent | `recent_intent_timeout` |
 //! | tombstone | `swim.tombstone` |
+//! | former member with the tag `forget_after` | `reconnect_timeout` (`contacts/former.rs`) |
+//!
+//! That tag shortens the timeout of a member that has failed or left (`api/forget_after.rs`).
 //!
 //! An entry expires when it is strictly older than its timeout. A member's age counts from its last
 //! change of status, so a force-leave resets the age of a failed member. Serf keeps counting from
@@ -28,10 +31,11 @@ use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
+use crate::serf::contacts::former::Peer;
 use crate::serf::intent::BufferedIntent;
 use crate::serf::removals::record_removal_of;
 use crate::state::ctx::Ctx;
-use crate::state::members::Table;
+use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
 
 /// Why a member is forgotten.
@@ -58,7 +62,7 @@ impl Serf {
     /// Returns the time when the next entry expires.
     fn next_expiry(&self, ctx: &Ctx<'_>) -> Option<Time> {
         let serf = &ctx.config.serf;
-        let moved = expiries(ctx.table, self.contacts.moved(), serf.tombstone_timeout);
+        let moved = expiries(ctx.table, self.contacts.moved(), |_| serf.tombstone_timeout);
         let members = member_expiries(ctx.table, ctx.config)
             .chain(moved)
             .map(|expiry| expiry.at);
@@ -66,7 +70,8 @@ impl Serf {
         let intents = intents.map(|intent| intent.arrived + serf.recent_intent_timeout);
         let tombstone = ctx.table.tombstones.oldest();
         let tombstone = tombstone.map(|since| since + ctx.config.swim.tombstone);
-        Some(members.chain(intents).chain(tombstone).min()?.next())
+        let others = tombstone.into_iter().chain(self.contacts.next_expiry());
+        Some(members.chain(intents).chain(others).min()?.next())
     }
 
     pub(super) fn on_reap(&mut self, ctx: &mut Ctx<'_>) {
@@ -99,11 +104,19 @@ impl Serf {
         // A failed member may still be running behind a partition when its entry expires. Let
         // `Contacts` remember it, so that it is still pinged (U-45) and keeps its snapshot line.
         let may_return = member.status == Status::Failed && erasure == Erasure::Expired;
+        let timeout = member
+            .forget_after()
+            .map(|_| ctx.config.serf.reconnect_timeout);
+        let expires = timeout.map(|timeout| ctx.now + timeout);
         ctx.log(match erasure {
             Erasure::Pruned => Log::MemberReapForced(name.clone(), addr),
             Erasure::Expired | Erasure::Disproved => Log::MemberReap(name.clone()),
         });
-        let is_former = self.contacts.forget(slot, &name, addr, may_return);
+        let is_former = self.contacts.forget(
+            slot,
+            &name,
+            may_return.then_some(Peer::failed(addr, expires)),
+        );
         if !is_former {
             ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
         }
@@ -168,20 +181,31 @@ pub(super) fn arm_by(ctx: &mut Ctx<'_>, latest: Time) {
 
 /// Returns the expiries of the failed members, and then of the members that left.
 fn member_expiries(table: &Table, config: &Config) -> impl Iterator<Item = Expiry> {
+    let limited = |timeout| move |member: &Member| shortened(timeout, member.forget_after());
     let serf = &config.serf;
-    let left = expiries(table, table.left().iter(), serf.tombstone_timeout);
-    expiries(table, table.failed().iter(), serf.reconnect_timeout).chain(left)
+    let left = expiries(table, table.left().iter(), limited(serf.tombstone_timeout));
+    expiries(
+        table,
+        table.failed().iter(),
+        limited(serf.reconnect_timeout),
+    )
+    .chain(left)
+}
+
+/// Returns a configured timeout for a member with this tag.
+pub(super) fn shortened(timeout: Duration, forget_after: Option<Duration>) -> Duration {
+    forget_after.map_or(timeout, |limit| limit.min(timeout))
 }
 
 /// Returns each member with the time at which its status is `timeout` old.
 fn expiries<'a>(
     table: &Table,
     slots: impl Iterator<Item = &'a Slot>,
-    timeout: Duration,
+    timeout: impl Fn(&Member) -> Duration,
 ) -> impl Iterator<Item = Expiry> {
     slots.filter_map(move |&slot| {
         let member = table.find(slot)?;
-        let at = member.status_since + timeout.saturating_sub(table.inherited_age(member));
+        let at = member.status_since + timeout(member).saturating_sub(table.inherited_age(member));
         Some(Expiry { slot, at })
     })
 }

@@ -16,7 +16,13 @@ pub(super) fn record_removal(ctx: &mut Ctx<'_>, name: &Name, removal: Removal) {
 
 /// Remembers that a listed member has left or is being pruned.
 pub(super) fn record_removal_of(ctx: &mut Ctx<'_>, slot: Slot, is_prune: bool) {
-    if let Some(member) = ctx.table.entry(slot).filter(|_| slot != ctx.table.me()) {
+    let Some(member) = ctx.table.entry(slot).filter(|_| slot != ctx.table.me()) else {
+        return;
+    };
+    // A wrong failure of a member with `forget_after` soon expires by itself. Such members leave in
+    // large numbers, and would displace the removals of permanent hosts.
+    let timeout = ctx.config.serf.reconnect_timeout;
+    if is_prune || member.forget_after().is_none_or(|limit| limit >= timeout) {
         let (name, ltime) = (member.name().clone(), member.status_ltime);
         record_removal(ctx, &name, Removal { ltime, is_prune });
     }

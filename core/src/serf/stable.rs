@@ -1,4 +1,4 @@
-//! Saves and loads the state of the Serf layer that survives an upgrade.
+//! Saves and loads the state of the Serf layer that survives an upgrade or a move.
 //!
 //! Another release can read only the stable part of a checkpoint (`state/stable.rs`). Indexes and
 //! timers are rebuilt from that part, and everything else starts as in a new node.
@@ -7,9 +7,11 @@ use crate::api::event::Status;
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::contacts::Contacts;
+use crate::serf::contacts::former::FormerMembers;
 use crate::serf::snapshot::{SnapshotFile, record_clock};
 use crate::state::ctx::Ctx;
-use crate::state::stable::{StableDelivery, StableJoins, StableSerf};
+use crate::state::stable::{StableDelivery, StableExpiries, StableJoins, StableSerf};
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 
 /// Returns the state that survives an upgrade.
@@ -43,12 +45,20 @@ pub(crate) const fn save_joins(serf: &Serf) -> StableJoins {
     }
 }
 
+/// Returns when former members expire.
+pub(crate) fn save_expiries(serf: &Serf) -> StableExpiries {
+    StableExpiries {
+        former: serf.contacts.save_expiries(),
+    }
+}
+
 /// Loads the result of [`save`] into a new layer. The member table must be filled already.
 pub(crate) fn load(
     serf: &mut Serf,
     ctx: &mut Ctx<'_>,
     swim: &mut Swim,
     saved: StableSerf,
+    expiries: StableExpiries,
     has_contact: bool,
 ) {
     if has_contact {
@@ -66,7 +76,8 @@ pub(crate) fn load(
     serf.arm_leaving_check(ctx);
     serf.arm_reap(ctx);
     serf.coalescer.load(ctx, saved.held_members);
-    serf.contacts.load(ctx, saved.has_joined, saved.former);
+    let former = FormerMembers::resumed(saved.former, expiries.former);
+    serf.contacts.load(ctx, saved.has_joined, former);
     serf.contacts.begin_contact(ctx, swim);
     serf.events.load(ctx, saved.events, saved.held_events);
     serf.queries.seen_mut().load(saved.queries);
@@ -79,4 +90,22 @@ pub(crate) fn load(
     serf.snapshot = SnapshotFile::stale();
     record_clock(ctx);
     ctx.append_to_snapshot(&Line::QueryClock(serf.queries.seen().last()));
+}
+
+/// Gives a layer that was loaded from `old` what the same process still needs after a move.
+pub(crate) fn take_over(serf: &mut Serf, old: &Serf) {
+    serf.history.clone_from(&old.history);
+    serf.events.take_over(&old.events);
+    serf.queries.responder.clone_from(&old.queries.responder);
+    serf.runs.offers.clone_from(&old.runs.offers);
+    serf.contacts.take_over(&old.contacts);
+}
+
+/// Tells the application and other members of this node's new address.
+pub(crate) fn announce_move(serf: &mut Serf, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    // These timers find their own next deadlines.
+    ctx.arm(Timer::ResponsesEnd, ctx.now);
+    ctx.arm(Timer::Runs, ctx.now);
+    swim.update(ctx, ctx.table.own().identity.meta.clone(), None);
+    serf.contacts.on_own_move(ctx, swim);
 }

@@ -31,8 +31,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::api::event::{Event, MemberEventKind, Status};
+use crate::api::forget_after;
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
+use crate::api::open::Note;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
@@ -43,7 +45,7 @@ use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::timer::Timer;
 use crate::swim::Swim;
-use crate::wire::SwimState;
+use crate::wire::{SwimState, tags};
 
 /// A member that comes back within this time after it failed counts as flapping, as in Serf.
 const FLAP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -100,6 +102,8 @@ impl Serf {
         }
         self.set_status(ctx, slot, Status::Alive);
         ctx.append_to_snapshot(&Line::Alive(name.clone(), addr));
+        self.snapshot.record_expiry(ctx, slot);
+        check_own_tags(ctx, slot);
         ctx.log(Log::MemberJoin(name, addr));
         self.emit(ctx, slot, MemberEventKind::Join);
         self.inheritance
@@ -112,6 +116,8 @@ impl Serf {
             && member.status != Status::None
         {
             ctx.log(Log::MemberUpdate(member.name().clone()));
+            self.snapshot.record_tags(ctx, slot);
+            check_own_tags(ctx, slot);
             self.emit(ctx, slot, MemberEventKind::Update);
         }
     }
@@ -147,6 +153,7 @@ impl Serf {
             // The `Failed` line lets a restarted agent contact failed members too. Serf ignores the
             // line (U-28).
             ctx.append_to_snapshot(&Line::Failed(name.clone(), addr));
+            self.snapshot.record_expiry(ctx, slot);
             ctx.log(Log::MemberFailed(name, addr));
             self.emit(ctx, slot, MemberEventKind::Failed);
             self.contacts.arm_reconnect(ctx);
@@ -238,6 +245,16 @@ impl Serf {
             }
         }
         self.arm_leaving_check(ctx);
+    }
+}
+
+/// Warns if the member is this node, and has an invalid `forget_after`.
+fn check_own_tags(ctx: &mut Ctx<'_>, slot: Slot) {
+    if slot == ctx.table.me()
+        && let Some(value) = tags::value(&ctx.table.own().identity.meta, forget_after::TAG)
+        && forget_after::parse(value).is_none()
+    {
+        ctx.notes.push(Note::InvalidForgetAfter(value.into()));
     }
 }
 

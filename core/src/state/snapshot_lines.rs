@@ -48,6 +48,7 @@ impl SnapshotLines {
             Line::Alive(..)
             | Line::NotAlive(_)
             | Line::Failed(..)
+            | Line::Expires(..)
             | Line::Removed(..)
             | Line::Alone(_) => !self.has_left,
         };

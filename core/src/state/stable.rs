@@ -103,3 +103,10 @@ pub(crate) struct StablePast {
     /// Each inherited member with the age of its failure at that time, and the informant.
     pub(crate) inherited: Vec<(Name, Duration, Name)>,
 }
+
+/// Stored after [`StablePast`]. Absent in checkpoints of 0.2.2 and earlier.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StableExpiries {
+    /// The former members that had the tag `forget_after`, and when they expire.
+    pub(crate) former: Vec<(Name, Time)>,
+}

@@ -25,6 +25,7 @@
 //! | Deciding when a suspect is dead             | `verdict`, `suspicion`, `suspect_ping`         |
 //! | Telling others why a member is gone         | `stopping`, `reason`                           |
 //! | Conflicts of names and addresses            | `claim`, `claim_state`, `same_address`         |
+//! | Restarts at each other's addresses          | `predecessors`                                 |
 //! | Spreading changes                           | `gossip`, `push_pull`, `schedule`              |
 //! | TCP connections (*streams*)                 | `stream`, `connection`, `eviction`, `exchange` |
 //! | Outstanding pings, and rate limits          | `shared`, `pings`, `budgets`                   |
@@ -55,7 +56,8 @@ use serde::{Deserialize, Serialize};
 use crate::api::command::ExchangeError;
 use crate::api::io::{Activity, RequestId};
 use crate::base::time::Time;
-use crate::base::types::{Incarnation, Meta, Name, SeqNo, Slot};
+use crate::base::types::{GossipAddr, Incarnation, Meta, Name, SeqNo, Slot};
+use crate::formats::snapshot::SnapshotState;
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::Table;
@@ -111,6 +113,8 @@ mod budgets;
 
 mod same_address;
 
+mod predecessors;
+
 mod awareness;
 
 mod stream;
@@ -128,6 +132,7 @@ pub(crate) use stream::Streams;
 
 use on_demand::OnDemandPings;
 use pings::PingPurpose;
+use predecessors::Predecessors;
 use probe::Prober;
 use rules::Rules;
 use shared::Shared;
@@ -140,14 +145,21 @@ pub(crate) struct Swim {
     on_demand: OnDemandPings,
     rules: Rules,
     pub(crate) shared: Shared,
+    predecessors: Predecessors,
     /// When another agent last pinged this node by datagram.
     pinged_at: Time,
 }
 
 impl Swim {
     /// Creates the layer. `used` is the largest incarnation that the node used before it restarted.
-    pub(crate) fn new(ctx: &mut Ctx<'_>, used: Incarnation) -> Self {
+    pub(crate) fn new(
+        ctx: &mut Ctx<'_>,
+        used: Incarnation,
+        snapshot: Option<&SnapshotState>,
+    ) -> Self {
+        let predecessors = snapshot.map(|it| Predecessors::new(it, ctx.config.advertise));
         Self {
+            predecessors: predecessors.unwrap_or_default(),
             prober: Prober::default(),
             on_demand: OnDemandPings::default(),
             rules: Rules::new(used),
@@ -220,6 +232,14 @@ impl Swim {
         self.shared
             .schedule
             .on_end(ctx, &mut self.shared.streams, exchange, result);
+    }
+
+    /// If others reach this node only over TCP, lets push/pulls do the work of gossip. A node that
+    /// nobody reaches must not do that, because it would refute every suspicion in time.
+    pub(crate) fn on_stream_ping(&mut self, ctx: &mut Ctx<'_>) {
+        if self.shared.pings.is_udp_blocked(&ctx.config.swim) {
+            self.shared.schedule.replace_gossip(ctx);
+        }
     }
 
     /// Announces this node for the first time.
@@ -299,7 +319,14 @@ impl Swim {
             // A ping for another name gets no ack. This node may have taken over the address of a
             // failed member, and must not keep that member alive.
             Message::Ping(Ping { node, .. }) => {
-                shared.same_address.on_stray_ping(ctx, from.addr, &node)
+                shared.same_address.on_stray_ping(ctx, from.addr, &node);
+                let sender = GossipAddr::from(from.addr);
+                if self.predecessors.contains(&node)
+                    && shared.budgets.may_search(ctx)
+                    && !ctx.table.at(sender).any(|(_, member)| member.is_live())
+                {
+                    shared.events.push(SwimEvent::PingedByUnknown(sender));
+                }
             }
             Message::IndirectPing(ask) => answers::on_indirect_ping(ctx, shared, rules, from, &ask),
             Message::Ack(ack) => {

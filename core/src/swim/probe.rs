@@ -522,10 +522,6 @@ impl Probe {
     fn succeed_by_stream(&self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
         ctx.log(Log::TcpOnly(self.identity.name.clone()));
         shared.awareness.adjust(&ctx.config.swim.lifeguard, -1);
-        // If UDP reaches no member at all, push/pulls have to do the work of gossip.
-        if shared.pings.is_udp_blocked(&ctx.config.swim) {
-            shared.schedule.replace_gossip(ctx);
-        }
         // The target may have missed the UDP ping because it was replaced by an agent that cannot
         // read the native encoding and knows no members. Ping it again in the fallback encoding,
         // which makes such an agent contact this node.

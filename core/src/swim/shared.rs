@@ -82,7 +82,8 @@ pub(crate) enum SwimEvent {
     /// different address.
     NamedElsewhere(GossipAddr),
     /// An agent at this address pinged this node by name, and no member has the address. While this
-    /// node has no other live members, known senders are reported this way too.
+    /// node has no other live members, known senders are reported this way too. So is one that pings a
+    /// predecessor (`predecessors.rs`).
     PingedByUnknown(GossipAddr),
     /// A ping to this address, which had no live member, was answered.
     AbsentAnswer(GossipAddr),

@@ -723,6 +723,7 @@ pub(super) fn show(event: &Event) -> String {
 
 /// A datagram or stream event in transit to a node.
 enum Arrival {
+    Persisted(PersistId),
     Datagram {
         from: SocketAddr,
         bytes: Box<[u8]>,
@@ -762,6 +763,8 @@ pub(super) struct Cluster {
     pub(super) notes: Vec<(usize, Note)>,
     /// The options of nodes that start from now on.
     pub(super) options: Options,
+    /// The snapshot files by node name. Only nodes with an entry get their writes confirmed.
+    pub(super) snapshots: BTreeMap<Name, Vec<u8>>,
     pub(super) packets: u64,
     /// Number and bytes of datagrams to unknown or unreachable addresses, by destination.
     pub(super) astray: BTreeMap<SocketAddr, (usize, usize)>,
@@ -810,6 +813,7 @@ impl Cluster {
             notes: Vec::new(),
             options: Options::default(),
             queries: Vec::new(),
+            snapshots: BTreeMap::new(),
             packets: 0,
             astray: BTreeMap::new(),
             states: 0,
@@ -880,8 +884,12 @@ impl Cluster {
         };
         (self.change)(&mut config);
         let seed = Seed::simulated(seed * 1000 + number as u64);
+        let saved = Saved {
+            snapshot: self.snapshots.get(&config.name).map(|it| it[..].into()),
+            ..Saved::default()
+        };
         self.nodes[number] = Some(
-            Node::with_options(config, &self.options, seed, self.now, Saved::default())
+            Node::with_options(config, &self.options, seed, self.now, saved)
                 .expect("a valid configuration"),
         );
         self.give(number, Stimulus::Tick);
@@ -897,6 +905,16 @@ impl Cluster {
 
     pub(super) fn crash(&mut self, number: usize) {
         self.nodes[number] = None;
+    }
+
+    /// Moves the node on host `from` to host `to`, as a driver does when its address changes.
+    pub(super) fn move_node(&mut self, from: usize, to: usize) {
+        let (old, mut outputs) = (self.nodes[from].take().expect("it runs"), Vec::new());
+        let new = old.moved(self.now, addr(to).into(), &[9; 32], &mut outputs);
+        self.nodes
+            .resize_with(self.nodes.len().max(to + 1), || None);
+        self.nodes[to] = Some(new.expect("a valid address"));
+        self.handled(to, outputs);
     }
 
     pub(super) fn cut(&mut self, one: &[usize], other: &[usize]) {
@@ -1077,6 +1095,7 @@ impl Cluster {
                     },
                 );
             }
+            Arrival::Persisted(id) => self.give(number, Stimulus::Persisted { id, result: Ok(()) }),
             Arrival::Stream { id, event } => self.give(number, Stimulus::Stream { id, event }),
         }
     }
@@ -1156,7 +1175,17 @@ impl Cluster {
                 self.replies.insert((number, id.0), *reply);
             }
             Output::Log(log) => self.lines.push((number, *log)),
-            Output::Resolve { .. } | Output::Persist { .. } => (),
+            Output::Persist { id, record } => {
+                let name = self.node(number).config().name.clone();
+                if let Persist::Snapshot { lines, replace } = *record
+                    && let Some(file) = self.snapshots.get_mut(&name)
+                {
+                    file.truncate(if replace { 0 } else { file.len() });
+                    file.extend(lines);
+                    self.send(number, Arrival::Persisted(id));
+                }
+            }
+            Output::Resolve { .. } => (),
         }
     }
 

@@ -87,6 +87,7 @@ pub(super) fn results(cluster: &Cluster) -> String {
         RunUpdate::Done => Some("done".into()),
         RunUpdate::Left(name) => Some(format!("{name} excused")),
         RunUpdate::Deferred(name) => Some(format!("{name} deferred")),
+        RunUpdate::Latecomer(name) => Some(format!("{name} joined")),
         RunUpdate::AskerIsNext => Some("own turn".into()),
         RunUpdate::AskerStops => Some("own stop".into()),
         RunUpdate::Selected { .. }
@@ -473,4 +474,23 @@ fn a_run_in_a_recording_of_0_2_0_is_read() {
         postcard::from_bytes(&postcard::to_allocvec(&run).unwrap()),
         Ok(run)
     );
+}
+
+#[test]
+fn matching_members_that_join_during_a_run_are_named_at_its_end() {
+    let mut cluster = cluster(2);
+    let web = |config: &mut Config| config.tags = tags(&[("role", "web")]);
+    cluster.command(1, Command::ReplaceTags(tags(&[("role", "web")])));
+    cluster.run(SECOND);
+    start(&mut cluster, &[], |run| {
+        run.nodes = None;
+        run.tags = vec![(b"role".into(), b"web".into())];
+    });
+    ready(&mut cluster);
+    cluster.add(0);
+    cluster.set_change(web);
+    cluster.add(0);
+    cluster.run(SECOND);
+    end(&mut cluster, 1, RunStatus::Ok, 0);
+    assert_eq!(results(&cluster), "n1 ok; n3 joined; done");
 }

@@ -104,13 +104,15 @@ fn peers_are_contacted_one_by_one_until_one_answers_then_again_with_growing_gaps
     let mut rounds = Vec::new();
     for _ in 0..3 {
         let mut round = Vec::new();
-        while let [(id, to)] = lone.dials().as_slice() {
+        // The member that had failed is only pinged.
+        let dials =
+            |lone: &mut Lone| Vec::from_iter(lone.dials().into_iter().filter(|it| it.1 != addr(3)));
+        while let [(id, to)] = dials(&mut lone).as_slice() {
             round.push(*to);
             lone.refuse(*id);
         }
-        assert_eq!(round.last(), Some(&addr(3)), "who had failed comes last");
         round.sort();
-        assert_eq!(round, [addr(1), addr(2), addr(3)], "never ourselves");
+        assert_eq!(round, [addr(1), addr(2)], "never ourselves");
         let begun = lone.now;
         let next = lone
             .node

@@ -165,6 +165,7 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
             | RunUpdate::Deferred(..)
             | RunUpdate::AskerStops
             | RunUpdate::Interrupted(..)
+            | RunUpdate::Latecomer(..)
             | _ => {}
         }
         results.is_read()

@@ -6,6 +6,7 @@ use villein_core::Time;
 use villein_core::command::Reply;
 use villein_core::coordinate::Coordinate;
 use villein_core::event::Status;
+use villein_core::forget_after;
 use villein_core::lamport::LamportTime;
 use villein_core::node::{MemberView, Stats};
 use villein_core::types::{Name, Tags};
@@ -141,6 +142,8 @@ impl Checkers {
             Status::Left => remembered.left,
             Status::Alive | Status::Leaving | Status::None => return Ok(()),
         };
+        let limit = forget_after::of(&listed.member.info.tags());
+        let timeout = limit.map_or(timeout, |limit| limit.min(timeout));
         let gone_for = at.since(listed.status_since);
         require(
             gone_for >= timeout,

@@ -9,12 +9,13 @@ use villein_core::event::{Event, QueryEvent};
 use villein_core::io::{Activity, RequestId, StreamAction};
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming};
-use villein_core::{Output, Request, Stimulus, may_exceed_packet};
+use villein_core::{Output, Request, Stimulus, may_exceed_packet, may_fill_lone_packet};
 
 use crate::scenario::HostId;
 use crate::world::agenda::ProcessEvent;
 use crate::world::effects::is_refusal;
 use crate::world::hosts::{Agent, Inbound};
+use crate::world::network::CHECKSUM;
 use crate::world::{Invocation, World};
 
 /// A name lookup takes this time, and up to the next constant more.
@@ -71,7 +72,7 @@ impl World<'_> {
         let may_be_large = || {
             self.hosts[host]
                 .node()
-                .is_some_and(|it| has_large_response(it, &bytes))
+                .is_some_and(|it| is_large_by_design(it, activity, &bytes))
         };
         self.observer
             .on_datagram(&self.agenda, host, activity, &bytes, may_be_large);
@@ -175,7 +176,8 @@ impl World<'_> {
     }
 }
 
-fn has_large_response(sender: &Agent, datagram: &[u8]) -> bool {
+/// Returns `true` if a datagram may exceed `packet_bytes`.
+fn is_large_by_design(sender: &Agent, activity: Activity, datagram: &[u8]) -> bool {
     let config = sender.config();
     let envelope = Envelope {
         keyring: &Keyring::new(sender.keys().cloned().collect()),
@@ -183,8 +185,13 @@ fn has_large_response(sender: &Agent, datagram: &[u8]) -> bool {
     };
     let mut incoming = Incoming::default();
     _ = incoming.open(datagram, envelope, &mut Budget::datagram(datagram.len()));
-    incoming
-        .messages
+    let messages = &incoming.messages;
+    if (may_fill_lone_packet(activity, messages) || matches!(sender, Agent::Serf(_)))
+        && datagram.len() <= config.swim.lone_packet_bytes() + CHECKSUM
+    {
+        return true;
+    }
+    messages
         .iter()
         .any(|it| may_exceed_packet(&it.message, &config.name))
 }

@@ -337,6 +337,7 @@ impl<'a> Runs<'a> {
             | RunUpdate::AskerStops
             | RunUpdate::Interrupted(..)
             | RunUpdate::Fetching(..)
+            | RunUpdate::Latecomer(..)
             | _ => return Ok(None),
         };
         text.step = *step;

@@ -10,6 +10,7 @@
 //! copy would use AES-GCM nonces twice.
 
 mod format31;
+mod moved;
 mod stable;
 
 use alloc::vec::Vec;
@@ -24,7 +25,7 @@ use crate::state::stable::StableState;
 use crate::wire::native::Appended;
 
 /// Version of the encoding of [`Node`].
-pub(crate) const CHECKPOINT_VERSION: u16 = 45;
+pub(crate) const CHECKPOINT_VERSION: u16 = 46;
 
 /// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
 const CHECKPOINT_BYTES: usize = 4096;

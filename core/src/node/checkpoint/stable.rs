@@ -2,6 +2,8 @@
 
 use alloc::vec::Vec;
 
+use serde::Serialize;
+
 use crate::api::config::ConfigError;
 use crate::api::io::Saved;
 use crate::api::open::Options;
@@ -12,12 +14,14 @@ use crate::formats::snapshot::Removal;
 use crate::node::Node;
 use crate::state::ctx::{Ctx, Phase};
 use crate::state::members::{Inherited, Member, Table};
-use crate::state::stable::{StableDelivery, StableJoins, StableMember, StablePast, StableState};
+use crate::state::stable::{
+    StableDelivery, StableExpiries, StableJoins, StableMember, StablePast, StableState,
+};
 use crate::wire::SwimState;
 use crate::wire::keyring::Keyring;
 
-/// Returns the stable part of a node's state.
-pub(super) fn save(node: &Node) -> (StableState, StableDelivery, StableJoins, StablePast) {
+/// Returns the stable part of a node's state, and what later releases have appended to it.
+pub(super) fn save(node: &Node) -> (StableState, impl Serialize) {
     let members = node.table.entries().filter(|_| node.started);
     let state = StableState {
         config: node.config.clone(),
@@ -31,7 +35,8 @@ pub(super) fn save(node: &Node) -> (StableState, StableDelivery, StableJoins, St
     };
     let delivery = crate::serf::stable::save_delivery(&node.serf);
     let joins = crate::serf::stable::save_joins(&node.serf);
-    (state, delivery, joins, save_past(&node.table))
+    let expiries = crate::serf::stable::save_expiries(&node.serf);
+    (state, (delivery, joins, save_past(&node.table), expiries))
 }
 
 fn save_past(table: &Table) -> StablePast {
@@ -84,6 +89,7 @@ pub(super) fn load(
 ) -> Result<Node, ConfigError> {
     let mut options = Options::default();
     let mut past = StablePast::default();
+    let mut expiries = StableExpiries::default();
     let mut has_contact = state.members.len() > 1 || !state.serf.former.is_empty();
     if let Ok((delivery, more)) = postcard::take_from_bytes::<StableDelivery>(more) {
         (options.replay, options.direct_send) = (delivery.replay, delivery.direct_send);
@@ -91,7 +97,10 @@ pub(super) fn load(
         has_contact = delivery.has_contact;
         if let Ok((joins, more)) = postcard::take_from_bytes::<StableJoins>(more) {
             options.bind_port = joins.bind_port;
-            past = postcard::from_bytes(more).unwrap_or_default();
+            if let Ok((saved, more)) = postcard::take_from_bytes(more) {
+                past = saved;
+                expiries = postcard::from_bytes(more).unwrap_or_default();
+            }
         }
     }
     let saved = Saved {
@@ -117,7 +126,7 @@ pub(super) fn load(
         if has_started {
             swim.resume(ctx);
         }
-        crate::serf::stable::load(serf, ctx, swim, state.serf, has_contact);
+        crate::serf::stable::load(serf, ctx, swim, state.serf, expiries, has_contact);
     });
     Ok(node)
 }

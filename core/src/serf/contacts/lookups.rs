@@ -34,8 +34,7 @@ fn targets<'a>(ctx: &Ctx<'a>) -> &'a [JoinTarget] {
 
 impl Contacts {
     pub(super) fn wants_lookups(&self, ctx: &Ctx<'_>) -> bool {
-        let is_name = |target: &JoinTarget| matches!(target.read(0), TargetAddr::Host(..));
-        self.contact() != Contact::Connected && targets(ctx).iter().any(is_name)
+        self.contact() != Contact::Connected && targets(ctx).iter().any(JoinTarget::is_name)
     }
 
     /// Starts with the first name, unless the lookups of an earlier tick are still running.
@@ -69,17 +68,28 @@ impl Contacts {
         if let Some(target) = targets(ctx).get(lookup.index)
             && !addrs.is_empty()
         {
-            let own = ctx.config.advertise;
-            let known = self.joins.target_addrs(own);
-            let ports = self.joins.ports_of(target, own.port());
-            let addrs = addrs.iter().take(limits::RESOLVED_MAX).copied().map(Addr);
-            self.joins.seeds.set(target.clone(), addrs, ports);
-            for seed in self.absent_seeds(ctx.table, own) {
-                if !known.contains(&seed) && ctx.is_member() {
-                    self.ping_seed(ctx, swim, seed);
-                }
-            }
+            self.update_seeds(ctx, swim, target, addrs);
         }
         self.look_up_from(ctx, lookup.index + 1);
+    }
+
+    /// Stores the addresses of a retry-join target, and pings those that are new.
+    pub(super) fn update_seeds(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        target: &JoinTarget,
+        addrs: &[SocketAddr],
+    ) {
+        let own = ctx.config.advertise;
+        let known = self.joins.target_addrs(own);
+        let ports = self.joins.ports_of(target, own.port());
+        let addrs = addrs.iter().take(limits::RESOLVED_MAX).copied().map(Addr);
+        self.joins.seeds.set(target.clone(), addrs, ports);
+        for seed in self.absent_seeds(ctx.table, own) {
+            if !known.contains(&seed) && ctx.is_member() {
+                self.ping_seed(ctx, swim, seed);
+            }
+        }
     }
 }

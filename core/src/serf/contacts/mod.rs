@@ -19,11 +19,14 @@
 //!
 //! This file keeps the lists up to date as members come and go. `contact.rs` tells whether the
 //! cluster has been found, and `lookups.rs` follows the names of the seeds while it has not.
+//! `recheck.rs` keeps the outdated address of a name from being contacted.
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
 use crate::api::log::Log;
+use crate::api::open::Contact;
+use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::snapshot::Parsed;
 use crate::state::ctx::Ctx;
@@ -37,6 +40,7 @@ mod entry_points;
 pub(super) mod former;
 mod join;
 mod lookups;
+mod recheck;
 mod reconnect;
 mod retry_join;
 mod seeds;
@@ -44,10 +48,11 @@ mod seeds;
 use contact::ContactState;
 use departures::Departures;
 use entry_points::EntryPoints;
-use former::FormerMembers;
+use former::{FormerMembers, Peer};
 pub(super) use join::JoinKind;
 use join::Joins;
 use lookups::SeedLookup;
+use recheck::Recheck;
 use reconnect::Reconnects;
 
 /// The addresses at which this node looks for its cluster, and the state of its joins and
@@ -60,6 +65,7 @@ pub(crate) struct Contacts {
     former: FormerMembers,
     reconnects: Reconnects,
     lookup: Option<SeedLookup>,
+    recheck: Option<Recheck>,
     state: ContactState,
 }
 
@@ -77,10 +83,11 @@ impl Contacts {
             entry_points: EntryPoints::default(),
             departures: Departures::default(),
             former: snapshot
-                .map(|parsed| FormerMembers::new(ctx.config, parsed))
+                .map(|parsed| FormerMembers::new(ctx.now, ctx.config, parsed))
                 .unwrap_or_default(),
             reconnects: Reconnects::new(ctx),
             lookup: None,
+            recheck: None,
             state: ContactState::new(),
         }
     }
@@ -92,11 +99,17 @@ impl Contacts {
     /// Starts to contact the former members, if there are any.
     pub(crate) fn begin_snapshot_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         if !self.former.is_empty() {
-            self.former.begin_round(ctx, swim);
+            self.on_snapshot_join(ctx, swim);
             self.arm_reconnect(ctx);
         } else if self.former.had_live_member() {
             ctx.log(Log::SnapshotRejoinFailed(None));
         }
+    }
+
+    /// Starts a round of the former members.
+    pub(super) fn on_snapshot_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        let failed = self.former.begin_round(ctx, swim);
+        self.ping_at_once(ctx, swim, failed);
     }
 
     /// Cancels the scheduled automatic joins when this node leaves.
@@ -147,17 +160,11 @@ impl Contacts {
         self.former.forget(name)
     }
 
-    /// Handles a member that is reaped or pruned. Returns `true` if it is kept as a former member,
-    /// which requires `may_return` and room in that list.
-    pub(super) fn forget(
-        &mut self,
-        slot: Slot,
-        name: &Name,
-        addr: GossipAddr,
-        may_return: bool,
-    ) -> bool {
+    /// Handles a member that is reaped or pruned. `former` is set if it may return. Returns `true` if
+    /// it is kept as a former member, which also requires room in that list.
+    pub(super) fn forget(&mut self, slot: Slot, name: &Name, former: Option<Peer>) -> bool {
         self.departures.forget(slot);
-        let is_kept = may_return && self.former.remember(name, addr);
+        let is_kept = former.is_some_and(|peer| self.former.remember(name, peer));
         if is_kept {
             self.state.has_forgotten_failed = true;
         } else {
@@ -173,10 +180,21 @@ impl Contacts {
         }
     }
 
-    /// Forgets the old addresses of members that moved long ago.
-    pub(super) fn expire(&mut self, ctx: &Ctx<'_>) {
+    /// Forgets the old addresses of members that moved long ago, and former members that expire.
+    pub(super) fn expire(&mut self, ctx: &mut Ctx<'_>) {
         self.departures
             .expire(ctx.now, ctx.table, ctx.config.serf.tombstone_timeout);
+        if self.contact() == Contact::Connected {
+            // Without its former member, a seed would pass for one that has left (`absent_seeds`).
+            let seeds = &self.joins.seeds;
+            self.former.expire(ctx, |addr| seeds.contains(addr.into()));
+        }
+        self.former.save_expiries(ctx);
+    }
+
+    /// Returns when [`Self::expire`] has work about former members.
+    pub(super) fn next_expiry(&self) -> Option<Time> {
+        self.former.next_expiry()
     }
 
     /// Returns the members that have moved.
@@ -200,19 +218,49 @@ impl Contacts {
             .collect()
     }
 
+    /// Returns the former members that expire, and when.
+    pub(super) fn save_expiries(&self) -> alloc::vec::Vec<(Name, Time)> {
+        let expiry = |(name, peer): (&Name, &Peer)| Some((name.clone(), peer.expires?));
+        self.former.all().filter_map(expiry).collect()
+    }
+
     pub(super) const fn bind_port(&self) -> Option<u16> {
         self.joins.bind_port
     }
 
+    /// Continues with what the node that this one replaces has known of its cluster.
+    pub(super) fn take_over(&mut self, old: &Self) {
+        self.state.clone_from(&old.state);
+        self.entry_points.clone_from(&old.entry_points);
+        self.joins.retries = old.joins.retries;
+        self.former.take_over(&old.former);
+    }
+
+    /// Looks for the cluster at once, because nobody knows this node's new address.
+    pub(super) fn on_own_move(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        // Those that have failed last were probably only out of reach.
+        let mut failed = alloc::vec::Vec::from_iter(ctx.table.failed_members());
+        failed.sort_by_key(|member| ctx.table.status_age(member, ctx.now));
+        let members = failed
+            .into_iter()
+            .map(|it| former::Candidate {
+                name: it.name().clone(),
+                addr: it.identity.addr,
+            })
+            .collect();
+        self.ping_at_once(ctx, swim, members);
+        for slot in ctx.draw_others(crate::base::rng::Purpose::Contact, 2, |_| true) {
+            if let Some(to) = ctx.to_slot(slot) {
+                swim.streams()
+                    .contact(ctx, crate::swim::ExchangeKind::Reconnect, to.addr);
+            }
+        }
+    }
+
     /// Continues after an upgrade, and starts to look for the members that are missing.
-    pub(super) fn load(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        has_joined: bool,
-        former: alloc::vec::Vec<(Name, GossipAddr, bool)>,
-    ) {
+    pub(super) fn load(&mut self, ctx: &mut Ctx<'_>, has_joined: bool, former: FormerMembers) {
         self.joins.has_joined = has_joined;
-        self.former = FormerMembers::resumed(former);
+        self.former = former;
         if !self.former.is_empty() {
             ctx.arm(Timer::SnapshotJoin, ctx.now);
         }

@@ -332,7 +332,12 @@ impl UserEvents {
         let transfers = self.if_decided(transfers);
         let holding = self.catch_up.advance_hold(ctx, &self.log, transfers);
         if holding.is_none() && may_be_past {
+            let waiting = self.log.waiting();
             self.log.discard_waiting(END);
+            let count = waiting.saturating_sub(self.log.waiting());
+            if count > 0 {
+                ctx.notes.push(Note::Discarded(count));
+            }
         }
         let times = [
             holding.as_ref().map(|it| it.wake_at),
@@ -563,6 +568,19 @@ impl UserEvents {
     /// Returns the seen events, and those that wait in the coalescing window.
     pub(super) fn save(&self) -> (StableSeen<StableEvent>, Vec<UserEvent>) {
         (self.log.save(), self.coalescer.held().cloned().collect())
+    }
+
+    /// Continues with the events of the node that this one replaces in the same process, including
+    /// those that wait. Fetches start afresh.
+    pub(super) fn take_over(&mut self, old: &Self) {
+        self.log.clone_from(&old.log);
+        self.handled.clone_from(&old.handled);
+        self.own.clone_from(&old.own);
+        self.missed.clone_from(&old.missed);
+        self.pace.clone_from(&old.pace);
+        if old.may_be_past() {
+            self.log.discard_waiting(END);
+        }
     }
 
     /// Loads the result of [`Self::save`].

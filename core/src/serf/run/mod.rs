@@ -321,7 +321,8 @@ impl Runs {
                 break;
             }
         }
-        for run in self.asked.extract_if(.., |run| run.is_over()) {
+        for mut run in self.asked.extract_if(.., |run| run.is_over()) {
+            run.report_latecomers(ctx);
             run.shared.update(ctx.notes, RunUpdate::Done);
         }
         let asked = self.asked.iter().filter_map(|run| run.next_due(ctx.now));

@@ -2,16 +2,18 @@
 
 use alloc::sync::Arc;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
 use crate::api::event::{MemberEventKind, MemberInfo, Status};
+use crate::api::forget_after;
 use crate::base::identity::Identity;
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
 use crate::base::types::{Incarnation, Name};
-use crate::wire::tags::shows_native;
+use crate::wire::tags::{self, shows_native};
 use crate::wire::{Accused, Alive, SwimState};
 
 /// The state of one member in both layers. A simulation of 10,000 nodes has 10^8 entries, so data
@@ -136,6 +138,11 @@ impl Member {
     /// Returns `true` if the member's metadata announces support for the native encoding.
     pub(crate) const fn announces_native(&self) -> bool {
         self.announces_native
+    }
+
+    /// Returns the value of its tag `forget_after`, if that is valid.
+    pub(crate) fn forget_after(&self) -> Option<Duration> {
+        forget_after::parse(tags::value(&self.identity.meta, forget_after::TAG)?)
     }
 
     /// Returns the Lamport time of the prune if the member was pruned and has not come back.

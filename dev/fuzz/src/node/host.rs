@@ -11,6 +11,7 @@ use villein_core::{
     Activity, Config, Event, EventId, Input, Name, Node, Note, Options, Output, Persist, PersistId,
     QueryKey, Reply, Request, RequestId, ResolveId, RunId, RunResult, RunStatus, Saved, Seed,
     Stimulus, StreamAction, StreamEvent, StreamId, Time, limits, may_exceed_packet,
+    may_fill_lone_packet,
 };
 
 /// Maximum number of outputs for one input. A node sends one message at a time to each member,
@@ -169,8 +170,10 @@ impl Host {
 
     fn on_output(&mut self, output: &Output) {
         match output {
-            Output::Datagram { bytes, .. } => assert!(
-                bytes.len() <= limits::PACKET_BYTES || self.may_be_large(bytes),
+            Output::Datagram {
+                activity, bytes, ..
+            } => assert!(
+                bytes.len() <= limits::PACKET_BYTES || self.may_be_large(*activity, bytes),
                 "a datagram of {} bytes: {:?}",
                 bytes.len(),
                 self.open(bytes).messages
@@ -282,12 +285,14 @@ impl Host {
         incoming
     }
 
-    fn may_be_large(&self, datagram: &[u8]) -> bool {
+    fn may_be_large(&self, activity: Activity, datagram: &[u8]) -> bool {
         let name = &self.node.config().name;
-        self.open(datagram)
-            .messages
-            .iter()
-            .any(|it| may_exceed_packet(&it.message, name))
+        let messages = self.open(datagram).messages;
+        let is_lone = may_fill_lone_packet(activity, &messages);
+        (is_lone && datagram.len() <= limits::SERF_PACKET_BYTES)
+            || messages
+                .iter()
+                .any(|it| may_exceed_packet(&it.message, name))
     }
 
     /// Records the names of the queries in a datagram. Some are carriers of our own messages.

@@ -113,10 +113,10 @@ impl RandomScenario {
         }
     }
 
-    /// Cuts the cluster for longer than the reconnect timeout, if the scenario sets one. Returns
+    /// Cuts the cluster for longer than the reconnect timeout or `forget_after`, if one is set. Returns
     /// the time at which the cut ends.
     pub(super) fn long_cut(&mut self, at: u64) -> u64 {
-        let Some(timeout) = self.forgets else {
+        let Some(timeout) = self.forgets.or(self.forget_after) else {
             return at;
         };
         let groups = self.groups();

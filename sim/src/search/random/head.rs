@@ -66,6 +66,14 @@ impl RandomScenario {
             let some = &self.names[..self.names.len().div_ceil(parts)];
             let _ = write!(text, "\n[[node]]\nname = {some:?}\nany_address = true\n");
         }
+        if matches!(seed % 32, 6 | 18) {
+            let parts = if seed % 32 == 6 { 1 } else { 2 };
+            let some = &self.names[..self.names.len().div_ceil(parts)];
+            let limit = 10_000 + seed / 32 % 4 * 10_000;
+            let tags = format!("tags = {{ forget_after = \"{limit}ms\" }}");
+            let _ = write!(text, "\n[[node]]\nname = {some:?}\n{tags}\n");
+            self.forget_after = Some(limit);
+        }
         if is_mixed {
             let some = self.some();
             text += &format!("\n[[node]]\nname = {some:?}\nwire = \"memberlist\"\n");

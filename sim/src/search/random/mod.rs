@@ -106,6 +106,8 @@ struct RandomScenario {
     snapshot: bool,
     /// Reconnect timeout in milliseconds, if the scenario has a cut that lasts longer.
     forgets: Option<u64>,
+    /// The tag `forget_after` in milliseconds, if any member has it.
+    forget_after: Option<u64>,
     /// `true` if a force-leave or a forged message has reported a running member as gone.
     /// Correcting that everywhere takes long.
     falsely_reported: bool,
@@ -203,6 +205,7 @@ impl RandomScenario {
             seeded: false,
             snapshot: false,
             forgets: None,
+            forget_after: None,
             falsely_reported: false,
             attacked: false,
             spare: false,

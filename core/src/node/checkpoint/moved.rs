@@ -1,0 +1,56 @@
+//! Continues a member at a new address, in the same process.
+//!
+//! Dozens of places depend on the node's address, and whatever is in flight names the old one. So the
+//! address of a node never changes. Instead a new node starts from the stable part of the old one's
+//! checkpoint, as after an upgrade. To other members that is a restart at a new address
+//! (`swim/claim.rs`).
+//!
+//! Unlike after an upgrade, the driver goes on, with events and runs in its queue and writes on their
+//! way to the disk. So the new node also takes over the records of those, which have no address in them.
+
+use alloc::vec::Vec;
+
+use super::{encode, stable};
+use crate::api::config::ConfigError;
+use crate::api::io::Output;
+use crate::base::time::Time;
+use crate::base::types::GossipAddr;
+use crate::node::Node;
+
+impl Node {
+    /// Returns the node that replaces this one at `advertise`, and appends its first outputs to `out`.
+    /// Its notes must be read as after an input. `entropy` is as for [`Node::restore`].
+    ///
+    /// The driver must close all streams and drop its lookups. Running commands get no reply.
+    ///
+    /// # Errors
+    /// Returns an error if a node cannot have this address.
+    #[doc(hidden)]
+    pub fn moved(
+        &self,
+        at: Time,
+        advertise: GossipAddr,
+        entropy: &[u8; 32],
+        out: &mut Vec<Output>,
+    ) -> Result<Self, ConfigError> {
+        let (mut state, more) = stable::save(self);
+        state.config.advertise = advertise;
+        for member in &mut state.members {
+            if member.info.name == self.config.name {
+                member.info.addr = advertise;
+            }
+        }
+        let mut node = stable::load(state, &encode(&more), entropy)?;
+        node.snapshot.clone_from(&self.snapshot);
+        node.snapshot.needs_rewrite = true;
+        node.queues.persists = self.queues.persists;
+        node.evidence.clone_from(&self.evidence);
+        crate::serf::stable::take_over(&mut node.serf, &self.serf);
+        node.step(at, out, |node, out| {
+            node.with(out, |ctx, swim, serf| {
+                crate::serf::stable::announce_move(serf, ctx, swim)
+            });
+        });
+        Ok(node)
+    }
+}
