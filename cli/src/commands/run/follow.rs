@@ -202,6 +202,9 @@ impl<'a> Follower<'a> {
             RunRecord::Started(name) => printer.on_start(name.as_bytes()),
             RunRecord::Restarting(name, result) => printer.on_restarting(name.as_bytes(), result),
             RunRecord::Deferred(name) => printer.on_deferred(name.as_bytes()),
+            RunRecord::Latecomer(name) => {
+                printer.report.results.joined.push(name.as_bytes().to_vec())
+            }
             RunRecord::Interrupted(name) => printer.on_interrupted(name.as_bytes()),
             RunRecord::AskerStops if self.stop == Stop::Unannounced => {
                 let own = self.own.as_ref();

@@ -21,12 +21,13 @@ use crate::output::lossy;
 pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Result<()> {
     let results = &report.results;
     writeln!(out, "{{")?;
-    for (key, value) in [
+    let fields = [
         ("id", lossy(report.id).into()),
         ("name", lossy(&report.run.name).into()),
         ("summary", counts(results)),
         ("left", left(report)),
-    ] {
+    ];
+    for (key, value) in fields.into_iter().chain(joined(results)) {
         writeln!(
             out,
             "  \"{key}\": {},",
@@ -94,10 +95,11 @@ pub(super) fn result_line(name: &[u8], result: &RunResult) -> String {
 
 pub(super) fn summary_line(report: &Report<'_>) -> String {
     let Report { id, results, .. } = report;
-    line(
-        "summary",
-        json!({ "id": lossy(id), "summary": counts(results), "left": left(report) }),
-    )
+    let mut fields = json!({ "id": lossy(id), "summary": counts(results), "left": left(report) });
+    if let Some((key, names)) = joined(results) {
+        fields[key] = names;
+    }
+    line("summary", fields)
 }
 
 fn line(kind: &str, mut fields: Value) -> String {
@@ -124,6 +126,11 @@ fn left(Report { run, results, .. }: &Report<'_>) -> Value {
         all.extend(results.departed());
     }
     all.into_iter().map(|name| lossy(name)).collect()
+}
+
+/// Returns the field for the members that have joined during the run, if there are any.
+fn joined(results: &Results) -> Option<(&'static str, Value)> {
+    (!results.joined.is_empty()).then(|| ("joined", names(&results.joined)))
 }
 
 fn counts(results: &Results) -> Value {

@@ -15,6 +15,8 @@
 //!
 //! A member is *drained* when it is no longer selected, for example because it has changed a tag.
 //! It is *pruned* when the agent forgets it after it has left, as with `serf force-leave -prune`.
+//! With the tag `forget_after`, the agent also does that by itself, even while it is cut off. Such a
+//! member counts as pruned only if it is forgotten too soon for that.
 //!
 //! Members come back one by one after an outage, and the first one's answer must not cause the
 //! others to be removed. So a *hold* begins when somebody is missing and no witness answers, or
@@ -34,7 +36,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use villein_core::ranges::natural_order;
-use villein_core::{Status, Time};
+use villein_core::{Status, Time, forget_after};
 
 use super::member::{Member, Name};
 use super::witnesses::Witnesses;
@@ -92,6 +94,19 @@ struct Entry {
     /// The member as it was when it was last alive.
     member: Member,
     missing: Option<Missing>,
+    /// When the agent last listed it with another status than left.
+    not_left_at: Time,
+    forget_after: Option<Duration>,
+}
+
+impl Entry {
+    /// Returns `true` if it may have been left for as long as its tag `forget_after` allows.
+    fn may_have_expired(&self, now: Time) -> bool {
+        /// The agent makes a list somewhat before the watcher has read it.
+        const READ_TIME: Duration = Duration::from_secs(3);
+        let age = now.since(self.not_left_at) + READ_TIME;
+        self.forget_after.is_some_and(|limit| age >= limit)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -118,10 +133,12 @@ impl Roster {
     /// agent has forgotten since the last call.
     pub(super) fn on_members(&mut self, now: Time, view: &[Sighting], pruned: &BTreeSet<Name>) {
         for sighting in view {
-            self.apply_announcement(sighting);
+            self.apply_announcement(now, sighting);
         }
         self.mark_missing(now, view);
-        self.remove_missing(Change::Pruned, |name, _| pruned.contains(name));
+        self.remove_missing(Change::Pruned, |name, entry, _| {
+            pruned.contains(name) && !entry.may_have_expired(now)
+        });
         self.apply_witnesses();
         self.witnesses.set_candidates(candidates(view));
         if !self.witnesses.has_candidates() {
@@ -210,13 +227,16 @@ impl Roster {
     }
 
     /// Applies what a member has said about itself. That needs no witness.
-    fn apply_announcement(&mut self, sighting: &Sighting) {
+    fn apply_announcement(&mut self, now: Time, sighting: &Sighting) {
         let member = &sighting.member;
+        let forget_after = forget_after::of(&member.tags);
         match (sighting.status, sighting.is_selected) {
             (Status::Alive, true) => {
                 let entry = Entry {
                     member: member.clone(),
                     missing: None,
+                    not_left_at: now,
+                    forget_after,
                 };
                 let before = self.entries.insert(member.name.clone(), entry);
                 self.is_changed |= before.as_ref().is_none_or(|it| it.member != *member);
@@ -233,7 +253,14 @@ impl Roster {
                     self.log(Change::Drained, &member.name);
                 }
             }
-            (_, true) => {}
+            (status, true) => {
+                if let Some(entry) = self.entries.get_mut(&member.name) {
+                    entry.forget_after = forget_after;
+                    if status != Status::Left {
+                        entry.not_left_at = now;
+                    }
+                }
+            }
         }
     }
 
@@ -270,7 +297,7 @@ impl Roster {
             self.is_holding = false;
         }
         if !self.is_holding {
-            self.remove_missing(Change::Removed, |_, it| it.removable_from <= streak.last);
+            self.remove_missing(Change::Removed, |_, _, it| it.removable_from <= streak.last);
         }
     }
 
@@ -284,8 +311,10 @@ impl Roster {
         self.entries.values().any(|it| it.missing.is_some())
     }
 
-    fn remove_missing(&mut self, change: Change, is_due: impl Fn(&Name, Missing) -> bool) {
-        let is_gone = |name: &Name, it: &mut Entry| it.missing.is_some_and(|it| is_due(name, it));
+    fn remove_missing(&mut self, change: Change, is_due: impl Fn(&Name, &Entry, Missing) -> bool) {
+        let is_gone = |name: &Name, entry: &mut Entry| {
+            entry.missing.is_some_and(|it| is_due(name, entry, it))
+        };
         for (name, _) in self.entries.extract_if(.., is_gone) {
             self.is_changed = true;
             self.changes.entry(change).or_default().push(name);

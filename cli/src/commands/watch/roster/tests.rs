@@ -175,6 +175,25 @@ fn the_last_member_stays_until_it_is_pruned() {
 }
 
 #[test]
+fn the_expiry_of_forget_after_is_no_prune() {
+    for (left_for, listed) in [(5, ""), (20, "web1")] {
+        let mut bench = Bench::running(1);
+        bench.reachable.clear();
+        let member = Member::example("web1", "10.0.1.1:7946", &[("forget_after", "20s")]);
+        let status = Status::Left;
+        bench.replace(Sighting {
+            member,
+            status,
+            ..server(1)
+        });
+        bench.run(left_for);
+        bench.show(1, Status::None);
+        bench.pruned.insert(name(1));
+        assert_eq!(bench.run(1), listed);
+    }
+}
+
+#[test]
 fn a_late_prune_does_not_remove_a_member_that_is_back() {
     let mut bench = Bench::running(1);
     bench.pruned.insert(name(1));

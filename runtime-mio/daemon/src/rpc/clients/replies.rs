@@ -149,11 +149,13 @@ impl Clients {
             // Clients of 0.2.0 send no heartbeat, and may not expect these types of records.
             RunUpdate::Interrupted(_)
             | RunUpdate::Deferred(_)
+            | RunUpdate::Latecomer(_)
             | RunUpdate::Fetching(..)
             | RunUpdate::AskerStops
                 if run.heartbeat == 0 => {}
             RunUpdate::Interrupted(name) => send(RunRecord::Interrupted(name)),
             RunUpdate::Deferred(name) => send(RunRecord::Deferred(name)),
+            RunUpdate::Latecomer(name) => send(RunRecord::Latecomer(name)),
             RunUpdate::Fetching(name, result) => send(RunRecord::Fetching(name, result)),
             RunUpdate::AskerStops => send(RunRecord::AskerStops),
             RunUpdate::Restarting(name, result) => send(RunRecord::Restarting(name, result)),

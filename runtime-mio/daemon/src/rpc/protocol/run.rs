@@ -115,6 +115,8 @@ pub enum RunRecord {
     Result(Name, RunResult),
     /// This member has left before its start, and gets another turn after all others.
     Deferred(Name),
+    /// This member matches, but has joined after the selection.
+    Latecomer(Name),
     /// This member has restarted before its handlers ended.
     Interrupted(Name),
     /// The handlers of this member have ended, and its restart is awaited.
@@ -144,6 +146,9 @@ impl RunRecord {
             Self::Deferred(name) => record
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "deferred"),
+            Self::Latecomer(name) => record
+                .field(b"From", name.as_bytes())
+                .field(b"Type", "joined"),
             Self::AskerIsNext => record.field(b"Type", "self-next"),
             Self::AskerStops => record.field(b"Type", "self-stop"),
             Self::Result(name, result)
@@ -201,6 +206,7 @@ impl RunRecord {
             b"interrupted" => Some(Self::Interrupted(from)),
             // 0.2.1 says `left`, and gives the member no further turn.
             b"deferred" | b"left" => Some(Self::Deferred(from)),
+            b"joined" => Some(Self::Latecomer(from)),
             b"self-next" => Some(Self::AskerIsNext),
             b"self-stop" => Some(Self::AskerStops),
             b"done" => Some(Self::Done),
