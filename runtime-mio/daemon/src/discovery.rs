@@ -68,6 +68,12 @@ impl Joiner {
         }
     }
 
+    /// Announces the agent's new address.
+    pub(super) fn on_moved(&mut self, context: &Context<'_>) {
+        let addr = context.node.config().advertise.socket_addr();
+        self.discovery.move_to(addr);
+    }
+
     /// Returns the current time if there are agents to join.
     pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Time> {
         if context.has_requested_leave() || !self.discovery.has_next_join() {

@@ -351,6 +351,17 @@ impl Parts for DaemonParts {
             .warn_of_tags(context, self.configuration.settings());
     }
 
+    fn on_moved(&mut self, context: &mut Context<'_>, void: &[Ticket]) {
+        for ticket in void {
+            if let Ticket::Client(pending) = ticket {
+                self.clients.abandon(context, pending);
+            }
+        }
+        if let Some(joiner) = &mut self.joiner {
+            joiner.on_moved(context);
+        }
+    }
+
     fn poll(&mut self, part: usize, context: &mut Context<'_>) -> Option<Polled> {
         let step = *Step::ORDER.get(part)?;
         match step {

@@ -95,6 +95,21 @@ impl<Ticket> Commands<Ticket> {
         self.askers.remove(&id)
     }
 
+    /// Removes and returns the tickets of all commands that wait for a reply.
+    #[cfg(feature = "record")]
+    pub(crate) fn take_tickets(&mut self) -> Vec<Ticket> {
+        let ticket = |asker| match asker {
+            Asker::Part(ticket) => Some(ticket),
+            Asker::Nobody => None,
+        };
+        let askers = mem::take(&mut self.askers);
+        askers.into_values().filter_map(ticket).collect()
+    }
+
+    pub(crate) const fn has_requested_leave(&self) -> bool {
+        self.has_requested_leave
+    }
+
     /// Records that a command gets another reply.
     pub(crate) fn expect_more(&mut self, id: RequestId, asker: Asker<Ticket>) {
         self.askers.insert(id, asker);
@@ -154,7 +169,7 @@ impl<Ticket> Context<'_, Ticket> {
 
     /// Returns `true` once a leave has been requested.
     pub const fn has_requested_leave(&self) -> bool {
-        self.commands.has_requested_leave
+        self.commands.has_requested_leave()
     }
 
     /// Starts a graceful leave.

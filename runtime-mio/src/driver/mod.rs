@@ -11,7 +11,7 @@
 //! | `outputs.rs` | Performs the outputs and notes of the core |
 //! | `parts.rs`, `context.rs` | How the loop calls its parts, and what they may use |
 //! | `controls.rs`, `program.rs` | Serve an `Agent` without I/O, for this driver and the simulated one |
-//! | `own_address.rs` | Watches the advertised address |
+//! | `own_address.rs`, `moving.rs` | Watch the advertised address, and follow it |
 //! | `stage.rs`, `shutdown.rs` | The stages of an agent's life, and its end |
 //!
 //! # The loop never waits
@@ -32,6 +32,8 @@
 
 pub mod context;
 pub mod controls;
+#[cfg(feature = "record")]
+mod moving;
 pub mod options;
 pub(crate) mod outputs;
 mod own_address;
@@ -116,7 +118,7 @@ pub struct Driver<P: Parts> {
     drain_until: Option<Time>,
     /// Set once a signal has asked for a stop.
     stop_limit: Option<StopLimit>,
-    /// Set if the agent has chosen the announced address itself.
+    /// Set unless the configuration names the announced address.
     own_address: Option<OwnAddress>,
     /// Next time to wipe key material from the stack.
     wipe_at: Time,
@@ -241,9 +243,7 @@ impl<P: Parts> Driver<P> {
         }
         self.network
             .expire(now, now + self.node.config().swim.stream_timeout);
-        if let Some(own_address) = &mut self.own_address {
-            own_address.poll(now, &mut self.journal);
-        }
+        self.poll_own_address(now);
         self.lap("names, files and addresses");
         self.take_controls(now)?;
         self.lap("requests of the program");
@@ -254,6 +254,19 @@ impl<P: Parts> Driver<P> {
         self.journal.release(false);
         self.lap("the log");
         Ok(())
+    }
+
+    #[cfg_attr(
+        not(feature = "record"),
+        expect(unused_variables, reason = "a move needs checkpoints")
+    )]
+    fn poll_own_address(&mut self, now: Time) {
+        if let Some(own_address) = &mut self.own_address
+            && let Some(to) = own_address.poll(now, &mut self.journal)
+        {
+            #[cfg(feature = "record")]
+            self.move_to(now, &to);
+        }
     }
 
     /// Lets each part work, in a fixed order.

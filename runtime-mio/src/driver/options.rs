@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 use villein_core::log::Level;
-use villein_core::{Config, ConfigError};
+use villein_core::{Config, ConfigError, JoinTarget};
 
 use crate::driver::program::Feeds;
 #[cfg(feature = "record")]
@@ -30,6 +30,13 @@ pub struct Options {
     /// Whether the port that was bound replaces that of `advertise`. A program sets it if it lets the
     /// system choose the port, and advertises only a host.
     pub advertises_bound_port: bool,
+    /// Join targets besides those in `config`, for the choice of the advertised address.
+    pub start_join: Vec<JoinTarget>,
+    /// Whether the agent moves when its host's address changes. Otherwise it only warns. It needs the
+    /// feature `record`, and applies if the agent has chosen the address, or with `binds_interface`.
+    pub follows_address: bool,
+    /// Whether the address in `bind` only stands for its interface.
+    pub binds_interface: bool,
     /// Gossip key of 16, 24 or 32 bytes. It is inserted before the keys in `config`.
     pub encrypt_key: Option<Vec<u8>>,
     /// Minimum level of log lines that are written.
@@ -54,6 +61,9 @@ impl Options {
             bind,
             advertise: None,
             advertises_bound_port: false,
+            start_join: Vec::new(),
+            follows_address: false,
+            binds_interface: false,
             encrypt_key: None,
             log_level: Level::Info,
             sink: Box::new(io::stdout()),

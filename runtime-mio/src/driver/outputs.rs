@@ -12,7 +12,7 @@
 use villein_core::command::Reply;
 use villein_core::event::{Event, ShutdownReason};
 use villein_core::io::RequestId;
-use villein_core::{Log, Node, Note, Output, Request, Stimulus};
+use villein_core::{Contact, Log, Node, Note, Output, Request, Stimulus};
 
 use crate::driver::context::Asker;
 use crate::driver::parts::{Answer, Parts};
@@ -77,7 +77,12 @@ impl<P: Parts> Driver<P> {
                 return;
             }
             Note::Missed(missed) => self.program.on_missed(&missed),
-            Note::Contact(contact) => self.program.on_contact(contact),
+            Note::Contact(contact) => {
+                if let (Contact::CutOff, Some(own_address)) = (contact, &mut self.own_address) {
+                    own_address.on_cut_off(self.last_input_at);
+                }
+                self.program.on_contact(contact);
+            }
             Note::DeclaredFailed => self.program.on_declared_failed(),
             _ => {}
         }

@@ -87,6 +87,10 @@ pub trait Parts {
     /// Handles a change of the node's own tags.
     fn on_tags(&mut self, _context: &mut Context<'_, Self::Ticket>) {}
 
+    /// Handles the agent's move to another address. The commands with the `void` tickets get no
+    /// further answer.
+    fn on_moved(&mut self, _context: &mut Context<'_, Self::Ticket>, _void: &[Self::Ticket]) {}
+
     /// Lets one part do its work. Returns `None` if there is no part with this number.
     fn poll(&mut self, _part: usize, _context: &mut Context<'_, Self::Ticket>) -> Option<Polled> {
         None

@@ -19,7 +19,7 @@ use crate::driver::Driver;
 use crate::driver::context::Commands;
 use crate::driver::controls::Backend;
 use crate::driver::options::{Options, StartError};
-use crate::driver::own_address::OwnAddress;
+use crate::driver::own_address::{Origin, OwnAddress, Watch};
 use crate::driver::parts::{Parts, Setup, Startup};
 use crate::driver::program::Program;
 use crate::driver::stage::{STARTING, Stage};
@@ -29,12 +29,12 @@ use crate::files::{Files, KeptFile};
 use crate::gossip::Network;
 use crate::gossip::resolver::Resolver;
 use crate::log::Journal;
+use crate::os::address;
 use crate::os::clock::Clock;
-use crate::os::interfaces::DefaultAddress;
+use crate::os::default_address::{DefaultAddress, Hints, default_address};
 use crate::os::pause::PauseDetector;
 use crate::os::sockets::Gossip;
 use crate::os::tokens::Source;
-use crate::os::{address, interfaces};
 
 /// Size of the read buffer in bytes. A datagram needs only a third of it. But the allocator gives a
 /// buffer of this size its own memory mapping, in which pages that no packet touches take no
@@ -61,7 +61,18 @@ impl<P: Parts> Driver<P> {
         let (files, snapshot) =
             Files::open(options.files.clone(), Arc::clone(&waker)).map_err(StartError::Snapshot)?;
         let gossip = Gossip::open(options.bind).map_err(StartError::from)?;
-        let chosen = set_advertised(&mut options, gossip.port)?;
+        let hints = hints(&options);
+        let chosen = set_advertised(&mut options, gossip.port, &hints)?;
+        let origin = match &chosen {
+            Some(chosen) if chosen.is_last_choice => Some(Origin::Bridge),
+            Some(_) => Some(Origin::Chosen),
+            None if options.binds_interface && options.advertise.is_none() => {
+                Some(Origin::Interface)
+            }
+            None => None,
+        };
+        let watch =
+            origin.map(|it| Watch::new(options.config.advertise.ip(), it, options.follows_address));
 
         let clock = Clock::start();
         let now = clock.now();
@@ -107,7 +118,7 @@ impl<P: Parts> Driver<P> {
             entropy_at: now,
             suspended: clock.suspended(now),
             pauses: PauseDetector::default(),
-            own_address: chosen.map(|chosen| OwnAddress::new(chosen.ip, now, Arc::clone(&waker))),
+            own_address: watch.map(|watch| OwnAddress::new(watch, hints, now, Arc::clone(&waker))),
             program: Program::new(Backend::Thread(waker), options.feeds),
             stage: Stage::Starting,
             drain_until: None,
@@ -148,32 +159,52 @@ fn open_poll() -> io::Result<(Poll, Arc<Waker>)> {
     Ok((poll, Arc::new(waker)))
 }
 
+fn hints(options: &Options) -> Hints {
+    let retry_join = options
+        .config
+        .serf
+        .retry_join
+        .iter()
+        .flat_map(|it| &it.targets);
+    Hints {
+        targets: options
+            .start_join
+            .iter()
+            .chain(retry_join)
+            .cloned()
+            .collect(),
+        has_key: !options.config.keys.is_empty(),
+    }
+}
+
 /// Sets the node's address, once its port is known. Returns the choice if the agent has made one.
 fn set_advertised(
     options: &mut Options,
     bound_port: u16,
+    hints: &Hints,
 ) -> Result<Option<DefaultAddress>, StartError> {
     if options.advertises_bound_port
         && let Some(addr) = &mut options.advertise
     {
         addr.set_port(bound_port);
     }
-    let (addr, chosen) = advertised(options.bind, options.advertise, bound_port)?;
+    let (addr, chosen) = advertised(options.bind, options.advertise, bound_port, hints)?;
     options.config.advertise = addr;
     options.config.sends_from_advertise =
         options.bind.ip() == addr.ip() && bound_port == addr.port();
     Ok(chosen)
 }
 
-/// Returns the address to advertise to peers: the configured one, the bind address or a private
-/// address of the host. For the last one, also returns why it was chosen.
+/// Returns the address to advertise to peers: the configured one, the bind address or one that is
+/// chosen (`os/default_address.rs`). For the last one, also returns why.
 ///
 /// # Errors
-/// Fails if the agent listens on all addresses and the host has no private one.
+/// Fails if the agent listens on all addresses and the host has no suitable one.
 pub fn advertised(
     bind: SocketAddr,
     advertise: Option<SocketAddr>,
     port: u16,
+    hints: &Hints,
 ) -> Result<(GossipAddr, Option<DefaultAddress>), StartError> {
     if let Some(addr) = advertise {
         return Ok((addr.into(), None));
@@ -181,7 +212,7 @@ pub fn advertised(
     if !bind.ip().is_unspecified() {
         return Ok((SocketAddr::new(bind.ip(), port).into(), None));
     }
-    let chosen = interfaces::default_address().ok_or(StartError::NoPrivateAddress)?;
+    let chosen = default_address(hints).ok_or(StartError::NoPrivateAddress)?;
     // As in HashiCorp's Serf, this address is encoded in 16 bytes even for IPv4 (rpc.md 6).
     let addr = GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port));
     Ok((addr, Some(chosen)))

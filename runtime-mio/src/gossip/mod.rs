@@ -125,6 +125,14 @@ impl Network {
         })
     }
 
+    /// Closes all streams and drops the queued datagrams, for a new node on the same sockets.
+    #[cfg(feature = "record")]
+    pub(crate) fn reset(&mut self) {
+        self.udp.drop_queued();
+        self.streams = Streams::default();
+        self.stream_events.clear();
+    }
+
     /// Records that a socket is ready.
     pub(crate) fn on_ready(&mut self, token: Token, readable: bool, writable: bool) {
         match Source::of(token) {

@@ -25,8 +25,8 @@ struct Lookup {
 }
 
 /// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
-/// at most two at a time: one for a join, and one for its seeds. So the limit of pending lookups is
-/// only a safeguard.
+/// at most three at a time: one for a join, and two for its seeds. So the limit of pending lookups
+/// is only a safeguard.
 pub(crate) struct Resolver {
     waker: Arc<Waker>,
     pending: Vec<Lookup>,
@@ -65,6 +65,12 @@ impl Resolver {
         spawned.map_err(|error| refused(&format!("no thread for it: {}", os_error(&error))))?;
         self.pending.push(Lookup { id, result });
         Ok(())
+    }
+
+    /// Drops the results of the lookups that are running.
+    #[cfg(feature = "record")]
+    pub(crate) fn reset(&mut self) {
+        self.pending.clear();
     }
 
     /// Returns the next available result.

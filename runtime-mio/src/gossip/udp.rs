@@ -88,6 +88,14 @@ impl Udp {
         })
     }
 
+    /// Drops the datagrams that wait, without feedback.
+    #[cfg(feature = "record")]
+    pub(super) fn drop_queued(&mut self) {
+        self.main_queue.clear();
+        self.overflow_queue.clear();
+        self.waiting.fill(0);
+    }
+
     /// Logs why the system refuses datagrams.
     pub(super) fn log_refusals(&mut self, now: Time, journal: &mut Journal) {
         if let Ok(from) = self.socket.local_addr() {

@@ -13,6 +13,7 @@
 pub mod address;
 pub mod background;
 pub mod clock;
+pub mod default_address;
 pub mod dns;
 pub mod errors;
 pub mod interfaces;

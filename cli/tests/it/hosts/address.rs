@@ -41,7 +41,7 @@ const HOSTS: [(&str, &str); 12] = [
         "10.0.0.5",
     ),
     (
-        "ip link add docker0 type bridge; ip link set docker0 up; ip addr add 172.17.0.1/16 dev docker0; \
+        "ip link add br0 type bridge; ip link set br0 up; ip addr add 172.17.0.1/16 dev br0; \
       card eth0; ip addr add 10.0.0.5/24 dev eth0",
         "172.17.0.1",
     ),
@@ -109,16 +109,67 @@ fn the_start_and_the_check_tell_why_an_address_is_announced() {
     );
 }
 
+/// Runs a command of `serf` on a host, and returns its output.
+fn ask(host: &Host, words: &[&str]) -> String {
+    host.spawn(Program::Ours.command(words)).end_with(0)
+}
+
 #[test]
-fn an_agent_notices_that_its_host_has_got_another_address() {
-    let setup = "card eth0; ip addr add 10.0.0.5/24 dev eth0; ip route add default via 10.0.0.1";
+fn an_agent_follows_a_new_lease() {
+    side_by_side([&[][..], &["-iface=eth0"]], |words| {
+        let Some(host) = Host::new("card eth0; ip addr add 10.0.0.5/24 dev eth0") else {
+            return;
+        };
+        let agent = host.agent(&Program::Ours, words);
+        agent.output.wait_for("EventMemberJoin: n1 10.0.0.5\n");
+        let peer = [
+            "-node=n2",
+            "-bind=127.0.0.1:7000",
+            "-rpc-addr=127.0.0.1:7001",
+            "-join=10.0.0.5:7946",
+            "-event-handler=query=sleep 60",
+        ];
+        let peer = host.agent(&Program::Ours, &peer);
+        peer.output.wait_for("EventMemberJoin: n1 10.0.0.5\n");
+        ask(&host, &["tags", "-set", "kept=yes"]);
+        let monitor = host.spawn(Program::Ours.command(&["monitor"]));
+        let query = host.spawn(Program::Ours.command(&["query", "-timeout=5m", "slow"]));
+        query.output.wait_for("Ack from 'n2'");
+        let change = "ip addr del 10.0.0.5/24 dev eth0; ip addr add 10.0.0.6/24 dev eth0";
+        host.namespace.run(change).expect("is permitted");
+        monitor
+            .output
+            .wait_for("[WARN] agent: Moving from 10.0.0.5 to 10.0.0.6 (eth0, ");
+        query.end();
+        peer.output.wait_for("EventMemberJoin: n1 10.0.0.6\n");
+        let members = ask(&host, &["members", "-rpc-addr=127.0.0.1:7001", "-name=n1"]);
+        assert_eq!(members, "n1  10.0.0.6:7946  alive  kept=yes\n");
+    });
+}
+
+#[test]
+fn an_agent_leaves_a_container_bridge_when_the_way_to_its_join_target_comes_up() {
+    let setup = "card docker0; ip addr add 172.17.0.1/16 dev docker0; card wg0";
+    let Some(host) = Host::new(setup) else { return };
+    let agent = host.agent(&Program::Ours, &["-retry-join=10.1.0.1"]);
+    agent.output.wait_for("agent: Advertising 172.17.0.1 ");
+    let change = "ip addr add 10.1.0.5/24 dev wg0; ip addr add 10.9.0.5/16 dev at-wg0";
+    host.namespace.run(change).expect("is permitted");
+    agent.output.wait_for(
+        "agent: Moving from 172.17.0.1 to 10.1.0.5 (wg0, which leads to the join target 10.1.0.1)\n",
+    );
+}
+
+#[test]
+fn an_agent_only_warns_of_an_address_on_another_interface() {
+    let setup = "card eth0; ip addr add 10.0.0.5/24 dev eth0; card eth1";
     let Some(host) = Host::new(setup) else { return };
     let agent = host.agent(&Program::Ours, &[]);
     agent.output.wait_for("[INFO] agent: Advertising 10.0.0.5 ");
-    let change = "ip addr del 10.0.0.5/24 dev eth0; ip addr add 10.0.0.6/24 dev eth0; ip route add default via 10.0.0.1";
+    let change = "ip addr add 10.1.0.6/24 dev eth1; ip route add default via 10.1.0.1; ip addr del 10.0.0.5/24 dev eth0";
     host.namespace.run(change).expect("is permitted");
     agent.output.wait_for(
-        "[WARN] agent: This host no longer has the announced address 10.0.0.5. Restart the agent to announce 10.0.0.6 (eth0, \
+        "[WARN] agent: This host no longer has the announced address 10.0.0.5. Restart the agent to announce 10.1.0.6 (eth1, \
          which has the default route)\n",
     );
     host.namespace
@@ -127,29 +178,4 @@ fn an_agent_notices_that_its_host_has_got_another_address() {
     agent
         .output
         .wait_for("[INFO] agent: This host has the announced address 10.0.0.5 again\n");
-}
-
-#[test]
-fn an_agent_that_has_started_before_its_network_card_had_an_address_names_the_better_one() {
-    let Some(host) = Host::new("card docker0; ip addr add 172.17.0.1/16 dev docker0; card eth0")
-    else {
-        return;
-    };
-    let agent = host.agent(&Program::Ours, &[]);
-    agent
-        .output
-        .wait_for("[INFO] agent: Advertising 172.17.0.1 ");
-    host.namespace
-        .run("ip addr add 10.0.0.5/24 dev eth0; ip route add default via 10.0.0.1")
-        .expect("is permitted");
-    agent.output.wait_for(
-        "[WARN] agent: This agent announces 172.17.0.1, but a new start would announce 10.0.0.5 (eth0, which has the default \
-         route). Restart it if other hosts do not reach it\n",
-    );
-    host.namespace
-        .run("ip addr del 172.17.0.1/16 dev docker0; ip addr del 10.0.0.5/24 dev eth0")
-        .expect("is permitted");
-    agent
-        .output
-        .wait_for("[WARN] agent: This host no longer has the announced address 172.17.0.1. No other host reaches");
 }

@@ -12,10 +12,10 @@ use villein::internal::driver::advertised;
 use villein::internal::driver::options::StartError as DriverError;
 use villein::internal::files::durable::written_file;
 use villein::internal::os::address;
+use villein::internal::os::default_address::{DefaultAddress, Hints};
 use villein::internal::os::errors::os_error;
-use villein::internal::os::interfaces::DefaultAddress;
 use villein_core::types::JoinTarget;
-use villein_core::{Config, Name, Node, Saved, Seed, Time};
+use villein_core::{Config, Name, Node, Saved, Seed, Time, forget_after};
 
 use super::plan::StartPlan;
 use super::start::node_config;
@@ -34,9 +34,15 @@ pub fn check_node(
     config: &AgentConfig,
     plan: &StartPlan,
 ) -> Result<Option<DefaultAddress>, StartError> {
+    let settings = &config.checked;
+    let hints = Hints {
+        targets: [&settings.start_join[..], &settings.retry_join].concat(),
+        has_key: settings.encrypt_key.is_some() || !settings.keyring_file.is_empty(),
+    };
     // With port 0, a real start advertises the port that the system assigns. No socket is opened
     // here, so 1 stands in for it.
-    let (advertise, chosen) = advertised(plan.bind, plan.advertise, plan.bind.port().max(1))?;
+    let (advertise, chosen) =
+        advertised(plan.bind, plan.advertise, plan.bind.port().max(1), &hints)?;
     let config = Config {
         advertise,
         ..node_config(config, plan)
@@ -111,14 +117,17 @@ fn check_start_join(targets: &[String], problems: &mut Vec<String>) {
     problems.extend(invalid);
 }
 
-/// Returns what will fail on this host although the agent starts: event handlers, and changes
-/// of tags or keys.
+/// Returns what will fail on this host although the agent starts: event handlers, changes of tags
+/// or keys, and an invalid `forget_after`.
 pub fn check_warnings(config: &AgentConfig) -> Vec<String> {
     let handlers = &config.checked.event_handlers;
     let obstacles = handlers.iter().filter_map(EventScript::obstacle);
+    let tag = config.checked.tags.get(forget_after::TAG);
+    let invalid = tag.filter(|value| forget_after::parse(value).is_none());
     obstacles
         .map(|obstacle| format!("'event_handlers': {obstacle}"))
         .chain(check_kept_files(&config.settings))
+        .chain(invalid.map(|value| format!("'tags': {}", forget_after::Invalid(value))))
         .collect()
 }
 

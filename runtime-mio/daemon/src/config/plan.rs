@@ -32,6 +32,8 @@ pub struct StartPlan {
     /// Gossip address, with the interface's IP address if one is configured. Port 0 means any free
     /// port.
     pub(super) bind: SocketAddr,
+    /// Set if the configuration names only the interface of `bind`.
+    pub(super) binds_interface: bool,
     pub(super) advertise: Option<SocketAddr>,
     /// Token for RPC clients; empty for none.
     pub(super) rpc_auth: Vec<u8>,
@@ -65,7 +67,8 @@ pub fn plan(config: &AgentConfig) -> Result<StartPlan, Refusal> {
     invalid.check(&["log_level", "log_format"])?;
     let syslog = open_syslog(settings)?;
     let mut notices = Vec::new();
-    let bind = bind_addr(settings, &mut notices)?;
+    let configured = resolve("bind", &settings.bind)?;
+    let bind = bind_addr(settings, configured, &mut notices)?;
     let advertise = match settings.advertise.as_str() {
         "" => None,
         advertise => Some(resolve("advertise", advertise)?),
@@ -76,6 +79,7 @@ pub fn plan(config: &AgentConfig) -> Result<StartPlan, Refusal> {
     Ok(StartPlan {
         syslog,
         bind,
+        binds_interface: bind != configured,
         advertise,
         rpc_auth,
         notices,
@@ -99,8 +103,11 @@ fn open_syslog(settings: &Settings) -> Result<Option<Syslog>, Refusal> {
 }
 
 /// Returns the gossip address, with the IP address of the interface if one is configured.
-fn bind_addr(settings: &Settings, notices: &mut Vec<String>) -> Result<SocketAddr, Refusal> {
-    let mut bind = resolve("bind", &settings.bind)?;
+fn bind_addr(
+    settings: &Settings,
+    mut bind: SocketAddr,
+    notices: &mut Vec<String>,
+) -> Result<SocketAddr, Refusal> {
     let interface = &settings.interface;
     if !interface.is_empty() {
         let ip = interface_addr(interface, bind.ip())?;

@@ -41,6 +41,9 @@ pub fn start_options(
     let driver = DriverOptions {
         node: options,
         advertise: plan.advertise,
+        start_join: settings.start_join.clone(),
+        follows_address: true,
+        binds_interface: plan.binds_interface,
         // The daemon keeps the settings, but must not keep a key after its removal.
         encrypt_key: settings.encrypt_key.take(),
         log_level: settings.log_level,

@@ -130,11 +130,11 @@ settings! {
     /// A killed process is reported after this time plus one probe interval; negative: after the suspicion timeout
     refused_grace: Duration [Own] => refused_grace;
 
-    /// Maximum size of a user event in bytes. Events above about 1,300 bytes travel over TCP
+    /// Maximum size of a user event in bytes. Events above about 1,100 bytes travel over TCP
     user_event_size_limit: Integer [Capped] => user_event_bytes as i64: event_size;
-    /// Maximum size of an encoded query in bytes. Queries above about 1,300 bytes travel over TCP
+    /// Maximum size of an encoded query in bytes. Queries above about 1,100 bytes travel over TCP
     query_size_limit: Integer => query_bytes;
-    /// Maximum size of this agent's responses to queries in bytes, up to 1048576. Responses above about 1,300 bytes travel over TCP
+    /// Maximum size of this agent's responses to queries in bytes, up to 1048576. Responses above about 1,100 bytes travel over TCP
     query_response_size_limit: Integer => query_response_bytes;
     /// Send events and queries only by gossip, not also directly to each member
     disable_direct_send: Switch [Own];

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use mio::{Poll, Waker};
@@ -55,6 +55,8 @@ pub(crate) struct Discovery {
     /// `true` while a join is in progress.
     pub(crate) is_joining: bool,
     pub(crate) found: Receiver<Found>,
+    /// Tells the thread of the agent's new address.
+    moves: SyncSender<SocketAddr>,
     /// Tells the thread to end, once `waker` has woken it.
     pub(crate) stopped: Arc<AtomicBool>,
     pub(crate) waker: Arc<Waker>,
@@ -77,6 +79,7 @@ impl Discovery {
         let poll = Poll::new().map_err(failed)?;
         let own_waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(failed)?);
         let (sender, found) = sync_channel(MDNS_WAITING_MAX);
+        let (moves, moved) = sync_channel(MDNS_WAITING_MAX);
         let stopped = Arc::new(AtomicBool::new(false));
         let mut worker = Worker {
             records: names.records(&options.cluster, addr),
@@ -94,6 +97,7 @@ impl Discovery {
             renew_answers_at: Time::ZERO,
             failures: 0,
             found: sender,
+            moved,
             loop_waker: Arc::clone(waker),
             stopped: Arc::clone(&stopped),
         };
@@ -102,11 +106,12 @@ impl Discovery {
             return Err("No multicast listeners could be started".to_owned());
         }
         let thread = threads::spawn("mdns", STACK_BYTES, move || worker.run()).map_err(failed)?;
-        Ok(Self::new(found, stopped, own_waker, Some(thread)))
+        Ok(Self::new(found, moves, stopped, own_waker, Some(thread)))
     }
 
     pub(crate) const fn new(
         found: Receiver<Found>,
+        moves: SyncSender<SocketAddr>,
         stopped: Arc<AtomicBool>,
         waker: Arc<Waker>,
         thread: Option<JoinHandle<()>>,
@@ -117,9 +122,20 @@ impl Discovery {
             waiting,
             is_joining: false,
             found,
+            moves,
             stopped,
             waker,
             thread,
+        }
+    }
+
+    /// Answers with a new address from now on, and starts the discovery again.
+    pub(crate) fn move_to(&mut self, addr: SocketAddr) {
+        self.hosts.clear();
+        self.is_joining = false;
+        // Both fail only if the thread has ended, which has been reported.
+        if self.moves.try_send(addr).is_ok() {
+            let _ = self.waker.wake();
         }
     }
 

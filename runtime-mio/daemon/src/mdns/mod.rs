@@ -25,7 +25,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::Duration;
 
 use mio::net::UdpSocket;
@@ -189,6 +189,8 @@ struct Worker {
     /// Number of consecutive failures to send a query.
     failures: u32,
     found: SyncSender<Found>,
+    /// The agent's new addresses.
+    moved: Receiver<SocketAddr>,
     loop_waker: Arc<Waker>,
     stopped: Arc<AtomicBool>,
 }
@@ -200,6 +202,10 @@ impl Worker {
         let mut busy = false;
         while !self.stopped.load(Ordering::Relaxed) {
             let now = self.clock.now();
+            while let Ok(addr) = self.moved.try_recv() {
+                self.records = self.names.records(&self.options.cluster, addr);
+                self.next_query = now;
+            }
             if now >= self.next_query {
                 self.next_query = now + self.ask();
             }

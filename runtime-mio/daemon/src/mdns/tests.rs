@@ -19,7 +19,7 @@ fn discovery() -> (Discovery, SyncSender<Found>, Poll) {
     let waker = Arc::new(Waker::new(poll.registry(), WAKER).expect("a waker"));
     let (sender, found) = sync_channel(1);
     (
-        Discovery::new(found, Arc::default(), waker, None),
+        Discovery::new(found, sync_channel(1).0, Arc::default(), waker, None),
         sender,
         poll,
     )
@@ -153,6 +153,7 @@ fn worker() -> (Worker, Receiver<Found>, Poll) {
     let (sender, found) = sync_channel(MDNS_WAITING_MAX);
     let names = Names::new("c", &"n1".into()).expect("names");
     let worker = Worker {
+        moved: sync_channel(1).1,
         records: names.records("c", addr("10.0.0.1:7946")),
         question: Vec::new(),
         names,

@@ -245,6 +245,12 @@ impl Recorder {
         report.warning.map(Notice::Warning)
     }
 
+    /// Ends the segment, because the node is replaced. The next one does not continue it.
+    pub(crate) fn interrupt(&mut self) {
+        self.end_segment();
+        self.paused_until.get_or_insert(Time::ZERO);
+    }
+
     fn end_segment(&mut self) {
         if let Some(segment) = self.segment.take() {
             let mut end = Vec::new();

@@ -162,6 +162,13 @@ impl Clients {
         self.rpc.has_output()
     }
 
+    /// Closes the connection of a request that will get no further answer, as a restart would.
+    pub(crate) fn abandon(&mut self, context: &Context<'_>, pending: &Pending) {
+        if let Some(client) = self.rpc.client(pending.client) {
+            client.close(context.now);
+        }
+    }
+
     /// Logs at shutdown which events the clients have missed.
     pub(crate) fn log_missed(&mut self, journal: &mut Journal) {
         self.rpc.log_all_missed(journal);

@@ -1,0 +1,483 @@
+//! Chooses the address that an agent advertises by default.
+//!
+//! The choice is that of HashiCorp's agent, so that a replaced agent keeps its address. The exception
+//! is a *container bridge* such as `docker0`, whose address is the same on every host (U-146). Where
+//! that would be chosen, or nothing, the order is:
+//!
+//! 1. the address from which this host reaches a join target,
+//! 2. another private address,
+//! 3. the bridge.
+
+use std::cmp::Reverse;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use villein_core::JoinTarget;
+
+use crate::os::address::is_public;
+use crate::os::interfaces::{self, Interface, is_shared};
+use crate::os::{names, sys};
+
+/// The address that an agent advertises if neither `bind` nor `advertise` names one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DefaultAddress {
+    /// The address.
+    pub ip: IpAddr,
+    /// Its interface and why it was chosen, for example `eth0, which has the default route`.
+    pub reason: String,
+    /// Set if the default route is on its interface, so that other hosts probably reach the
+    /// address.
+    pub has_route: bool,
+    /// Set if the default route is on another interface.
+    pub is_doubtful: bool,
+    /// Set if it is that of a container bridge, for lack of a better one.
+    pub is_last_choice: bool,
+}
+
+/// What the agent's configuration says about the network of its cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Hints {
+    /// The addresses that it joins.
+    pub targets: Vec<JoinTarget>,
+    /// Set if gossip is encrypted, which allows a public address.
+    pub has_key: bool,
+}
+
+/// The way to a join target.
+#[derive(Clone, Copy)]
+struct Path {
+    source: IpAddr,
+    target: IpAddr,
+}
+
+impl Hints {
+    /// Returns the ways to the targets, and looks their names up as it goes.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "runs at the start, or in the thread of a scan"
+    )]
+    fn paths(&self) -> impl Iterator<Item = Path> {
+        let hosts = self.targets.iter().flat_map(|it| it.host_and_port(1));
+        let addrs = hosts.flat_map(|(host, port)| names::look_up(&host, port).unwrap_or_default());
+        addrs.filter_map(|addr| {
+            let target = addr.ip().to_canonical();
+            let source = source_towards(target)?;
+            Some(Path { source, target })
+        })
+    }
+}
+
+/// Returns the address to advertise if the agent listens on all addresses, or `None` if the host has
+/// no suitable one. May wait for a name server.
+pub(crate) fn default_address(hints: &Hints) -> Option<DefaultAddress> {
+    let interfaces = interfaces::all();
+    let table = sys::read_proc("net/route");
+    let routes = match &table {
+        Some(table) => DefaultRoutes::read(table),
+        None => {
+            // Without /proc, ask the system. No real network has this address (RFC 5737).
+            let source = source_towards(Ipv4Addr::new(203, 0, 113, 1).into());
+            let routed = interfaces.iter().find(|found| Some(found.ip) == source);
+            DefaultRoutes {
+                via_gateway: routed.map(|found| found.name.as_str()),
+                direct: None,
+            }
+        }
+    };
+    choose(&interfaces, routes, hints.paths(), hints.has_key)
+}
+
+/// Returns the source address of packets to `target`. Connecting a UDP socket sends nothing.
+fn source_towards(target: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = match target {
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = mio::net::UdpSocket::bind((any, 0).into()).ok()?;
+    socket.connect((target, 9).into()).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// Applies the rules of this file. `paths` is read only as far as necessary.
+fn choose(
+    interfaces: &[Interface],
+    routes: DefaultRoutes<'_>,
+    paths: impl Iterator<Item = Path>,
+    has_key: bool,
+) -> Option<DefaultAddress> {
+    let is_bridge = |found: &Interface| has_bridge_name(&found.name) && !routes.has(found);
+    let is_on_bridge = |ip| interfaces.iter().any(|it| it.ip == ip && is_bridge(it));
+    let usual = choose_private(interfaces.iter(), routes);
+    if usual.as_ref().is_some_and(|it| !is_on_bridge(it.ip)) {
+        return usual;
+    }
+    let is_allowed = |path: &Path| {
+        is_private(path.source) || (has_key && is_public(path.source) && is_public(path.target))
+    };
+    // A target on the bridge is one of this host's containers, for which the bridge is right.
+    let mut to_container = None;
+    for Path { source, target } in paths.filter(is_allowed) {
+        let Some(found) = interfaces.iter().find(|it| it.ip == source) else {
+            continue;
+        };
+        let chosen = DefaultAddress {
+            ip: source,
+            reason: format!("{}, which leads to the join target {target}", found.name),
+            has_route: routes.has(found),
+            is_doubtful: false,
+            is_last_choice: false,
+        };
+        if !is_bridge(found) {
+            return Some(chosen);
+        }
+        to_container.get_or_insert(chosen);
+    }
+    let other = choose_private(interfaces.iter().filter(|it| !is_bridge(it)), routes);
+    let other = other.map(|it| DefaultAddress {
+        reason: format!("{}, not counting container bridges", it.reason),
+        ..it
+    });
+    let bridge = usual.map(|it| DefaultAddress {
+        is_last_choice: true,
+        ..it
+    });
+    to_container.or(other).or(bridge)
+}
+
+/// Returns `true` for the names that Docker, Podman, containerd, Kubernetes, LXC and Incus give their
+/// bridges.
+fn has_bridge_name(name: &str) -> bool {
+    const NUMBERED: [&str; 9] = [
+        "docker",
+        "podman",
+        "cni-podman",
+        "nerdctl",
+        "cni",
+        "cbr",
+        "lxcbr",
+        "lxdbr",
+        "incusbr",
+    ];
+    let stem = name.trim_end_matches(|it: char| it.is_ascii_digit());
+    // A user-defined network has the start of its id. `br-lan` is a bridge of the host.
+    let is_id = |id: &str| id.len() == 12 && id.bytes().all(|it| it.is_ascii_hexdigit());
+    (stem != name && NUMBERED.contains(&stem))
+        || matches!(name, "docker_gwbridge" | "kube-bridge")
+        || name.strip_prefix("br-").is_some_and(is_id)
+}
+
+/// The interfaces of the default routes with and without a gateway.
+#[derive(Clone, Copy)]
+struct DefaultRoutes<'a> {
+    via_gateway: Option<&'a str>,
+    direct: Option<&'a str>,
+}
+
+impl<'a> DefaultRoutes<'a> {
+    /// Reads the content of /proc/net/route.
+    fn read(table: &'a str) -> Self {
+        Self {
+            via_gateway: default_route(table, true),
+            direct: default_route(table, false),
+        }
+    }
+
+    fn has(self, found: &Interface) -> bool {
+        [self.via_gateway, self.direct].contains(&Some(&found.name))
+    }
+}
+
+/// Chooses among the private addresses of interfaces that are up. The interface with the default
+/// route comes first, then IPv4, then the largest network.
+///
+/// HashiCorp's Serf considers only default routes with a gateway, and breaks a tie by the system's
+/// order. Here a tie goes to the interface with a default route without a gateway, and then to one
+/// that is not loopback.
+fn choose_private<'a>(
+    interfaces: impl Iterator<Item = &'a Interface>,
+    routes: DefaultRoutes<'_>,
+) -> Option<DefaultAddress> {
+    let DefaultRoutes {
+        via_gateway,
+        direct,
+    } = routes;
+    let candidates: Vec<&Interface> = interfaces
+        .filter(|found| found.is_up && is_private(found.ip))
+        .collect();
+    let is_only = candidates.len() == 1;
+    let has = |route: Option<&str>, found: &Interface| route == Some(found.name.as_str());
+    let chosen = candidates.into_iter().min_by_key(|found| {
+        (
+            Reverse(has(via_gateway, found)),
+            found.ip.is_ipv6(),
+            found.prefix,
+            Reverse(has(direct, found)),
+            found.is_loopback,
+        )
+    })?;
+    let has_route = routes.has(chosen);
+    let why = if has_route {
+        "which has the default route"
+    } else if is_only {
+        "the only private address"
+    } else {
+        "the largest private network, because no private address is on the interface of the default route"
+    };
+    let is_doubtful = via_gateway.or(direct).is_some() && !has_route;
+    Some(DefaultAddress {
+        ip: chosen.ip,
+        reason: format!("{}, {why}", chosen.name),
+        has_route,
+        is_doubtful,
+        is_last_choice: false,
+    })
+}
+
+/// Returns the interface of the IPv4 default route with the lowest metric, among those with or
+/// without a gateway.
+fn default_route(routes: &str, has_gateway: bool) -> Option<&str> {
+    const UP: u32 = 1;
+    const GATEWAY: u32 = 2;
+    const REJECT: u32 = 0x200;
+    let wanted = if has_gateway { UP | GATEWAY } else { UP };
+    let defaults = routes.lines().filter_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [name, "00000000", _, flags, _, _, metric, "00000000", ..] = fields[..] else {
+            return None;
+        };
+        let flags = u32::from_str_radix(flags, 16).ok()? & (UP | GATEWAY | REJECT);
+        if flags != wanted {
+            return None;
+        }
+        Some((metric.parse::<u32>().ok()?, name))
+    });
+    defaults
+        .min_by_key(|(metric, _)| *metric)
+        .map(|(_, name)| name)
+}
+
+/// Returns `true` for addresses that upstream announces by default: those of RFC 6890 that routers
+/// forward. Since upstream counts the whole of 2001::/16 among them, some global IPv6 addresses
+/// belong to them, too.
+pub(crate) fn is_private(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => {
+            let is_special = matches!(ip.octets(), [192, 88, 99, _] | [198, 18 | 19, ..]);
+            ip.is_private() || is_shared(ip) || is_special
+        }
+        IpAddr::V6(ip) => match ip.segments() {
+            [0x2001, 0x0db8, ..] | [0x2001, 0x0010..=0x001f, ..] => false,
+            [0x2001 | 0x2002, ..] | [0x0100, 0, 0, 0, ..] | [0x0064, 0xff9b, 0, 0, 0, 0, ..] => {
+                true
+            }
+            _ => ip.is_unique_local(),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::os::interfaces::tests::host;
+
+    const HEAD: &str =
+        "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n";
+    /// A default route through a gateway, and one without.
+    const GATEWAY: &str = "0003";
+    const DIRECT: &str = "0001";
+
+    fn routes(defaults: &[(&str, &str, u32)]) -> String {
+        let line = |(name, flags, metric): &(&str, &str, u32)| {
+            format!("{name}\t00000000\t0100000A\t{flags}\t0\t0\t{metric}\t00000000\t0\t0\t0\n")
+        };
+        let connected = "eth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n";
+        [HEAD.to_owned(), connected.to_owned()]
+            .into_iter()
+            .chain(defaults.iter().map(line))
+            .collect()
+    }
+
+    /// Chooses for a host without join targets.
+    fn choose(interfaces: Vec<Interface>, routes: &str) -> Option<DefaultAddress> {
+        super::choose(
+            &interfaces,
+            DefaultRoutes::read(routes),
+            [].into_iter(),
+            false,
+        )
+    }
+
+    #[track_caller]
+    fn check(interfaces: &str, defaults: &[(&str, &str, u32)], want: &str) {
+        let chosen = choose(host(interfaces), &routes(defaults));
+        assert_eq!(
+            chosen.map_or_else(String::new, |chosen| chosen.ip.to_string()),
+            want,
+            "{interfaces} {defaults:?}"
+        );
+    }
+
+    #[test]
+    fn the_interface_with_the_default_route_is_announced() {
+        let bridge = "lo 127.0.0.1/8, virbr0 192.168.122.1/24, lan0 10.13.0.5/24";
+        check(bridge, &[("lan0", GATEWAY, 0)], "10.13.0.5");
+        check(
+            "tun0 10.9.0.2/32, eth0 10.1.0.5/24",
+            &[("eth0", GATEWAY, 100)],
+            "10.1.0.5",
+        );
+        let two = "eth0 10.1.0.5/24, eth1 10.0.0.5/24";
+        check(
+            two,
+            &[("eth0", GATEWAY, 200), ("eth1", GATEWAY, 100)],
+            "10.0.0.5",
+        );
+        check(
+            two,
+            &[("eth0", "0201", 10), ("eth1", GATEWAY, 100)],
+            "10.0.0.5",
+        );
+        check(two, &[("eth1", DIRECT, 0)], "10.0.0.5");
+        check(
+            two,
+            &[("eth0", GATEWAY, 100), ("eth1", DIRECT, 0)],
+            "10.1.0.5",
+        );
+        check(
+            "eth0 10.1.0.5/24, eth1 8.8.4.4/24",
+            &[("eth1", GATEWAY, 0)],
+            "10.1.0.5",
+        );
+    }
+
+    #[test]
+    fn without_a_default_route_the_largest_network_counts_and_loopback_comes_last() {
+        check("br0 172.17.0.1/16, lan0 10.0.0.5/24", &[], "172.17.0.1");
+        check("eth0 192.168.5.5/24, eth1 10.0.0.5/16", &[], "10.0.0.5");
+        check("lo 10.0.0.100/32, eth0 10.0.0.5/24", &[], "10.0.0.5");
+        check("lo 10.0.0.100/32, eth0 10.0.0.5/32", &[], "10.0.0.5");
+        check("eth0 fd00:1::5/64, eth1 fd00:2::5/48", &[], "fd00:2::5");
+        check("eth0 fd00:1::5/48, eth1 10.0.0.5/24", &[], "10.0.0.5");
+        check(
+            "eth0 10.1.0.5/24, eth0 10.3.0.5/24, eth1 10.2.0.5/24",
+            &[],
+            "10.1.0.5",
+        );
+    }
+
+    #[test]
+    fn interfaces_that_are_down_and_addresses_that_are_not_private_do_not_count() {
+        check("!eth0 192.168.77.1/16, lan0 10.13.0.5/24", &[], "10.13.0.5");
+        for ip in [
+            "198.18.0.5/15",
+            "100.64.0.1/10",
+            "192.88.99.5/24",
+            "2001:470::5/64",
+            "2002:1::5/64",
+            "100::5/64",
+        ] {
+            check(
+                &format!("eth0 8.8.8.8/24, eth0 {ip}"),
+                &[],
+                ip.split('/').next().expect("an address"),
+            );
+        }
+        for ip in [
+            "127.0.0.1/8",
+            "169.254.3.4/16",
+            "192.0.2.1/24",
+            "2a01::5/64",
+            "fe80::1/64",
+            "2001:db8::5/64",
+            "::1/128",
+        ] {
+            check(&format!("eth0 {ip}"), &[], "");
+        }
+    }
+
+    #[test]
+    fn a_container_bridge_is_the_last_choice() {
+        let public = [("eth0", GATEWAY, 0)];
+        for name in ["docker0", "br-0123456789ab", "podman1", "cni0", "lxdbr0"] {
+            let host = format!("eth0 8.8.4.4/24, {name} 172.17.0.1/16");
+            check(&host, &public, "172.17.0.1");
+            check(&format!("{host}, wg0 10.1.0.5/24"), &public, "10.1.0.5");
+            check(&format!("{host}, eth1 fd00::5/64"), &[], "fd00::5");
+            let routed = [(name, GATEWAY, 0)];
+            check(&format!("{host}, wg0 10.1.0.5/8"), &routed, "172.17.0.1");
+        }
+        for name in ["br0", "br-lan", "docker", "cnice0", "virbr0"] {
+            let host = format!("{name} 172.17.0.1/16, wg0 10.1.0.5/24");
+            check(&host, &[], "172.17.0.1");
+        }
+    }
+
+    #[test]
+    fn a_join_target_decides_only_instead_of_a_bridge_or_nothing() {
+        const RENTED: &str =
+            "eth0 8.8.4.4/24, docker0 172.17.0.1/16, eth1 10.9.0.5/20, wg0 10.1.0.5/24";
+        let (overlay, container) = ("10.1.0.5 10.1.0.1", "172.17.0.1 172.17.0.2");
+        let (internet, unrouted) = ("8.8.4.4 9.9.9.9", "8.8.4.4 10.1.0.1");
+        for (interfaces, paths, has_key, want) in [
+            (RENTED, &[overlay][..], false, "10.1.0.5"),
+            (
+                RENTED,
+                &["127.0.0.1 127.0.0.1", container, overlay],
+                false,
+                "10.1.0.5",
+            ),
+            (RENTED, &[container], false, "172.17.0.1"),
+            (RENTED, &[internet], true, "8.8.4.4"),
+            (RENTED, &[internet], false, "10.9.0.5"),
+            (RENTED, &[unrouted], true, "10.9.0.5"),
+            ("eth0 8.8.4.4/24", &[internet], true, "8.8.4.4"),
+            ("eth0 8.8.4.4/24", &[internet], false, ""),
+            (
+                "eth1 10.9.0.5/20, wg0 10.1.0.5/24",
+                &[overlay],
+                false,
+                "10.9.0.5",
+            ),
+        ] {
+            let path = |text: &&str| {
+                let (source, target) = text.split_once(' ').unwrap();
+                let (source, target) = (source.parse().unwrap(), target.parse().unwrap());
+                Path { source, target }
+            };
+            let table = routes(&[("eth0", GATEWAY, 0)]);
+            let routes = DefaultRoutes::read(&table);
+            let chosen = super::choose(&host(interfaces), routes, paths.iter().map(path), has_key);
+            let ip = chosen.map_or_else(String::new, |it| it.ip.to_string());
+            assert_eq!(ip, want, "{interfaces} {paths:?} {has_key}");
+        }
+    }
+
+    #[test]
+    fn the_reason_names_the_interface() {
+        let reason = |interfaces, defaults| {
+            choose(host(interfaces), &routes(defaults))
+                .expect("a choice")
+                .reason
+        };
+        assert_eq!(
+            reason(
+                "eth0 10.0.0.5/24, eth1 10.1.0.5/24",
+                &[("eth1", GATEWAY, 0)]
+            ),
+            "eth1, which has the default route"
+        );
+        assert_eq!(
+            reason("eth0 10.0.0.5/24, eth1 8.8.8.8/24", &[]),
+            "eth0, the only private address"
+        );
+        let doubtful = choose(
+            host("docker0 172.17.0.1/16, eth0 8.8.8.8/24"),
+            &routes(&[("eth0", GATEWAY, 0)]),
+        );
+        assert!(doubtful.expect("a choice").is_doubtful);
+        let several = reason("eth0 10.0.0.5/24, eth1 10.1.0.5/16", &[]);
+        assert!(
+            several.starts_with("eth1, the largest private network, because"),
+            "{several}"
+        );
+    }
+}
