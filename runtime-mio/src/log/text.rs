@@ -90,6 +90,13 @@ impl fmt::Display for LogText<'_> {
     }
 }
 
+/// Returns a character as the `\u` escapes of JSON.
+pub fn json_escaped(character: char) -> String {
+    let mut units = [0; 2];
+    let units = character.encode_utf16(&mut units).iter();
+    units.map(|unit| format!("\\u{unit:04x}")).collect()
+}
+
 /// Returns `true` for control characters, Unicode line separators and invisible characters. Some of
 /// these reorder the rest of a line (`Bidi_Control`). Others have no width and make two names look
 /// the same.

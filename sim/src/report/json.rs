@@ -4,7 +4,7 @@
 use std::io::Write;
 
 use serde_json::{Value, json};
-use villein::internal::log::text::is_hidden;
+use villein::internal::log::text::{is_hidden, json_escaped};
 use villein_core::Time;
 
 use super::{late, repeat, start, verdict};
@@ -122,12 +122,7 @@ impl<'a, W: Write> JsonReport<'a, W> {
         let mut text = String::new();
         for character in line.to_string().chars() {
             if is_hidden(character) {
-                text.extend(
-                    character
-                        .encode_utf16(&mut [0; 2])
-                        .iter()
-                        .map(|it| format!("\\u{it:04x}")),
-                );
+                text.push_str(&json_escaped(character));
             } else {
                 text.push(character);
             }

@@ -1,7 +1,7 @@
 //! Writes JSON like Go's `json.MarshalIndent`.
 
 use serde::Serialize;
-use villein::internal::log::text::is_hidden;
+use villein::internal::log::text::{is_hidden, json_escaped};
 
 /// Renders a value with an indent of two spaces, without a final newline.
 pub fn render<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
@@ -20,13 +20,7 @@ pub fn escape(json: &str) -> String {
                 Some('f') => text.push_str("\\u000c"),
                 escaped => text.extend([c].into_iter().chain(escaped)),
             },
-            _ if is_special(c) => {
-                text.extend(
-                    c.encode_utf16(&mut [0; 2])
-                        .iter()
-                        .map(|unit| format!("\\u{unit:04x}")),
-                );
-            }
+            _ if is_special(c) => text.push_str(&json_escaped(c)),
             _ => text.push(c),
         }
     }
