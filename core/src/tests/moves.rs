@@ -69,6 +69,14 @@ fn waiting_events_and_running_handlers_outlast_a_move() {
 }
 
 #[test]
+fn the_time_since_the_last_input_is_no_stall() {
+    let mut cluster = Cluster::joined(2, |config| config.swim.probe_interval = 60 * SECOND);
+    cluster.run(30 * SECOND);
+    cluster.move_node(1, 9);
+    assert_eq!(cluster.node(9).longest_pause(60 * SECOND), None);
+}
+
+#[test]
 fn the_snapshot_gets_the_new_address() {
     let mut cluster = Cluster::joined(4, |config| {
         config.serf.snapshot = Some(SnapshotConfig {

@@ -26,7 +26,7 @@ use crate::os::default_address::{DefaultAddress, Hints, default_address, is_priv
 use crate::os::interfaces::{self, Interface};
 
 /// Time between two scans of the host's addresses.
-const SCAN_INTERVAL: Duration = Duration::from_secs(20);
+const SCAN_INTERVAL: Duration = Duration::from_secs(15);
 /// The same while a move may be near, and so also the time between the two scans that decide it.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 

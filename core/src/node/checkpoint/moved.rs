@@ -34,6 +34,8 @@ impl Node {
         out: &mut Vec<Output>,
     ) -> Result<Self, ConfigError> {
         let (mut state, more) = stable::save(self);
+        // Timers that are armed at the time of the last input would look like a stall.
+        state.now = state.now.max(at);
         state.config.advertise = advertise;
         for member in &mut state.members {
             if member.info.name == self.config.name {
