@@ -12,6 +12,7 @@ use crate::api::settings::{Range, Tunable, Value};
 use crate::base::limits;
 use crate::base::scale::{CONFIRMATIONS_MAX, suspicion_min};
 use crate::base::types::{GossipAddr, JoinTarget, Meta, Name, Tags, Versions};
+use crate::wire::Encoding;
 use crate::wire::keyring::Key;
 use crate::wire::tags::{self, TagCosts};
 
@@ -64,6 +65,12 @@ pub enum Wire {
 }
 
 impl Wire {
+    /// Returns `true` if a node with this choice refuses messages in `encoding`.
+    #[doc(hidden)]
+    pub fn refuses(self, encoding: Encoding) -> bool {
+        self == Self::Memberlist && encoding == Encoding::Native
+    }
+
     /// Returns the choice with that lower-case name.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {

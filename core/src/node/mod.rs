@@ -17,7 +17,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::{Config, ConfigError, Wire};
+use crate::api::config::{Config, ConfigError};
 use crate::api::io::{Deadline, Input, Output, RequestId, Saved, Stimulus, StreamEvent, StreamId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -46,13 +46,11 @@ use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::sources::{Sources, network};
 use crate::state::timer::LayerTimer;
 use crate::state::timers::Timers;
-use crate::swim::answers::is_for_us;
 use crate::swim::push_pull::{Direction, speaker};
 use crate::swim::{ExchangeKind, StreamStep, Swim, phase};
 use crate::wire::keyring::Keyring;
 use crate::wire::{
-    Budget, Encoding, Envelope, Incoming, Message, SerfMessage, StreamMessage, WireError,
-    memberlist,
+    Budget, Envelope, Incoming, Message, SerfMessage, StreamMessage, WireError, memberlist,
 };
 
 /// A cluster member as a pure state machine.
@@ -446,7 +444,7 @@ impl Node {
         let mut read = incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()));
         let encoding = incoming.encoding;
         let mut messages = core::mem::take(&mut incoming.messages);
-        if read.is_ok() && encoding == Encoding::Native && self.config.wire == Wire::Memberlist {
+        if read.is_ok() && self.config.wire.refuses(encoding) {
             messages.clear();
             read = Err(WireError::NotSpoken(encoding));
         }
@@ -530,15 +528,7 @@ impl Node {
         self.with(out, |ctx, swim, serf| {
             match swim.streams().on_event(ctx, id, event) {
                 StreamStep::Done => (),
-                StreamStep::Ping(id, ping) => {
-                    if is_for_us(ctx.config, &ping) {
-                        swim.streams()
-                            .answer(ctx, id, &StreamMessage::Ack(ping.seq));
-                        swim.on_stream_ping(ctx);
-                    } else {
-                        swim.streams().abort(ctx, id);
-                    }
-                }
+                StreamStep::Ping(id, peer, ping) => swim.on_stream_ping(ctx, id, peer, &ping),
                 StreamStep::Ack(seq) => swim.on_stream_ack(ctx, seq),
                 StreamStep::Refused(seq) => swim.on_stream_refused(ctx, seq),
                 StreamStep::Rejected(seq) => swim.on_stream_rejected(seq),

@@ -9,7 +9,9 @@
 //!   until an informant is not searching itself, or until it reaches its limits.
 //! - It asks one more whenever a push/pull or a `dead` message names a member that it has never heard
 //!   of. That covers a lost answer, and a member that was still a suspect at the start. Suspects
-//!   themselves are not passed on, because most of them are only restarting.
+//!   themselves are not passed on, because most of them are only restarting. An older agent goes on
+//!   naming members that others have forgotten, so push/pulls cause this ever less often while it
+//!   brings nothing.
 //!
 //! An informant may have missed a leave, a force-leave or a prune. So an answer also has the
 //! informant's *removals*, which each node passes on in turn and keeps in its snapshot. A removal
@@ -56,6 +58,8 @@ const INFORMANTS_AT_ONCE: usize = 3;
 const INFORMANTS_MAX: usize = 16;
 /// Number of probe intervals after which a search ends.
 const SEARCH_INTERVALS: u32 = 30;
+/// At least one in this many push/pulls that name an unknown member leads to a request.
+const HINTS_PER_REQUEST_MAX: u32 = 32;
 
 /// Both sides of the exchange.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,6 +67,8 @@ pub(super) struct Inheritance {
     /// The informants that are being asked, each with the last name that it has sent.
     asked: BTreeMap<Name, Option<Name>>,
     search: Option<Search>,
+    /// Number of push/pulls that have named an unknown member since this node last inherited one.
+    hints: u32,
     /// Limits the pages that this node sends, because an attacker can replay a request.
     pages: TokenBucket,
 }
@@ -78,6 +84,7 @@ impl Inheritance {
         Self {
             asked: BTreeMap::new(),
             search: None,
+            hints: 0,
             pages: TokenBucket::new(limits::GONE_PAGES_PER_SECOND_MAX),
         }
     }
@@ -220,7 +227,11 @@ impl Serf {
         if is_first {
             self.releases.on_first_contact(ctx.now);
             self.inheritance.begin_search(ctx, transfers);
-        } else {
+            return;
+        }
+        let hints = &mut self.inheritance.hints;
+        *hints = hints.wrapping_add(1);
+        if hints.is_power_of_two() || hints.is_multiple_of(HINTS_PER_REQUEST_MAX) {
             let peer = peer.and_then(|name| ctx.table.slot(name));
             self.inheritance.ask_again(ctx, transfers, peer);
         }
@@ -249,6 +260,7 @@ impl Serf {
             }
         }
         if !learned.is_empty() {
+            self.inheritance.hints = 0;
             self.contacts.arm_reconnect(ctx);
             ctx.notes.push(Note::Inherited(informant.clone(), learned));
         }

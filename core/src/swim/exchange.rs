@@ -86,7 +86,7 @@ pub(crate) struct Outcome {
 pub(crate) enum StreamStep {
     Done,
     /// A peer sent a stream ping and waits for the ack.
-    Ping(StreamId, Ping),
+    Ping(StreamId, SocketAddr, Ping),
     /// This node's stream ping was answered.
     Ack(SeqNo),
     /// The peer's host refused this node's stream ping: nothing listens on the port.

@@ -54,16 +54,16 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
-use crate::api::io::{Activity, RequestId};
+use crate::api::io::{Activity, RequestId, StreamId};
 use crate::base::time::Time;
-use crate::base::types::{GossipAddr, Incarnation, Meta, Name, SeqNo, Slot};
+use crate::base::types::{Incarnation, Meta, Name, SeqNo, Slot};
 use crate::formats::snapshot::SnapshotState;
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::Table;
 use crate::state::timer::{SwimTimer, Timer};
 use crate::state::timers::Timers;
-use crate::wire::{Alive, Message, NodeState, Ping};
+use crate::wire::{Alive, Message, NodeState, Ping, StreamMessage};
 
 // Each module imports only from those that follow it. A test checks that.
 
@@ -97,6 +97,8 @@ mod own;
 
 mod stopping;
 
+mod predecessors;
+
 mod shared;
 
 mod silence;
@@ -112,8 +114,6 @@ mod trust;
 mod budgets;
 
 mod same_address;
-
-mod predecessors;
 
 mod awareness;
 
@@ -234,9 +234,30 @@ impl Swim {
             .on_end(ctx, &mut self.shared.streams, exchange, result);
     }
 
-    /// If others reach this node only over TCP, lets push/pulls do the work of gossip. A node that
-    /// nobody reaches must not do that, because it would refute every suspicion in time.
-    pub(crate) fn on_stream_ping(&mut self, ctx: &mut Ctx<'_>) {
+    /// Handles a ping on a stream from `peer`.
+    pub(crate) fn on_stream_ping(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        id: StreamId,
+        mut peer: SocketAddr,
+        ping: &Ping,
+    ) {
+        if !answers::is_for_us(ctx.config, ping) {
+            self.streams().abort(ctx, id);
+            // The source port of a stream is not the sender's gossip port.
+            let gossip = ping
+                .source
+                .as_ref()
+                .map_or(ctx.config.advertise, |it| it.addr);
+            peer.set_port(gossip.port());
+            return self
+                .predecessors
+                .on_stray_ping(ctx, &mut self.shared, &ping.node, peer);
+        }
+        self.streams()
+            .answer(ctx, id, &StreamMessage::Ack(ping.seq));
+        // If others reach this node only over TCP, push/pulls have to do the work of gossip. A node
+        // that nobody reaches must not do that, because it would refute every suspicion in time.
         if self.shared.pings.is_udp_blocked(&ctx.config.swim) {
             self.shared.schedule.replace_gossip(ctx);
         }
@@ -320,13 +341,8 @@ impl Swim {
             // failed member, and must not keep that member alive.
             Message::Ping(Ping { node, .. }) => {
                 shared.same_address.on_stray_ping(ctx, from.addr, &node);
-                let sender = GossipAddr::from(from.addr);
-                if self.predecessors.contains(&node)
-                    && shared.budgets.may_search(ctx)
-                    && !ctx.table.at(sender).any(|(_, member)| member.is_live())
-                {
-                    shared.events.push(SwimEvent::PingedByUnknown(sender));
-                }
+                self.predecessors
+                    .on_stray_ping(ctx, shared, &node, from.addr);
             }
             Message::IndirectPing(ask) => answers::on_indirect_ping(ctx, shared, rules, from, &ask),
             Message::Ack(ack) => {

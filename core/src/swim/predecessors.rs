@@ -10,11 +10,14 @@
 //! address instead, which has the same effect.
 
 use alloc::collections::BTreeSet;
+use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::{GossipAddr, Name};
 use crate::formats::snapshot::SnapshotState;
+use crate::state::ctx::Ctx;
+use crate::swim::shared::{Shared, SwimEvent};
 
 /// The members that the snapshot lists at this node's address.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,7 +30,20 @@ impl Predecessors {
         Self(here.map(|(name, _)| name.clone()).collect())
     }
 
-    pub(super) fn contains(&self, name: &Name) -> bool {
-        self.0.contains(name)
+    /// Handles a ping for `name`, which is not this node's, from an agent at `from`.
+    pub(super) fn on_stray_ping(
+        &self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        name: &Name,
+        from: SocketAddr,
+    ) {
+        let sender = GossipAddr::from(from);
+        if self.0.contains(name)
+            && shared.budgets.may_search(ctx)
+            && !ctx.table.at(sender).any(|(_, member)| member.is_live())
+        {
+            shared.events.push(SwimEvent::PingedByUnknown(sender));
+        }
     }
 }

@@ -190,6 +190,21 @@ fn seeds_heal_a_partition_that_outlasts_the_expiry() {
     assert!(cluster.seconds_until(20, Cluster::all_see_all).is_some());
 }
 
+#[test]
+fn a_former_member_at_the_address_of_a_seed_expires_with_its_tombstone() {
+    let mut cluster = fleet(1);
+    cluster.set_change(|config| {
+        permanent(config);
+        config.swim.tombstone = 15 * MINUTE;
+        config.serf.retry_join = retry_join(&["10.0.0.1", "10.0.0.2"], 30 * SECOND, 0);
+    });
+    cluster.start(0, 3);
+    cluster.run(5 * SECOND);
+    cluster.crash(2);
+    cluster.run(20 * MINUTE);
+    assert!(!is_in_snapshot(&cluster, 2) && is_pinged(&mut cluster, 2));
+}
+
 /// Replaces 2,000 hosts in a week, of which every third leaves. They share 100 addresses.
 #[test]
 #[ignore = "run by .ci/stress"]

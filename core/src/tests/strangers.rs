@@ -46,11 +46,17 @@ fn a_restart_finds_a_failed_member_at_once_even_if_only_tcp_passes() {
 
 #[test]
 fn agents_that_restart_at_each_others_addresses_reunite() {
-    for size in 2..=8 {
+    for (size, is_udp_blocked) in
+        (2..=8)
+            .map(|it| (it, false))
+            .chain([(2, true), (3, true), (4, true)])
+    {
         for shift in 1..size {
             let mut cluster = stopped_in_turn(size);
+            cluster.deaf.extend((0..size).filter(|_| is_udp_blocked));
             (0..size).for_each(|number| cluster.start_as((number + shift) % size, number));
-            let found = cluster.seconds_until(30, Cluster::all_see_all);
+            let limit = if is_udp_blocked { 300 } else { 30 };
+            let found = cluster.seconds_until(limit, Cluster::all_see_all);
             assert!(found.is_some(), "{size} nodes, shifted by {shift}");
         }
     }

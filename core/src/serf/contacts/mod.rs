@@ -185,9 +185,12 @@ impl Contacts {
         self.departures
             .expire(ctx.now, ctx.table, ctx.config.serf.tombstone_timeout);
         if self.contact() == Contact::Connected {
-            // Without its former member, a seed would pass for one that has left (`absent_seeds`).
+            // Without its former member, the tombstone of a seed would pass for that of one that has
+            // left (`absent_seeds`).
             let seeds = &self.joins.seeds;
-            self.former.expire(ctx, |addr| seeds.contains(addr.into()));
+            self.former.expire(ctx, |table, name, addr| {
+                seeds.contains(addr.into()) && table.slot(name).is_some()
+            });
         }
         self.former.save_expiries(ctx);
     }
@@ -233,6 +236,7 @@ impl Contacts {
         self.state.clone_from(&old.state);
         self.entry_points.clone_from(&old.entry_points);
         self.joins.retries = old.joins.retries;
+        self.joins.seeds.clone_from(&old.joins.seeds);
         self.former.take_over(&old.former);
     }
 

@@ -38,13 +38,9 @@ impl Env<'_, '_, '_> {
         *self.name == self.ctx.config.name
     }
 
-    /// Returns `true` if the member is leaving or has left, even if it has been pruned since.
+    /// Returns `true` if the member is leaving or has left.
     pub(super) fn has_left(&self) -> bool {
-        if self.absence() == Some(NotAlive::Forgotten) {
-            let exit = self.ctx.evidence.last_exit(self.name);
-            return exit.is_some_and(|exit| exit.reason.is_none());
-        }
-        has_left(self.ctx.table, self.name)
+        has_left(self.ctx, self.name)
     }
 
     pub(super) fn absence(&self) -> Option<NotAlive> {

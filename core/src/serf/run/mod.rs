@@ -125,8 +125,7 @@ impl Runs {
         } else if is_full && abandoned.is_none() {
             Err(RunError::Busy)
         } else {
-            run.check()
-                .and_then(|()| select::select(ctx.table, &ctx.config.name, &run))
+            run.check().and_then(|()| select::select(ctx, &run))
         };
         let Selection { members, left } = match selection {
             Ok(selection) => selection,

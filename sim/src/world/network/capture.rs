@@ -12,7 +12,7 @@ use villein_core::keyring::Keyring;
 use villein_core::wire::{
     Budget, Encoding, Envelope, Incoming, Pieces, open_stream, stream_encoding,
 };
-use villein_core::{Activity, Time, Wire, WireError};
+use villein_core::{Activity, Time, WireError};
 
 use super::links::{Fate, Links};
 use super::streams::Endpoint;
@@ -368,10 +368,10 @@ fn as_node(node: Option<&Agent>, decode: impl FnOnce(Envelope<'_>) -> Decoded) -
 
 /// Fails for an encoding that a node does not accept.
 fn check_encoding(node: Option<&Agent>, encoding: Option<Encoding>) -> Result<(), WireError> {
-    if encoding == Some(Encoding::Native)
-        && node.is_some_and(|it| it.config().wire == Wire::Memberlist)
+    if let Some((node, encoding)) = node.zip(encoding)
+        && node.config().wire.refuses(encoding)
     {
-        return Err(WireError::NotSpoken(Encoding::Native));
+        return Err(WireError::NotSpoken(encoding));
     }
     Ok(())
 }
