@@ -283,6 +283,21 @@ mod tests {
     }
 
     #[test]
+    fn an_agent_that_does_not_follow_never_moves() {
+        let mut watch = Watch::new([10, 0, 0, 5].into(), Origin::Chosen, false);
+        for text in ["eth0 10.0.0.5/24", "eth0 10.0.0.6/24", "eth0 10.0.0.6/24"] {
+            let (interfaces, default) = (host(text), None);
+            assert_eq!(
+                watch.decide(&Scan {
+                    interfaces,
+                    default
+                }),
+                None
+            );
+        }
+    }
+
+    #[test]
     fn only_a_successor_on_the_same_interface_is_followed() {
         let before = "eth0 10.0.0.5/24, eth0 10.0.0.9/24, eth0 192.168.0.5/24, eth1 10.1.0.5/24";
         for (origin, after, want) in [

@@ -40,6 +40,8 @@ mod entry_points;
 pub(super) mod former;
 mod join;
 mod lookups;
+#[cfg(feature = "record")]
+mod own_move;
 mod recheck;
 mod reconnect;
 mod retry_join;
@@ -229,36 +231,6 @@ impl Contacts {
 
     pub(super) const fn bind_port(&self) -> Option<u16> {
         self.joins.bind_port
-    }
-
-    /// Continues with what the node that this one replaces has known of its cluster.
-    pub(super) fn take_over(&mut self, old: &Self) {
-        self.state.clone_from(&old.state);
-        self.entry_points.clone_from(&old.entry_points);
-        self.joins.retries = old.joins.retries;
-        self.joins.seeds.clone_from(&old.joins.seeds);
-        self.former.take_over(&old.former);
-    }
-
-    /// Looks for the cluster at once, because nobody knows this node's new address.
-    pub(super) fn on_own_move(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        // Those that have failed last were probably only out of reach.
-        let mut failed = alloc::vec::Vec::from_iter(ctx.table.failed_members());
-        failed.sort_by_key(|member| ctx.table.status_age(member, ctx.now));
-        let members = failed
-            .into_iter()
-            .map(|it| former::Candidate {
-                name: it.name().clone(),
-                addr: it.identity.addr,
-            })
-            .collect();
-        self.ping_at_once(ctx, swim, members);
-        for slot in ctx.draw_others(crate::base::rng::Purpose::Contact, 2, |_| true) {
-            if let Some(to) = ctx.to_slot(slot) {
-                swim.streams()
-                    .contact(ctx, crate::swim::ExchangeKind::Reconnect, to.addr);
-            }
-        }
     }
 
     /// Continues after an upgrade, and starts to look for the members that are missing.
