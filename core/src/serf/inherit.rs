@@ -10,8 +10,7 @@
 //! - It asks one more whenever a push/pull or a `dead` message names a member that it has never heard
 //!   of. That covers a lost answer, and a member that was still a suspect at the start. Suspects
 //!   themselves are not passed on, because most of them are only restarting. An older agent goes on
-//!   naming members that others have forgotten, so push/pulls cause this ever less often while it
-//!   brings nothing.
+//!   naming members that others have forgotten, so the same names cause this ever less often.
 //!
 //! An informant may have missed a leave, a force-leave or a prune. So an answer also has the
 //! informant's *removals*, which each node passes on in turn and keeps in its snapshot. A removal
@@ -48,6 +47,7 @@ use crate::serf::reap;
 use crate::serf::removals::record_removal;
 use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
+use crate::state::digest;
 use crate::state::members::{Inherited, Member};
 use crate::swim::alive::{About, is_valid};
 use crate::wire::tags;
@@ -58,7 +58,7 @@ const INFORMANTS_AT_ONCE: usize = 3;
 const INFORMANTS_MAX: usize = 16;
 /// Number of probe intervals after which a search ends.
 const SEARCH_INTERVALS: u32 = 30;
-/// At least one in this many push/pulls that name an unknown member leads to a request.
+/// At least one in this many push/pulls that name the same unknown members leads to a request.
 const HINTS_PER_REQUEST_MAX: u32 = 32;
 
 /// Both sides of the exchange.
@@ -67,7 +67,9 @@ pub(super) struct Inheritance {
     /// The informants that are being asked, each with the last name that it has sent.
     asked: BTreeMap<Name, Option<Name>>,
     search: Option<Search>,
-    /// Number of push/pulls that have named an unknown member since this node last inherited one.
+    /// The digests of the unknown names in the last push/pull that had any.
+    hinted: BTreeSet<u64>,
+    /// Number of such push/pulls since the last one with a new name, including that one.
     hints: u32,
     /// Limits the pages that this node sends, because an attacker can replay a request.
     pages: TokenBucket,
@@ -84,6 +86,7 @@ impl Inheritance {
         Self {
             asked: BTreeMap::new(),
             search: None,
+            hinted: BTreeSet::new(),
             hints: 0,
             pages: TokenBucket::new(limits::GONE_PAGES_PER_SECOND_MAX),
         }
@@ -216,12 +219,13 @@ fn record_of(ctx: &Ctx<'_>, name: &Name) -> Option<Record> {
 
 impl Serf {
     /// Asks for failed members after this node's first push/pull, or after one with `peer` that has
-    /// named an unknown member.
+    /// named the `unknown` members.
     pub(crate) fn ask_for_failed(
         &mut self,
         ctx: &mut Ctx<'_>,
         peer: Option<&Name>,
         is_first: bool,
+        unknown: &[&Name],
     ) {
         let transfers = &mut self.direct.transfers;
         if is_first {
@@ -229,8 +233,14 @@ impl Serf {
             self.inheritance.begin_search(ctx, transfers);
             return;
         }
-        let hints = &mut self.inheritance.hints;
-        *hints = hints.wrapping_add(1);
+        let Inheritance { hinted, hints, .. } = &mut self.inheritance;
+        let names = BTreeSet::from_iter(unknown.iter().map(|it| digest::of_name(it.as_bytes())));
+        *hints = if names.is_subset(hinted) {
+            hints.wrapping_add(1)
+        } else {
+            1
+        };
+        *hinted = names;
         if hints.is_power_of_two() || hints.is_multiple_of(HINTS_PER_REQUEST_MAX) {
             let peer = peer.and_then(|name| ctx.table.slot(name));
             self.inheritance.ask_again(ctx, transfers, peer);
@@ -260,7 +270,6 @@ impl Serf {
             }
         }
         if !learned.is_empty() {
-            self.inheritance.hints = 0;
             self.contacts.arm_reconnect(ctx);
             ctx.notes.push(Note::Inherited(informant.clone(), learned));
         }

@@ -254,3 +254,28 @@ fn beyond_the_limit_the_oldest_removal_is_forgotten() {
         [None, Some(at(2))]
     );
 }
+
+#[test]
+fn only_a_new_unknown_name_is_asked_about_at_once() {
+    let mut lone = Lone::new(|config| config.swim.probe_interval = 3_600 * SECOND);
+    lone.meet(1);
+    let mut requests = |unknown: &[usize], times: usize| {
+        let mut count = 0;
+        for _ in 0..times {
+            let mut state = view_of([1]);
+            state.serf.statuses = unknown
+                .iter()
+                .map(|&it| (name(it), LamportTime(1)))
+                .collect();
+            lone.now = lone.now + SECOND / 10;
+            lone.is_told(1, state);
+            for (id, _) in lone.dials() {
+                lone.refuse(id);
+                count += 1;
+            }
+        }
+        count
+    };
+    assert_eq!(requests(&[7], 20), 5);
+    assert_eq!(requests(&[7, 8], 1), 1);
+}
