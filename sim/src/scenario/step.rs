@@ -1,6 +1,7 @@
 //! The steps of a scenario. Each `[[step]]` of its file has a time and one action, its [`Verb`],
 //! such as `crash = ["a"]`. `world/steps.rs` performs them.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use villein_core::Time;
@@ -25,6 +26,9 @@ pub struct Step {
     pub verb: Verb,
     /// The `[[step]]` that it comes from.
     pub series: Series,
+    /// Its text as the cause of a loss, in full and abbreviated. It is kept because folding a
+    /// thousand names takes long, and a cut of that size causes half a million reports.
+    pub(crate) as_cause: OnceLock<[String; 2]>,
 }
 
 /// Identifies a `[[step]]`, which `every` expands to several steps.

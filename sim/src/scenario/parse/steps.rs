@@ -123,6 +123,7 @@ pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> 
                 line,
                 verb,
                 series,
+                as_cause: Default::default(),
             });
         }
     }

@@ -242,11 +242,14 @@ impl LossCause {
     /// Returns the step that has caused it at `at`, or else the part of the scenario that has.
     fn origin(self, scenario: &Scenario, at: Time, route: Route) -> Origin {
         if let Some(step) = self.step(scenario, at, route) {
-            let with_line = |verb| format!("{verb} (line {})", step.line);
+            let [text, abbreviated] = step.as_cause.get_or_init(|| {
+                [words::short_verb, words::abbreviated_verb]
+                    .map(|words| format!("{} (line {})", words(scenario, &step.verb), step.line))
+            });
             return Origin {
                 since: step.at,
-                text: with_line(words::short_verb(scenario, &step.verb)),
-                abbreviated: with_line(words::abbreviated_verb(scenario, &step.verb)),
+                text: text.clone(),
+                abbreviated: abbreviated.clone(),
                 is_shutdown: false,
             };
         }
