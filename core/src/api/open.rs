@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::event::QueryKey;
+use crate::api::event::{MemberInfo, QueryKey};
 use crate::api::forget_after::Invalid;
 use crate::api::io::RequestId;
 use crate::api::run::{InheritedRun, Run, RunId, RunOffer, RunResult, RunUpdate};
@@ -305,6 +305,9 @@ pub enum Note {
     Discarded(usize),
     /// This node's tag `forget_after` has this value, which is no duration.
     InvalidForgetAfter(Box<[u8]>),
+    /// A member of [`Note::Inherited`] has left or was pruned, and is no longer listed. It has no
+    /// reap event, because it had no join event.
+    InheritedReaped(Box<MemberInfo>),
 }
 
 impl Note {
@@ -321,6 +324,7 @@ impl Note {
             | Self::SendFromNewPort(..)
             | Self::Missed(_)
             | Self::Contact(_)
+            | Self::InheritedReaped(_)
             | Self::DeclaredFailed => None,
             // These are only logged, which every driver does without knowing them.
             Self::Coalesced(..)
@@ -342,7 +346,7 @@ impl Note {
     pub const fn level(&self) -> Level {
         match self {
             Self::Run(..) | Self::SendFromNewPort(..) | Self::Pinged(..) => Level::Trace,
-            Self::RunOffered(_) => Level::Debug,
+            Self::RunOffered(_) | Self::InheritedReaped(_) => Level::Debug,
             Self::Contact(Contact::CutOff) | Self::DeclaredFailed => Level::Warn,
             Self::Coalesced(..)
             | Self::Contact(_)
@@ -446,6 +450,9 @@ impl fmt::Display for Note {
                 "serf: Learned of failed members from {informant}: {}",
                 faults::list(failed, 5)
             ),
+            Self::InheritedReaped(member) => {
+                write!(f, "serf: Reaped {} without an event", member.name)
+            }
             Self::SendFromNewPort(to, _) => write!(f, "serf: Testing {to} from a new port"),
             Self::RunOffered(offer) => write!(f, "serf: {offer} offered"),
             Self::RunWithdrawn(offer) => write!(f, "serf: {offer} withdrawn before its start"),

@@ -198,6 +198,9 @@ impl Serf {
             return;
         };
         if ctx.table.past.inherited.contains_key(&info.name) {
+            if kind == MemberEventKind::Reap && info.status == Status::Left {
+                ctx.notes.push(Note::InheritedReaped(info.into()));
+            }
             return;
         }
         ctx.measure(Measurement::Member(kind));

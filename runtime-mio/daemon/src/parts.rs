@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::command::{Command, JoinErrors, Reply};
-use villein_core::event::Event;
+use villein_core::event::{Event, MemberEventKind};
 use villein_core::io::PersistId;
 use villein_core::{LamportTime, Loss, Node, Note, Output, Request, Time};
 
@@ -341,6 +341,12 @@ impl Parts for DaemonParts {
                     .count(context.now, "serf.missed_events", missed.count);
             }
             self.clients.publish_missed(context, missed);
+        }
+        // Unlike a handler, a client such as `serf watch` may know the member from an earlier agent.
+        if let Note::InheritedReaped(member) = note {
+            let (kind, members) = (MemberEventKind::Reap, [(**member).clone()].into());
+            self.clients
+                .publish(context, &Event::Members { kind, members });
         }
         self.scripts
             .on_note(context, self.configuration.settings(), note);
