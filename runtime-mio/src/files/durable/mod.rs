@@ -164,7 +164,8 @@ impl Operation {
 }
 
 /// Replaces the content of the file at `path` durably and atomically. A new file is created with
-/// `mode`. An existing one keeps its mode, its access list and, where permitted, its owner.
+/// `mode`. An existing one keeps its mode, its access list and, where permitted, its owner and
+/// SELinux label.
 ///
 /// If `path` is a symbolic link, its target is replaced. Devices and pipes are written to directly,
 /// and fail if that would block. A file is overwritten in place if its directory is not writable,
@@ -197,6 +198,29 @@ pub fn replace_shared(path: &Path, content: &[u8]) -> Result<(), String> {
         beside(&path.with_file_name(name))
     };
     replace_through(&mut RealDisk, path, content, SHARED, hidden).map_err(|error| error.to_string())
+}
+
+/// Writes a new file `copy` that only those can read who could read the content in `original`.
+///
+/// # Errors
+/// Returns the complete message about the step that failed.
+#[expect(clippy::disallowed_methods, reason = "only `serf watch` calls it")]
+pub fn write_like(copy: &Path, content: &[u8], original: Option<&Path>) -> Result<(), String> {
+    let lets_all_enter = |directory: &Path| {
+        let found = RealDisk.attributes(directory);
+        found.is_ok_and(|it| it.is_some_and(|it| it.mode & 0o001 != 0))
+    };
+    // The mode of a file in a private directory says nothing about who may read it.
+    let original = original.and_then(|path| written_file(path).ok());
+    let original = original.filter(|path| {
+        let directory = parent(path).canonicalize();
+        directory.is_ok_and(|it| it.ancestors().all(lets_all_enter))
+    });
+    let (like, mode) = match original.as_deref().map(|it| (RealDisk.attributes(it), it)) {
+        Some((Ok(found), path)) => (found.map(|found| (found, path)), SHARED),
+        Some((Err(_), _)) | None => (None, PRIVATE),
+    };
+    write_beside(&mut RealDisk, copy, content, like, mode).map_err(|error| error.to_string())
 }
 
 /// Same as [`replace`]. `temporary` returns the path of the temporary file for that of the target.

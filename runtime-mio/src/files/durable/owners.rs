@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
 use super::tests::mode;
-use super::{AppendFile, Disk, PRIVATE, RealDisk, SHARED, replace};
+use super::{AppendFile, Disk, PRIVATE, RealDisk, SHARED, replace, write_like};
 
 /// Returns `true` for root. Otherwise the test is skipped, which is a failure in CI.
 fn is_root() -> bool {
@@ -176,4 +176,36 @@ fn a_link_is_followed_only_if_a_trusted_user_made_it() {
         link.display()
     );
     assert_eq!(write(stranger, 0), Err(refusal));
+}
+
+#[cfg_attr(feature = "posix", ignore = "the portable code copies no labels")]
+#[test]
+fn an_old_file_keeps_its_selinux_label() {
+    const LABEL: &[u8] = b"system_u:object_r:net_conf_t:s0\0";
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("hosts");
+    fs::write(&path, "old").expect("written");
+    if rustix::fs::setxattr(&path, "security.selinux", LABEL, XattrFlags::empty()).is_err() {
+        return villein_testing::skip("this user cannot set a label here");
+    }
+    replace(&mut RealDisk, &path, b"new", SHARED).expect("replaced");
+    assert_eq!(list_of(&path, "security.selinux"), Ok(LABEL.to_vec()));
+}
+
+#[test]
+fn a_copy_is_as_private_as_its_original() {
+    for (directory_mode, file_mode, wanted) in [
+        (0o755, 0o600, 0o600),
+        (0o755, 0o604, 0o604),
+        (0o700, 0o644, 0o600),
+    ] {
+        let directory = tempfile::tempdir_in("/tmp").expect("a directory");
+        let [original, copy] = ["original", "copy"].map(|name| directory.path().join(name));
+        fs::write(&original, "old").expect("written");
+        for (path, mode) in [(directory.path(), directory_mode), (&original, file_mode)] {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("a mode");
+        }
+        write_like(&copy, b"new", Some(&original)).expect("written");
+        assert_eq!(mode(&copy), wanted);
+    }
 }

@@ -14,7 +14,7 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, accessat};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::process::geteuid;
 
-use super::kernel::{self, copy_access_list, remove_access_list};
+use super::kernel::{self, copy_access_list, copy_label, remove_access_list};
 use crate::os::sys::Permissions;
 
 /// Returns the target of a symbolic link in `directory`, or `None` for another kind of file.
@@ -97,8 +97,9 @@ pub(crate) fn truncate(file: &File, len: u64) -> io::Result<()> {
     file.set_len(len)
 }
 
-/// Gives a file the mode, the access list of the file at `like` and, where permitted, the owner and
-/// group. If the group or the list cannot be copied, the group gets only what all users have.
+/// Gives a file the mode, the access list of the file at `like` and, where permitted, the owner,
+/// group and SELinux label. If the group or the list cannot be copied, the group gets only what all
+/// users have.
 pub(crate) fn set_permissions(file: &File, wanted: Permissions, like: &Path) -> io::Result<()> {
     let Permissions { mode, uid, gid } = wanted;
     let current = file.metadata()?;
@@ -122,7 +123,10 @@ pub(crate) fn set_permissions(file: &File, wanted: Permissions, like: &Path) -> 
         without_group(mode)
     };
     // The mode is set after the owner, because a change of owner clears mode bits.
-    file.set_permissions(fs::Permissions::from_mode(mode))
+    file.set_permissions(fs::Permissions::from_mode(mode))?;
+    // This is last, because the policy may not let this process change a file with that label.
+    copy_label(like, file);
+    Ok(())
 }
 
 /// Returns the mode without the group permissions that other users do not have.

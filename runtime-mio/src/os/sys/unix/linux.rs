@@ -68,6 +68,16 @@ pub(super) fn copy_access_list(from: &Path, to: &File) -> io::Result<()> {
     Ok(fsetxattr(to, ACCESS_LIST, &list, XattrFlags::empty())?)
 }
 
+/// Gives a file the SELinux label of the one at `from`, if that has one and the policy allows it.
+pub(super) fn copy_label(from: &Path, to: &File) {
+    const LABEL: &str = "security.selinux";
+    let mut label = [0; 4096];
+    if let Ok(len) = getxattr(from, LABEL, &mut label[..]) {
+        let label = label.get(..len).unwrap_or_default();
+        _ = fsetxattr(to, LABEL, label, XattrFlags::empty());
+    }
+}
+
 /// Removes the access list, which a new file may inherit from its directory.
 pub(super) fn remove_access_list(file: &File) -> io::Result<()> {
     match fremovexattr(file, ACCESS_LIST) {

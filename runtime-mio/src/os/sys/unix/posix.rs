@@ -84,6 +84,9 @@ pub(super) fn copy_access_list(_from: &Path, _to: &File) -> io::Result<()> {
     }
 }
 
+/// Does nothing: only Linux has SELinux.
+pub(super) const fn copy_label(_from: &Path, _to: &File) {}
+
 /// Does nothing: a new file keeps the list that it inherits from its directory.
 pub(super) const fn remove_access_list(_file: &File) -> io::Result<()> {
     Ok(())
