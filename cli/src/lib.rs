@@ -88,12 +88,12 @@ pub fn main() -> ExitCode {
     entry.run(&words[at + 1..])
 }
 
-/// `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. But a run or a
-/// watcher must not exit with 0 without having run.
+/// `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. But a run, a
+/// watcher or a checker must not exit with 0 without having run.
 fn asks_for_version(words: &[OsString]) -> bool {
     let is_exempt = words
         .first()
-        .is_some_and(|word| word == "run" || word == "watch");
+        .is_some_and(|word| word == "run" || word == "watch" || word == "check");
     !is_exempt && words.iter().any(|word| word == "-v" || word == "--version")
 }
 

@@ -13,10 +13,12 @@
 //! A `ClientCommand` prints its errors on stdout, as Serf does. Commands with other rules for errors
 //! or exit codes, such as `health` and `run`, have a function `run` that parses the words itself.
 //!
-//! Three modules are no commands: `selection.rs` and `node_set.rs` select members by name and tag,
-//! and `explain.rs` says why a result may be empty or incomplete.
+//! Four modules are no commands: `selection.rs` and `node_set.rs` select members by name and tag,
+//! `explain.rs` says why a result may be empty or incomplete, and `service.rs` has what `watch` and
+//! `check` share.
 
 pub(crate) mod agent;
+mod check;
 mod demo;
 mod event;
 mod explain;
@@ -36,6 +38,7 @@ mod reachability;
 mod rtt;
 mod run;
 mod selection;
+mod service;
 mod status;
 mod tags;
 pub(crate) mod version;
@@ -59,8 +62,9 @@ use crate::rpc::ConnectError;
 use crate::{args, ui};
 
 /// All commands, sorted by name.
-pub(crate) const ENTRIES: [Entry; 23] = [
+pub(crate) const ENTRIES: [Entry; 24] = [
     entry("agent", agent::command, agent::run_command),
+    entry("check", check::CheckArgs::command, check::run),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
     client::<force_leave::ForceLeave>("force-leave"),

@@ -1,9 +1,10 @@
 //! Passes news to the main thread. Senders never wait, and a newer list replaces an unread one.
 
+use std::collections::BTreeSet;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::member::Member;
+use super::member::{Member, Name};
 use crate::error::ErrorMessage;
 
 /// The shared [`Mail`].
@@ -20,6 +21,8 @@ pub(super) struct Mail {
     pub(super) list: Option<Vec<Member>>,
     /// Whether a member has answered the last pings, which makes it a witness (see `roster.rs`).
     pub(super) has_witness: bool,
+    /// The members of the list that are not alive.
+    pub(super) missing: BTreeSet<Name>,
     /// The message of an error that ends the watcher.
     pub(super) fatal: Option<ErrorMessage>,
     pub(super) must_reload: bool,
@@ -39,8 +42,8 @@ impl Mailbox {
         self.posted.notify_one();
     }
 
-    /// Waits until `is_ready`, for at most `timeout`, and takes the news. `has_witness` and
-    /// `must_stop` are states, and stay set.
+    /// Waits until `is_ready`, for at most `timeout`, and takes the news. `has_witness`,
+    /// `missing` and `must_stop` are states, and stay set.
     pub(super) fn take(&self, timeout: Duration, is_ready: impl Fn(&Mail) -> bool) -> Mail {
         let waited = self
             .posted
@@ -50,6 +53,7 @@ impl Mailbox {
             list: mail.list.take(),
             fatal: mail.fatal.take(),
             must_reload: std::mem::take(&mut mail.must_reload),
+            missing: mail.missing.clone(),
             ..*mail
         }
     }

@@ -4,16 +4,20 @@ use std::net::SocketAddr;
 
 use villein_core::Tags;
 
+use crate::commands::check::tag::Health;
+
 /// The name of a member. It need not be UTF-8.
 pub(super) type Name = Vec<u8>;
 
-/// What the output can show of a member.
+/// What the output depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) name: Name,
     /// Its gossip address.
     pub(super) addr: SocketAddr,
     pub(super) tags: Tags,
+    /// Its result of the check that `-passing` names.
+    pub(super) health: Option<Health>,
 }
 
 #[cfg(test)]
@@ -24,6 +28,7 @@ impl Member {
             name: name.into(),
             addr: addr.parse().expect("an address"),
             tags: tags.iter().map(pair).collect(),
+            health: None,
         }
     }
 }

@@ -4,19 +4,25 @@
 //!          observer thread                    main thread
 //! agent --> observer.rs --> mailbox.rs --> publisher.rs --> check, file, command
 //!           witnesses.rs                   template.rs
-//!           roster.rs                      schedule.rs
+//!           roster.rs                      passing.rs
+//!                                          partial.rs
+//!                                          schedule.rs
 //! ```
 //!
 //! There are two threads so that a slow command does not interrupt the pings. `roster.rs` decides
 //! who is listed, and `schedule.rs` when to write and run. Both are pure state machines. `target.rs`
-//! runs the check, writes the file and runs the command.
+//! runs the check, writes the file and runs the command. `passing.rs` omits members whose
+//! application is failing, and `partial.rs` holds back changes that make the file unusable.
 //!
 //! The watcher is an RPC client, and no member. Its agent sends the pings for it
 //! (`core/src/swim/on_demand.rs`).
 
 mod mailbox;
 mod member;
+mod notices;
 mod observer;
+mod partial;
+mod passing;
 mod publisher;
 mod roster;
 mod schedule;
@@ -25,15 +31,12 @@ mod template;
 mod witnesses;
 
 use std::ffi::OsString;
-use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use villein::internal::log::text::escape_line;
-use villein::internal::os::local_time::rfc3339_now;
 use villein_core::{Level, Time};
 use villein_daemon::sys::Signal;
 use villein_daemon::{notify_ready, sys};
@@ -44,7 +47,9 @@ use self::publisher::Publisher;
 use self::roster::{FirstList, Roster};
 use self::target::Target;
 use self::template::Renderer;
+use super::check::tag::CheckTag;
 use super::selection::{Selection, SelectionArgs};
+use super::service::{log, positive, require_separator};
 use super::{report_error, stopwatch};
 use crate::error::ErrorMessage;
 use crate::go::duration;
@@ -66,6 +71,9 @@ use crate::{args, ui};
 pub(crate) struct WatchArgs {
     #[command(flatten)]
     selection: SelectionArgs,
+    /// Omit members that fail this check (see serf check), unless no listed member passes it
+    #[arg(long, value_name = "NAME")]
+    passing: Option<String>,
     /// Jinja template, in which each of 'members' has name, ip, host, port, tags and raw_tags
     /// (default: a line with name, IP address, role and tags for each member)
     #[arg(long, value_name = "FILE")]
@@ -76,8 +84,8 @@ pub(crate) struct WatchArgs {
     /// Shell command that must accept the new file, $SERF_FILE, before it is installed
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// How long a member that leaves stays listed, and how long witnesses must answer at the start
-    /// and after an outage
+    /// How long a member that leaves stays listed, one that loses the tag for -passing keeps its
+    /// result, and witnesses must answer at the start and after an outage
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     grace: i64,
     /// Time limit for the check, for the command, and with -once for a witness to answer
@@ -121,27 +129,13 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
 fn execute(words: &[OsString]) -> Result<(), Error> {
     let usage = |error: String| format!("Error: {error}. See serf watch -help");
     let (args, command) = args::parse::<WatchArgs>(words).map_err(|it| usage(it.to_string()))?;
-    let flags = &words[..words.len() - command.len()];
-    if !command.is_empty() && flags.last().is_none_or(|word| word != "--") {
-        let word = command[0].display();
-        return Err(usage(format!(
-            "unexpected argument '{word}': put -- before a command"
-        ))
-        .into());
-    }
-    let nanos = |nanos: i64| u64::try_from(nanos).ok().map(Duration::from_nanos);
-    let grace = nanos(args.grace).ok_or_else(|| usage("-grace must not be negative".into()))?;
-    let timeout = nanos(args.timeout).filter(|it| !it.is_zero());
-    let timeout = timeout.ok_or_else(|| usage("-timeout must be positive".into()))?;
+    require_separator(words, &command).map_err(usage)?;
+    let grace = u64::try_from(args.grace).map(Duration::from_nanos);
+    let grace = grace.map_err(|_| usage("-grace must not be negative".into()))?;
+    let timeout = positive("timeout", args.timeout).map_err(usage)?;
     let selection = Selection::new(args.selection, &args.rpc).map_err(usage)?;
-
-    // This is no error, because the command may pass the words to a shell on another host.
-    if command
-        .iter()
-        .any(|word| ["&&", "||", "|"].iter().any(|it| word == it))
-    {
-        ui::warn("the command runs without a shell. For && or |, write -- sh -c '...'");
-    }
+    let check = args.passing.as_deref().map(CheckTag::new).transpose();
+    let check = check.map_err(|error| usage(format!("-passing: {error}")))?;
 
     let template = args.template.map(PathBuf::from);
     let target = Target {
@@ -174,11 +168,20 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     // Watchers on many hosts must not all choose the same witnesses.
     let seed = getrandom::u32().map_err(|error| invalid(error.to_string()))?;
     let roster = Roster::new(grace, first_list, seed as usize);
-    Observer::new(args.rpc, selection, roster, Arc::clone(&mailbox), clock).spawn()?;
+    let passing = check.clone();
+    Observer::new(
+        args.rpc,
+        selection,
+        check,
+        roster,
+        Arc::clone(&mailbox),
+        clock,
+    )
+    .spawn()?;
 
     notify_ready();
 
-    let publisher = Publisher::new(renderer, target, mailbox, clock);
+    let publisher = Publisher::new(renderer, passing, target, mailbox, clock);
     if args.once {
         publisher.publish_once()
     } else {
@@ -205,12 +208,6 @@ impl Clock {
     fn now(self) -> Time {
         Time::ZERO + self.0.elapsed()
     }
-}
-
-/// Writes a line to standard error.
-fn log(level: Level, text: impl Display) {
-    let line = format!("{} [{level}] {text}", rfc3339_now());
-    ui::complain(escape_line(line.as_bytes()));
 }
 
 /// Returns names as ranges, for a log line.

@@ -25,12 +25,13 @@ use super::mailbox::Mailbox;
 use super::member::{Member, Name};
 use super::roster::{Change, Roster, Sighting};
 use super::schedule::BATCH_TIME;
-use super::{Clock, Level, folded, log};
+use super::{Clock, Level, folded};
+use crate::commands::check::tag::CheckTag;
 use crate::commands::selection::Selection;
+use crate::commands::service::{Link, log};
 use crate::error::ErrorMessage;
-use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, bytes_field, statistic};
+use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, bytes_field};
 
-const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 const MEMBER_EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
 /// How often events are read while the reply to a ping is awaited.
 const EVENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,10 +45,9 @@ pub(super) struct Observer {
     roster: Roster,
     mailbox: Arc<Mailbox>,
     clock: Clock,
-    /// Whether an agent has ever accepted this watcher.
-    was_accepted: bool,
-    /// The error of the connection that was logged last, while it lasts.
-    logged_error: Option<ErrorMessage>,
+    /// The tag that `-passing` refers to.
+    check: Option<CheckTag>,
+    link: Link,
     /// The reason for having no first list that was logged last.
     logged_wait: Option<NoWitness>,
 }
@@ -80,9 +80,10 @@ struct Session {
 }
 
 impl Observer {
-    pub(super) const fn new(
+    pub(super) fn new(
         rpc: RpcArgs,
         selection: Selection,
+        check: Option<CheckTag>,
         roster: Roster,
         mailbox: Arc<Mailbox>,
         clock: Clock,
@@ -93,8 +94,8 @@ impl Observer {
             roster,
             mailbox,
             clock,
-            was_accepted: false,
-            logged_error: None,
+            check,
+            link: Link::default(),
             logged_wait: None,
         }
     }
@@ -115,7 +116,7 @@ impl Observer {
             let error = match self.connect() {
                 Ok(session) => {
                     let Err(error) = self.follow(session);
-                    error.context("Lost the agent")
+                    error.into()
                 }
                 Err(ConnectError::Rpc(error))
                     if error.known() == Some(KnownError::UnsupportedCommand) =>
@@ -124,25 +125,13 @@ impl Observer {
                             is HashiCorp's or older than Villein 0.2.2: upgrade and restart it"
                         .into();
                 }
-                // A refusal, such as a wrong token, is fatal only at the start. Once the watcher
-                // has been accepted, it may just mean that the token is being replaced.
-                Err(error @ ConnectError::Rpc(RpcError::Refused(_))) if !self.was_accepted => {
-                    return error.into();
-                }
-                Err(error) => error.into(),
+                Err(error) => error,
             };
-            if self.logged_error.as_ref() != Some(&error) {
-                log(Level::Warn, format!("{}. Trying again", error.text));
-                error.print_hint();
-                self.logged_error = Some(error);
-            }
             self.roster.on_agent_lost();
             self.report();
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "nothing tells when the agent is back"
-            )]
-            thread::sleep(RECONNECT_PAUSE);
+            if let Err(fatal) = self.link.wait_after(error) {
+                return fatal;
+            }
         }
     }
 
@@ -152,15 +141,9 @@ impl Observer {
         // first member fails.
         pinger.ask(&Request::Ping { nodes: Vec::new() })?;
         let mut client = Client::connect(&self.rpc)?;
-        let stats = client.try_stats()?;
-        let agent_name = statistic(&stats, "agent", "name").ok_or(RpcError::Closed)?;
         let kind = MEMBER_EVENTS.into();
         client.ask(&Request::Stream { kind })?;
-        self.was_accepted = true;
-        self.logged_error = None;
-        let agent_name = agent_name.to_vec();
-        let name = folded(std::slice::from_ref(&agent_name));
-        log(Level::Info, format!("Connected to the agent {name}"));
+        let agent_name = self.link.greet(&mut client)?;
         Ok(Session {
             client,
             pinger,
@@ -238,10 +221,13 @@ impl Observer {
     fn sighting(&self, listed: rpc::Member, agent_name: &Name) -> Option<Sighting> {
         let status = listed.read_status();
         let is_selected = self.selection.includes(&listed);
+        let addr = SocketAddr::new(listed.ip()?, listed.port);
+        let tags = listed.tags.into_iter().collect();
         let member = Member {
-            addr: SocketAddr::new(listed.ip()?, listed.port),
             name: listed.name,
-            tags: listed.tags.into_iter().collect(),
+            addr,
+            health: self.check.as_ref().and_then(|check| check.read(&tags)),
+            tags,
         };
         Some(Sighting {
             status,
@@ -281,8 +267,10 @@ impl Observer {
             log(Level::Warn, "The list is empty");
         }
         let has_witness = self.roster.has_witness();
+        let missing = self.roster.missing();
         let is_new = list.is_some();
         self.mailbox.post(|mail| {
+            mail.missing = missing;
             mail.has_witness = has_witness;
             if is_new {
                 mail.list = list;
@@ -325,6 +313,7 @@ const fn describe(change: Change) -> (Level, &'static str) {
         Change::Unknown => (Level::Info, "Unknown to the agent"),
         Change::Held => (Level::Warn, "Holding until witnesses answer"),
         Change::Removed => (Level::Info, "Removed"),
+        Change::Replaced => (Level::Info, "Removed because a live member has the address"),
         Change::Pruned => (Level::Info, "Removed because the agent has pruned them"),
     }
 }

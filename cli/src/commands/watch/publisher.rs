@@ -3,45 +3,59 @@
 //! An output is first *wanted*, and then *installed* once it has passed the check and is written.
 //! Whatever fails leaves the installed output in place, and the `Schedule` retries the step. The
 //! command always gets the installed output, never a newer one that the check has not accepted.
+//!
+//! If the wanted list is rejected, those of its changes that are accepted are installed
+//! (`partial.rs`), and the step still counts as failed.
 
+use std::collections::BTreeSet;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::Time;
 
 use super::mailbox::{Mail, Mailbox};
-use super::member::Member;
+use super::member::{Member, Name};
+use super::notices::{Notice, log_new};
+use super::partial::Rejected;
 use super::schedule::{Due, Schedule, Step};
-use super::target::Target;
-use super::template::{LeftOut, Renderer, Rendering};
-use super::{Clock, Error, Level, folded, log};
+use super::target::{CheckOutput, Target};
+use super::template::{LEFT_OUT, RenderError, Renderer, Rendering};
+use super::{Clock, Error, Level, log, passing};
+use crate::commands::check::tag::CheckTag;
+use crate::output::lossy;
 
 /// Turns lists into outputs and runs.
 pub(super) struct Publisher {
     renderer: Renderer,
+    passing: Option<CheckTag>,
     target: Target,
     mailbox: Arc<Mailbox>,
     clock: Clock,
     schedule: Schedule,
     /// The newest list.
     list: Option<Vec<Member>>,
-    /// Its output. `None` if it cannot be rendered.
-    wanted: Option<Arc<[u8]>>,
-    /// The output that this process has installed last.
-    installed: Option<Arc<[u8]>>,
-    /// The members that the last rendering has left out, so that each is logged once.
-    left_out: LeftOut,
+    /// Its rendering. `None` if no part of it may be installed.
+    wanted: Option<Rendering>,
+    /// What this process has installed last.
+    installed: Option<Rendering>,
+    rejected: Rejected,
+    /// Whether the wanted list has been searched for a first part to install.
+    has_searched: bool,
+    logged: BTreeSet<Notice>,
 }
 
 impl Publisher {
     pub(super) fn new(
         renderer: Renderer,
+        passing: Option<CheckTag>,
         target: Target,
         mailbox: Arc<Mailbox>,
         clock: Clock,
     ) -> Self {
         Self {
             renderer,
+            passing,
             target,
             mailbox,
             clock,
@@ -49,7 +63,9 @@ impl Publisher {
             list: None,
             wanted: None,
             installed: None,
-            left_out: LeftOut::new(),
+            rejected: Rejected::default(),
+            has_searched: false,
+            logged: BTreeSet::new(),
         }
     }
 
@@ -71,11 +87,12 @@ impl Publisher {
                     None => Ok(()),
                 };
             }
+            let has_news = mail.must_reload || mail.list.is_some();
+            self.list = mail.list.or_else(|| self.list.take());
             if mail.must_reload {
-                self.reload();
+                self.reload(&mail.missing);
             }
-            if mail.must_reload || mail.list.is_some() {
-                self.list = mail.list.or_else(|| self.list.take());
+            if has_news {
                 self.update_output();
             }
             if let Some(Due { at, step }) = self.schedule.next()
@@ -88,11 +105,14 @@ impl Publisher {
 
     /// Publishes the first list, without retries.
     pub(super) fn publish_once(mut self) -> Result<(), Error> {
-        let list = self.first_list()?;
+        self.list = Some(self.first_list()?);
         let failed = |error| format!("Error: {error}");
-        self.wanted = Some(self.render(&list).map_err(failed)?);
-        self.install().map_err(failed)?;
+        self.render().map_err(failed)?;
+        // A script expects an error if the check rejects the whole list.
+        self.has_searched = self.wanted.as_ref().is_some_and(|it| it.output.is_ok());
+        let result = self.install();
         if self.installed.is_none() {
+            result.map_err(failed)?;
             return Err(interrupted());
         }
         Ok(self.run_command().map_err(failed)?)
@@ -119,7 +139,7 @@ impl Publisher {
                 return Err(interrupted());
             }
             if mail.must_reload {
-                self.reload();
+                self.reload(&mail.missing);
             }
             match mail.list {
                 Some(list) => return Ok(list),
@@ -129,43 +149,98 @@ impl Publisher {
         }
     }
 
-    fn reload(&mut self) {
-        match self.renderer.reload() {
+    fn reload(&mut self, missing: &BTreeSet<Name>) {
+        match self.new_renderer(missing).map(|it| self.renderer = it) {
             Ok(()) => log(Level::Info, "Reloaded"),
             Err(error) => log(Level::Err, format!("Keeping the old template: {error}")),
         }
     }
 
-    /// Renders the newest list, and schedules its installation.
-    fn update_output(&mut self) {
-        let Some(list) = self.list.take() else {
-            return;
+    /// Reads the template again. Fails unless it renders every live member of the installed file.
+    fn new_renderer(&self, missing: &BTreeSet<Name>) -> Result<Renderer, String> {
+        let renderer = self.renderer.reread()?;
+        let (Some(list), Some(_)) = (&self.list, &self.installed) else {
+            return Ok(renderer);
         };
-        match self.render(&list) {
-            // A change that does not show in the output must not cut short the pause before a retry.
-            Ok(output)
-                if self.schedule.is_install_pending() && self.wanted.as_ref() == Some(&output) => {}
-            Ok(output) => {
-                self.wanted = Some(output);
-                self.schedule.request(Step::Install, self.clock.now());
-            }
-            Err(error) => {
-                log(Level::Err, format!("Keeping the old output: {error}"));
-                self.wanted = None;
-            }
+        // These are today's entries, because the members may have got new tags for this template.
+        let installed = self.installed_names();
+        let members = Vec::from_iter(
+            list.iter()
+                .filter(|it| installed.contains(&it.name))
+                .cloned(),
+        );
+        let Rendering {
+            output, left_out, ..
+        } = renderer.render(&members, list);
+        output.map_err(RenderError::into_message)?;
+        match left_out.iter().find(|(.., name)| !missing.contains(name)) {
+            Some((_, reason, name)) => Err(format!("it would leave out {}: {reason}", lossy(name))),
+            None => Ok(renderer),
         }
-        self.list = Some(list);
     }
 
-    fn render(&mut self, list: &[Member]) -> Result<Arc<[u8]>, String> {
-        let Rendering { output, left_out } = self.renderer.render(list);
-        for (reason, names) in &left_out {
-            if self.left_out.get(reason) != Some(names) {
-                log(Level::Warn, format!("Left out {}: {reason}", folded(names)));
+    /// Renders the newest list, and schedules its installation.
+    fn update_output(&mut self) {
+        let output = |it: &Self| it.wanted.as_ref()?.output.clone().ok();
+        let pending = output(self).filter(|_| self.schedule.is_install_pending());
+        match self.render() {
+            // A change that does not show in the output must not cut short the pause before a retry.
+            Ok(()) if pending.is_some() && pending == output(self) => {}
+            Ok(()) => {
+                self.has_searched = false;
+                self.schedule.request(Step::Install, self.clock.now());
             }
+            Err(error) => log(Level::Err, format!("Keeping the old output: {error}")),
         }
-        self.left_out = left_out;
-        output.map(Arc::from)
+    }
+
+    /// Sets `wanted` for the newest list.
+    fn render(&mut self) -> Result<(), String> {
+        let Some(list) = &self.list else {
+            return Ok(());
+        };
+        let mut wanted = self.renderer.render(list, list);
+        if let Some(tag) = &self.passing {
+            let mut left_out = wanted.left_out;
+            let healthy = passing::filter(tag, &wanted.members, &mut left_out);
+            wanted = self.renderer.render(&healthy, list);
+            wanted.left_out.extend(left_out);
+        }
+        let error = match &wanted.output {
+            Err(RenderError::Mistake(message)) => {
+                wanted.left_out.clear();
+                Some(message.clone())
+            }
+            _ if wanted.members.is_empty() && !list.is_empty() => {
+                Some("every member is left out".into())
+            }
+            _ => None,
+        };
+        self.wanted = Some(wanted);
+        self.log_notices();
+        self.wanted.take_if(|_| error.is_some());
+        error.map_or(Ok(()), Err)
+    }
+
+    fn log_notices(&mut self) {
+        let selected = self.list.iter().flatten();
+        let mut present =
+            BTreeSet::from_iter(selected.flat_map(|it| self.renderer.hidden_tags(it)));
+        let renderings = self.wanted.iter().chain(&self.installed);
+        present.extend(renderings.flat_map(|it| it.left_out.clone()));
+        let installed = self.installed_names();
+        for ((name, _), reason) in &self.rejected.0 {
+            let kept = installed
+                .contains(name)
+                .then_some("Keeping the installed entry of");
+            present.insert((kept.unwrap_or(LEFT_OUT), reason.clone(), name.clone()));
+        }
+        log_new(&mut self.logged, present);
+    }
+
+    fn installed_names(&self) -> BTreeSet<&Name> {
+        let members = self.installed.iter().flat_map(|it| &it.members);
+        members.map(|member| &member.name).collect()
     }
 
     fn attempt(&mut self, step: Step) {
@@ -184,26 +259,49 @@ impl Publisher {
 
     /// Checks and writes the wanted output, unless it is installed or the watcher must stop.
     fn install(&mut self) -> Result<(), String> {
-        let Some(output) = self.wanted.clone() else {
+        let (Some(wanted), Some(selected)) = (&self.wanted, &self.list) else {
             return Ok(());
         };
-        if self.installed.as_ref() == Some(&output) && !self.target.file_differs(&output) {
-            return Ok(());
+        let is_installed = |output: &Arc<[u8]>| {
+            let installed = self.installed.as_ref().map(|it| it.output.as_ref());
+            installed == Some(Ok(output)) && !self.target.file_differs(output)
+        };
+        let result = match wanted.output.clone() {
+            Ok(output) if is_installed(&output) => Ok(()),
+            Ok(output) => self.target.check(&output, CheckOutput::Shown),
+            Err(error) => Err(error.into_message()),
+        };
+        let installed = self.installed.as_ref().map(|it| &it.members[..]);
+        let check = |output: &_| match self.mailbox.must_stop() {
+            true => Ok(()),
+            false => self.target.check(output, CheckOutput::Discarded),
+        };
+        let accepted = if result.is_ok() {
+            self.rejected = Rejected::default();
+            Some(wanted.clone())
+        } else if installed.is_none() && mem::replace(&mut self.has_searched, true) {
+            // Without an installed list, a broken check shows only after many trials.
+            None
+        } else {
+            let renderer = &self.renderer;
+            self.rejected
+                .search(renderer, selected, installed, &wanted.members, check)
+        };
+        if let Some(accepted) = accepted.filter(|_| !self.mailbox.must_stop()) {
+            if let Some(output) = accepted.output.as_ref().ok().filter(|it| !is_installed(it)) {
+                self.target.write(output)?;
+                self.schedule.request(Step::Run, self.clock.now());
+            }
+            self.installed = Some(accepted);
         }
-        self.target.check(&output)?;
-        if self.mailbox.must_stop() {
-            return Ok(());
-        }
-        self.target.write(&output)?;
-        self.installed = Some(output);
-        self.schedule.request(Step::Run, self.clock.now());
-        Ok(())
+        self.log_notices();
+        result
     }
 
     fn run_command(&self) -> Result<(), String> {
-        match &self.installed {
-            Some(output) => self.target.run_command(output),
-            None => Ok(()),
+        match self.installed.as_ref().map(|it| &it.output) {
+            Some(Ok(output)) => self.target.run_command(output),
+            Some(Err(_)) | None => Ok(()),
         }
     }
 }

@@ -18,6 +18,11 @@
 //! With the tag `forget_after`, the agent also does that by itself, even while it is cut off. Such a
 //! member counts as pruned only if it is forgotten too soon for that.
 //!
+//! A missing member is also removed when a live one has its address, which proves that it is gone.
+//!
+//! An agent without a tags file loses its tags at a restart or reload, until `serf check` has
+//! restored its own. So a member keeps its last result for `grace`.
+//!
 //! Members come back one by one after an outage, and the first one's answer must not cause the
 //! others to be removed. So a *hold* begins when somebody is missing and no witness answers, or
 //! when the agent is lost. It ends when nobody is missing, or when witnesses have answered for
@@ -28,7 +33,8 @@
 //! - Every member that the agent last reported as alive and selected is listed.
 //! - A missing member is removed only outside a hold, and only by a ping that was sent after it went
 //!   missing, or `grace` later if it has left. The exceptions are a member that was drained before,
-//!   and one that had left and that the agent has forgotten, which is also how a prune appears.
+//!   one whose address is taken, and one that had left and that the agent has forgotten, which is
+//!   also how a prune appears.
 //! - There is no list before [`FirstList`] allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +80,7 @@ pub(super) enum Change {
     Unknown,
     Held,
     Removed,
+    Replaced,
     Pruned,
 }
 
@@ -97,6 +104,8 @@ struct Entry {
     /// When the agent last listed it with another status than left.
     not_left_at: Time,
     forget_after: Option<Duration>,
+    /// Since when it lacks the tag from which `member.health` was read.
+    untagged_since: Option<Time>,
 }
 
 impl Entry {
@@ -139,6 +148,11 @@ impl Roster {
         self.remove_missing(Change::Pruned, |name, entry, _| {
             pruned.contains(name) && !entry.may_have_expired(now)
         });
+        if self.misses_somebody() {
+            let live = view.iter().filter(|it| it.status == Status::Alive);
+            let taken = BTreeSet::from_iter(live.map(|it| it.member.addr));
+            self.remove_missing(Change::Replaced, |_, it, _| taken.contains(&it.member.addr));
+        }
         self.apply_witnesses();
         self.witnesses.set_candidates(candidates(view));
         if !self.witnesses.has_candidates() {
@@ -183,6 +197,12 @@ impl Roster {
     /// Returns `true` if somebody has answered the last pings.
     pub(super) const fn has_witness(&self) -> bool {
         self.witnesses.streak().is_some()
+    }
+
+    /// Returns the listed members that are not alive.
+    pub(super) fn missing(&self) -> BTreeSet<Name> {
+        let missing = self.entries.iter().filter(|(_, it)| it.missing.is_some());
+        missing.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns `true` until there is a first list.
@@ -232,14 +252,25 @@ impl Roster {
         let forget_after = forget_after::of(&member.tags);
         match (sighting.status, sighting.is_selected) {
             (Status::Alive, true) => {
-                let entry = Entry {
+                let before = self.entries.remove(&member.name);
+                let mut entry = Entry {
                     member: member.clone(),
                     missing: None,
                     not_left_at: now,
                     forget_after,
+                    untagged_since: None,
                 };
-                let before = self.entries.insert(member.name.clone(), entry);
-                self.is_changed |= before.as_ref().is_none_or(|it| it.member != *member);
+                if let Some(before) = before.as_ref().filter(|_| member.health.is_none()) {
+                    let since = *entry
+                        .untagged_since
+                        .insert(before.untagged_since.unwrap_or(now));
+                    entry.member.health = before
+                        .member
+                        .health
+                        .filter(|_| now.since(since) < self.grace);
+                }
+                self.is_changed |= before.as_ref().is_none_or(|it| it.member != entry.member);
+                self.entries.insert(member.name.clone(), entry);
                 match before {
                     None => self.log(Change::Added, &member.name),
                     Some(it) if it.missing.is_some() => self.log(Change::Returned, &member.name),

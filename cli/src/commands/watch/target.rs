@@ -3,21 +3,29 @@
 //! These are the watcher's effects on its host. `publisher.rs` calls them in that order, and decides
 //! what follows an error. A file that has the right content already is not touched.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs};
 
-use villein::internal::files::durable::{replace_shared, written_file};
+use villein::internal::files::durable::{replace_shared, write_like, written_file};
 use villein::internal::log::text::escape_lines;
 use villein::internal::os::errors::os_error;
 use villein_daemon::subprocess;
 use villein_daemon::sys::{self, Access, files};
 
-use super::{Level, log};
+use super::Level;
+use crate::commands::service::{log, validate_command};
+
+/// What becomes of the output of a check.
+#[derive(Clone, Copy)]
+pub(super) enum CheckOutput {
+    Shown,
+    Discarded,
+}
 
 /// The flags that say what to do with an output.
 pub(super) struct Target {
@@ -40,10 +48,7 @@ impl Target {
         if self.check.as_ref().is_some_and(|it| it.trim().is_empty()) {
             return Err("-check is empty, so it would accept every file".into());
         }
-        match self.command.first() {
-            Some(program) => find_program(program),
-            None => Ok(()),
-        }
+        validate_command(&self.command)
     }
 
     /// Returns `true` if there is a file to write, and it does not exist.
@@ -64,7 +69,7 @@ impl Target {
     }
 
     /// Runs the check on a copy of the output.
-    pub(super) fn check(&self, output: &Arc<[u8]>) -> Result<(), String> {
+    pub(super) fn check(&self, output: &Arc<[u8]>, shown: CheckOutput) -> Result<(), String> {
         let Some(line) = &self.check else {
             return Ok(());
         };
@@ -81,9 +86,14 @@ impl Target {
         let copy = folder
             .path()
             .join(name.unwrap_or_else(|| "output".as_ref()));
-        fs::write(&copy, output).map_err(unwritable)?;
+        write_like(&copy, output, self.file.as_deref())
+            .map_err(|error| format!("cannot write the file for the check: {error}"))?;
         let mut command = subprocess::shell(line);
-        command.env("SERF_FILE", &copy).stdout(io::stderr());
+        command.env("SERF_FILE", &copy);
+        match shown {
+            CheckOutput::Shown => command.stdout(io::stderr()),
+            CheckOutput::Discarded => command.stdout(Stdio::null()).stderr(Stdio::null()),
+        };
         subprocess::run(command, Arc::clone(output), self.timeout)
             .map_err(|failure| format!("the check has failed: {failure}"))
     }
@@ -143,33 +153,6 @@ fn validate_file(path: &Path, template: Option<&Path>) -> Result<(), String> {
         Ok(()) if !folder.is_dir() => Err(format!("{} is no directory", folder.display())),
         Ok(()) => Ok(()),
     }
-}
-
-/// Fails if the system would not find the program.
-fn find_program(program: &OsStr) -> Result<(), String> {
-    // Windows has further rules, and without PATH the system uses a default.
-    let Some(folders) = env::var_os("PATH").filter(|_| sys::HAS_POSIX_SHELL) else {
-        return Ok(());
-    };
-    let can_run = |it: &Path| it.is_file() && files::check_access(it, Access::Execute).is_ok();
-    let bytes = program.as_encoded_bytes();
-    let is_found = if bytes.contains(&b'/') {
-        can_run(program.as_ref())
-    } else {
-        env::split_paths(&folders).any(|folder| can_run(&folder.join(program)))
-    };
-    if is_found {
-        return Ok(());
-    }
-    let hint = if bytes.contains(&b' ') {
-        ". The command runs without a shell: remove the quotes, or write -- sh -c '...'"
-    } else {
-        ""
-    };
-    let program = program.display();
-    Err(format!(
-        "the command '{program}' is not found or not executable{hint}"
-    ))
 }
 
 fn print(output: &[u8]) -> Result<(), String> {

@@ -2,37 +2,63 @@
 //!
 //! Names and tags come from other hosts, and the text often configures a privileged program. So a
 //! template sees only *plain* names and tags, which consist of ASCII letters, digits and `._-:/@+`,
-//! unless it asks for `raw_tags`. A member that it cannot render is left out instead of blocking
-//! the file.
+//! unless it asks for `raw_tags`. A member that lacks a tag is left out instead of blocking the file
+//! (`blame.rs`). A new template is tried with a made-up member, so that a typo is reported at the
+//! start instead of at the first change of the cluster.
 
+mod blame;
 mod jinja;
+mod values;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read as _;
+use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
 
 use villein::internal::os::errors::os_error;
 use villein_daemon::member_line;
 
-use self::jinja::{Template, is_plain};
-use super::member::{Member, Name};
-use crate::commands::stopwatch;
+use self::blame::Search;
+use self::jinja::Template;
+use self::values::{Scope, is_plain};
+use super::member::Member;
+use super::notices::Notice;
 use crate::output::lossy;
 
 const SOURCE_BYTES_MAX: usize = 1 << 20;
-/// Time for trying the members one by one. The limits of a single rendering are in `jinja.rs`.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+/// The start of the notice about a member that an output lacks.
+pub(super) const LEFT_OUT: &str = "Left out";
 
-/// The names of the members that an output omits, by reason.
-pub(super) type LeftOut = BTreeMap<String, Vec<Name>>;
+/// A range of bytes in the template.
+pub(super) type Part = Range<usize>;
 
 /// The result of rendering a list.
+#[derive(Clone)]
 pub(super) struct Rendering {
-    /// The text, or the reason why there is none.
-    pub(super) output: Result<Vec<u8>, String>,
-    pub(super) left_out: LeftOut,
+    pub(super) output: Result<Arc<[u8]>, RenderError>,
+    /// The list without those that are left out.
+    pub(super) members: Vec<Member>,
+    pub(super) left_out: Vec<Notice>,
+}
+
+/// Why there is no output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RenderError {
+    /// The template is wrong.
+    Mistake(String),
+    /// The template or the list may be wrong. If the part prints something for other members, the
+    /// template works there.
+    Unexplained(String, Option<Part>),
+}
+
+impl RenderError {
+    pub(super) fn into_message(self) -> String {
+        let (Self::Mistake(message) | Self::Unexplained(message, _)) = self;
+        message
+    }
 }
 
 /// The format of the output.
@@ -49,78 +75,74 @@ impl Renderer {
             return Ok(Self::Lines);
         };
         let template = Template::compile(path.display().to_string(), read_source(&path)?)?;
+        let sample = Member {
+            name: "sample".into(),
+            addr: (Ipv4Addr::LOCALHOST, 7946).into(),
+            tags: Default::default(),
+            health: None,
+        };
+        let tried = search(&template, &[sample], &[]).try_out();
+        tried.map_err(|error| template.describe(&error))?;
         Ok(Self::Template(path, Box::new(template)))
     }
 
-    /// Reads the template again. After an error, the old one stays.
-    pub(super) fn reload(&mut self) -> Result<(), String> {
-        if let Self::Template(path, _) = self {
-            *self = Self::load(Some(path.clone()))?;
+    /// Reads the template again.
+    pub(super) fn reread(&self) -> Result<Self, String> {
+        match self {
+            Self::Lines => Ok(Self::Lines),
+            Self::Template(path, _) => Self::load(Some(path.clone())),
         }
-        Ok(())
     }
 
-    /// Renders the members that can be rendered.
-    pub(super) fn render(&self, list: &[Member]) -> Rendering {
-        let mut left_out = LeftOut::new();
-        let output = self.render_usable(list, &mut left_out);
-        Rendering { output, left_out }
-    }
-
-    fn render_usable(&self, list: &[Member], left_out: &mut LeftOut) -> Result<Vec<u8>, String> {
-        let mut leave_out = |member: &Member, reason| {
-            left_out
-                .entry(reason)
-                .or_default()
-                .push(member.name.clone());
+    /// Renders those of `list` that can be rendered. It is a part of all `selected` members.
+    pub(super) fn render(&self, list: &[Member], selected: &[Member]) -> Rendering {
+        let (mut members, odd): (Vec<_>, Vec<_>) =
+            list.iter().cloned().partition(|it| is_plain(&it.name));
+        let rule = "a name may have only ASCII letters, digits and ._-:/@+";
+        let mut left_out =
+            Vec::from_iter(odd.into_iter().map(|it| (LEFT_OUT, rule.into(), it.name)));
+        let output = if let Self::Template(_, template) = self {
+            let mut search = search(template, &members, selected);
+            let output = search.render();
+            for (index, (_, reason)) in search.blamed.into_iter().rev() {
+                left_out.push((LEFT_OUT, reason, members.remove(index).name));
+            }
+            output.map(Arc::from)
+        } else {
+            let line = |it: &Member| member_line(&it.name, it.addr.ip(), &it.tags);
+            Ok(members.iter().flat_map(line).collect())
         };
-        let (plain, odd): (Vec<_>, Vec<_>) = list.iter().partition(|it| is_plain(&it.name));
-        for member in odd {
-            let reason = "a name may have only ASCII letters, digits and ._-:/@+";
-            leave_out(member, reason.to_owned());
+        Rendering {
+            output,
+            members,
+            left_out,
         }
-        let everybody_left_out = || "every member is left out".to_owned();
-        if plain.is_empty() && !list.is_empty() {
-            return Err(everybody_left_out());
-        }
+    }
+
+    /// Returns the parts of the template that print something for a list that can be rendered.
+    pub(super) fn printing_parts(&self, list: &[Member]) -> Vec<Part> {
         let Self::Template(_, template) = self else {
-            let line = |it: &&Member| member_line(&it.name, it.addr.ip(), &it.tags);
-            return Ok(plain.iter().flat_map(line).collect());
+            return Vec::new();
         };
-        let error = match template.render(&plain) {
-            Err(error) if !plain.is_empty() => error,
-            result => return result,
-        };
-        // The error does not say which member has caused it, so each is tried alone.
-        let began = stopwatch();
-        let mut usable = Vec::new();
-        for member in plain {
-            if began.elapsed() > SEARCH_TIME_MAX {
-                return Err(error);
-            }
-            match template.render(&[member]) {
-                Ok(_) => usable.push(member),
-                Err(reason) => leave_out(member, reason + &hidden_tags(member)),
-            }
-        }
-        if usable.is_empty() {
-            return Err(everybody_left_out());
-        }
-        template.render(&usable)
+        template.printing_parts(search(template, list, list).variables(BTreeMap::new()).0)
+    }
+
+    /// Returns a notice for each tag of the member that the template does not find in `tags`.
+    pub(super) fn hidden_tags(&self, member: &Member) -> impl Iterator<Item = Notice> {
+        let keys = member.tags.keys().filter(|_| !matches!(self, Self::Lines));
+        let hidden = keys.filter(|key| Scope::Tags.tag(member, key).is_none());
+        let reason = |key| format!("{key} is empty or not plain text, so only raw_tags has it");
+        hidden.map(move |key| ("Hiding a tag of", reason(lossy(key)), member.name.clone()))
     }
 }
 
-/// Returns a remark to append to a rendering error. It names the member's tags that are not plain.
-/// A template does not find those in `tags`, which may be the cause: with `role="web 1"`,
-/// `m.tags.role` fails as undefined although the member has that tag.
-fn hidden_tags(member: &Member) -> String {
-    let is_hidden = |(key, value): &(&Vec<u8>, &Vec<u8>)| !is_plain(key) || !is_plain(value);
-    let hidden = member.tags.iter().filter(is_hidden);
-    let keys = Vec::from_iter(hidden.map(|(key, _)| lossy(key)));
-    if keys.is_empty() {
-        return String::new();
+fn search<'a>(template: &'a Template, list: &[Member], selected: &'a [Member]) -> Search<'a> {
+    Search {
+        template,
+        list: list.into(),
+        selected,
+        blamed: BTreeMap::new(),
     }
-    format!(" (tags that are not plain text: {})", keys.join(", "))
 }
 
 /// Reads a template as editors save it. As in Jinja, the output has Unix line endings.
@@ -168,4 +190,4 @@ fn decode(bytes: &[u8]) -> Result<String, usize> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

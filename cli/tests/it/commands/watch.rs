@@ -1,6 +1,8 @@
 //! `serf watch` with real agents. The timing of its rules is tested with the state machines.
 
 mod balancer;
+mod check;
+mod mistakes;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
@@ -56,10 +58,14 @@ impl Site {
 
     /// Starts a watcher whose log is its output.
     fn watch(&self, line: &str) -> Process {
+        self.client(&self.lb, &format!("watch {line}"))
+    }
+
+    fn client(&self, agent: &Agent, line: &str) -> Process {
         let mut command = command_of("sh");
-        let line = format!(r#"exec "$0" watch {line} 2>&1"#);
+        let line = format!(r#"exec "$0" {line} 2>&1"#);
         command.args(["-c", &line, env!("CARGO_BIN_EXE_serf")]);
-        command.env("SERF_RPC_ADDR", &self.lb.rpc_addr);
+        command.env("SERF_RPC_ADDR", &agent.rpc_addr);
         Process::spawn(command.current_dir(self.folder.path("")))
     }
 
@@ -119,6 +125,27 @@ fn a_killed_server_goes_but_the_last_one_only_after_a_prune() {
         .wait_for("Holding until witnesses answer: web2");
     assert_eq!(site.read("list"), "web2 ");
     site.lb.ask(&["force-leave", "-prune", "web2"]);
+    site.wait_for("list", "");
+}
+
+#[test]
+fn a_prune_removes_a_member_whose_failure_the_agent_has_inherited() {
+    let site = Site::new(net!());
+    let config = site.folder.path("lb.json");
+    let words = ["-config-file", &config, "-join", &site.lb.ip];
+    let db = Agent::start(site.net, 50, "db", &words);
+    let web1 = site.web(1);
+    let watcher = site.watch(LIST);
+    site.wait_for("list", "web1 ");
+    db.wait_for_members("db alive, lb alive, web1 alive");
+    drop(web1);
+    db.wait_for_members("db alive, lb alive, web1 failed");
+    let site = site.restart_lb();
+    site.lb.ask(&["join", &db.ip]);
+    site.lb.wait_for_members("db alive, lb alive, web1 failed");
+    let is_back = |log: &str| log.matches("Connected to the agent").count() == 2;
+    watcher.output.wait_until("a second connection", is_back);
+    site.lb.ask(&["force-leave", "-prune", "web1"]);
     site.wait_for("list", "");
 }
 
@@ -229,7 +256,7 @@ fn sighup_applies_only_a_usable_template_and_sigterm_lets_the_command_finish() {
     );
     reload(
         &NAMES.replace("name", "tags.prot"),
-        "every member is left out",
+        "no selected member has the tag prot",
     );
     assert_eq!(site.read("list"), "web1 ");
     site.folder.write("slow", "");
@@ -297,6 +324,7 @@ fn bad_input_ends_the_watcher_at_once_and_changes_nothing() {
         ("-node=web[1-", "a ] is missing"),
         ("-grace=-1s", "must not be negative"),
         ("-timeout=0", "must be positive"),
+        ("-passing=", "invalid name of a check"),
         ("-check=", "-check is empty"),
         ("-rpc-addr=nowhere", "invalid RPC address"),
         ("true", "put -- before a command"),

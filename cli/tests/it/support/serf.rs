@@ -68,6 +68,7 @@ pub(crate) fn without_hints(stderr: &str) -> String {
 pub(crate) fn without_own_commands(usage: &str) -> String {
     let is_own = |line: &str| {
         [
+            "    check ",
             "    demo ",
             "    health ",
             "    help ",

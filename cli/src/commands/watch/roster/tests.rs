@@ -1,6 +1,7 @@
 use villein_testing::Random;
 
 use super::*;
+use crate::commands::check::tag::Health;
 
 const GRACE: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(500);
@@ -172,6 +173,42 @@ fn the_last_member_stays_until_it_is_pruned() {
     }
     bench.pruned.insert(name(1));
     assert_eq!(bench.run(1), "");
+}
+
+#[test]
+fn a_held_member_goes_when_a_live_one_has_its_address() {
+    let mut bench = Bench::running(1);
+    bench.set(1, Status::None);
+    for (addr, status, listed) in [
+        ("10.0.1.1:7947", Status::Alive, "web1"),
+        ("10.0.1.1:7946", Status::Failed, "web1"),
+        ("10.0.1.1:7946", Status::Alive, ""),
+    ] {
+        bench.replace(Sighting {
+            member: Member::example("db", addr, &[]),
+            status,
+            is_selected: false,
+            is_agent: false,
+        });
+        assert_eq!(bench.run(20), listed);
+    }
+}
+
+#[test]
+fn a_member_that_loses_the_tag_of_its_check_keeps_the_result_for_the_grace() {
+    let mut bench = Bench::running(1);
+    let health = |bench: &Bench| bench.list.as_ref().unwrap()[0].health;
+    for _ in 0..2 {
+        let mut failing = server(1);
+        failing.member.health = Some(Health::Failing);
+        bench.replace(failing);
+        bench.run(60);
+        bench.show(1, Status::Alive);
+        bench.run(10);
+        assert_eq!(health(&bench), Some(Health::Failing));
+    }
+    bench.run(1);
+    assert_eq!(health(&bench), None);
 }
 
 #[test]

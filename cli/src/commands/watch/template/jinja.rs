@@ -1,34 +1,24 @@
-//! The settings of the template engine, and the values that a template sees.
+//! The settings of the template engine.
 //!
 //! A wrong file is worse than an old one. So a missing tag is an error wherever it would be printed,
-//! and steps and output are limited. A new template is tried with a made-up member, so that a typo
-//! is reported at the start instead of at the first change of the cluster.
+//! and steps and output are limited.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
-use std::sync::Arc;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Kwargs, Object, Rest, StringInput, ValueKind, ValueOrKwargs};
+use minijinja::value::{Kwargs, Rest, StringInput, ValueKind, ValueOrKwargs};
 use minijinja::{
     AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, escape_formatter,
     filters,
 };
 
-use crate::commands::watch::member::Member;
-use crate::output::lossy;
+use super::Part;
 
 /// Steps of one rendering. The engine also charges for data, so this bounds memory too.
 const FUEL_MAX: u64 = 5_000_000;
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const RECURSION_MAX: usize = 100;
-
-/// Returns `true` if text cannot change the structure of a configuration file.
-pub(super) fn is_plain(text: &[u8]) -> bool {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-:/@+".contains(byte);
-    !text.is_empty() && text.iter().all(is_plain)
-}
 
 /// A compiled template. Its errors start with the file and the line.
 pub(in crate::commands::watch) struct Template {
@@ -37,7 +27,7 @@ pub(in crate::commands::watch) struct Template {
 }
 
 impl Template {
-    /// Fails for a syntax error, and for the mistakes that a trial with a made-up member shows.
+    /// Fails for a syntax error.
     pub(super) fn compile(file: String, source: String) -> Result<Self, String> {
         let mut template = Self {
             environment: Environment::new(),
@@ -48,64 +38,45 @@ impl Template {
                 let name = template.file.clone();
                 template.environment.add_template_owned(name, source)
             })
-            .and_then(|()| template.try_out())
             .map_err(|error| template.describe(&error))?;
         Ok(template)
     }
 
-    pub(super) fn render(&self, members: &[&Member]) -> Result<Vec<u8>, String> {
-        let members = members.iter().copied().map(member_value).collect::<Value>();
-        self.render_with(Value::from_pairs([("members", members)]))
-            .map_err(|error| self.describe(&error))
-    }
-
-    fn render_with(&self, context: Value) -> Result<Vec<u8>, Error> {
+    pub(super) fn render(&self, context: Value) -> Result<Vec<u8>, Error> {
         let mut output = Bounded(Vec::new());
         let template = self.environment.get_template(&self.file)?;
         template.render_captured_to(context, &mut output)?;
         Ok(output.0)
     }
 
-    /// Renders a made-up member to find mistakes now. The engine looks up names only when it
-    /// renders, and the first real list may come much later.
-    fn try_out(&self) -> Result<(), Error> {
-        let Err(error) = self.render_sample(UnknownNames::Undefined) else {
-            return Ok(());
-        };
-        let is_mistake = match error.kind() {
-            ErrorKind::UnknownFilter
-            | ErrorKind::UnknownFunction
-            | ErrorKind::UnknownMethod
-            | ErrorKind::UnknownTest
-            | ErrorKind::MissingArgument
-            | ErrorKind::TooManyArguments
-            | ErrorKind::OutOfFuel
-            | ErrorKind::WriteFailure => true,
-            // The cause is a misspelled name if the error goes away once all names exist.
-            ErrorKind::UndefinedError => self.render_sample(UnknownNames::Defined).is_ok(),
-            // Real members may have the tags that the template expects.
-            _ => false,
-        };
-        if is_mistake { Err(error) } else { Ok(()) }
-    }
-
-    fn render_sample(&self, unknown: UnknownNames) -> Result<Vec<u8>, Error> {
-        let mut context = BTreeMap::new();
-        if let Some(value) = unknown.value() {
-            let template = self.environment.get_template(&self.file)?;
-            for name in template.undeclared_variables(false) {
-                context.insert(name, value.clone());
-            }
-            for (global, _) in self.environment.globals() {
-                context.remove(global);
-            }
+    /// Returns the variables that the template reads and nothing defines, sorted.
+    pub(super) fn unknown_variables(&self) -> impl Iterator<Item = String> {
+        let template = self.environment.get_template(&self.file).into_iter();
+        let mut names = BTreeSet::from_iter(template.flat_map(|it| it.undeclared_variables(false)));
+        for known in self.environment.globals().map(|it| it.0).chain(["members"]) {
+            names.remove(known);
         }
-        let members = Value::from_iter([Value::from_object(Sample(unknown))]);
-        context.insert("members".to_owned(), members);
-        self.render_with(Value::from_pairs(context))
+        names.into_iter()
     }
 
-    fn describe(&self, error: &Error) -> String {
+    /// Returns the parts of the source that print something.
+    pub(super) fn printing_parts(&self, context: Value) -> Vec<Part> {
+        let template = self.environment.get_template(&self.file);
+        let rendered = template.and_then(|it| it.render_with_spans(context));
+        let spans = rendered.into_iter().flat_map(|(_, spans)| spans);
+        let parts =
+            BTreeSet::from_iter(spans.map(|it| (it.source_range().start, it.source_range().end)));
+        parts.into_iter().map(|(start, end)| start..end).collect()
+    }
+
+    /// Returns the first expression that is printed at or after the place of an error.
+    pub(super) fn part_after(&self, error: &Error) -> Option<Part> {
+        let (source, start) = (error.template_source()?, error.range()?.start);
+        let end = start + source.get(start..)?.find("}}")?;
+        Some(source[..end].rfind("{{")?..end)
+    }
+
+    pub(super) fn describe(&self, error: &Error) -> String {
         let problem = match (error.kind(), error.detail()) {
             (ErrorKind::OutOfFuel, _) => format!("rendering takes more than {FUEL_MAX} steps"),
             (ErrorKind::WriteFailure, _) => {
@@ -119,6 +90,19 @@ impl Template {
             None => format!("{}: {problem}", self.file),
         }
     }
+}
+
+/// Returns `true` for an error that no member's data can cause.
+pub(super) fn is_wrong_call(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::UnknownFilter
+            | ErrorKind::UnknownFunction
+            | ErrorKind::UnknownMethod
+            | ErrorKind::UnknownTest
+            | ErrorKind::MissingArgument
+            | ErrorKind::TooManyArguments
+    )
 }
 
 fn configure(environment: &mut Environment<'_>) -> Result<(), Error> {
@@ -204,78 +188,6 @@ fn require_defined(state: &mut State, value: &Value) -> Result<(), Error> {
         }
     }
     Ok(())
-}
-
-fn member_value(member: &Member) -> Value {
-    let ip = member.addr.ip();
-    let host = match ip {
-        IpAddr::V4(_) => ip.to_string(),
-        IpAddr::V6(_) => format!("[{ip}]"),
-    };
-    let tags = || member.tags.iter();
-    let plain_tags = tags().filter(|(key, value)| is_plain(key) && is_plain(value));
-    let text = |(key, value): (&Vec<u8>, &Vec<u8>)| (lossy(key), lossy(value));
-    Value::from_pairs([
-        ("name", Value::from(lossy(&member.name))),
-        ("ip", ip.to_string().into()),
-        ("host", host.into()),
-        ("port", member.addr.port().into()),
-        ("tags", Value::from_pairs(plain_tags.map(text))),
-        ("raw_tags", Value::from_pairs(tags().map(text))),
-    ])
-}
-
-/// What a trial does with variables and attributes that do not exist.
-#[derive(Clone, Copy, Debug)]
-enum UnknownNames {
-    Undefined,
-    Defined,
-}
-
-impl UnknownNames {
-    fn value(self) -> Option<Value> {
-        match self {
-            Self::Undefined => None,
-            Self::Defined => Some(Value::from_object(SampleTags)),
-        }
-    }
-}
-
-/// A made-up member that has every tag.
-#[derive(Debug)]
-struct Sample(UnknownNames);
-
-impl Object for Sample {
-    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        match key.as_str()? {
-            "name" => Some("sample".into()),
-            "ip" | "host" => Some("127.0.0.1".into()),
-            "port" => Some(7946.into()),
-            "tags" | "raw_tags" => Some(Value::from_object(SampleTags)),
-            _ => self.0.value(),
-        }
-    }
-}
-
-/// A map that has every key, and over which a loop does nothing.
-#[derive(Debug)]
-struct SampleTags;
-
-impl Object for SampleTags {
-    fn get_value(self: &Arc<Self>, _: &Value) -> Option<Value> {
-        Some("1".into())
-    }
-
-    fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Empty
-    }
-
-    /// Fails with `UnknownFunction`. After the default error, `UnknownMethod`, the engine would
-    /// treat `tags.items()` as a call of the tag `items`.
-    fn call_method(self: &Arc<Self>, _: &mut State, _: &str, _: &[Value]) -> Result<Value, Error> {
-        let hint = "tags have no methods. Use a filter, as in `m.tags | items`";
-        Err(Error::new(ErrorKind::UnknownFunction, hint))
-    }
 }
 
 /// A buffer that refuses more than [`OUTPUT_BYTES_MAX`].

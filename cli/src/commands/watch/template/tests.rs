@@ -4,7 +4,7 @@ use super::*;
 
 const SERVERS: &str = "{% for m in members %}\n{{ m.name }}:{{ m.tags.port }}\n{% endfor %}\n";
 
-fn load(source: impl AsRef<[u8]>) -> Result<Renderer, String> {
+pub(in crate::commands::watch) fn load(source: impl AsRef<[u8]>) -> Result<Renderer, String> {
     let folder = Folder::new();
     // With this name, the engine would by default print values as JSON.
     let path = folder.path("t.json");
@@ -14,11 +14,14 @@ fn load(source: impl AsRef<[u8]>) -> Result<Renderer, String> {
 
 /// Returns the output, and the names that are left out.
 fn render(renderer: &Renderer, list: &[Member]) -> (Result<String, String>, String) {
-    let Rendering { output, left_out } = renderer.render(list);
-    let mut names = Vec::from_iter(left_out.into_values().flatten());
+    let rendering = renderer.render(list, list);
+    let mut names = Vec::from_iter(rendering.left_out.into_iter().map(|(.., name)| name));
     names.sort();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    (output.map(text), text(names.join(&b',')))
+    let output = rendering.output.map(|it| lossy(&it));
+    (
+        output.map_err(RenderError::into_message),
+        lossy(&names.join(&b',')),
+    )
 }
 
 fn web(name: &str, tags: &[(&str, &str)]) -> Member {
@@ -77,13 +80,122 @@ fn members_that_cannot_be_rendered_are_left_out_however_a_tag_is_used() {
     }
 }
 
+/// Returns a template with this line for the role `web`, and a harmless one for `api`.
+fn two_services(line: &str) -> Renderer {
+    let source = format!(
+        "{{% for m in members if m.tags.role == 'web' %}}\n{line}\n{{% endfor %}}\n\
+         {{% for m in members if m.tags.role == 'api' %}}\n{{{{ m.name }}}}\n{{% endfor %}}\n"
+    );
+    load(source).unwrap()
+}
+
+fn fleet() -> [Member; 4] {
+    [
+        web("api1", &[("role", "api"), ("weight", "2")]),
+        web("web1", &[("role", "web"), ("port", "80")]),
+        web(
+            "web2",
+            &[("role", "web"), ("port", "80"), ("backup", "yes")],
+        ),
+        web("web3", &[("role", "web")]),
+    ]
+}
+
 #[test]
-fn there_is_no_output_if_everybody_is_left_out_but_one_for_an_empty_list() {
-    for renderer in [load(SERVERS).unwrap(), Renderer::Lines] {
-        assert!(render(&renderer, &[web("a b", &[])]).0.is_err());
-        assert_eq!(render(&renderer, &[]).0.unwrap(), "");
+fn a_typo_in_the_part_for_one_service_is_blamed_on_nobody() {
+    for (line, wanted) in [
+        ("{{ m.name | lowr }}", "unknown filter"),
+        ("{{ m.name is lowr }}", "unknown test"),
+        ("{{ m.address }}", "`m.address` is undefined"),
+        ("{{ m.tag.port }}", "`m.tag` is undefined"),
+        ("{{ nmae }}", "`nmae` is undefined"),
+        ("{{ [m.name, m.hots] | join }}", "undefined value"),
+        ("{{ m.tags.prot }}", "no selected member has the tag prot"),
+        ("{% if m.tags.bakup %}{% endif %}", "`is defined`"),
+        // An optional tag that these members lack is not the cause.
+        ("{{ m.tags.weight | default(1) }} {{ m.hots }}", "m.hots"),
+        (
+            "{% set h = m.hots %}{{ m.tags.weight | d(1) }}{{ h }}",
+            "m.hots",
+        ),
+        ("{{ m.hots if m.tags.backup is undefined }}", "m.hots"),
+    ] {
+        let output = two_services(line).render(&fleet(), &fleet()).output;
+        assert!(
+            matches!(&output, Err(RenderError::Mistake(it)) if it.contains(wanted)),
+            "{line}: {output:?}"
+        );
     }
-    assert!(render(&load(SERVERS).unwrap(), &[web("a", &[])]).0.is_err());
+}
+
+#[test]
+fn a_missing_tag_costs_only_the_member_that_needs_it() {
+    for line in [
+        "{{ m.tags.port }}",
+        "{{ m.tags.weight | default('') }}{{ m.tags.port }}",
+        "{% set p = m.tags.port %}{% set w = m.tags.unused | d(1) | int %}{{ p }}",
+        "{{ m.tags.port ~ (m.tags.weight | default('')) }}",
+        "{{ m.tags.port if m.tags.drain is undefined }}{{ other | default('') }}",
+    ] {
+        let rendered = render(&two_services(&format!("{line}.")), &fleet());
+        assert_eq!(
+            rendered,
+            (Ok("80.\n80.\napi1\n".into()), "web3".into()),
+            "{line}"
+        );
+    }
+    let source = "{% for port, all in members | groupby('tags.port') %}{{ port }}{% endfor %}";
+    let rendered = render(&load(source).unwrap(), &fleet());
+    assert_eq!(rendered, (Ok("80".into()), "api1,web3".into()));
+}
+
+#[test]
+fn replicas_stay_when_one_of_them_lacks_a_tag() {
+    let source = "{% set primary = members | selectattr('tags.db', 'eq', 'primary') | first %}\
+        {% for m in members if m.tags.db == 'replica' %}\
+        {{ m.tags.weight | default(1) }} {{ m.name }}:{{ m.tags.port }}<{{ primary.name }} {% endfor %}";
+    let renderer = load(source).unwrap();
+    let list = [
+        web("db1", &[("db", "primary"), ("weight", "2")]),
+        web("db2", &[("db", "replica"), ("port", "1")]),
+        web("db3", &[("db", "replica")]),
+        web("lb", &[]),
+    ];
+    assert_eq!(
+        render(&renderer, &list),
+        (Ok("1 db2:1<db1 ".into()), "db3,lb".into())
+    );
+    let output = renderer.render(&list[1..], &list).output;
+    assert!(
+        matches!(output, Err(RenderError::Unexplained(..))),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn a_missing_tag_in_a_condition_does_not_leave_only_the_backup() {
+    for line in [
+        "{{ m.name }}{% if m.tags.backup %} backup{% endif %}",
+        "{{ m.name }}{{ ' backup' if m.tags.backup == 'yes' }}",
+        "{{ m.name }}{{ ' backup=' ~ m.tags.backup if m.tags.backup }}",
+    ] {
+        let (output, left_out) = render(&two_services(line), &fleet());
+        let error = output.expect_err(line);
+        assert!(
+            error.starts_with("for web1, ") && error.ends_with("`is defined`"),
+            "{error}"
+        );
+        assert_eq!(left_out, "");
+    }
+}
+
+#[test]
+fn hundreds_of_members_may_lack_a_tag() {
+    let tags: [&[_]; 2] = [&[], &[("port", "80")]];
+    let list = Vec::from_iter((0..200).map(|it| web(&format!("n{it}"), tags[it % 2])));
+    let rendering = load(SERVERS).unwrap().render(&list, &list);
+    assert!(rendering.output.is_ok() && rendering.members.iter().all(|it| !it.tags.is_empty()));
+    assert_eq!(rendering.members.len(), 100);
 }
 
 #[test]
@@ -164,8 +276,4 @@ fn work_and_output_are_bounded() {
         let error = load(source).err().expect(source);
         assert!(error.contains(wanted), "{source}: {error}");
     }
-    let source = "{% for m in members %}{{ m.name * (m.tags.n | int) }}{% endfor %}";
-    let list = [web("a", &[("n", "2")]), web("b", &[("n", "20000000")])];
-    let rendered = render(&load(source).unwrap(), &list);
-    assert_eq!(rendered, (Ok("aa".into()), "b".into()));
 }

@@ -14,12 +14,18 @@ use villein_testing::{PATIENCE, installed, wait_until};
 use super::Site;
 use crate::support::process::Process;
 
+/// Returns the guide's blocks in this language.
+fn blocks<const N: usize>(language: &str) -> [&'static str; N] {
+    let page = include_str!("../../../../../docs/operators/load-balancer.md");
+    let fence = format!("```{language}\n");
+    let blocks = page.split(&fence).skip(1);
+    let templates = Vec::from_iter(blocks.filter_map(|block| block.split("```").next()));
+    templates.try_into().expect("so many blocks")
+}
+
 /// Returns the templates for HAProxy, nginx, a hosts file and Prometheus.
 fn templates() -> [&'static str; 4] {
-    let page = include_str!("../../../../../docs/operators/load-balancer.md");
-    let blocks = page.split("```jinja\n").skip(1);
-    let templates = Vec::from_iter(blocks.filter_map(|block| block.split("```").next()));
-    templates.try_into().expect("four templates")
+    blocks("jinja")
 }
 
 #[test]
@@ -73,7 +79,8 @@ fn haproxy_loses_no_request_while_agents_restart_and_gossip_is_blocked() {
     let servers = [1, 2].map(|number| site.web(number));
     servers.iter().for_each(|server| serve(&server.ip));
     let ip = site.lb.ip.clone();
-    let template = templates()[0].replace(":80\n", &format!("{ip}:8000\n"));
+    let [frontend] = blocks("haproxy");
+    let template = frontend.replace(":80\n", &format!("{ip}:8000\n")) + templates()[0];
     let defaults =
         "defaults\n mode http\n timeout connect 90s\n timeout client 90s\n timeout server 90s\n";
     site.folder.write("t.j2", &format!("{defaults}{template}"));

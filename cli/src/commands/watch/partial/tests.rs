@@ -1,0 +1,143 @@
+use super::*;
+use crate::commands::watch::template::tests::load;
+use crate::output::lossy;
+
+const SERVERS: &str = "{% for m in members %}{{ m.name }}:{{ m.tags.port }} {% endfor %}";
+
+/// Parses a list such as `a:80 b:8080`.
+fn list(text: &str) -> Vec<Member> {
+    let pairs = text.split_whitespace().filter_map(|it| it.split_once(':'));
+    Vec::from_iter(pairs.map(|(name, port)| Member::example(name, "10.0.0.1:1", &[("port", port)])))
+}
+
+/// A watcher whose check rejects the word `bad`.
+struct Bench {
+    renderer: Renderer,
+    installed: Option<Vec<Member>>,
+    rejected: Rejected,
+    checks: usize,
+}
+
+impl Bench {
+    fn new(source: &str, installed: Option<&str>) -> Self {
+        Self {
+            renderer: load(source).unwrap(),
+            installed: installed.map(list),
+            rejected: Rejected::default(),
+            checks: 0,
+        }
+    }
+
+    /// Installs a part of the list, and returns its output.
+    fn want(&mut self, wanted: &str) -> Option<String> {
+        let wanted = list(wanted);
+        self.checks = 0;
+        let check = |output: &Arc<[u8]>| {
+            self.checks += 1;
+            if lossy(output).contains("bad") {
+                Err("no".into())
+            } else {
+                Ok(())
+            }
+        };
+        let installed = self.installed.as_deref();
+        let part = self
+            .rejected
+            .search(&self.renderer, &wanted, installed, &wanted, check)?;
+        self.installed = Some(part.members);
+        Some(lossy(&part.output.unwrap()).trim().into())
+    }
+
+    fn blamed(&self) -> String {
+        let mut names = Vec::from_iter(self.rejected.0.iter().map(|((name, _), _)| lossy(name)));
+        names.sort();
+        names.join(" ")
+    }
+}
+
+#[test]
+fn a_rejected_change_keeps_its_entry_and_a_rejected_new_member_stays_out() {
+    let mut bench = Bench::new(SERVERS, Some("a:1 b:1 c:1 d:1"));
+    assert_eq!(
+        bench.want("b:bad c:2 d:1 e:bad f:1").unwrap(),
+        "b:1 c:2 d:1 f:1"
+    );
+    assert_eq!(bench.blamed(), "b e");
+    assert_eq!(bench.want("b:3 e:bad f:1").unwrap(), "b:3 f:1");
+    assert_eq!(bench.blamed(), "e");
+}
+
+#[test]
+fn nobody_is_blamed_if_the_installed_list_fails_too() {
+    let mut bench = Bench::new(&format!("bad {SERVERS}"), Some("a:1 b:1"));
+    assert_eq!(bench.want("b:2 c:1"), None);
+    assert_eq!((bench.blamed(), bench.checks), (String::new(), 1));
+}
+
+#[test]
+fn not_everybody_is_left_out() {
+    for installed in [None, Some(""), Some("a:1 b:1")] {
+        assert_eq!(Bench::new(SERVERS, installed).want("c:bad d:bad"), None);
+    }
+}
+
+#[test]
+fn checks_are_bounded_and_many_bad_members_do_not_delay_a_drain() {
+    let mut bench = Bench::new(SERVERS, Some("a:1 b:1"));
+    let bad = String::from_iter((0..100).map(|number| format!("c{number}:bad ")));
+    for _ in 0..6 {
+        bench.want(&format!("a:1 b:1 {bad} d:1"));
+        assert!(bench.checks <= CHECKS_MAX);
+    }
+    assert_eq!(bench.want(&format!("b:1 {bad} d:1")).unwrap(), "b:1 d:1");
+    assert_eq!((bench.rejected.0.len(), bench.checks), (100, 4));
+}
+
+#[test]
+fn a_change_that_was_rejected_by_accident_gets_its_turn_again() {
+    let mut bench = Bench::new(SERVERS, Some("a:1"));
+    let rejected = changes(&[], &list("b:bad c:1")).into_iter();
+    bench.rejected = Rejected(rejected.map(|it| (it, String::new())).collect());
+    bench.want("a:1 b:bad c:1");
+    assert_eq!(bench.want("a:1 b:bad c:1").unwrap(), "a:1 c:1");
+}
+
+#[test]
+fn a_new_watcher_leaves_out_a_bad_member_even_if_the_others_need_a_primary() {
+    let primary = "{{ (members | selectattr('name', 'eq', 'z') | first).name }} ";
+    let mut bench = Bench::new(&format!("{primary}{SERVERS}"), None);
+    assert_eq!(bench.want("a:1 b:bad c:1 z:1").unwrap(), "z a:1 c:1 z:1");
+    assert_eq!(bench.blamed(), "b");
+}
+
+#[test]
+fn a_value_that_cannot_be_rendered_costs_only_its_member() {
+    let source =
+        "{% for m in members %}\n{% set n = m.tags.port | int %}\n{{ m.name * n }}{% endfor %}";
+    let mut bench = Bench::new(source, None);
+    assert_eq!(bench.want("a:2 b:x d:1").unwrap(), "aad");
+    assert_eq!(bench.want("a:1 b:x c:20000000 d:y").unwrap(), "ad");
+}
+
+#[test]
+fn a_new_watcher_does_not_empty_a_service_whose_part_of_the_template_is_wrong() {
+    for part in ["bad", "{{ m.tags.port + 1 }}", "{{ members[9].name }}"] {
+        let source = format!(
+            "{{% for m in members %}}{{% if m.name < 'c' %}}{part}{{% endif %}}. {{% endfor %}}"
+        );
+        let mut bench = Bench::new(&source, None);
+        assert_eq!(bench.want("a:1 b:1 c:1 d:1"), None, "{part}");
+        assert_eq!(bench.blamed(), "");
+    }
+}
+
+#[test]
+fn a_typo_that_only_a_new_member_reaches_is_not_its_fault() {
+    let source =
+        "{% for m in members %}{{ m.tags.port | int }}{{ m.nmae if m.name == 'c' }}{% endfor %}";
+    let mut bench = Bench::new(source, Some("a:1"));
+    assert_eq!(
+        (bench.want("a:1 b:x c:1"), bench.blamed()),
+        (None, String::new())
+    );
+}

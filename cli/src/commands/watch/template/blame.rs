@@ -1,0 +1,188 @@
+//! Finds out whether a rendering has failed because of a member or because of the template.
+//!
+//! A member that lacks a tag must not block the file, and a typo must not remove members. The
+//! engine's error does not tell the two apart, and not every missing name is a problem: the template
+//! may have a default for it. So the rendering is repeated with values for the names that it has
+//! missed last. The *cause* is the one that gets it past the error.
+//!
+//! # Invariants
+//!
+//! - A member is left out only for a tag that it lacks and another selected member has.
+//! - If that tag only decides a condition, the member is left out only if it would print nothing
+//!   anyway. Otherwise `{% if m.tags.backup %}` would leave only the backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use minijinja::{Error, ErrorKind, Value};
+
+use super::RenderError;
+use super::jinja::{Template, is_wrong_call};
+use super::values::{Anything, Lookups, Miss, Scope, View};
+use crate::commands::stopwatch;
+use crate::commands::watch::member::Member;
+use crate::output::lossy;
+
+/// Time for all renderings of a list. The limits of a single one are in `jinja.rs`.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+/// A template that computes the keys of tags could ask for new ones without end.
+const TRIAL_TAGS_MAX: usize = 100;
+const HINT: &str = "If it is optional, test it with `is defined`";
+
+/// The renderings of one list.
+pub(super) struct Search<'a> {
+    pub(super) template: &'a Template,
+    pub(super) list: Arc<[Member]>,
+    pub(super) selected: &'a [Member],
+    /// The members that are left out, by their index, each with the cause and the reason.
+    pub(super) blamed: BTreeMap<usize, (Miss, String)>,
+}
+
+type Failure = (Error, Lookups);
+
+impl Search<'_> {
+    /// Returns the output, after leaving out the members that lack a tag.
+    pub(super) fn render(&mut self) -> Result<Vec<u8>, RenderError> {
+        let began = stopwatch();
+        let mut explained = BTreeSet::new();
+        loop {
+            let failure = match self.attempt(BTreeMap::new()) {
+                Ok(output) => return self.check_conditions(output),
+                Err(failure) => failure,
+            };
+            let (error, Lookups { misses, member, .. }) = &failure;
+            let message = self.template.describe(error);
+            if is_wrong_call(error) || began.elapsed() > SEARCH_TIME_MAX {
+                return Err(RenderError::Mistake(message));
+            }
+            // This saves the trials if many members lack the same tag.
+            let reason = |it: &Miss| format!("{message}: the tag {} is missing. {HINT}", it.key);
+            let is_repeat = |it: &Miss| it.member == *member && explained.contains(&reason(it));
+            let repeat = misses.last().cloned().filter(is_repeat);
+            let Some(cause) = repeat.or_else(|| self.cause(&failure)) else {
+                return Err(RenderError::Unexplained(
+                    message,
+                    self.template.part_after(error),
+                ));
+            };
+            if !cause.scope.has_tags() {
+                return Err(RenderError::Mistake(message));
+            }
+            if self.tag_of_another(&cause).is_none() {
+                let problem = format!("no selected member has the tag {}", cause.key);
+                return Err(RenderError::Mistake(format!(
+                    "{message}: {problem}. {HINT}"
+                )));
+            }
+            let reason = reason(&cause);
+            explained.insert(reason.clone());
+            self.blamed.insert(cause.member, (cause, reason));
+        }
+    }
+
+    /// Finds mistakes with a made-up member, which gets each tag that the template asks for.
+    pub(super) fn try_out(&self) -> Result<(), Error> {
+        let mut tags = BTreeMap::new();
+        while let Err(failure) = self.attempt(tags.clone()) {
+            let count = tags.len();
+            let misses = failure.1.misses.iter().filter(|it| it.scope.has_tags());
+            tags.extend(misses.map(|it| (it.clone(), Value::from("1"))));
+            if tags.len() == count || count > TRIAL_TAGS_MAX {
+                let kind = failure.0.kind();
+                // After other errors, real members may have the values that the template expects.
+                let is_mistake = matches!(kind, ErrorKind::OutOfFuel | ErrorKind::WriteFailure)
+                    || is_wrong_call(&failure.0)
+                    || self.cause(&failure).is_some_and(|it| !it.scope.has_tags());
+                return if is_mistake { Err(failure.0) } else { Ok(()) };
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the variables for a rendering, and a view that gets its lookups.
+    pub(super) fn variables(&self, substitutes: BTreeMap<Miss, Value>) -> (Value, View) {
+        let view = View {
+            list: Arc::clone(&self.list),
+            member: 0,
+            scope: Scope::Attributes,
+            lookups: Arc::default(),
+        };
+        let listed = (0..self.list.len()).filter(|index| !self.blamed.contains_key(index));
+        let members = listed.map(|member| {
+            Value::from_object(View {
+                member,
+                ..view.clone()
+            })
+        });
+        let unknown = substitutes
+            .iter()
+            .filter(|(it, _)| it.scope == Scope::Variables);
+        let unknown = unknown.map(|(it, value)| (it.key.as_str(), value.clone()));
+        let variables = Value::from_pairs(unknown.chain([("members", members.collect())]));
+        view.lookups().substitutes = substitutes;
+        (variables, view)
+    }
+
+    fn attempt(&self, substitutes: BTreeMap<Miss, Value>) -> Result<Vec<u8>, Failure> {
+        let (variables, view) = self.variables(substitutes);
+        let result = self.template.render(variables);
+        result.map_err(|error| (error, std::mem::take(&mut *view.lookups())))
+    }
+
+    /// Returns the last miss from which on values get the rendering past the failure. An earlier one
+    /// may avoid it too, but only by choosing another branch.
+    fn cause(&self, failure: &Failure) -> Option<Miss> {
+        let (member, scope) = (0, Scope::Variables);
+        let variables = self
+            .template
+            .unknown_variables()
+            .map(|key| Miss { member, scope, key });
+        let misses = Vec::from_iter(variables.chain(failure.1.misses.iter().rev().cloned()));
+        let made_up = |miss: &Miss| match self.tag_of_another(miss) {
+            _ if !miss.scope.has_tags() => (miss.clone(), Value::from_object(Anything)),
+            value => (miss.clone(), value.unwrap_or_else(|| "1".into())),
+        };
+        let place = |(error, lookups): &Failure| (error.range(), lookups.member);
+        let still_fails = |&count: &usize| {
+            let mut substitutes = failure.1.substitutes.clone();
+            substitutes.extend(misses.iter().take(count).map(made_up));
+            self.attempt(substitutes)
+                .is_err_and(|it| place(&it) == place(failure))
+        };
+        let mut counts = (0..=misses.len().next_power_of_two().ilog2()).map(|power| 1 << power);
+        let enough = counts.find(|count| !still_fails(count))?;
+        let fewer = Vec::from_iter(enough / 2 + 1..enough);
+        misses
+            .get(enough / 2 + fewer.partition_point(still_fails))
+            .cloned()
+    }
+
+    /// Fails if a member is left out for a tag that only decides how it is printed. Two false values
+    /// give the same output then.
+    fn check_conditions(&mut self, output: Vec<u8>) -> Result<Vec<u8>, RenderError> {
+        let mut harmless = BTreeSet::new();
+        for (index, (cause, reason)) in self.blamed.clone() {
+            if harmless.contains(&reason) {
+                continue;
+            }
+            self.blamed.remove(&index);
+            let with = |value| self.attempt([(cause.clone(), value)].into()).ok();
+            if let Some(listed) = with(Value::from(false)) {
+                if listed != output && with(Value::from([0; 0].to_vec())) == Some(listed) {
+                    let message = format!("for {}, {reason}", lossy(&self.list[index].name));
+                    self.blamed.clear();
+                    return Err(RenderError::Unexplained(message, None));
+                }
+                harmless.insert(reason.clone());
+            }
+            self.blamed.insert(index, (cause, reason));
+        }
+        Ok(output)
+    }
+
+    fn tag_of_another(&self, miss: &Miss) -> Option<Value> {
+        let mut selected = self.selected.iter();
+        selected.find_map(|member| miss.scope.tag(member, miss.key.as_bytes()))
+    }
+}
