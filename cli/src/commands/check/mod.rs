@@ -91,10 +91,12 @@ fn execute(name: Option<OsString>, words: &[OsString]) -> Result<(), ErrorMessag
     let stop = end.clone();
     // SIGHUP has no effect, so that `pkill -HUP serf` reloads the others without ending this.
     let signals = [Signal::Interrupt, Signal::Terminate, Signal::Hangup];
-    sys::on_signal(&signals, move |it| {
-        _ = it != Signal::Hangup && stop.try_send(Ok(())).is_ok()
-    })
-    .map_err(|error| format!("Error handling signals: {error}"))?;
+    let on_signal = move |signal| {
+        if signal != Signal::Hangup {
+            _ = stop.try_send(Ok(()));
+        }
+    };
+    sys::on_signal(&signals, on_signal).map_err(|it| format!("Error handling signals: {it}"))?;
     let health = Arc::new(Mutex::new(None));
     let (key, newest) = (tag.key().to_owned(), Arc::clone(&health));
     let keeper = thread::Builder::new().spawn(move || {

@@ -10,7 +10,7 @@
 //! - A member whose change is not accepted keeps its installed entry, or stays out if it has none.
 //! - Nobody is blamed unless the template and the check work. The installed list shows that by
 //!   passing. A new watcher has none, and a typo in the part for one service would look as if all of
-//!   its members were bad. So there, each part of the template that a rejected member needs must
+//!   its members were bad. So there, each line of the template that a rejected member needs must
 //!   also print something for an accepted one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +21,13 @@ use std::time::Duration;
 use villein_core::ranges::natural_order;
 
 use super::member::{Member, Name};
-use super::template::{Part, RenderError, Renderer, Rendering};
+use super::template::{RenderError, Renderer, Rendering};
 use crate::commands::stopwatch;
 
 /// Outputs that one search checks. One bad member among 1,000 changes takes about 20.
 const CHECKS_MAX: usize = 48;
-/// Time for the renderings of one search.
-const RENDER_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a search goes on after it has decided a change. The next retry continues it.
+const PROGRESS_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// What is wanted for a name. `None` removes the member.
 type Change = (Name, Option<Member>);
@@ -37,33 +37,36 @@ type Change = (Name, Option<Member>);
 pub(super) struct Rejected(pub(super) Vec<(Change, String)>);
 
 impl Rejected {
+    pub(super) fn has(&self, name: &Name) -> bool {
+        self.0.iter().any(|((it, _), _)| it == name)
+    }
+
     /// Returns the installed list with those changes that are accepted, and notes the others.
+    /// It gives up after `timeout` without progress.
     pub(super) fn search(
         &mut self,
         renderer: &Renderer,
         selected: &[Member],
         installed: Option<&[Member]>,
         wanted: &[Member],
+        timeout: Duration,
         mut check: impl FnMut(&Arc<[u8]>) -> Result<(), String>,
     ) -> Option<Rendering> {
         let mut list = installed.unwrap_or_default().to_vec();
-        let mut groups = vec![self.changes_to_try(&list, wanted)?];
+        let (removals, others) = self.changes_to_try(&list, wanted)?;
+        let mut groups = Vec::from_iter([others, removals].into_iter().filter(|it| !it.is_empty()));
         groups.extend(installed.map(|_| Vec::new()));
         let (mut accepted, mut rejected, mut may_pass_now) = (None, Vec::new(), false);
-        let (mut checks, mut spent) = (0, Duration::ZERO);
-        while let Some(mut group) =
-            groups.pop_if(|_| checks < CHECKS_MAX && spent < RENDER_TIME_MAX)
-        {
-            let began = stopwatch();
+        let (began, mut checks) = (stopwatch(), 0);
+        while let Some(mut group) = groups.pop() {
             let candidate = with_changes(&list, &group);
             let rendering = renderer.render(&candidate, selected);
-            spent += began.elapsed();
             checks += usize::from(rendering.output.is_ok());
-            let parts = || Some(renderer.printing_parts(&rendering.members));
+            let lines = || Some(renderer.printing_lines(&rendering.members));
             let verdict = match rendering.output.clone() {
-                Ok(output) => check(&output).map_err(|reason| (reason, parts())),
-                Err(RenderError::Unexplained(reason, part)) => {
-                    Err((reason, part.map(|it| vec![it])))
+                Ok(output) => check(&output).map_err(|reason| (reason, lines())),
+                Err(RenderError::Unexplained(reason, line)) => {
+                    Err((reason, line.map(|it| [it].into())))
                 }
                 Err(RenderError::Mistake(_)) => return None,
             };
@@ -73,8 +76,19 @@ impl Rejected {
                     may_pass_now = !rejected.is_empty();
                 }
                 (Err(_), 0) => return None,
-                (Err((reason, parts)), 1) => rejected.push((group.remove(0), reason, parts)),
+                (Err((reason, lines)), 1) => rejected.push((group.remove(0), reason, lines)),
                 (Err(_), len) => groups.extend([group.split_off(len / 2), group]),
+            }
+            // A first list must be complete, or it would drop members from an existing file.
+            let time_max = match installed {
+                None if accepted.is_some() => None,
+                Some(installed) if list != installed || !rejected.is_empty() => {
+                    Some(PROGRESS_TIME_MAX)
+                }
+                None | Some(_) => Some(timeout),
+            };
+            if time_max.is_some_and(|max| checks >= CHECKS_MAX || began.elapsed() > max) {
+                break;
             }
             // A change may need a later one, as a replica needs its primary.
             if groups.is_empty() && mem::take(&mut may_pass_now) {
@@ -82,16 +96,10 @@ impl Rejected {
             }
         }
         let accepted = accepted?;
-        let printing = renderer.printing_parts(&accepted.members);
-        let works = |it: &Part| {
-            printing
-                .iter()
-                .any(|p| p.start < it.end && it.start < p.end)
-        };
-        let all_work =
-            |parts: &Option<Vec<_>>| parts.as_ref().is_some_and(|it| it.iter().all(works));
-        let is_proven = groups.is_empty() && rejected.iter().all(|(.., parts)| all_work(parts));
-        if installed.is_none() && !is_proven {
+        let printing = renderer.printing_lines(&accepted.members);
+        let works =
+            |lines: &Option<BTreeSet<_>>| lines.as_ref().is_some_and(|it| it.is_subset(&printing));
+        if installed.is_none() && !rejected.iter().all(|(.., lines)| works(lines)) {
             return None;
         }
         let pending = changes(&list, wanted);
@@ -108,17 +116,21 @@ impl Rejected {
     }
 
     /// Returns the new changes, and the one that was rejected longest ago. With all of those, each
-    /// drain would wait for their checks.
-    fn changes_to_try(&mut self, installed: &[Member], wanted: &[Member]) -> Option<Vec<Change>> {
+    /// drain would wait for their checks. Removals are apart for the same reason.
+    fn changes_to_try(
+        &mut self,
+        installed: &[Member],
+        wanted: &[Member],
+    ) -> Option<(Vec<Change>, Vec<Change>)> {
         let mut changes = changes(installed, wanted);
         self.0.retain(|(it, _)| changes.contains(it));
         changes.retain(|change| !self.0.iter().any(|(it, _)| it == change));
         changes.extend(self.0.first().map(|(change, _)| change.clone()));
-        (!changes.is_empty()).then_some(changes)
+        (!changes.is_empty()).then(|| changes.into_iter().partition(|it| it.1.is_none()))
     }
 }
 
-/// Returns the changes that turn one list into another, removals first.
+/// Returns the changes that turn one list into another.
 fn changes(installed: &[Member], wanted: &[Member]) -> Vec<Change> {
     let mut removed = BTreeMap::from_iter(installed.iter().map(|it| (&it.name, it)));
     let changed = wanted

@@ -8,7 +8,6 @@
 //! (`partial.rs`), and the step still counts as failed.
 
 use std::collections::BTreeSet;
-use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +22,10 @@ use super::target::{CheckOutput, Target};
 use super::template::{LEFT_OUT, RenderError, Renderer, Rendering};
 use super::{Clock, Error, Level, log, passing};
 use crate::commands::check::tag::CheckTag;
-use crate::output::lossy;
+
+/// The time between searches for a first list to install. Without an installed list, a broken check
+/// or template shows only after many checks.
+const FIRST_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Turns lists into outputs and runs.
 pub(super) struct Publisher {
@@ -40,8 +42,8 @@ pub(super) struct Publisher {
     /// What this process has installed last.
     installed: Option<Rendering>,
     rejected: Rejected,
-    /// Whether the wanted list has been searched for a first part to install.
-    has_searched: bool,
+    /// When the wanted list may be searched for a first part to install.
+    next_search: Time,
     logged: BTreeSet<Notice>,
 }
 
@@ -64,7 +66,7 @@ impl Publisher {
             wanted: None,
             installed: None,
             rejected: Rejected::default(),
-            has_searched: false,
+            next_search: Time::ZERO,
             logged: BTreeSet::new(),
         }
     }
@@ -98,7 +100,12 @@ impl Publisher {
             if let Some(Due { at, step }) = self.schedule.next()
                 && at <= self.clock.now()
             {
+                let rejected = self.rejected.0.len();
                 self.attempt(step);
+                // The only passing member may have been refused, or accepted at last.
+                if self.passing.is_some() && self.rejected.0.len() != rejected {
+                    self.update_output();
+                }
             }
         }
     }
@@ -109,7 +116,9 @@ impl Publisher {
         let failed = |error| format!("Error: {error}");
         self.render().map_err(failed)?;
         // A script expects an error if the check rejects the whole list.
-        self.has_searched = self.wanted.as_ref().is_some_and(|it| it.output.is_ok());
+        if self.wanted.as_ref().is_some_and(|it| it.output.is_ok()) {
+            self.next_search = Time::MAX;
+        }
         let result = self.install();
         if self.installed.is_none() {
             result.map_err(failed)?;
@@ -159,24 +168,17 @@ impl Publisher {
     /// Reads the template again. Fails unless it renders every live member of the installed file.
     fn new_renderer(&self, missing: &BTreeSet<Name>) -> Result<Renderer, String> {
         let renderer = self.renderer.reread()?;
-        let (Some(list), Some(_)) = (&self.list, &self.installed) else {
+        let (Some(list), Some(installed)) = (&self.list, &self.installed) else {
             return Ok(renderer);
         };
-        // These are today's entries, because the members may have got new tags for this template.
-        let installed = self.installed_names();
-        let members = Vec::from_iter(
-            list.iter()
-                .filter(|it| installed.contains(&it.name))
-                .cloned(),
-        );
-        let Rendering {
-            output, left_out, ..
-        } = renderer.render(&members, list);
-        output.map_err(RenderError::into_message)?;
-        match left_out.iter().find(|(.., name)| !missing.contains(name)) {
-            Some((_, reason, name)) => Err(format!("it would leave out {}: {reason}", lossy(name))),
-            None => Ok(renderer),
-        }
+        // The members may have got new tags for this template.
+        let today = |old: &Member| match list.iter().find(|it| it.name == old.name) {
+            Some(_) if self.rejected.has(&old.name) => Some(old.clone()),
+            found => found.cloned(),
+        };
+        let members = Vec::from_iter(installed.members.iter().filter_map(today));
+        renderer.require_members(&self.renderer, &members, list, missing)?;
+        Ok(renderer)
     }
 
     /// Renders the newest list, and schedules its installation.
@@ -187,7 +189,7 @@ impl Publisher {
             // A change that does not show in the output must not cut short the pause before a retry.
             Ok(()) if pending.is_some() && pending == output(self) => {}
             Ok(()) => {
-                self.has_searched = false;
+                self.next_search = Time::ZERO;
                 self.schedule.request(Step::Install, self.clock.now());
             }
             Err(error) => log(Level::Err, format!("Keeping the old output: {error}")),
@@ -202,15 +204,14 @@ impl Publisher {
         let mut wanted = self.renderer.render(list, list);
         if let Some(tag) = &self.passing {
             let mut left_out = wanted.left_out;
-            let healthy = passing::filter(tag, &wanted.members, &mut left_out);
+            let installed = self.installed_names();
+            let is_refused = |name: &Name| self.rejected.has(name) && !installed.contains(name);
+            let healthy = passing::filter(tag, &wanted.members, is_refused, &mut left_out);
             wanted = self.renderer.render(&healthy, list);
             wanted.left_out.extend(left_out);
         }
         let error = match &wanted.output {
-            Err(RenderError::Mistake(message)) => {
-                wanted.left_out.clear();
-                Some(message.clone())
-            }
+            Err(RenderError::Mistake(message)) => Some(message.clone()),
             _ if wanted.members.is_empty() && !list.is_empty() => {
                 Some("every member is left out".into())
             }
@@ -279,13 +280,19 @@ impl Publisher {
         let accepted = if result.is_ok() {
             self.rejected = Rejected::default();
             Some(wanted.clone())
-        } else if installed.is_none() && mem::replace(&mut self.has_searched, true) {
-            // Without an installed list, a broken check shows only after many trials.
+        } else if installed.is_none() && self.clock.now() < self.next_search {
             None
         } else {
-            let renderer = &self.renderer;
-            self.rejected
-                .search(renderer, selected, installed, &wanted.members, check)
+            let (renderer, timeout) = (&self.renderer, self.target.timeout);
+            self.next_search = self.clock.now() + FIRST_SEARCH_INTERVAL;
+            self.rejected.search(
+                renderer,
+                selected,
+                installed,
+                &wanted.members,
+                timeout,
+                check,
+            )
         };
         if let Some(accepted) = accepted.filter(|_| !self.mailbox.must_stop()) {
             if let Some(output) = accepted.output.as_ref().ok().filter(|it| !is_installed(it)) {

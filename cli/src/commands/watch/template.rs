@@ -10,11 +10,10 @@ mod blame;
 mod jinja;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read as _;
 use std::net::Ipv4Addr;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,16 +23,13 @@ use villein_daemon::member_line;
 use self::blame::Search;
 use self::jinja::Template;
 use self::values::{Scope, is_plain};
-use super::member::Member;
+use super::member::{Member, Name};
 use super::notices::Notice;
 use crate::output::lossy;
 
 const SOURCE_BYTES_MAX: usize = 1 << 20;
 /// The start of the notice about a member that an output lacks.
 pub(super) const LEFT_OUT: &str = "Left out";
-
-/// A range of bytes in the template.
-pub(super) type Part = Range<usize>;
 
 /// The result of rendering a list.
 #[derive(Clone)]
@@ -49,9 +45,9 @@ pub(super) struct Rendering {
 pub(super) enum RenderError {
     /// The template is wrong.
     Mistake(String),
-    /// The template or the list may be wrong. If the part prints something for other members, the
+    /// The template or the list may be wrong. If this line prints something for other members, the
     /// template works there.
-    Unexplained(String, Option<Part>),
+    Unexplained(String, Option<usize>),
 }
 
 impl RenderError {
@@ -104,7 +100,7 @@ impl Renderer {
         let output = if let Self::Template(_, template) = self {
             let mut search = search(template, &members, selected);
             let output = search.render();
-            for (index, (_, reason)) in search.blamed.into_iter().rev() {
+            for (index, (_, reason)) in search.blamed.into_iter().rev().filter(|_| output.is_ok()) {
                 left_out.push((LEFT_OUT, reason, members.remove(index).name));
             }
             output.map(Arc::from)
@@ -119,12 +115,47 @@ impl Renderer {
         }
     }
 
-    /// Returns the parts of the template that print something for a list that can be rendered.
-    pub(super) fn printing_parts(&self, list: &[Member]) -> Vec<Part> {
+    /// Returns the lines of the template that print something for a list that can be rendered.
+    pub(super) fn printing_lines(&self, list: &[Member]) -> BTreeSet<usize> {
         let Self::Template(_, template) = self else {
-            return Vec::new();
+            return BTreeSet::new();
         };
-        template.printing_parts(search(template, list, list).variables(BTreeMap::new()).0)
+        template.printing_lines(search(template, list, list).variables(BTreeMap::new()).0)
+    }
+
+    /// Fails if this template would lose a member of `list` that the `old` one has, apart from those
+    /// that are `missing`.
+    pub(super) fn require_members(
+        &self,
+        old: &Self,
+        list: &[Member],
+        selected: &[Member],
+        missing: &BTreeSet<Name>,
+    ) -> Result<(), String> {
+        let [new_rendering, old_rendering] = [self, old].map(|it| it.render(list, selected));
+        let output = new_rendering.output.clone();
+        let text = lossy(&output.map_err(RenderError::into_message)?);
+        let words = BTreeSet::from_iter(text.split([' ', '\n', '"', ':']));
+        for member in list.iter().filter(|it| !missing.contains(&it.name)) {
+            let name = lossy(&member.name);
+            if let Some((_, why, _)) = new_rendering.left_out.iter().find(|it| it.2 == member.name)
+            {
+                return Err(format!("it would leave out {name}: {why}"));
+            }
+            // A typo in `selectattr` or in a value is no error, but the member then has no effect
+            // on the output. Looking for its name and address first only saves time.
+            let has_effect = |renderer: &Self, with: &Rendering| {
+                let others = Vec::from_iter(list.iter().filter(|it| *it != member).cloned());
+                renderer.render(&others, selected).output != with.output
+            };
+            let is_named = words.contains(&*name) || words.contains(&*member.addr.ip().to_string());
+            if !is_named && !has_effect(self, &new_rendering) && has_effect(old, &old_rendering) {
+                return Err(format!(
+                    "it would not print {name}. Restart if that is right"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Returns a notice for each tag of the member that the template does not find in `tags`.

@@ -41,9 +41,14 @@ impl Bench {
             }
         };
         let installed = self.installed.as_deref();
-        let part = self
-            .rejected
-            .search(&self.renderer, &wanted, installed, &wanted, check)?;
+        let part = self.rejected.search(
+            &self.renderer,
+            &wanted,
+            installed,
+            &wanted,
+            Duration::MAX,
+            check,
+        )?;
         self.installed = Some(part.members);
         Some(lossy(&part.output.unwrap()).trim().into())
     }
@@ -85,12 +90,12 @@ fn not_everybody_is_left_out() {
 fn checks_are_bounded_and_many_bad_members_do_not_delay_a_drain() {
     let mut bench = Bench::new(SERVERS, Some("a:1 b:1"));
     let bad = String::from_iter((0..100).map(|number| format!("c{number}:bad ")));
-    for _ in 0..6 {
+    for _ in 0..10 {
         bench.want(&format!("a:1 b:1 {bad} d:1"));
         assert!(bench.checks <= CHECKS_MAX);
     }
     assert_eq!(bench.want(&format!("b:1 {bad} d:1")).unwrap(), "b:1 d:1");
-    assert_eq!((bench.rejected.0.len(), bench.checks), (100, 4));
+    assert_eq!((bench.rejected.0.len(), bench.checks), (100, 3));
 }
 
 #[test]
@@ -111,9 +116,22 @@ fn a_new_watcher_leaves_out_a_bad_member_even_if_the_others_need_a_primary() {
 }
 
 #[test]
+fn a_new_watcher_leaves_out_many_bad_members_and_the_only_backup() {
+    let port = |number| if number % 10 == 7 { "bad" } else { "1" };
+    let wanted = String::from_iter((0..100).map(|it| format!("n{it}:{} ", port(it))));
+    let mut bench = Bench::new(
+        &SERVERS.replace(" {%", "{{ ' backup' if m.name == 'n7' }} {%"),
+        None,
+    );
+    assert_eq!(bench.want(&wanted).unwrap().matches(":1").count(), 90);
+}
+
+#[test]
 fn a_value_that_cannot_be_rendered_costs_only_its_member() {
     let source =
         "{% for m in members %}\n{% set n = m.tags.port | int %}\n{{ m.name * n }}{% endfor %}";
+    let by_key = "{% for m in members %}{{ {'1': 'one'}[m.tags.port] }}{% endfor %}";
+    assert_eq!(Bench::new(by_key, None).want("a:1 b:2").unwrap(), "one");
     let mut bench = Bench::new(source, None);
     assert_eq!(bench.want("a:2 b:x d:1").unwrap(), "aad");
     assert_eq!(bench.want("a:1 b:x c:20000000 d:y").unwrap(), "ad");
@@ -121,9 +139,14 @@ fn a_value_that_cannot_be_rendered_costs_only_its_member() {
 
 #[test]
 fn a_new_watcher_does_not_empty_a_service_whose_part_of_the_template_is_wrong() {
-    for part in ["bad", "{{ m.tags.port + 1 }}", "{{ members[9].name }}"] {
+    for part in [
+        "bad",
+        "{{ m.tags.port + 1 }}",
+        "{{ members[9].name }}",
+        "{% set x = loop.frist.x %}",
+    ] {
         let source = format!(
-            "{{% for m in members %}}{{% if m.name < 'c' %}}{part}{{% endif %}}. {{% endfor %}}"
+            "{{% for m in members %}}{{% if m.name < 'c' %}}\n{part}\n{{% endif %}}\n{{{{ m.name }}}}{{% endfor %}}"
         );
         let mut bench = Bench::new(&source, None);
         assert_eq!(bench.want("a:1 b:1 c:1 d:1"), None, "{part}");

@@ -53,31 +53,43 @@ impl Search<'_> {
             };
             let (error, Lookups { misses, member, .. }) = &failure;
             let message = self.template.describe(error);
-            if is_wrong_call(error) || began.elapsed() > SEARCH_TIME_MAX {
+            if is_wrong_call(error) {
                 return Err(RenderError::Mistake(message));
+            }
+            if began.elapsed() > SEARCH_TIME_MAX {
+                let advice = "too many members lack a tag. Select the others with -tag";
+                return Err(RenderError::Mistake(format!("{message}: {advice}")));
             }
             // This saves the trials if many members lack the same tag.
             let reason = |it: &Miss| format!("{message}: the tag {} is missing. {HINT}", it.key);
             let is_repeat = |it: &Miss| it.member == *member && explained.contains(&reason(it));
             let repeat = misses.last().cloned().filter(is_repeat);
-            let Some(cause) = repeat.or_else(|| self.cause(&failure)) else {
+            let cure = repeat.map_or_else(|| self.cure(&failure), |it| vec![it]);
+            let Some(cause) = cure.last() else {
                 return Err(RenderError::Unexplained(
                     message,
-                    self.template.part_after(error),
+                    Template::line_after(error),
                 ));
             };
             if !cause.scope.has_tags() {
                 return Err(RenderError::Mistake(message));
             }
-            if self.tag_of_another(&cause).is_none() {
+            if self.tag_of_another(cause).is_none() {
                 let problem = format!("no selected member has the tag {}", cause.key);
                 return Err(RenderError::Mistake(format!(
                     "{message}: {problem}. {HINT}"
                 )));
             }
-            let reason = reason(&cause);
-            explained.insert(reason.clone());
-            self.blamed.insert(cause.member, (cause, reason));
+            // A filter such as `map` misses the tag of many members before it fails.
+            let reason = reason(cause);
+            for miss in cure
+                .iter()
+                .filter(|it| (it.scope, &it.key) == (cause.scope, &cause.key))
+            {
+                self.blamed
+                    .insert(miss.member, (miss.clone(), reason.clone()));
+            }
+            explained.insert(reason);
         }
     }
 
@@ -93,7 +105,10 @@ impl Search<'_> {
                 // After other errors, real members may have the values that the template expects.
                 let is_mistake = matches!(kind, ErrorKind::OutOfFuel | ErrorKind::WriteFailure)
                     || is_wrong_call(&failure.0)
-                    || self.cause(&failure).is_some_and(|it| !it.scope.has_tags());
+                    || self
+                        .cure(&failure)
+                        .last()
+                        .is_some_and(|it| !it.scope.has_tags());
                 return if is_mistake { Err(failure.0) } else { Ok(()) };
             }
         }
@@ -130,9 +145,10 @@ impl Search<'_> {
         result.map_err(|error| (error, std::mem::take(&mut *view.lookups())))
     }
 
-    /// Returns the last miss from which on values get the rendering past the failure. An earlier one
-    /// may avoid it too, but only by choosing another branch.
-    fn cause(&self, failure: &Failure) -> Option<Miss> {
+    /// Returns the fewest of the last misses that need values to get past the failure, backwards, so
+    /// that they end with the cause. An earlier one may avoid it too, but only by choosing another
+    /// branch.
+    fn cure(&self, failure: &Failure) -> Vec<Miss> {
         let (member, scope) = (0, Scope::Variables);
         let variables = self
             .template
@@ -151,15 +167,16 @@ impl Search<'_> {
                 .is_err_and(|it| place(&it) == place(failure))
         };
         let mut counts = (0..=misses.len().next_power_of_two().ilog2()).map(|power| 1 << power);
-        let enough = counts.find(|count| !still_fails(count))?;
+        let Some(enough) = counts.find(|count| !still_fails(count)) else {
+            return Vec::new();
+        };
         let fewer = Vec::from_iter(enough / 2 + 1..enough);
-        misses
-            .get(enough / 2 + fewer.partition_point(still_fails))
-            .cloned()
+        let count = enough / 2 + 1 + fewer.partition_point(still_fails);
+        misses.into_iter().take(count).collect()
     }
 
-    /// Fails if a member is left out for a tag that only decides how it is printed. Two false values
-    /// give the same output then.
+    /// Fails if a member is left out for a tag that only decides how it is printed. Two values that
+    /// a condition rejects alike give the same output then. Indentation does not count as output.
     fn check_conditions(&mut self, output: Vec<u8>) -> Result<Vec<u8>, RenderError> {
         let mut harmless = BTreeSet::new();
         for (index, (cause, reason)) in self.blamed.clone() {
@@ -167,15 +184,17 @@ impl Search<'_> {
                 continue;
             }
             self.blamed.remove(&index);
-            let with = |value| self.attempt([(cause.clone(), value)].into()).ok();
-            if let Some(listed) = with(Value::from(false)) {
-                if listed != output && with(Value::from([0; 0].to_vec())) == Some(listed) {
-                    let message = format!("for {}, {reason}", lossy(&self.list[index].name));
-                    self.blamed.clear();
-                    return Err(RenderError::Unexplained(message, None));
-                }
-                harmless.insert(reason.clone());
+            let with = |value: Value| self.attempt([(cause.clone(), value)].into()).ok();
+            let (as_false, as_text) = (with(false.into()), with("-7".into()));
+            let is_silent = |it: &Vec<u8>| without_spaces(it).eq(without_spaces(&output));
+            if !as_false.iter().chain(&as_text).any(is_silent)
+                && (as_false.is_some() && as_false == with(vec![0; 0].into())
+                    || as_text.is_some() && as_text == with("-8".into()))
+            {
+                let message = format!("for {}, {reason}", lossy(&self.list[index].name));
+                return Err(RenderError::Unexplained(message, None));
             }
+            harmless.extend(as_false.or(as_text).map(|_| reason.clone()));
             self.blamed.insert(index, (cause, reason));
         }
         Ok(output)
@@ -185,4 +204,8 @@ impl Search<'_> {
         let mut selected = self.selected.iter();
         selected.find_map(|member| miss.scope.tag(member, miss.key.as_bytes()))
     }
+}
+
+fn without_spaces(text: &[u8]) -> impl Iterator<Item = &u8> {
+    text.iter().filter(|byte| !byte.is_ascii_whitespace())
 }

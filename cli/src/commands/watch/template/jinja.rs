@@ -13,8 +13,6 @@ use minijinja::{
     filters,
 };
 
-use super::Part;
-
 /// Steps of one rendering. The engine also charges for data, so this bounds memory too.
 const FUEL_MAX: u64 = 5_000_000;
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -59,21 +57,23 @@ impl Template {
         names.into_iter()
     }
 
-    /// Returns the parts of the source that print something.
-    pub(super) fn printing_parts(&self, context: Value) -> Vec<Part> {
+    /// Returns the lines that print something.
+    pub(super) fn printing_lines(&self, context: Value) -> BTreeSet<usize> {
         let template = self.environment.get_template(&self.file);
         let rendered = template.and_then(|it| it.render_with_spans(context));
         let spans = rendered.into_iter().flat_map(|(_, spans)| spans);
-        let parts =
-            BTreeSet::from_iter(spans.map(|it| (it.source_range().start, it.source_range().end)));
-        parts.into_iter().map(|(start, end)| start..end).collect()
+        spans.map(|span| span.line()).collect()
     }
 
-    /// Returns the first expression that is printed at or after the place of an error.
-    pub(super) fn part_after(&self, error: &Error) -> Option<Part> {
-        let (source, start) = (error.template_source()?, error.range()?.start);
-        let end = start + source.get(start..)?.find("}}")?;
-        Some(source[..end].rfind("{{")?..end)
+    /// Returns the first line from that of the error on that prints a value. Returns `None` for an
+    /// undefined value that was not looked up by a key, because no tag's value can explain that.
+    pub(super) fn line_after(error: &Error) -> Option<usize> {
+        let source = error.template_source()?;
+        if error.kind() == ErrorKind::UndefinedError && !source.get(error.range()?)?.contains('[') {
+            return None;
+        }
+        let mut lines = (1..).zip(source.lines()).skip(error.line()? - 1);
+        lines.find_map(|(number, line)| line.contains("{{").then_some(number))
     }
 
     pub(super) fn describe(&self, error: &Error) -> String {

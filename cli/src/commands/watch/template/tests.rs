@@ -177,6 +177,8 @@ fn a_missing_tag_in_a_condition_does_not_leave_only_the_backup() {
     for line in [
         "{{ m.name }}{% if m.tags.backup %} backup{% endif %}",
         "{{ m.name }}{{ ' backup' if m.tags.backup == 'yes' }}",
+        "{{ m.name }}{{ ' backup' if m.tags.backup | length > 2 }}",
+        "{{ m.name }}{{ ' backup' if 'y' in m.tags.backup }}",
         "{{ m.name }}{{ ' backup=' ~ m.tags.backup if m.tags.backup }}",
     ] {
         let (output, left_out) = render(&two_services(line), &fleet());
@@ -187,6 +189,16 @@ fn a_missing_tag_in_a_condition_does_not_leave_only_the_backup() {
         );
         assert_eq!(left_out, "");
     }
+}
+
+#[test]
+fn a_member_that_would_print_only_indentation_is_left_out() {
+    let source = "{% for m in members %}\n  {% if m.tags.role == 'web' %}{{ m.name }}{% endif %}\n{% endfor %}";
+    let list = [web("lb", &[]), web("web1", &[("role", "web")])];
+    assert_eq!(
+        render(&load(source).unwrap(), &list),
+        (Ok("  web1".into()), "lb".into())
+    );
 }
 
 #[test]

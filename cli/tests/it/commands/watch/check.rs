@@ -52,6 +52,22 @@ fn failing_members_are_omitted_only_while_one_is_passing() {
 }
 
 #[test]
+fn a_passing_member_that_the_check_refuses_does_not_count() {
+    let site = Site::new(net!());
+    let servers = [1, 2].map(|number| site.web(number));
+    servers[0].ask(&["tags", "-set", "check.app=failing"]);
+    let check = "-check='! grep -q web3 $SERF_FILE'";
+    let watcher = site.watch(&format!("-grace=0 {LIST} -passing=app {check}"));
+    site.wait_for("list", "web1 web2 ");
+    let web3 = site.web(3);
+    watcher.output.wait_for("Left out web3");
+    web3.ask(&["tags", "-set", "check.app=passing"]);
+    wait_for_tag(&site.lb, "passing");
+    let _web4 = site.web(4);
+    site.wait_for("list", "web1 web2 web4 ");
+}
+
+#[test]
 fn the_first_result_counts_at_once_and_a_change_needs_two() {
     let site = Site::new(net!());
     let script = "echo >>runs; n=$(grep -c '' runs); seq 1000; echo run $n >&2

@@ -51,6 +51,12 @@ fn sighup_refuses_a_template_that_would_leave_out_a_live_member() {
     site.wait_for("list", "web1:81 web2:82 ");
     watcher.signal(Signal::HUP);
     site.wait_for("list", "web1:a web2:b ");
+    let typo = "members | selectattr('tags.zoen', 'eq', 'a')";
+    site.folder.write("t.j2", &PORTS.replace("members", typo));
+    watcher.signal(Signal::HUP);
+    watcher
+        .output
+        .wait_for("Keeping the old template: it would not print web1");
 }
 
 #[test]
