@@ -10,8 +10,9 @@
 //! - A member whose change is not accepted keeps its installed entry, or stays out if it has none.
 //! - Nobody is blamed unless the template and the check work. The installed list shows that by
 //!   passing. A new watcher has none, and a typo in the part for one service would look as if all of
-//!   its members were bad. So there, each line of the template that a rejected member needs must
-//!   also print something for an accepted one.
+//!   its members were bad. So there, each part of the template that a rejected member needs must
+//!   also print something for an accepted one. For a single member its lines suffice, so that the
+//!   only backup can be left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use villein_core::ranges::natural_order;
 
 use super::member::{Member, Name};
-use super::template::{RenderError, Renderer, Rendering};
+use super::template::{Part, RenderError, Renderer, Rendering};
 use crate::commands::stopwatch;
 
 /// Outputs that one search checks. One bad member among 1,000 changes takes about 20.
@@ -42,7 +43,7 @@ impl Rejected {
     }
 
     /// Returns the installed list with those changes that are accepted, and notes the others.
-    /// It gives up after `timeout` without progress.
+    /// A new watcher gives up if nothing is accepted within `timeout`.
     pub(super) fn search(
         &mut self,
         renderer: &Renderer,
@@ -53,8 +54,7 @@ impl Rejected {
         mut check: impl FnMut(&Arc<[u8]>) -> Result<(), String>,
     ) -> Option<Rendering> {
         let mut list = installed.unwrap_or_default().to_vec();
-        let (removals, others) = self.changes_to_try(&list, wanted)?;
-        let mut groups = Vec::from_iter([others, removals].into_iter().filter(|it| !it.is_empty()));
+        let mut groups = Some(self.changes_to_try(&list, wanted)).filter(|it| !it.is_empty())?;
         groups.extend(installed.map(|_| Vec::new()));
         let (mut accepted, mut rejected, mut may_pass_now) = (None, Vec::new(), false);
         let (began, mut checks) = (stopwatch(), 0);
@@ -62,11 +62,11 @@ impl Rejected {
             let candidate = with_changes(&list, &group);
             let rendering = renderer.render(&candidate, selected);
             checks += usize::from(rendering.output.is_ok());
-            let lines = || Some(renderer.printing_lines(&rendering.members));
+            let parts = || Some(renderer.printing_parts(&rendering.members));
             let verdict = match rendering.output.clone() {
-                Ok(output) => check(&output).map_err(|reason| (reason, lines())),
-                Err(RenderError::Unexplained(reason, line)) => {
-                    Err((reason, line.map(|it| [it].into())))
+                Ok(output) => check(&output).map_err(|reason| (reason, parts())),
+                Err(RenderError::Unexplained(reason, part)) => {
+                    Err((reason, part.map(|it| [it].into())))
                 }
                 Err(RenderError::Mistake(_)) => return None,
             };
@@ -76,7 +76,7 @@ impl Rejected {
                     may_pass_now = !rejected.is_empty();
                 }
                 (Err(_), 0) => return None,
-                (Err((reason, lines)), 1) => rejected.push((group.remove(0), reason, lines)),
+                (Err((reason, parts)), 1) => rejected.push((group.remove(0), reason, parts)),
                 (Err(_), len) => groups.extend([group.split_off(len / 2), group]),
             }
             // A first list must be complete, or it would drop members from an existing file.
@@ -85,7 +85,8 @@ impl Rejected {
                 Some(installed) if list != installed || !rejected.is_empty() => {
                     Some(PROGRESS_TIME_MAX)
                 }
-                None | Some(_) => Some(timeout),
+                Some(_) => Some(Duration::MAX),
+                None => Some(timeout),
             };
             if time_max.is_some_and(|max| checks >= CHECKS_MAX || began.elapsed() > max) {
                 break;
@@ -96,10 +97,18 @@ impl Rejected {
             }
         }
         let accepted = accepted?;
-        let printing = renderer.printing_lines(&accepted.members);
-        let works =
-            |lines: &Option<BTreeSet<_>>| lines.as_ref().is_some_and(|it| it.is_subset(&printing));
-        if installed.is_none() && !rejected.iter().all(|(.., lines)| works(lines)) {
+        let printing = renderer.printing_parts(&accepted.members);
+        let works = |part: &Part| {
+            let is_alike =
+                |it: &Part| it.overlaps(*part) || rejected.len() == 1 && it.line == part.line;
+            printing.iter().any(is_alike)
+        };
+        let mut suspects = rejected.iter().map(|(.., parts)| parts.as_ref());
+        // The check may also have broken during the search.
+        if installed.is_none()
+            && !(suspects.all(|it| it.is_some_and(|parts: &BTreeSet<_>| parts.iter().all(works)))
+                && check(accepted.output.as_ref().ok()?).is_ok())
+        {
             return None;
         }
         let pending = changes(&list, wanted);
@@ -116,17 +125,19 @@ impl Rejected {
     }
 
     /// Returns the new changes, and the one that was rejected longest ago. With all of those, each
-    /// drain would wait for their checks. Removals are apart for the same reason.
-    fn changes_to_try(
-        &mut self,
-        installed: &[Member],
-        wanted: &[Member],
-    ) -> Option<(Vec<Change>, Vec<Change>)> {
+    /// drain would wait for their checks. New removals are a group of their own, which is
+    /// last, and so tried first.
+    fn changes_to_try(&mut self, installed: &[Member], wanted: &[Member]) -> Vec<Vec<Change>> {
         let mut changes = changes(installed, wanted);
         self.0.retain(|(it, _)| changes.contains(it));
         changes.retain(|change| !self.0.iter().any(|(it, _)| it == change));
-        changes.extend(self.0.first().map(|(change, _)| change.clone()));
-        (!changes.is_empty()).then(|| changes.into_iter().partition(|it| it.1.is_none()))
+        let (removals, mut others): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|it| it.1.is_none());
+        others.extend(self.0.first().map(|(change, _)| change.clone()));
+        [others, removals]
+            .into_iter()
+            .filter(|it| !it.is_empty())
+            .collect()
     }
 }
 

@@ -2,9 +2,18 @@
 //! member is passing. If all fail, the check is more likely broken than every application, and an
 //! empty list would serve nobody.
 
+use std::collections::BTreeSet;
+
 use super::member::{Member, Name};
 use super::notices::Notice;
+use super::{Level, folded, log};
 use crate::commands::check::tag::{CheckTag, Health};
+
+const OMITTED: &str = "Omitted";
+
+pub(super) fn is_passing(member: &Member) -> bool {
+    member.health == Some(Health::Passing)
+}
 
 /// Returns the members to list, and adds what the log must say about the choice. A member that
 /// `is_refused` by `-check` will not be listed.
@@ -16,12 +25,12 @@ pub(super) fn filter(
 ) -> Vec<Member> {
     let has_passing = members
         .iter()
-        .any(|it| it.health == Some(Health::Passing) && !is_refused(&it.name));
+        .any(|it| is_passing(it) && !is_refused(&it.name));
     let key = tag.key();
     let mut listed = Vec::new();
     for member in members {
         if has_passing && member.health == Some(Health::Failing) {
-            notices.push(("Omitted", format!("{key} is failing"), member.name.clone()));
+            notices.push((OMITTED, format!("{key} is failing"), member.name.clone()));
             continue;
         }
         if !has_passing {
@@ -31,4 +40,17 @@ pub(super) fn filter(
         listed.push(member.clone());
     }
     listed
+}
+
+/// Logs the `wanted` members that were omitted before.
+pub(super) fn log_returns(logged: &BTreeSet<Notice>, wanted: &[Member]) {
+    let omitted = logged.iter().filter(|(what, ..)| *what == OMITTED);
+    let back = omitted.filter(|(.., name)| wanted.iter().any(|it| it.name == *name));
+    let names = Vec::from_iter(back.map(|(.., name)| name.clone()));
+    if !names.is_empty() {
+        log(
+            Level::Info,
+            format!("No longer omitted: {}", folded(&names)),
+        );
+    }
 }

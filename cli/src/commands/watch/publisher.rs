@@ -17,10 +17,11 @@ use super::mailbox::{Mail, Mailbox};
 use super::member::{Member, Name};
 use super::notices::{Notice, log_new};
 use super::partial::Rejected;
+use super::passing::{self, is_passing};
 use super::schedule::{Due, Schedule, Step};
 use super::target::{CheckOutput, Target};
 use super::template::{LEFT_OUT, RenderError, Renderer, Rendering};
-use super::{Clock, Error, Level, log, passing};
+use super::{Clock, Error, Level, log};
 use crate::commands::check::tag::CheckTag;
 
 /// The time between searches for a first list to install. Without an installed list, a broken check
@@ -177,7 +178,15 @@ impl Publisher {
             found => found.cloned(),
         };
         let members = Vec::from_iter(installed.members.iter().filter_map(today));
-        renderer.require_members(&self.renderer, &members, list, missing)?;
+        let output = renderer.require_members(&self.renderer, &members, list, missing)?;
+        // A typo in the balancer's own syntax would block every change. A check that rejects the
+        // installed output too says nothing about the template.
+        if let Some(old) = installed.output.as_ref().ok().filter(|&old| *old != output)
+            && let Err(error) = self.target.check(&output, CheckOutput::Shown)
+            && self.target.check(old, CheckOutput::Discarded).is_ok()
+        {
+            return Err(error);
+        }
         Ok(renderer)
     }
 
@@ -227,7 +236,11 @@ impl Publisher {
         let selected = self.list.iter().flatten();
         let mut present =
             BTreeSet::from_iter(selected.flat_map(|it| self.renderer.hidden_tags(it)));
-        let renderings = self.wanted.iter().chain(&self.installed);
+        let renderings = self.wanted.iter().chain(
+            self.installed
+                .iter()
+                .filter(|_| !self.rejected.0.is_empty()),
+        );
         present.extend(renderings.flat_map(|it| it.left_out.clone()));
         let installed = self.installed_names();
         for ((name, _), reason) in &self.rejected.0 {
@@ -236,6 +249,8 @@ impl Publisher {
                 .then_some("Keeping the installed entry of");
             present.insert((kept.unwrap_or(LEFT_OUT), reason.clone(), name.clone()));
         }
+        let wanted = self.wanted.as_ref().map_or(&[][..], |it| &it.members);
+        passing::log_returns(&self.logged, wanted);
         log_new(&mut self.logged, present);
     }
 
@@ -277,6 +292,7 @@ impl Publisher {
             true => Ok(()),
             false => self.target.check(output, CheckOutput::Discarded),
         };
+        let known = self.rejected.0.len();
         let accepted = if result.is_ok() {
             self.rejected = Rejected::default();
             Some(wanted.clone())
@@ -294,7 +310,19 @@ impl Publisher {
                 check,
             )
         };
-        if let Some(accepted) = accepted.filter(|_| !self.mailbox.must_stop()) {
+        // If the only passing member has just been refused, the failing ones are wanted after all.
+        let is_outdated = |part: &Rendering| {
+            let mut refused = self
+                .rejected
+                .0
+                .iter()
+                .filter_map(|((_, member), _)| member.as_ref());
+            self.rejected.0.len() > known
+                && refused.any(is_passing)
+                && !part.members.iter().any(is_passing)
+        };
+        if let Some(accepted) = accepted.filter(|it| !is_outdated(it) && !self.mailbox.must_stop())
+        {
             if let Some(output) = accepted.output.as_ref().ok().filter(|it| !is_installed(it)) {
                 self.target.write(output)?;
                 self.schedule.request(Step::Run, self.clock.now());

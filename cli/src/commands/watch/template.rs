@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read as _;
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -31,6 +32,24 @@ const SOURCE_BYTES_MAX: usize = 1 << 20;
 /// The start of the notice about a member that an output lacks.
 pub(super) const LEFT_OUT: &str = "Left out";
 
+/// A piece of the template's text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Part {
+    pub(super) line: usize,
+    start: usize,
+    end: usize,
+}
+
+impl Part {
+    const fn new(line: usize, Range { start, end }: Range<usize>) -> Self {
+        Self { line, start, end }
+    }
+
+    pub(super) const fn overlaps(self, other: Self) -> bool {
+        self.start < other.end && other.start < self.end
+    }
+}
+
 /// The result of rendering a list.
 #[derive(Clone)]
 pub(super) struct Rendering {
@@ -45,9 +64,9 @@ pub(super) struct Rendering {
 pub(super) enum RenderError {
     /// The template is wrong.
     Mistake(String),
-    /// The template or the list may be wrong. If this line prints something for other members, the
+    /// The template or the list may be wrong. If this part prints something for other members, the
     /// template works there.
-    Unexplained(String, Option<usize>),
+    Unexplained(String, Option<Part>),
 }
 
 impl RenderError {
@@ -115,47 +134,46 @@ impl Renderer {
         }
     }
 
-    /// Returns the lines of the template that print something for a list that can be rendered.
-    pub(super) fn printing_lines(&self, list: &[Member]) -> BTreeSet<usize> {
+    /// Returns the parts of the template that print something for a list that can be rendered.
+    pub(super) fn printing_parts(&self, list: &[Member]) -> BTreeSet<Part> {
         let Self::Template(_, template) = self else {
             return BTreeSet::new();
         };
-        template.printing_lines(search(template, list, list).variables(BTreeMap::new()).0)
+        template.printing_parts(search(template, list, list).variables(BTreeMap::new()).0)
     }
 
-    /// Fails if this template would lose a member of `list` that the `old` one has, apart from those
-    /// that are `missing`.
+    /// Returns the output for `list`. Fails if it loses a member that the `old` template has, apart
+    /// from those that are `missing`.
     pub(super) fn require_members(
         &self,
         old: &Self,
         list: &[Member],
         selected: &[Member],
         missing: &BTreeSet<Name>,
-    ) -> Result<(), String> {
-        let [new_rendering, old_rendering] = [self, old].map(|it| it.render(list, selected));
-        let output = new_rendering.output.clone();
-        let text = lossy(&output.map_err(RenderError::into_message)?);
-        let words = BTreeSet::from_iter(text.split([' ', '\n', '"', ':']));
+    ) -> Result<Arc<[u8]>, String> {
+        let new = self.render(list, selected);
+        let output = new.output.map_err(RenderError::into_message)?;
+        let old_words = words(&old.render(list, selected).output.unwrap_or_default());
+        let new_words = words(&output);
         for member in list.iter().filter(|it| !missing.contains(&it.name)) {
-            let name = lossy(&member.name);
-            if let Some((_, why, _)) = new_rendering.left_out.iter().find(|it| it.2 == member.name)
-            {
+            let (name, ip) = (lossy(&member.name), member.addr.ip().to_string());
+            if let Some((_, why, _)) = new.left_out.iter().find(|it| it.2 == member.name) {
                 return Err(format!("it would leave out {name}: {why}"));
             }
-            // A typo in `selectattr` or in a value is no error, but the member then has no effect
-            // on the output. Looking for its name and address first only saves time.
-            let has_effect = |renderer: &Self, with: &Rendering| {
+            // A typo in `selectattr` or in a value is no error, but the member's name and address
+            // vanish. If the output would be shorter without it, a tag has taken their place.
+            let is_in = |words: &[String]| words.contains(&name) || words.contains(&ip);
+            if !is_in(&new_words) && is_in(&old_words) {
                 let others = Vec::from_iter(list.iter().filter(|it| *it != member).cloned());
-                renderer.render(&others, selected).output != with.output
-            };
-            let is_named = words.contains(&*name) || words.contains(&*member.addr.ip().to_string());
-            if !is_named && !has_effect(self, &new_rendering) && has_effect(old, &old_rendering) {
-                return Err(format!(
-                    "it would not print {name}. Restart if that is right"
-                ));
+                let without = self.render(&others, selected).output;
+                if without.is_ok_and(|it| words(&it).len() >= new_words.len()) {
+                    return Err(format!(
+                        "it would not print {name}. Restart if that is right"
+                    ));
+                }
             }
         }
-        Ok(())
+        Ok(output)
     }
 
     /// Returns a notice for each tag of the member that the template does not find in `tags`.
@@ -165,6 +183,11 @@ impl Renderer {
         let reason = |key| format!("{key} is empty or not plain text, so only raw_tags has it");
         hidden.map(move |key| ("Hiding a tag of", reason(lossy(key)), member.name.clone()))
     }
+}
+
+fn words(output: &[u8]) -> Vec<String> {
+    let words = output.split(|byte| !byte.is_ascii_alphanumeric() && !b"._-".contains(byte));
+    words.filter(|it| !it.is_empty()).map(lossy).collect()
 }
 
 fn search<'a>(template: &'a Template, list: &[Member], selected: &'a [Member]) -> Search<'a> {

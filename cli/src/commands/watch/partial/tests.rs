@@ -116,14 +116,13 @@ fn a_new_watcher_leaves_out_a_bad_member_even_if_the_others_need_a_primary() {
 }
 
 #[test]
-fn a_new_watcher_leaves_out_many_bad_members_and_the_only_backup() {
+fn a_new_watcher_leaves_out_many_bad_members_or_the_only_backup() {
     let port = |number| if number % 10 == 7 { "bad" } else { "1" };
     let wanted = String::from_iter((0..100).map(|it| format!("n{it}:{} ", port(it))));
-    let mut bench = Bench::new(
-        &SERVERS.replace(" {%", "{{ ' backup' if m.name == 'n7' }} {%"),
-        None,
-    );
-    assert_eq!(bench.want(&wanted).unwrap().matches(":1").count(), 90);
+    let output = Bench::new(SERVERS, None).want(&wanted).unwrap();
+    assert_eq!(output.matches(":1").count(), 90);
+    let source = SERVERS.replace(" {%", "{{ ' backup' if m.name == 'b' }} {%");
+    assert_eq!(Bench::new(&source, None).want("a:1 b:bad").unwrap(), "a:1");
 }
 
 #[test]
@@ -146,12 +145,19 @@ fn a_new_watcher_does_not_empty_a_service_whose_part_of_the_template_is_wrong() 
         "{% set x = loop.frist.x %}",
     ] {
         let source = format!(
-            "{{% for m in members %}}{{% if m.name < 'c' %}}\n{part}\n{{% endif %}}\n{{{{ m.name }}}}{{% endfor %}}"
+            "{{% for m in members %}}{{{{ m.name }}}}{{% if m.name < 'c' %}}{part}{{% endif %}}{{% endfor %}}"
         );
         let mut bench = Bench::new(&source, None);
         assert_eq!(bench.want("a:1 b:1 c:1 d:1"), None, "{part}");
         assert_eq!(bench.blamed(), "");
     }
+}
+
+#[test]
+fn a_new_watcher_does_not_drop_the_only_member_of_a_service_for_a_typo() {
+    let source =
+        format!("{SERVERS}\n{{% for m in members if m.name == 'c' %}}\nbad\n{{% endfor %}}");
+    assert_eq!(Bench::new(&source, None).want("a:1 b:1 c:1"), None);
 }
 
 #[test]

@@ -61,14 +61,15 @@ impl Search<'_> {
                 return Err(RenderError::Mistake(format!("{message}: {advice}")));
             }
             // This saves the trials if many members lack the same tag.
-            let reason = |it: &Miss| format!("{message}: the tag {} is missing. {HINT}", it.key);
+            let reason =
+                |it: &Miss| format!("{message}: the tag {} is missing or hidden. {HINT}", it.key);
             let is_repeat = |it: &Miss| it.member == *member && explained.contains(&reason(it));
             let repeat = misses.last().cloned().filter(is_repeat);
             let cure = repeat.map_or_else(|| self.cure(&failure), |it| vec![it]);
             let Some(cause) = cure.last() else {
                 return Err(RenderError::Unexplained(
                     message,
-                    Template::line_after(error),
+                    Template::part_after(error),
                 ));
             };
             if !cause.scope.has_tags() {
@@ -146,8 +147,8 @@ impl Search<'_> {
     }
 
     /// Returns the fewest of the last misses that need values to get past the failure, backwards, so
-    /// that they end with the cause. An earlier one may avoid it too, but only by choosing another
-    /// branch.
+    /// that they end with the cause, or only that if it suffices. An earlier one may avoid the
+    /// failure too, but only by choosing another branch.
     fn cure(&self, failure: &Failure) -> Vec<Miss> {
         let (member, scope) = (0, Scope::Variables);
         let variables = self
@@ -160,19 +161,23 @@ impl Search<'_> {
             value => (miss.clone(), value.unwrap_or_else(|| "1".into())),
         };
         let place = |(error, lookups): &Failure| (error.range(), lookups.member);
-        let still_fails = |&count: &usize| {
+        let fails_with = |given: &[Miss]| {
             let mut substitutes = failure.1.substitutes.clone();
-            substitutes.extend(misses.iter().take(count).map(made_up));
+            substitutes.extend(given.iter().map(made_up));
             self.attempt(substitutes)
                 .is_err_and(|it| place(&it) == place(failure))
         };
+        let last = |count: usize| &misses[..count.min(misses.len())];
+        let still_fails = |&count: &usize| fails_with(last(count));
         let mut counts = (0..=misses.len().next_power_of_two().ilog2()).map(|power| 1 << power);
         let Some(enough) = counts.find(|count| !still_fails(count)) else {
             return Vec::new();
         };
         let fewer = Vec::from_iter(enough / 2 + 1..enough);
-        let count = enough / 2 + 1 + fewer.partition_point(still_fails);
-        misses.into_iter().take(count).collect()
+        match last(enough / 2 + 1 + fewer.partition_point(still_fails)) {
+            [_, .., cause] if !fails_with(std::slice::from_ref(cause)) => vec![cause.clone()],
+            cure => cure.to_vec(),
+        }
     }
 
     /// Fails if a member is left out for a tag that only decides how it is printed. Two values that
@@ -185,11 +190,12 @@ impl Search<'_> {
             }
             self.blamed.remove(&index);
             let with = |value: Value| self.attempt([(cause.clone(), value)].into()).ok();
-            let (as_false, as_text) = (with(false.into()), with("-7".into()));
+            // The two strings are equally long, but stay apart in arithmetic.
+            let (as_false, as_text) = (with(false.into()), with("000000".into()));
             let is_silent = |it: &Vec<u8>| without_spaces(it).eq(without_spaces(&output));
             if !as_false.iter().chain(&as_text).any(is_silent)
                 && (as_false.is_some() && as_false == with(vec![0; 0].into())
-                    || as_text.is_some() && as_text == with("-8".into()))
+                    || as_text.is_some() && as_text == with("-70000".into()))
             {
                 let message = format!("for {}, {reason}", lossy(&self.list[index].name));
                 return Err(RenderError::Unexplained(message, None));

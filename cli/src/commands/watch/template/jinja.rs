@@ -13,6 +13,8 @@ use minijinja::{
     filters,
 };
 
+use super::Part;
+
 /// Steps of one rendering. The engine also charges for data, so this bounds memory too.
 const FUEL_MAX: u64 = 5_000_000;
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -57,23 +59,26 @@ impl Template {
         names.into_iter()
     }
 
-    /// Returns the lines that print something.
-    pub(super) fn printing_lines(&self, context: Value) -> BTreeSet<usize> {
+    /// Returns the parts of the source that print something.
+    pub(super) fn printing_parts(&self, context: Value) -> BTreeSet<Part> {
         let template = self.environment.get_template(&self.file);
         let rendered = template.and_then(|it| it.render_with_spans(context));
         let spans = rendered.into_iter().flat_map(|(_, spans)| spans);
-        spans.map(|span| span.line()).collect()
+        spans
+            .map(|it| Part::new(it.line(), it.source_range()))
+            .collect()
     }
 
-    /// Returns the first line from that of the error on that prints a value. Returns `None` for an
-    /// undefined value that was not looked up by a key, because no tag's value can explain that.
-    pub(super) fn line_after(error: &Error) -> Option<usize> {
-        let source = error.template_source()?;
-        if error.kind() == ErrorKind::UndefinedError && !source.get(error.range()?)?.contains('[') {
+    /// Returns the first value that is printed at or after the place of an error. Returns `None` for
+    /// an undefined value that was not looked up by a key, because no tag's value can explain that.
+    pub(super) fn part_after(error: &Error) -> Option<Part> {
+        let (source, place) = (error.template_source()?, error.range()?);
+        if error.kind() == ErrorKind::UndefinedError && !source.get(place.clone())?.contains('[') {
             return None;
         }
-        let mut lines = (1..).zip(source.lines()).skip(error.line()? - 1);
-        lines.find_map(|(number, line)| line.contains("{{").then_some(number))
+        let end = place.start + source.get(place.start..)?.find("}}")?;
+        let start = source[..end].rfind("{{")?;
+        Some(Part::new(source[..=start].lines().count(), start..end))
     }
 
     pub(super) fn describe(&self, error: &Error) -> String {

@@ -132,6 +132,7 @@ fn a_typo_in_the_part_for_one_service_is_blamed_on_nobody() {
 fn a_missing_tag_costs_only_the_member_that_needs_it() {
     for line in [
         "{{ m.tags.port }}",
+        "{{ m.tags.port | int // 100 + 80 }}",
         "{{ m.tags.weight | default('') }}{{ m.tags.port }}",
         "{% set p = m.tags.port %}{% set w = m.tags.unused | d(1) | int %}{{ p }}",
         "{{ m.tags.port ~ (m.tags.weight | default('')) }}",
@@ -144,6 +145,10 @@ fn a_missing_tag_costs_only_the_member_that_needs_it() {
             "{line}"
         );
     }
+    let source = "{% for m in members[3:] %}{% set p = m.tags.port %}\
+        {{ members[0].tags.port | default(9) }}{{ p }}{% endfor %}";
+    let rendered = render(&load(source).unwrap(), &fleet());
+    assert_eq!(rendered, (Ok(String::new()), "web3".into()));
     let source = "{% for port, all in members | groupby('tags.port') %}{{ port }}{% endfor %}";
     let rendered = render(&load(source).unwrap(), &fleet());
     assert_eq!(rendered, (Ok("80".into()), "api1,web3".into()));

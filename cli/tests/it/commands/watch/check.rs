@@ -39,6 +39,7 @@ fn failing_members_are_omitted_only_while_one_is_passing() {
     watcher
         .output
         .wait_for("no listed member has check.app=passing");
+    watcher.output.wait_for("No longer omitted: web1");
     app(1, "true");
     site.wait_for("list", "web1 web3 ");
     watcher

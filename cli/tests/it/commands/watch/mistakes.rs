@@ -32,6 +32,15 @@ fn a_port_that_fails_the_check_blocks_no_drain_even_after_a_restart() {
         .wait_for("Left out web3: the check has failed");
     web3.ask(&["tags", "-set", "port=82"]);
     site.wait_for("list", "web2:81 web3:82 ");
+
+    // Neither does a template that fails the check.
+    site.folder.write("t.j2", &format!("80800 {PORTS}"));
+    watcher.signal(Signal::HUP);
+    watcher
+        .output
+        .wait_for("Keeping the old template: the check has failed");
+    web2.ask(&["tags", "-set", "role=drained"]);
+    site.wait_for("list", "web3:82 ");
 }
 
 #[test]
