@@ -66,7 +66,8 @@ impl RandomScenario {
             let some = &self.names[..self.names.len().div_ceil(parts)];
             let _ = write!(text, "\n[[node]]\nname = {some:?}\nany_address = true\n");
         }
-        if matches!(seed % 32, 6 | 18) {
+        // With the tag, a partition that outlasts `reconnect_timeout` does not heal by itself.
+        if matches!(seed % 32, 6 | 18) && self.forgets.is_none() {
             let parts = if seed % 32 == 6 { 1 } else { 2 };
             let some = &self.names[..self.names.len().div_ceil(parts)];
             let limit = 10_000 + seed / 32 % 4 * 10_000;
