@@ -42,6 +42,10 @@ pub(super) fn filter(
     listed
 }
 
+pub(super) fn has_omitted(notices: &[Notice]) -> bool {
+    notices.iter().any(|(what, ..)| *what == OMITTED)
+}
+
 /// Logs the `wanted` members that were omitted before.
 pub(super) fn log_returns(logged: &BTreeSet<Notice>, wanted: &[Member]) {
     let omitted = logged.iter().filter(|(what, ..)| *what == OMITTED);

@@ -275,55 +275,26 @@ impl Publisher {
 
     /// Checks and writes the wanted output, unless it is installed or the watcher must stop.
     fn install(&mut self) -> Result<(), String> {
-        let (Some(wanted), Some(selected)) = (&self.wanted, &self.list) else {
+        let Some(wanted) = self.wanted.clone() else {
             return Ok(());
         };
-        let is_installed = |output: &Arc<[u8]>| {
-            let installed = self.installed.as_ref().map(|it| it.output.as_ref());
-            installed == Some(Ok(output)) && !self.target.file_differs(output)
-        };
         let result = match wanted.output.clone() {
-            Ok(output) if is_installed(&output) => Ok(()),
+            Ok(output) if self.is_installed(&output) => Ok(()),
             Ok(output) => self.target.check(&output, CheckOutput::Shown),
             Err(error) => Err(error.into_message()),
         };
-        let installed = self.installed.as_ref().map(|it| &it.members[..]);
-        let check = |output: &_| match self.mailbox.must_stop() {
-            true => Ok(()),
-            false => self.target.check(output, CheckOutput::Discarded),
-        };
-        let known = self.rejected.0.len();
         let accepted = if result.is_ok() {
             self.rejected = Rejected::default();
-            Some(wanted.clone())
-        } else if installed.is_none() && self.clock.now() < self.next_search {
+            Some(wanted)
+        } else if self.installed.is_none() && self.clock.now() < self.next_search {
             None
         } else {
-            let (renderer, timeout) = (&self.renderer, self.target.timeout);
             self.next_search = self.clock.now() + FIRST_SEARCH_INTERVAL;
-            self.rejected.search(
-                renderer,
-                selected,
-                installed,
-                &wanted.members,
-                timeout,
-                check,
-            )
+            self.accepted_part(&wanted)
         };
-        // If the only passing member has just been refused, the failing ones are wanted after all.
-        let is_outdated = |part: &Rendering| {
-            let mut refused = self
-                .rejected
-                .0
-                .iter()
-                .filter_map(|((_, member), _)| member.as_ref());
-            self.rejected.0.len() > known
-                && refused.any(is_passing)
-                && !part.members.iter().any(is_passing)
-        };
-        if let Some(accepted) = accepted.filter(|it| !is_outdated(it) && !self.mailbox.must_stop())
-        {
-            if let Some(output) = accepted.output.as_ref().ok().filter(|it| !is_installed(it)) {
+        if let Some(accepted) = accepted.filter(|_| !self.mailbox.must_stop()) {
+            let output = accepted.output.as_ref().ok();
+            if let Some(output) = output.filter(|it| !self.is_installed(it)) {
                 self.target.write(output)?;
                 self.schedule.request(Step::Run, self.clock.now());
             }
@@ -331,6 +302,42 @@ impl Publisher {
         }
         self.log_notices();
         result
+    }
+
+    fn is_installed(&self, output: &Arc<[u8]>) -> bool {
+        let installed = self.installed.as_ref().map(|it| it.output.as_ref());
+        installed == Some(Ok(output)) && !self.target.file_differs(output)
+    }
+
+    /// Returns as much of a rejected list as can be installed.
+    fn accepted_part(&mut self, wanted: &Rendering) -> Option<Rendering> {
+        let (renderer, selected) = (&self.renderer, self.list.as_ref()?);
+        let installed = self.installed.as_ref().map(|it| &it.members[..]);
+        let check = |output: &_| match self.mailbox.must_stop() {
+            true => Ok(()),
+            false => self.target.check(output, CheckOutput::Discarded),
+        };
+        let timeout = self.target.timeout;
+        let search = |rejected: &mut Rejected, wanted: &[Member]| {
+            rejected.search(renderer, selected, installed, wanted, timeout, check)
+        };
+        let part = search(&mut self.rejected, &wanted.members);
+        let is_listed = |name: &Name| {
+            part.iter()
+                .flat_map(|it| &it.members)
+                .any(|it| it.name == *name)
+        };
+        let is_refused =
+            |it: &Member| part.is_none() || self.rejected.has(&it.name) && !is_listed(&it.name);
+        let mut passing = wanted.members.iter().filter(|it| is_passing(it));
+        if !passing::has_omitted(&wanted.left_out) || !passing.all(is_refused) {
+            return part;
+        }
+        // Without a passing member, the failing ones are wanted after all. With an installed list,
+        // the next rendering takes care of that.
+        installed
+            .is_none()
+            .then(|| search(&mut self.rejected, selected))?
     }
 
     fn run_command(&self) -> Result<(), String> {

@@ -160,17 +160,19 @@ impl Renderer {
             if let Some((_, why, _)) = new.left_out.iter().find(|it| it.2 == member.name) {
                 return Err(format!("it would leave out {name}: {why}"));
             }
-            // A typo in `selectattr` or in a value is no error, but the member's name and address
-            // vanish. If the output would be shorter without it, a tag has taken their place.
-            let is_in = |words: &[String]| words.contains(&name) || words.contains(&ip);
-            if !is_in(&new_words) && is_in(&old_words) {
-                let others = Vec::from_iter(list.iter().filter(|it| *it != member).cloned());
-                let without = self.render(&others, selected).output;
-                if without.is_ok_and(|it| words(&it).len() >= new_words.len()) {
-                    return Err(format!(
-                        "it would not print {name}. Restart if that is right"
-                    ));
+            // A typo in `selectattr` or in a value is no error, but the member is not printed. Words
+            // are counted, because a total such as `members | length` changes with any member.
+            let prints = |renderer: &Self, with: &[String]| {
+                with.contains(&name) || with.contains(&ip) || {
+                    let others = Vec::from_iter(list.iter().filter(|it| *it != member).cloned());
+                    let without = renderer.render(&others, selected).output;
+                    !without.is_ok_and(|it| words(&it).len() >= with.len())
                 }
+            };
+            if !prints(self, &new_words) && prints(old, &old_words) {
+                return Err(format!(
+                    "it would not print {name}. Restart if that is right"
+                ));
             }
         }
         Ok(output)

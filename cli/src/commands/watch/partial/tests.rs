@@ -154,6 +154,13 @@ fn a_new_watcher_does_not_empty_a_service_whose_part_of_the_template_is_wrong() 
 }
 
 #[test]
+fn a_new_watcher_leaves_out_a_member_that_fails_a_trailing_condition() {
+    let source = SERVERS.replace(" {%", "{% if m.tags.port | int > 5 %}!{% endif %} {%");
+    let output = Bench::new(&source, None).want("a:1 b:x c:9");
+    assert_eq!(output.unwrap(), "a:1 c:9!");
+}
+
+#[test]
 fn a_new_watcher_does_not_drop_the_only_member_of_a_service_for_a_typo() {
     let source =
         format!("{SERVERS}\n{{% for m in members if m.name == 'c' %}}\nbad\n{{% endfor %}}");

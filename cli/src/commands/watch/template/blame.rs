@@ -190,8 +190,8 @@ impl Search<'_> {
             }
             self.blamed.remove(&index);
             let with = |value: Value| self.attempt([(cause.clone(), value)].into()).ok();
-            // The two strings are equally long, but stay apart in arithmetic.
-            let (as_false, as_text) = (with(false.into()), with("000000".into()));
+            // The two strings have the same length and sign, but stay apart in arithmetic.
+            let (as_false, as_text) = (with(false.into()), with("-80000".into()));
             let is_silent = |it: &Vec<u8>| without_spaces(it).eq(without_spaces(&output));
             if !as_false.iter().chain(&as_text).any(is_silent)
                 && (as_false.is_some() && as_false == with(vec![0; 0].into())

@@ -197,6 +197,29 @@ fn a_missing_tag_in_a_condition_does_not_leave_only_the_backup() {
 }
 
 #[test]
+fn a_missing_tag_in_a_numeric_condition_is_an_error() {
+    for test in ["", "== 0", "> 5"] {
+        let line = format!("{{{{ m.name }}}}{{{{ ' up' if m.tags.port | int {test} }}}}");
+        let (output, _) = render(&two_services(&line), &fleet());
+        assert!(output.expect_err(&line).starts_with("for web3, "));
+    }
+}
+
+#[test]
+fn a_reload_keeps_members_whose_names_are_part_of_a_word() {
+    let [old, new] = ["role", "rol"].map(|key| {
+        let members = format!("members | selectattr('tags.{key}', 'eq', 'web')");
+        load(&format!(
+            "{{% for m in {members} %}}{{{{ m.name }}}}.dc1 {{% endfor %}}"
+        ))
+        .unwrap()
+    });
+    let reload = |it: &Renderer| it.require_members(&old, &fleet(), &fleet(), &BTreeSet::new());
+    assert!(reload(&old).is_ok());
+    assert!(reload(&new).unwrap_err().contains("would not print web1"));
+}
+
+#[test]
 fn a_member_that_would_print_only_indentation_is_left_out() {
     let source = "{% for m in members %}\n  {% if m.tags.role == 'web' %}{{ m.name }}{% endif %}\n{% endfor %}";
     let list = [web("lb", &[]), web("web1", &[("role", "web")])];

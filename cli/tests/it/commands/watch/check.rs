@@ -64,7 +64,17 @@ fn a_passing_member_that_the_check_refuses_does_not_count() {
     watcher.output.wait_for("Left out web3");
     web3.ask(&["tags", "-set", "check.app=passing"]);
     wait_for_tag(&site.lb, "passing");
-    let _web4 = site.web(4);
+    let web4 = site.web(4);
+    site.wait_for("list", "web1 web2 web4 ");
+
+    // A new watcher has no list that shows who is refused.
+    watcher.end_by(Signal::TERM, 0);
+    for server in [&servers[1], &web4] {
+        server.ask(&["tags", "-set", "check.app=failing"]);
+    }
+    wait_until(|| site.lb.ask(&["members"]).matches("=failing").count() == 3);
+    site.folder.write("list", "");
+    let _watcher = site.watch(&format!("-grace=0 {LIST} -passing=app {check}"));
     site.wait_for("list", "web1 web2 web4 ");
 }
 
