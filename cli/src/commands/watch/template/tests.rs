@@ -209,7 +209,7 @@ fn a_missing_tag_in_a_numeric_condition_is_an_error() {
 fn a_reload_keeps_members_whose_names_are_part_of_a_word() {
     let [old, new] = ["role", "rol"].map(|key| {
         let members = format!("members | selectattr('tags.{key}', 'eq', 'web')");
-        load(&format!(
+        load(format!(
             "{{% for m in {members} %}}{{{{ m.name }}}}.dc1 {{% endfor %}}"
         ))
         .unwrap()
