@@ -166,7 +166,10 @@ impl Renderer {
                 with.contains(&name) || with.contains(&ip) || {
                     let others = Vec::from_iter(list.iter().filter(|it| *it != member).cloned());
                     let without = renderer.render(&others, selected).output;
-                    !without.is_ok_and(|it| words(&it).len() >= with.len())
+                    let naming =
+                        |all: &[String]| all.iter().filter(|it| it.contains(&name)).count();
+                    let without = without.map(|it| words(&it));
+                    !without.is_ok_and(|it| it.len() >= with.len() && naming(&it) == naming(with))
                 }
             };
             if !prints(self, &new_words) && prints(old, &old_words) {

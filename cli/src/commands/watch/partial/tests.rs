@@ -158,6 +158,8 @@ fn a_new_watcher_leaves_out_a_member_that_fails_a_trailing_condition() {
     let source = SERVERS.replace(" {%", "{% if m.tags.port | int > 5 %}!{% endif %} {%");
     let output = Bench::new(&source, None).want("a:1 b:x c:9");
     assert_eq!(output.unwrap(), "a:1 c:9!");
+    // If several fail there, the condition may be wrong.
+    assert_eq!(Bench::new(&source, None).want("a:1 b:x c:x"), None);
 }
 
 #[test]

@@ -190,12 +190,15 @@ impl Search<'_> {
             }
             self.blamed.remove(&index);
             let with = |value: Value| self.attempt([(cause.clone(), value)].into()).ok();
-            // The two strings have the same length and sign, but stay apart in arithmetic.
+            // A comparison, with zero or of lengths too, tells neither pair apart. A printed value
+            // does so for at least one, even if it is clamped, divided or cut off.
+            let is_alike = |pair: [&str; 2]| with(pair[0].into()) == with(pair[1].into());
+            let pairs = [["-70000", "-80000"], ["70000", "80000"]];
             let (as_false, as_text) = (with(false.into()), with("-80000".into()));
             let is_silent = |it: &Vec<u8>| without_spaces(it).eq(without_spaces(&output));
             if !as_false.iter().chain(&as_text).any(is_silent)
                 && (as_false.is_some() && as_false == with(vec![0; 0].into())
-                    || as_text.is_some() && as_text == with("-70000".into()))
+                    || as_text.is_some() && pairs.into_iter().all(is_alike))
             {
                 let message = format!("for {}, {reason}", lossy(&self.list[index].name));
                 return Err(RenderError::Unexplained(message, None));

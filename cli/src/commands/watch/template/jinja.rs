@@ -69,19 +69,21 @@ impl Template {
             .collect()
     }
 
-    /// Returns the first value that is printed at or after the place of an error, or else the last
-    /// one on its line. Returns `None` for an undefined value that was not looked up by a key,
+    /// Returns the first value that is printed at or after the place of an error, or else only its
+    /// line. Returns `None` for an undefined value that was not looked up by a key,
     /// because no tag's value can explain that.
     pub(super) fn part_after(error: &Error) -> Option<Part> {
         let (source, place) = (error.template_source()?, error.range()?);
         if error.kind() == ErrorKind::UndefinedError && !source.get(place.clone())?.contains('[') {
             return None;
         }
-        let (before, rest) = source.split_at_checked(place.start)?;
-        let on_line = before
-            .rfind("}}")
-            .filter(|&it| !before[it..].contains('\n'));
-        let end = rest.find("}}").map(|it| place.start + it).or(on_line)?;
+        let Some(end) = source
+            .get(place.start..)?
+            .find("}}")
+            .map(|it| place.start + it)
+        else {
+            return Some(Part::new(error.line()?, 0..0));
+        };
         let start = source[..end].rfind("{{")?;
         Some(Part::new(source[..=start].lines().count(), start..end))
     }

@@ -133,6 +133,8 @@ fn a_missing_tag_costs_only_the_member_that_needs_it() {
     for line in [
         "{{ m.tags.port }}",
         "{{ m.tags.port | int // 100 + 80 }}",
+        "{{ m.tags.port[:1] }}0",
+        "{{ [m.tags.port | int, 1] | max }}",
         "{{ m.tags.weight | default('') }}{{ m.tags.port }}",
         "{% set p = m.tags.port %}{% set w = m.tags.unused | d(1) | int %}{{ p }}",
         "{{ m.tags.port ~ (m.tags.weight | default('')) }}",
