@@ -20,7 +20,7 @@ const LANE_ROW = 18;
 let drawnBars = [];
 
 // Bars of one lane that overlap stand in rows of their own.
-function placeBars(width, pen) {
+function placeBars(width) {
   drawnBars = [];
   const lanes = [];
   let row = 0;
@@ -73,7 +73,7 @@ function drawBar(pen, { bar, left, right, row }, width) {
     return;
   }
   pen.fillRect(left, top, right - left, LANE_ROW - 4);
-  if (pen.measureText(bar.text).width <= right - left - 10 || right - left > next - right) {
+  if (pen.measureText(bar.text).width <= right - left - 10 || right - left > Math.min(300, next - right)) {
     pen.fillStyle = colour("panel");
     pen.fillText(fit(pen, bar.text, right - left - 10), left + 5, middle);
   } else {
@@ -87,7 +87,7 @@ function barAt(x, y) {
   return drawnBars.findLast(({ bar, left, right, row: other }) => other === row && x >= left - 5 && x <= (bar.until === null ? left + 5 : right));
 }
 
-function tellBar(time, x, y) {
+function tellBar(_time, x, y) {
   const bar = barAt(x, y)?.bar;
   if (!bar) return "";
   return bar.until === null ? `${clock(bar.from)} ${bar.text}` : `${clock(bar.from)} to ${clock(bar.until)}: ${bar.text}`;
@@ -157,7 +157,7 @@ function drawBeliefs() {
   rowNames(pen, 0, height - (height > 8 ? 3 / count : 0));
 }
 
-const peek = new Beliefs();
+let peek;
 function tellBeliefs(time, x, y) {
   const node = Math.floor(y / rowHeight(22));
   if (x < GUTTER || node >= count) return "";
@@ -168,8 +168,9 @@ function tellBeliefs(time, x, y) {
 }
 
 // Scores of each node over time; a process that ends has none.
-const health = names.map(() => [[0, 0]]);
-{
+let health;
+function readHealth() {
+  health = names.map(() => [[0, 0]]);
   const ended = [];
   for (let i = 0; i < flow.length; i++) if (hasNoBeliefs(flow.state[i])) ended.push([flow.at[i], flow.node[i], 0]);
   const all = ended.concat(data.health ?? []).sort((one, other) => one[0] - other[0]);

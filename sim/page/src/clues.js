@@ -1,6 +1,7 @@
 // The cause of the chosen cell: the packet that was lost, and the fault that lost it.
 
-const clues = data.clues.map(([at, node, of, sent, packet, fault]) => ({ at, node, of, sent, packet, since: data.blamed[fault][0], fault: data.blamed[fault][1] }));
+let clues;
+const readClues = () => data.clues.map(([at, node, of, sent, packet, fault]) => ({ at, node, of, sent, packet, since: data.blamed[fault][0], fault: data.blamed[fault][1] }));
 // A clue counts for a belief if it is at most this much older, in milliseconds.
 const CLUE_AGE = 10000;
 

@@ -178,26 +178,40 @@ impl<N: Serialize + Copy + Into<u32>> Page<'_, N> {
     /// Returns the HTML file.
     pub fn html(&self) -> String {
         let data = serde_json::to_string(self).expect("numbers and texts are JSON");
-        // Within a script element, only `<` can end the element or start a comment.
-        let data = data.replace('<', "\\u003c");
-        let title = self.heading.replace('&', "&amp;").replace('<', "&lt;");
-        let mut page = String::with_capacity(data.len() + 100_000);
-        let mut rest = PAGE;
-        for (place, text) in [
-            ("{{title}}", title),
-            ("{{style}}", STYLE.to_owned()),
-            ("{{data}}", data),
-            ("{{script}}", SCRIPTS.concat()),
-        ] {
-            let (before, after) = rest
-                .split_once(place)
-                .expect("the page has each place once, in this order");
-            page.push_str(before);
-            page.push_str(&text);
-            rest = after;
-        }
-        page + rest
+        document(self.heading, &data, "", "")
     }
+}
+
+/// Returns a page without data, followed by the markup of an editor, which calls the script's `show`
+/// with each report. It may load files from its own server.
+pub fn editor_page(title: &str, editor: &str) -> String {
+    let policy = " 'self'; style-src-elem 'unsafe-inline' 'self'; connect-src 'self'";
+    document(title, "null", policy, editor)
+}
+
+/// Fills the places of `page.html`.
+fn document(title: &str, data: &str, policy: &str, editor: &str) -> String {
+    // Within a script element, only `<` can end the element or start a comment.
+    let data = data.replace('<', "\\u003c");
+    let title = title.replace('&', "&amp;").replace('<', "&lt;");
+    let mut page = String::with_capacity(data.len() + 100_000);
+    let mut rest = PAGE;
+    for (place, text) in [
+        ("{{policy}}", policy),
+        ("{{title}}", &title),
+        ("{{style}}", STYLE),
+        ("{{data}}", &data),
+        ("{{script}}", &SCRIPTS.concat()),
+        ("{{editor}}", editor),
+    ] {
+        let (before, after) = rest
+            .split_once(place)
+            .expect("the page has each place once, in this order");
+        page.push_str(before);
+        page.push_str(text);
+        rest = after;
+    }
+    page + rest
 }
 
 /// Encodes the changes. Those with the same time, node and state form one group: time since the

@@ -1,7 +1,7 @@
 // The matrix of the selected time.
 
 const matrix = element("matrix");
-const beliefs = new Beliefs();
+let beliefs;
 // Where the matrix lies on its canvas, and how large a cell is.
 let grid = { left: 0, top: 0, cell: 1 };
 let hovered = null, pinned = null;

@@ -1,14 +1,13 @@
 // What the page knows, and what everybody believed at a time.
 
-const data = JSON.parse(document.getElementById("data").textContent);
-const names = data.nodes;
-const count = names.length;
+// `show` sets these, and replaces them when `sim serve` has a new run.
+let data, names, count, flow, WORDS;
 const STATES = ["unknown", "alive", "suspect", "leaving", "left", "failed"];
 const DOWN = 10, UP = 11, FROZEN = 12, UNSEEN = 13;
 const hasNoBeliefs = (process) => process === DOWN || process === UNSEEN;
 
 // Every change as columns; the groups of the data are taken apart.
-const flow = (() => {
+function readFlow() {
   const each = (act) => {
     let at = 0, place = 0;
     for (const group of data.changes) {
@@ -39,7 +38,7 @@ const flow = (() => {
     columns.of[place] = of;
   });
   return columns;
-})();
+}
 
 const processName = (node, time) => data.aliases.findLast(([at, host]) => host === node && at <= time)?.[2] ?? names[node];
 
@@ -108,11 +107,11 @@ function clock(ms) {
 }
 
 // The words that depend on the source of the data.
-const WORDS = {
+const WORDS_BY_SOURCE = {
   Simulation: { bars: "Scenario steps", counters: "Injected faults", run: "running", unknown: "unknown" },
   Recordings: { bars: "Detected faults", counters: "Lost packets", run: "recorded", unknown: "unknown or not recorded", unseen: "there is no recording of" },
   Looks: { bars: "Findings", run: "responding", unknown: "unknown or no answer", unseen: "there is no answer from" },
-}[data.source];
+};
 
 const blankText = (process, time, who) => `at ${clock(time)} ${process === DOWN ? "no process runs on" : WORDS.unseen} ${who}`;
 

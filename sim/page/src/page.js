@@ -33,17 +33,20 @@ function placePlayhead() {
   element("playhead").style.left = `${xOf(time, element("charts").clientWidth)}px`;
 }
 
-// The address holds the time and the chosen cell, so that it can be passed on.
+// The address holds the time and the chosen cell, so that it can be passed on. The editor follows both.
 function remember() {
   const cell = pinned ? `&cell=${encodeURIComponent(names[pinned[0]])},${encodeURIComponent(names[pinned[1]])}` : "";
   try {
     history.replaceState(null, "", `#t=${time / 1000}${cell}`);
   } catch { /* Some browsers count these calls. */ }
+  document.dispatchEvent(new Event("cursor"));
 }
 
 function recall() {
   const words = new URLSearchParams(location.hash.slice(1));
-  const cell = (words.get("cell") ?? "").split(",").map((name) => names.indexOf(decodeURIComponent(name)));
+  // A name may contain a comma, so the two are split before they are decoded.
+  const encoded = location.hash.match(/cell=([^&]*)/)?.[1] ?? "";
+  const cell = encoded.split(",").map((word) => names.findIndex((name) => [name, encodeURIComponent(name)].includes(word)));
   if (cell.length === 2 && cell.every((node) => node >= 0)) pinned = cell;
   const seconds = parseFloat(words.get("t"));
   if (Number.isFinite(seconds)) return seconds * 1000;
@@ -114,11 +117,20 @@ function readEntry([at, kind, nodes, what]) {
   const text = Array.isArray(what) ? `${someNames(what)} ${kind}` : (what.text ?? what);
   return { at, kind, nodes, about, who: what.who ?? someNames(nodes), text, causes: what.causes ?? [] };
 }
-const entries = data.entries.map(readEntry);
-const story = data.story?.map(readEntry);
-for (const [at, from, to, text] of data.lost) entries.push({ at, kind: "lost", nodes: [from], about: [to], who: names[from], text, causes: [] });
-entries.sort((one, other) => one.at - other.at);
-let shown = entries;
+let entries, story, shown;
+function readTimeline() {
+  entries = data.entries.map(readEntry);
+  story = data.story?.map(readEntry);
+  for (const [at, from, to, text] of data.lost) entries.push({ at, kind: "lost", nodes: [from], about: [to], who: names[from], text, causes: [] });
+  entries.sort((one, other) => one.at - other.at);
+  shown = entries;
+}
+
+// Moves to the time of an entry, and chooses the cell of a suspicion or a failure.
+function visit(entry) {
+  if (["failed", "suspected"].includes(entry.kind) && entry.about.length > 0) pinned = [entry.nodes[0], entry.about[0]];
+  setTime(entry.at);
+}
 
 function filterTimeline() {
   const node = Number(element("node").value), text = element("search").value.toLowerCase();
@@ -172,10 +184,7 @@ function drawTimeline() {
     row.classList.toggle("later", place >= before);
     row.append(make("span", clock(entry.at), "clock"), make("span", entry.who, "who"), make("span", entry.text, "what"));
     row.append(...entry.causes.map((cause) => make("div", cause, "remark")));
-    row.addEventListener("click", () => {
-      if (["failed", "suspected"].includes(entry.kind) && entry.about.length > 0) pinned = [entry.nodes[0], entry.about[0]];
-      setTime(entry.at);
-    });
+    row.addEventListener("click", () => visit(entry));
     rows.push(row);
   }
   element("rows").replaceChildren(...rows);
@@ -191,6 +200,7 @@ const RESULTS_MAX = 200;
 function writeResults() {
   const replies = entries.filter((entry) => entry.kind === "reply" && /^(run|query|keys|why)\b/.test(entry.text));
   element("commands").hidden = replies.length === 0;
+  element("commands").querySelector("small")?.remove();
   if (replies.length > RESULTS_MAX) element("commands").firstChild.append(make("small", `the first ${RESULTS_MAX} of ${replies.length}`));
   for (const { at, who, text } of replies.slice(0, RESULTS_MAX)) {
     const [command, result = ""] = text.split(/: (.*)/s);
@@ -211,8 +221,9 @@ function writeMembers() {
 }
 
 // How events and queries spread: a row each, with a curve of how many had it.
-const spreadRows = [];
+let spreadRows;
 function writeSpreads() {
+  spreadRows = [];
   element("spread").hidden = data.spreads.length === 0;
   for (const [text, heard] of data.spreads) {
     const first = heard[0][0], last = heard[heard.length - 1][0];
@@ -255,8 +266,8 @@ function tellSpreads() {
   }
 }
 
-// Playing: the whole run in half a minute.
-let playing = 0;
+// Playing: at `speed` times real time, or else the whole run in half a minute.
+let playing = 0, speed;
 function play(on) {
   cancelAnimationFrame(playing);
   playing = 0;
@@ -266,7 +277,7 @@ function play(on) {
   let last = performance.now();
   let exact = time;
   const frame = (now) => {
-    exact += ((now - last) * data.end) / 30000;
+    exact += (now - last) * (speed ?? data.end / 30000);
     last = now;
     setTime(exact);
     if (time >= data.end) play(false); else playing = requestAnimationFrame(frame);
@@ -275,9 +286,9 @@ function play(on) {
 }
 
 function key(event) {
-  if (event.target.matches?.("select, input[type=search]") || event.ctrlKey || event.metaKey || event.altKey) return;
-  // A button that has the focus is pressed by the space key.
-  if (event.key === " " && event.target.matches?.("button")) return;
+  if (event.target.matches?.("select, textarea, input:not([type=range], [type=checkbox])") || event.ctrlKey || event.metaKey || event.altKey) return;
+  // These keys press the control that has the focus.
+  if ([" ", "Enter"].includes(event.key) && event.target.matches?.("button, summary, [type=checkbox], [role=checkbox]")) return;
   const step = event.shiftKey ? 100 : 1000;
   const before = entriesBefore();
   const act = {
@@ -287,6 +298,7 @@ function key(event) {
     End: () => setTime(data.end),
     n: () => before < shown.length && setTime(shown[before].at),
     p: () => { const entry = shown.findLast((entry) => entry.at < time); if (entry) setTime(entry.at); },
+    Enter: () => before > 0 && visit(shown[before - 1]),
     " ": () => play(playing === 0),
   }[event.key];
   if (!act) return;
@@ -305,22 +317,13 @@ function draw() {
   placePlayhead();
 }
 
-function begin() {
-  writeHeader();
-  writeResults();
-  writeMembers();
-  writeSpreads();
-  slider.max = data.end;
-  const options = names.map((name, node) => new Option(name, node));
-  element("node").append(new Option("all nodes", -1), ...options);
+function listen() {
   slider.addEventListener("input", () => setTime(Number(slider.value)));
   element("play").addEventListener("click", (event) => { event.target.blur(); play(playing === 0); });
   element("node").addEventListener("change", filterTimeline);
   element("search").addEventListener("input", filterTimeline);
   element("lost").addEventListener("change", filterTimeline);
-  element("lost").parentElement.hidden = data.lost.length === 0;
   element("unfold").addEventListener("change", filterTimeline);
-  element("unfold").parentElement.hidden = !story;
   element("timeline").addEventListener("scroll", drawTimeline);
   document.addEventListener("keydown", key);
   timeChart(element("axis"), (at) => clock(at));
@@ -329,12 +332,45 @@ function begin() {
   timeChart(element("health"), tellHealth);
   timeChart(element("packets"), tellPackets);
   timeChart(element("bytes"), tellBytes);
-  const start = recall();
-  draw();
-  filterTimeline();
-  setTime(start);
   addEventListener("resize", draw);
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 }
 
-begin();
+// Shows a report in place of the last one. The time, the chosen cell and the filters stay.
+function show(report) {
+  const isFirst = !data;
+  const cell = pinned?.map((node) => report.nodes.indexOf(names[node]));
+  const filtered = isFirst ? -1 : report.nodes.indexOf(names[element("node").value]);
+  data = report;
+  names = data.nodes;
+  count = names.length;
+  WORDS = WORDS_BY_SOURCE[data.source];
+  flow = readFlow();
+  clues = readClues();
+  beliefs = new Beliefs();
+  peek = new Beliefs();
+  pinned = cell?.every((node) => node >= 0) ? cell : null;
+  hovered = null;
+  labelCache.clear();
+  readHealth();
+  readTimeline();
+  for (const id of ["scenario", "facts", "findings", "notes", "faults", "legend", "results", "addresses", "spreads", "clue"]) element(id).replaceChildren();
+  writeHeader();
+  writeResults();
+  writeMembers();
+  writeSpreads();
+  slider.max = data.end;
+  element("node").replaceChildren(new Option("all nodes", -1), ...names.map((name, node) => new Option(name, node)));
+  element("node").value = filtered;
+  element("lost").parentElement.hidden = data.lost.length === 0;
+  element("unfold").parentElement.hidden = !story;
+  if (isFirst) listen();
+  const start = isFirst ? recall() : time;
+  draw();
+  filterTimeline();
+  setTime(start);
+}
+
+// The page of `sim serve` has no report until its first run ends.
+const embedded = JSON.parse(element("data").textContent);
+if (embedded) show(embedded);
