@@ -102,7 +102,13 @@ fn compare(
     }
     let mut lines = diff(&name, stored.as_deref().unwrap_or_default(), other);
     if taken.len() > 1 {
+        // An update cannot satisfy all of these seeds.
         lines.extend(by_chance(scenario, taken, other));
+        lines.push(format!(
+            "FAILED    {} has no single snapshot",
+            scenario.file
+        ));
+        return failed(lines);
     }
     let problem = if stored.is_some() {
         "differs"
