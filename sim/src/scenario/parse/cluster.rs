@@ -38,6 +38,8 @@ pub(super) const NODES_MAX: i64 = 20_000;
 
 /// Parses a scenario. Errors refer to it as `file`.
 pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Scenario> {
+    // TOML's parser would keep the line endings in multi-line strings, and so change the run.
+    let text = &text.replace("\r\n", "\n");
     let parse = |wire| with_table(settings, |set| with_wire(file, text, set, wire));
     // HashiCorp's agents cannot read the native encoding.
     let mut parsed = match parse(Wire::Native) {
