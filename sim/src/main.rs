@@ -18,6 +18,7 @@ struct Args {
 #[derive(Subcommand)]
 enum Command {
     Run(commands::run::RunArgs),
+    Serve(commands::serve::Serve),
     Sweep(commands::sweep::Sweep),
     Merge(commands::merge::Merge),
     Shrink(commands::shrink::Shrink),
@@ -67,6 +68,7 @@ fn main() -> ExitCode {
         .unwrap_or_else(|error| explain_single_dash(&error).unwrap_or(error).exit());
     let result = match args.command {
         Command::Run(run) => run.execute(),
+        Command::Serve(serve) => serve.execute(),
         Command::Sweep(sweep) => sweep.execute(),
         Command::Merge(merge) => merge.execute(),
         Command::Shrink(shrink) => shrink.execute(),

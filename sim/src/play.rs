@@ -7,10 +7,11 @@
 //! A *play* is one execution of the scenario, and the *digest* is a hash over every output of every
 //! node.
 
+use std::any::Any;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use villein_core::Time;
+use villein_core::{Status, Time};
 
 use crate::check::Violation;
 use crate::check::expectations::Unmet;
@@ -22,7 +23,7 @@ use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::{Digest, Trace};
 use crate::record::words::first_ten;
-use crate::scenario::{Scenario, Separation, Warning};
+use crate::scenario::{HostId, Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
 use crate::world::network::Links;
 use crate::world::{Narration, Owed, Played, World};
@@ -213,11 +214,34 @@ pub fn play_timed(scenario: &Scenario, seed: u64) -> Option<Outcome> {
     caught(scenario, seed, 1, Detail::Times)
 }
 
+/// Plays `scenario` once, and returns only the packets that its selection has.
+pub(crate) fn play_for_packets(scenario: &Scenario, tick: &dyn Fn(Time)) -> Packets {
+    first_play(scenario, scenario.seed, Detail::Quick, tick).packets
+}
+
+/// Plays `scenario` without checks, and returns each running host's final statuses of the members.
+pub(crate) fn play_for_statuses(
+    scenario: &Scenario,
+    tick: &dyn Fn(Time),
+) -> Vec<(HostId, Vec<Status>)> {
+    World::measured(scenario, scenario.seed)
+        .final_scene(tick)
+        .statuses()
+}
+
 /// Returns `None` if the core panicked. Unwinding is safe, because nothing of a failed play is used
 /// again.
 fn caught(scenario: &Scenario, seed: u64, plays: u8, detail: Detail<'_>) -> Option<Outcome> {
     let play = || run(scenario, [seed; 2], plays, detail, &|_, _| {});
     catch_unwind(AssertUnwindSafe(play)).ok()
+}
+
+/// Returns the message of a panic.
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let owned = panic.downcast_ref::<String>().map(String::as_str);
+    owned
+        .or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or("no message")
 }
 
 /// The results that are wanted of a play. Each includes those before it, and takes longer.

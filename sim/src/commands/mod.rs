@@ -19,6 +19,7 @@ mod progress;
 pub(crate) mod replay;
 pub(crate) mod run;
 pub(crate) mod scenario;
+pub(crate) mod serve;
 pub(crate) mod shrink;
 mod snapshot;
 pub(crate) mod speed;

@@ -1,6 +1,5 @@
 //! `sim run`: runs scenario files, with one seed or with many, and prints or writes their reports.
 
-use std::any::Any;
 use std::io::{BufWriter, IsTerminal as _};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein_core::Time;
-use villein_sim::play::{Outcome, Records, play_recorded};
+use villein_sim::play::{Outcome, Records, panic_message, play_recorded};
 use villein_sim::record::history::{History, NODES_MAX};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
@@ -419,14 +418,6 @@ impl RunArgs {
 
 fn unwritable(path: &Path, error: &std::io::Error) -> String {
     format!("{}: the report cannot be written: {error}", path.display())
-}
-
-/// Returns the message of a panic.
-fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let owned = panic.downcast_ref::<String>().map(String::as_str);
-    owned
-        .or_else(|| panic.downcast_ref::<&str>().copied())
-        .unwrap_or("no message")
 }
 
 fn play(scenario: &Scenario, seed: u64, records: Records<'_>) -> Outcome {

@@ -241,7 +241,7 @@ impl Verb {
     }
 
     /// Returns the nodes whose processes or hosts the step acts on.
-    pub(crate) fn nodes(&self) -> &[HostId] {
+    pub fn nodes(&self) -> &[HostId] {
         match self {
             Self::Pause(nodes) | Self::Resume(nodes) | Self::Unplug(nodes) | Self::Plug(nodes) => {
                 nodes

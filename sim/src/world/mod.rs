@@ -77,6 +77,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which a supervisor restarts a process that has exited.
 const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
 
+/// A busy second repeats its tick after this many events, so that the play can be cancelled.
+const EVENTS_PER_TICK: u64 = 1_024;
+
 /// A run in progress.
 pub(crate) struct World<'a> {
     scenario: &'a Scenario,
@@ -96,6 +99,9 @@ pub(crate) struct World<'a> {
     outputs: Vec<Output>,
     /// `true` if the result has the final member lists, which take long in a large cluster.
     pub(crate) keeps_views: bool,
+    /// Receives the progress, which is `ticked`.
+    tick: &'a dyn Fn(Time),
+    ticked: Time,
 }
 
 /// The result of a run. It needs much less memory than the world.
@@ -134,6 +140,8 @@ impl<'a> World<'a> {
             warnings: BTreeMap::new(),
             outputs: Vec::new(),
             keeps_views: false,
+            tick: &|_| {},
+            ticked: Time::ZERO,
         }
     }
 
@@ -156,7 +164,8 @@ impl<'a> World<'a> {
     }
 
     /// Runs the scenario. Calls `tick` with the scenario time after each simulated second.
-    pub(crate) fn play(mut self, entries: Option<EntrySink<'a>>, tick: &dyn Fn(Time)) -> Played {
+    pub(crate) fn play(mut self, entries: Option<EntrySink<'a>>, tick: &'a dyn Fn(Time)) -> Played {
+        self.tick = tick;
         let has_formed = self.bring_up();
         // `entries` receives only what happens in the scenario's own time, unless the cluster does
         // not form.
@@ -168,7 +177,7 @@ impl<'a> World<'a> {
         }
         self.observe(Observer::time_expectations);
         if has_formed {
-            self.run_to_end(tick);
+            self.run_to_end();
             self.check_overdue();
         }
         self.observe(Observer::record_all_views);
@@ -188,8 +197,17 @@ impl<'a> World<'a> {
         }
     }
 
+    /// Runs the scenario, and returns the view that checks have at its end.
+    pub(crate) fn final_scene(&mut self, tick: &'a dyn Fn(Time)) -> Scene<'_> {
+        self.tick = tick;
+        if self.bring_up() {
+            self.run_to_end();
+        }
+        self.scene()
+    }
+
     /// Runs one second after the other, until the scenario ends or a rule is broken.
-    fn run_to_end(&mut self, tick: &dyn Fn(Time)) {
+    fn run_to_end(&mut self) {
         let mut until = Time::ZERO;
         loop {
             until = self.scenario.until.min(until + SECOND);
@@ -200,7 +218,8 @@ impl<'a> World<'a> {
             self.run_until(self.true_time(until));
             self.observe(Observer::time_expectations);
             self.observe(Observer::check_present);
-            tick(until);
+            self.ticked = until;
+            (self.tick)(until);
             if until == self.scenario.until || self.observer.violation().is_some() {
                 return;
             }
@@ -270,10 +289,15 @@ impl<'a> World<'a> {
 
     /// Handles all events up to a true time. After a broken rule, only the time advances.
     pub(crate) fn run_until(&mut self, end: Time) {
+        let mut events = 0_u64;
         while self.observer.violation().is_none()
             && let Some(event) = self.agenda.next(end)
         {
             self.on_event(event);
+            events += 1;
+            if events.is_multiple_of(EVENTS_PER_TICK) {
+                (self.tick)(self.ticked);
+            }
         }
         self.agenda.reach(end);
     }

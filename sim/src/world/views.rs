@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use villein_core::ranges::natural_order;
-use villein_core::{MemberInfo, Name};
+use villein_core::{MemberInfo, Name, Status};
 
 use crate::record::expected::shown;
 use crate::record::words::nodes;
@@ -11,6 +11,19 @@ use crate::scenario::HostId;
 use crate::world::scene::Scene;
 
 impl Scene<'_> {
+    /// Returns each running host, with the status that it lists for each name of the scenario.
+    pub(crate) fn statuses(&self) -> Vec<(HostId, Vec<Status>)> {
+        let view = |host| {
+            let members = self.hosts[host].node()?.members();
+            let status = |name: &str| {
+                let member = members.iter().find(|it| it.info.name == Name::from(name));
+                member.map_or(Status::None, |it| it.info.status)
+            };
+            Some((host, self.scenario.names().map(status).collect()))
+        };
+        self.scenario.hosts().filter_map(view).collect()
+    }
+
     /// Returns lines such as `a,b: c,d failed`, in a fixed order.
     pub(super) fn views(&self) -> Vec<String> {
         let places = self.scenario.places();

@@ -1,5 +1,6 @@
 //! Integration tests of the simulator: shipped scenarios, determinism, faults and checkers.
 
+mod browser;
 mod causes;
 mod checkers;
 mod clusters;
@@ -21,6 +22,7 @@ mod releases;
 mod replay;
 mod report;
 mod scenarios;
+mod serve;
 mod shrink;
 mod snapshots;
 mod spellings;

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use tempfile::TempDir;
 use villein_sim::record::tapes::Tapes;
 
+use crate::browser::{self, has_chromium};
 use crate::incident;
 
 /// A partition with two unmet expectations: the first at 40 s, the second at 89 s.
@@ -134,37 +135,12 @@ impl Seen {
     }
 }
 
-/// Returns `true` if Chromium and `timeout` are installed. Otherwise the test is skipped.
-fn has_chromium() -> bool {
-    ["chromium", "timeout"]
-        .into_iter()
-        .all(|name| villein_testing::installed(name).is_some())
-}
-
 /// Runs headless Chromium on a file, with a temporary profile and without network access.
 fn chromium(dir: &Path, file: &str, more: &[&str]) -> Output {
     let profile = tempfile::tempdir().expect("a directory");
     let output = Command::new("timeout")
-        .args([
-            "60",
-            "chromium",
-            "--headless",
-            "--no-sandbox",
-            "--disable-gpu",
-            "--no-first-run",
-            "--disable-sync",
-        ])
-        .args([
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--disable-default-apps",
-        ])
-        .args([
-            "--host-resolver-rules=MAP * ~NOTFOUND",
-            "--hide-scrollbars",
-            "--window-size=1500,1300",
-        ])
-        .arg(format!("--user-data-dir={}", profile.path().display()))
+        .args(["60", "chromium", "--window-size=1500,1300"])
+        .args(browser::flags(profile.path()))
         .args(more)
         .arg(format!("file://{}/{file}", dir.display()))
         .output()

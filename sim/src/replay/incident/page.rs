@@ -13,7 +13,7 @@ use super::{Incident, LostPacket};
 use crate::record::history::History;
 use crate::record::words::counted;
 use crate::replay::notes::Note;
-use crate::report::html::render;
+use crate::report::html::with_history;
 use crate::scenario::HostId;
 use crate::units::TimeExt;
 
@@ -73,7 +73,7 @@ impl Incident<'_> {
             lost: lost.take(LOST_MAX).collect(),
             ..Page::default()
         };
-        Ok(render(page, &history))
+        Ok(with_history(page, &history).html())
     }
 
     /// Converts a time to the page's milliseconds.

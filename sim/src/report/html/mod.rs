@@ -20,6 +20,8 @@ use crate::units::{MILLISECOND, Seconds, TimeExt};
 
 pub(crate) use super::bars::Lane;
 
+pub mod editor;
+
 /// The end of a run.
 #[derive(Clone, Copy, Debug)]
 pub enum Ending<'a> {
@@ -31,6 +33,15 @@ pub enum Ending<'a> {
 
 /// Returns the HTML page about a run of `scenario` with `seed`.
 pub fn page(scenario: &Scenario, seed: u64, history: &History, ending: Ending<'_>) -> String {
+    content(scenario, seed, history, ending).html()
+}
+
+fn content<'a>(
+    scenario: &'a Scenario,
+    seed: u64,
+    history: &'a History,
+    ending: Ending<'a>,
+) -> Page<'a, HostId> {
     let mut page = header(scenario, seed, history.end, ending);
     let mut divide = None;
     if let Ending::Played(outcome) = ending {
@@ -39,7 +50,7 @@ pub fn page(scenario: &Scenario, seed: u64, history: &History, ending: Ending<'_
     }
     let lines = story::lines(scenario, &history.story, Style::Timeline, divide);
     page.story = lines.into_iter().map(story_entry).collect();
-    render(page, history)
+    with_history(page, history)
 }
 
 fn story_entry(line: Line) -> (u64, &'static str, Vec<HostId>, Value) {
@@ -55,8 +66,11 @@ fn story_entry(line: Line) -> (u64, &'static str, Vec<HostId>, Value) {
     (line.at.whole_millis(), kind, line.hosts, what)
 }
 
-/// Adds a history to the header of a page, and returns its HTML.
-pub(crate) fn render<'a>(mut page: Page<'a, HostId>, history: &'a History) -> String {
+/// Adds a history to the header of a page.
+pub(crate) fn with_history<'a>(
+    mut page: Page<'a, HostId>,
+    history: &'a History,
+) -> Page<'a, HostId> {
     page.notes.extend(notes(history));
     for Explanation {
         at_ms,
@@ -80,7 +94,7 @@ pub(crate) fn render<'a>(mut page: Page<'a, HostId>, history: &'a History) -> St
             place,
         ));
     }
-    let page = Page {
+    Page {
         entries: entries(&page.nodes, history),
         end: history.end.max(1),
         changes: &history.changes,
@@ -89,8 +103,7 @@ pub(crate) fn render<'a>(mut page: Page<'a, HostId>, history: &'a History) -> St
         traffic: Some(&history.traffic),
         spreads: &history.spreads,
         ..page
-    };
-    page.html()
+    }
 }
 
 /// Returns the parts of the page that do not come from the history. `end` is in milliseconds, as all

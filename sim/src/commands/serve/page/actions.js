@@ -1,0 +1,80 @@
+// The buttons that edit the scenario. The server writes the text.
+
+import { enable, part, typed } from "./dom.js";
+import { Series, asRefusal, call } from "./server.js";
+import { inTurn, on, redo, select, setText, state, undo } from "./state.js";
+
+const percent = typed("percent", HTMLSelectElement);
+const eventName = typed("name", HTMLInputElement);
+
+const STEPS = ["cut", "heal", "loss", "crash", "pause", "resume", "restart", "leave", "event"];
+
+/** @param {string} id @returns {string} Why a button cannot be used now, or nothing. */
+function obstacle(id) {
+  const selected = state.selection.length;
+  if (state.error) return "Fix the scenario's text first, or undo the change.";
+  if (selected === 0 && !["heal", "loss", "expect", "seed"].includes(id)) return "Select nodes on the ring first.";
+  return id === "cut" && selected === count ? "Select only the nodes of one side." : "";
+}
+
+/** @param {string} name @param {object} [fields] */
+function edit(name, fields) {
+  inTurn(async () => {
+    const before = state.text;
+    const after = await /** @type {Promise<string>} */ (call(name, { text: before, ...fields })).catch(asRefusal);
+    if (after instanceof Error) refuse(after.message);
+    else if (state.text === before) setText(after, "edited");
+    else refuse("The text has changed meanwhile. Try again.");
+  });
+}
+
+/** @param {string} reason */
+function refuse(reason) {
+  part("refusal").textContent = reason;
+}
+
+/** @param {string} id */
+function addStep(id) {
+  const value = { loss: percent.value, event: eventName.value }[id];
+  edit("step", { at: time, nodes: state.selection, verb: value === undefined ? id : { [id]: value } });
+}
+
+const expectations = new Series();
+
+function addExpectation() {
+  // An expectation is checked before all that happens at its time, which the page already shows.
+  const at = Math.min(data.end, flow.at.includes(time) ? time + 1 : time);
+  edit("expect", { at, job: expectations.next() });
+}
+
+/** @type {Record<string, (id: string) => void>} */
+const BUTTONS = {
+  ...Object.fromEntries(STEPS.map((id) => [id, addStep])),
+  expect: addExpectation,
+  seed: () => edit("seed"),
+};
+
+for (const [id, act] of Object.entries(BUTTONS)) {
+  part(id).addEventListener("click", (event) => {
+    // After a click with the mouse, the space key must play instead of repeating the action.
+    if (event.detail > 0) part(id).blur();
+    const reason = obstacle(id);
+    refuse(reason);
+    if (reason === "") act(id);
+  });
+}
+part("undo").addEventListener("click", () => inTurn(undo));
+part("redo").addEventListener("click", () => inTurn(redo));
+part("all").addEventListener("click", () => select(names));
+part("none").addEventListener("click", () => select([]));
+
+on(["text", "run", "selection"], () => {
+  for (const id of Object.keys(BUTTONS)) enable(id, obstacle(id) === "");
+  enable("undo", state.past.length > 0);
+  enable("redo", state.undone.length > 0);
+  const { selection } = state;
+  const some = selection.length > 1 ? `${selection.length} selected: ` : "Selected: ";
+  part("selected").textContent = selection.length > 0 ? some + selection.join(", ") : "Click nodes, then an action";
+  part("selected").title = selection.join(", ");
+});
+on(["text", "selection"], () => refuse(""));

@@ -1,0 +1,226 @@
+//! The results that the page of `sim serve` asks for: a run, and the packets or views at a time.
+//!
+//! All play the scenario from its start, which is possible because a run depends only on its text.
+//! Each reports its progress, and stops if a newer edit has made it useless.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use villein_core::{Status, Time};
+
+use super::{Ending, content};
+use crate::play::{
+    Outcome, Records, panic_message, play_for_packets, play_for_statuses, play_recorded,
+};
+use crate::record::history::History;
+use crate::record::packet::Packet;
+use crate::scenario::{Block, HostId, LinkRule, Scenario, Verb};
+use crate::units::{SECOND, TimeExt};
+
+/// Maximum number of packets in a window. Each takes about 200 bytes.
+const PACKETS_MAX: usize = 50_000;
+/// A window's play goes on for this long, until its TCP connections have timed out.
+const SETTLING: Duration = Duration::from_secs(30);
+
+/// Gets the percentage that is done after each simulated second. Returns `false` to stop the play.
+pub type Progress<'a> = &'a dyn Fn(u64) -> bool;
+
+/// What a play that was stopped unwinds with.
+struct Stopped;
+
+/// Calls `play` with a tick that reports to `progress`. Returns `None` if that has stopped it, and
+/// the message if the core has panicked.
+fn stoppable<T>(
+    until: Time,
+    progress: Progress<'_>,
+    play: impl FnOnce(&dyn Fn(Time)) -> T,
+) -> Option<Result<T, String>> {
+    let tick = |now: Time| {
+        if !progress(now.whole_millis() * 100 / until.whole_millis().max(1)) {
+            // Unlike a panic, this prints nothing.
+            resume_unwind(Box::new(Stopped));
+        }
+    };
+    match catch_unwind(AssertUnwindSafe(|| play(&tick))) {
+        Ok(result) => Some(Ok(result)),
+        Err(panic) if panic.is::<Stopped>() => None,
+        Err(panic) => Some(Err(panic_message(panic.as_ref()).to_owned())),
+    }
+}
+
+/// Plays a scenario once. Returns its report, the verdict of each expectation, and the faults of its
+/// links. Returns `None` if it was stopped, or has too many nodes for a page.
+pub fn run(mut scenario: Scenario, progress: Progress<'_>) -> Option<Value> {
+    scenario.plays = 1;
+    let mut history = History::new(&scenario)?;
+    let played = stoppable(scenario.until, progress, |tick| {
+        let records = Records {
+            history: Some(&mut history),
+            ..Records::default()
+        };
+        play_recorded(&scenario, scenario.seed, records, &|_, now| tick(now))
+    })?;
+    let ending = match &played {
+        Ok(outcome) => Ending::Played(outcome),
+        Err(message) => Ending::Panicked(message),
+    };
+    Some(json!({
+        "report": content(&scenario, scenario.seed, &history, ending),
+        "verdicts": verdicts(&scenario, played.as_ref().ok()),
+        "links": link_changes(&scenario),
+    }))
+}
+
+/// Returns the packets around a time, as `--packets` has them in JSON, with the span that they cover.
+/// Returns `None` if the play was stopped.
+pub fn packets(mut scenario: Scenario, at: Time, progress: Progress<'_>) -> Option<Value> {
+    let span = SECOND * if scenario.nodes.len() <= 20 { 60 } else { 30 };
+    // The cause of what the cursor shows lies before it.
+    let mut from = Time::ZERO + at.since_start().saturating_sub(span * 2 / 3);
+    let mut to = scenario.until.min(from + span);
+    scenario.until = scenario.until.min(to + SETTLING);
+    let selection = &mut scenario.selection;
+    (selection.from, selection.to, selection.has_packets) = (from, Some(to), true);
+    let played = stoppable(scenario.until, progress, |tick| {
+        play_for_packets(&scenario, tick)
+    })?;
+    let played = played.unwrap_or_default();
+    let all = &played.kept[..];
+    let first = all
+        .partition_point(|it| it.at < at)
+        .saturating_sub(PACKETS_MAX / 2);
+    let kept = &all[first..all.len().min(first + PACKETS_MAX)];
+    if first > 0 {
+        from = kept[0].at;
+    }
+    if let Some(last) = kept.last()
+        && first + kept.len() < all.len() + played.left_out
+    {
+        to = last.at;
+    }
+    let packets = Vec::from_iter(kept.iter().map(Packet::json));
+    Some(json!({ "from": from.whole_millis(), "to": to.whole_millis(), "packets": packets }))
+}
+
+/// Returns the statuses that each running host lists, as an expectation with this time would find them.
+/// The report cannot tell: it shows large clusters with a delay, and a suspect may also be leaving.
+pub fn views(
+    mut scenario: Scenario,
+    at: Time,
+    progress: Progress<'_>,
+) -> Option<Vec<(HostId, Vec<Status>)>> {
+    // A verdict precedes all else that happens at its time.
+    scenario.until = scenario.until.min(at).previous();
+    let played = stoppable(at, progress, |tick| play_for_statuses(&scenario, tick))?;
+    Some(played.unwrap_or_default())
+}
+
+/// The verdict on an `[[expect]]`.
+#[derive(Serialize)]
+struct Verdict {
+    line: usize,
+    at: u64,
+    /// `None` if the run has ended before.
+    met: Option<bool>,
+}
+
+fn verdicts(scenario: &Scenario, outcome: Option<&Outcome>) -> Vec<Verdict> {
+    let tables = scenario
+        .expects
+        .chunk_by(|one, next| one.table == next.table);
+    let verdicts = tables.map(|expects| {
+        let first = &expects[0];
+        let mut unmet = outcome.iter().flat_map(|it| &it.unmet);
+        let unmet = unmet.find(|it| scenario.expects[it.index].table == first.table);
+        let is_checked =
+            outcome.is_some_and(|it| it.broken.as_ref().is_none_or(|it| it.at > first.by));
+        Verdict {
+            line: first.line,
+            at: unmet.map_or(first.by, |it| it.at).whole_millis(),
+            met: unmet.map(|_| false).or_else(|| is_checked.then_some(true)),
+        }
+    });
+    verdicts.collect()
+}
+
+/// The faults of a link that the page draws. Each is ended by its own kind of step.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum LinkFault {
+    Cut,
+    Unplug,
+    Loss,
+    Block,
+}
+
+/// The beginning or the end of a fault on the links from some hosts to others.
+#[derive(Serialize)]
+struct LinkChange {
+    at: u64,
+    fault: LinkFault,
+    begins: bool,
+    from: Vec<HostId>,
+    to: Vec<HostId>,
+}
+
+fn link_changes(scenario: &Scenario) -> Vec<LinkChange> {
+    let all = Vec::from_iter(scenario.hosts());
+    let rules = scenario
+        .link
+        .faulty_rule()
+        .into_iter()
+        .chain(scenario.rules.clone());
+    let initial = Vec::from_iter(rules.map(Verb::Link));
+    let steps = scenario.steps.iter().map(|step| (step.at, &step.verb));
+    let mut changes = Vec::new();
+    for (at, verb) in initial.iter().map(|it| (Time::ZERO, it)).chain(steps) {
+        let mut add = |fault, begins, from: &[HostId], to: &[HostId]| {
+            let (at, from, to) = (at.whole_millis(), from.to_vec(), to.to_vec());
+            changes.push(LinkChange {
+                at,
+                fault,
+                begins,
+                from,
+                to,
+            });
+        };
+        match verb {
+            Verb::Cut { groups, .. } | Verb::Heal(Some(groups)) => {
+                for (place, group) in groups.iter().enumerate() {
+                    let others = [&groups[..place], &groups[place + 1..]].concat().concat();
+                    add(
+                        LinkFault::Cut,
+                        matches!(verb, Verb::Cut { .. }),
+                        group,
+                        &others,
+                    );
+                }
+            }
+            Verb::CutOneWay { from, to } => add(LinkFault::Cut, true, from, to),
+            Verb::Heal(None) => add(LinkFault::Cut, false, &all, &all),
+            Verb::Unplug(nodes) => add(LinkFault::Unplug, true, nodes, &all),
+            Verb::Plug(nodes) => add(LinkFault::Unplug, false, nodes, &all),
+            Verb::Link(rule) => {
+                let [from, to] = [&rule.from, &rule.to].map(|it| it.as_ref().unwrap_or(&all));
+                for (fault, begins) in rule_faults(rule) {
+                    add(fault, begins, from, to);
+                    if rule.both {
+                        add(fault, begins, to, from);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    changes
+}
+
+fn rule_faults(rule: &LinkRule) -> impl Iterator<Item = (LinkFault, bool)> {
+    let loss = rule.loss.map(|it| (LinkFault::Loss, it.is_possible()));
+    let block = rule
+        .block
+        .map(|it| (LinkFault::Block, it != Block::Nothing));
+    loss.into_iter().chain(block)
+}

@@ -1,0 +1,186 @@
+//! The editor in Chromium.
+
+use serde_json::json;
+use villein_testing::wait_until;
+
+use super::Server;
+use crate::browser::{Browser, has_chromium};
+use crate::incident::sim;
+
+const SCENARIO: &str = r#"# Two zones.
+[run]
+until = "90s" # Long enough.
+
+# The first two are in the east.
+[cluster]
+nodes = ["a", "b", "c", "d", "e"]
+start = "joined"
+"#;
+
+fn open(server: &Server) -> Browser {
+    let mut page = Browser::open(&server.url());
+    page.wait_for("#verdict", "as expected");
+    page
+}
+
+/// Waits until the page has a text, and shows its run.
+fn wait_for_run(page: &mut Browser, text: &str) {
+    page.wait_for("body:not(.outdated) #text", text);
+}
+
+#[test]
+fn a_partition_is_clicked_together_and_saved_as_a_test() {
+    if !has_chromium() {
+        return;
+    }
+    let server = Server::start(Some(SCENARIO));
+    let mut page = open(&server);
+    page.click(".host:nth-child(1) .halo");
+    page.click(".host:nth-child(2) .halo");
+    page.click("#cut");
+    page.wait_for(".entry.failed", "a,b failed");
+    assert_eq!(page.text("#time, #selected"), "10.00s\n2 selected: a, b");
+    assert_eq!(
+        page.evaluate("document.querySelectorAll('#links .blocked').length"),
+        6
+    );
+
+    page.click(".entry.failed");
+    page.wait_for(".message.now", "e sees a as failed");
+    page.wait_for(
+        ".message:has(.arrow.lost)",
+        "lost: cut a,b | c,d,e (line 12)",
+    );
+    page.wait_for(".message", "ping-req");
+    page.click("#stages button");
+    page.wait_for(".message.now", "e sees a as suspect");
+    page.fill("#cursor", "40");
+    assert_eq!(
+        page.evaluate("document.querySelector('.host title').textContent"),
+        "a: failed"
+    );
+    page.click("#expect");
+    page.wait_for("#verdicts", "✓ met at 40.00s");
+    page.click("#heal");
+    wait_for_run(&mut page, "heal = ");
+    page.fill("#cursor", "80");
+    page.click("#expect");
+    page.wait_for("#verdicts .met", r#"sees = { "*" = "alive" }"#);
+    assert_eq!(server.file(), SCENARIO);
+    page.click("#save");
+    page.wait_for("#command", " run x.toml --snapshot=update");
+
+    let saved = server.file();
+    assert!(saved.starts_with(SCENARIO), "{saved}");
+    let (code, output) = sim(&server.dir, "run x.toml");
+    let digest = page.text("#facts div:last-child dd");
+    assert_eq!((code, digest.len()), (0, 32), "{output}");
+    assert!(
+        output.contains(&format!("\ndigest    {digest}\nok        3 expectations")),
+        "{output}"
+    );
+
+    // Without the cut, the first two expectations fail.
+    page.fill("#text", &saved.replace("cut = ", "heal = "));
+    page.wait_for("#verdict", "failed");
+    assert_eq!(page.text("#verdicts .wrong").lines().count(), 2);
+}
+
+#[test]
+fn the_keyboard_is_enough_and_a_scenario_without_a_file_is_downloaded() {
+    if !has_chromium() {
+        return;
+    }
+    let server = Server::start(None);
+    let mut page = open(&server);
+    let downloads = json!({ "behavior": "allow", "downloadPath": server.dir.path() });
+    page.call("Page.setDownloadBehavior", downloads);
+    let tab_to = |page: &mut Browser, selector: &str| {
+        wait_until(|| {
+            page.press("Tab");
+            page.evaluate(&format!("document.activeElement.matches({selector:?})")) == true
+        });
+    };
+    tab_to(&mut page, ".host");
+    for key in ["ArrowDown", " ", "ArrowRight"] {
+        page.press(key);
+    }
+    tab_to(&mut page, "#crash");
+    page.press("Enter");
+    wait_for_run(&mut page, "at = \"11s\"\ncrash = [\"b\"]");
+    page.press("Tab");
+    page.press("Enter");
+    wait_for_run(&mut page, "restart = ");
+    page.press("Ctrl+z");
+    page.press("Ctrl+s");
+    let file = server.dir.path().join("scenario.toml");
+    wait_until(|| std::fs::read_to_string(&file).is_ok_and(|it| it.ends_with("crash = [\"b\"]\n")));
+}
+
+#[test]
+fn markup_stays_text_and_an_error_keeps_the_last_run() {
+    if !has_chromium() {
+        return;
+    }
+    let markup = "</script><b>&amp;%";
+    let text = SCENARIO.replace(r#""a""#, &format!("{markup:?}"));
+    let server = Server::start(Some(&text));
+    let mut page = open(&server);
+    page.click(".host .halo");
+    page.click("#crash");
+    page.wait_for(".entry.failed", markup);
+    page.click(".entry.failed");
+    page.wait_for(".message.view", "as failed");
+    page.click("#expect");
+    page.wait_for("#verdicts", markup);
+    assert_eq!(page.evaluate("pinned = null; recall(); pinned[1]"), 0);
+
+    page.fill("#text", &format!("{text}{markup:?} = 1\n"));
+    page.wait_for("#error", &format!("line 9: unknown key {markup:?}"));
+    assert!(page.text("#lines .wrong").contains(markup));
+    assert!(page.text(".entry.failed").contains(markup));
+    assert_eq!(page.evaluate("document.querySelectorAll('b').length"), 0);
+    page.click("#undo");
+    wait_for_run(&mut page, "[[expect]]");
+
+    // The page follows a cluster that loses its selected node.
+    page.fill("#text", &crate::joined("x y", "5s", ""));
+    wait_for_run(&mut page, "5s");
+    assert_eq!(page.text("#time, .host .label, #error"), "5.00s\nx\ny");
+
+    // Undo goes back only to the last text that has run.
+    page.fill("#text", "[typo");
+    page.wait_for("#error", "line 1");
+    page.click("#undo");
+    wait_for_run(&mut page, "\"x\", \"y\"");
+    page.click("#redo");
+    page.wait_for("#text", "[typo");
+}
+
+#[test]
+fn a_change_on_disk_is_loaded_unless_there_are_unsaved_edits() {
+    if !has_chromium() {
+        return;
+    }
+    let server = Server::start(Some(SCENARIO));
+    let mut page = open(&server);
+    let change = |comment: &str| {
+        crate::write(&server.dir, "new", &format!("{SCENARIO}{comment}"));
+        let path = |name| server.dir.path().join(name);
+        std::fs::rename(path("new"), path("x.toml")).unwrap();
+    };
+    change("# first");
+    wait_for_run(&mut page, "# first");
+
+    for (button, comment) in [("#reload", "# second"), ("#overwrite", "# third")] {
+        page.click("#seed");
+        wait_for_run(&mut page, "seed = 2");
+        change(comment);
+        page.click("#save");
+        page.wait_for("#conflict", "changed on disk");
+        assert!(server.file().ends_with(comment) && !page.text("#text").contains(comment));
+        page.click(button);
+        wait_until(|| page.text("#text") == server.file());
+    }
+    assert!(server.file().contains("seed = 2") && server.file().contains("# second"));
+}
