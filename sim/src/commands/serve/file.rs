@@ -49,12 +49,16 @@ impl File {
         if let Some(other) = self.text()?.filter(|it| Some(it.as_str()) != known) {
             return Ok(other);
         }
+        let is_new = self.path.symlink_metadata().is_err();
         let old = std::fs::read_to_string(&self.path).unwrap_or_default();
         let mut new = text.replace('\n', if old.contains("\r\n") { "\r\n" } else { "\n" });
         if old.starts_with(BYTE_ORDER_MARK) {
             new.insert_str(0, BYTE_ORDER_MARK);
         }
         overwrite(&self.path, new.as_bytes()).map_err(|error| {
+            if is_new {
+                let _ = std::fs::remove_file(&self.path);
+            }
             let message = format!("{}: cannot be written: {error}", self.name());
             Refusal::new(Status::FileError, message)
         })?;
@@ -75,7 +79,7 @@ impl File {
     }
 }
 
-/// Lets the file grow before its text is replaced, so that a full disk leaves it as it was.
+/// Lets the file grow before its text is replaced, so that a lack of space shows before any is lost.
 fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = std::fs::File::options()
         .write(true)

@@ -191,16 +191,12 @@ impl Site {
             }
             Call::Seed { text } => json!(edit::next_seed(&text, &self.parse(&text)?)?),
             Call::Expect { text, job, at } => {
-                let scenario = self.parse(&text)?;
-                let views = |progress: Progress<'_>| {
-                    Ok(editor::views(scenario.clone(), time(at), progress))
-                };
-                json!(edit::expect(
-                    &text,
-                    &scenario,
-                    time(at),
-                    &self.jobs.perform(&job, views)?
-                )?)
+                // No play can end before the steps at 0 s.
+                let (scenario, at) = (self.parse(&text)?, time(at.max(1)));
+                let play =
+                    |progress: Progress<'_>| Ok(editor::views(scenario.clone(), at, progress));
+                let views = self.jobs.perform(&job, play)?;
+                json!(edit::expect(&text, &scenario, at, &views)?)
             }
             Call::Run { text, job } => self.jobs.perform(&job, |progress| {
                 Ok(editor::run(self.parse(&text)?, progress))

@@ -153,6 +153,10 @@ fn markup_stays_text_and_an_error_keeps_the_last_run() {
     page.wait_for("#error", "line 1");
     page.click("#undo");
     wait_for_run(&mut page, "\"x\", \"y\"");
+    assert_eq!(
+        page.evaluate("document.activeElement.matches('button')"),
+        false
+    );
     page.click("#redo");
     page.wait_for("#text", "[typo");
 }

@@ -175,6 +175,14 @@ fn a_save_that_does_not_fit_leaves_the_file_as_it_was() {
         (500, "old".to_owned()),
         "{refusal}"
     );
+    std::fs::remove_file(server.dir.path().join("x.toml")).unwrap();
+    assert_eq!(
+        server
+            .call(json!({ "call": "save", "text": "#".repeat(5_000) }))
+            .0,
+        500
+    );
+    assert_eq!(server.call(json!({ "call": "read" })), (200, Value::Null));
 }
 
 #[test]

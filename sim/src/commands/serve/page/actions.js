@@ -17,11 +17,14 @@ function obstacle(id) {
   return id === "cut" && selected === count ? "Select only the nodes of one side." : "";
 }
 
+// An expectation takes a run, which must not hold up a later change of the text.
+const edits = new Series();
+
 /** @param {string} name @param {object} [fields] */
 function edit(name, fields) {
   inTurn(async () => {
     const before = state.text;
-    const after = await /** @type {Promise<string>} */ (call(name, { text: before, ...fields })).catch(asRefusal);
+    const after = await /** @type {Promise<string>} */ (call(name, { text: before, job: edits.next(), ...fields })).catch(asRefusal);
     if (after instanceof Error) refuse(after.message);
     else if (state.text === before) setText(after, "edited");
     else refuse("The text has changed meanwhile. Try again.");
@@ -39,12 +42,10 @@ function addStep(id) {
   edit("step", { at: time, nodes: state.selection, verb: value === undefined ? id : { [id]: value } });
 }
 
-const expectations = new Series();
-
 function addExpectation() {
   // An expectation is checked before all that happens at its time, which the page already shows.
   const at = Math.min(data.end, flow.at.includes(time) ? time + 1 : time);
-  edit("expect", { at, job: expectations.next() });
+  edit("expect", { at });
 }
 
 /** @type {Record<string, (id: string) => void>} */
@@ -55,16 +56,19 @@ const BUTTONS = {
 };
 
 for (const [id, act] of Object.entries(BUTTONS)) {
-  part(id).addEventListener("click", (event) => {
-    // After a click with the mouse, the space key must play instead of repeating the action.
-    if (event.detail > 0) part(id).blur();
+  part(id).addEventListener("click", () => {
     const reason = obstacle(id);
     refuse(reason);
     if (reason === "") act(id);
   });
 }
-part("undo").addEventListener("click", () => inTurn(undo));
-part("redo").addEventListener("click", () => inTurn(redo));
+for (const [id, restore] of Object.entries({ undo, redo })) {
+  part(id).addEventListener("click", () => {
+    edits.cancel();
+    inTurn(restore);
+  });
+}
+part("text").addEventListener("input", () => edits.cancel());
 part("all").addEventListener("click", () => select(names));
 part("none").addEventListener("click", () => select([]));
 

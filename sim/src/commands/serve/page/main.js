@@ -8,7 +8,7 @@ import "./source.js";
 import { part, tell, typed } from "./dom.js";
 import { load, save } from "./file.js";
 import { asRefusal } from "./server.js";
-import { inTurn, on, redo, select, state, undo } from "./state.js";
+import { on, select, state } from "./state.js";
 
 // A report without steps opens at its end, where a new step would have no effect.
 const FIRST_STEP_AT = 10_000;
@@ -55,10 +55,15 @@ document.addEventListener("keydown", (event) => {
   // Enter must then select the entry, and not press the button that was used before.
   if (["n", "p"].includes(event.key) && !isTyping && !isCommand) part("timeline").focus();
   if (isCommand && event.key === "s") save();
-  else if (isCommand && event.key.toLowerCase() === "z" && !isTyping) inTurn(event.shiftKey ? redo : undo);
+  else if (isCommand && event.key.toLowerCase() === "z" && !isTyping) part(event.shiftKey ? "redo" : "undo").click();
   else if (event.key === "Escape" && !isTyping && state.run) select([]);
   else return;
   event.preventDefault();
+});
+
+// After a click with the mouse, the space key must play instead of pressing the button again.
+document.addEventListener("click", ({ detail, target }) => {
+  if (detail > 0 && target instanceof Element) target.closest("button")?.blur();
 });
 
 arrange();

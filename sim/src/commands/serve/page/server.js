@@ -41,8 +41,12 @@ export class Series {
   #number = 0;
 
   constructor() {
-    // A closed page needs no result. A newer run without a text stops the last one.
-    addEventListener("pagehide", () => navigator.sendBeacon("call", JSON.stringify({ call: "run", text: "", job: this.next() })));
+    addEventListener("pagehide", () => this.cancel());
+  }
+
+  /** Stops the last run, with a newer one that has no text. A beacon outlives its page. */
+  cancel() {
+    if (this.#number > 0) navigator.sendBeacon("call", JSON.stringify({ call: "run", text: "", job: this.next() }));
   }
 
   /** @returns {{series: string, number: number}} */
