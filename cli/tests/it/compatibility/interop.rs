@@ -142,6 +142,8 @@ fn commands_work(agents: &Program, client: &Program, original: &Program, net: Ne
     ));
     monitor.output.wait_for(event);
     monitor.output.wait_for("\tEvent: \"member-failed\"\n");
+    // HashiCorp's monitor can panic if a line arrives while it stops, so wait for the last one.
+    monitor.output.wait_for("Received event: member-failed\n");
     monitor.end_by(Signal::INT, 0);
 
     for words in MEMBERS {
