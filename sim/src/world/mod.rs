@@ -163,7 +163,8 @@ impl<'a> World<'a> {
         world
     }
 
-    /// Runs the scenario. Calls `tick` with the scenario time after each simulated second.
+    /// Runs the scenario. Calls `tick` with the scenario time after each simulated second, and
+    /// again with the same time during a busy one.
     pub(crate) fn play(mut self, entries: Option<EntrySink<'a>>, tick: &'a dyn Fn(Time)) -> Played {
         self.tick = tick;
         let has_formed = self.bring_up();
