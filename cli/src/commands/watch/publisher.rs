@@ -212,12 +212,14 @@ impl Publisher {
         };
         let mut wanted = self.renderer.render(list, list);
         if let Some(tag) = &self.passing {
-            let mut left_out = wanted.left_out;
             let installed = self.installed_names();
             let is_refused = |name: &Name| self.rejected.has(name) && !installed.contains(name);
-            let healthy = passing::filter(tag, &wanted.members, is_refused, &mut left_out);
-            wanted = self.renderer.render(&healthy, list);
-            wanted.left_out.extend(left_out);
+            let healthy = passing::filter(tag, &wanted.members, is_refused, &mut wanted.left_out);
+            if healthy.len() < wanted.members.len() {
+                let left_out = wanted.left_out;
+                wanted = self.renderer.render(&healthy, list);
+                wanted.left_out.extend(left_out);
+            }
         }
         let error = match &wanted.output {
             Err(RenderError::Mistake(message)) => Some(message.clone()),

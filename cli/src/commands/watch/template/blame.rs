@@ -65,8 +65,8 @@ impl Search<'_> {
                 |it: &Miss| format!("{message}: the tag {} is missing or hidden. {HINT}", it.key);
             let is_repeat = |it: &Miss| it.member == *member && explained.contains(&reason(it));
             let repeat = misses.last().cloned().filter(is_repeat);
-            let cure = repeat.map_or_else(|| self.cure(&failure), |it| vec![it]);
-            let Some(cause) = cure.last() else {
+            let needed = repeat.map_or_else(|| self.needed_misses(&failure), |it| vec![it]);
+            let Some(cause) = needed.last() else {
                 return Err(RenderError::Unexplained(
                     message,
                     Template::part_after(error),
@@ -83,7 +83,7 @@ impl Search<'_> {
             }
             // A filter such as `map` misses the tag of many members before it fails.
             let reason = reason(cause);
-            for miss in cure
+            for miss in needed
                 .iter()
                 .filter(|it| (it.scope, &it.key) == (cause.scope, &cause.key))
             {
@@ -107,7 +107,7 @@ impl Search<'_> {
                 let is_mistake = matches!(kind, ErrorKind::OutOfFuel | ErrorKind::WriteFailure)
                     || is_wrong_call(&failure.0)
                     || self
-                        .cure(&failure)
+                        .needed_misses(&failure)
                         .last()
                         .is_some_and(|it| !it.scope.has_tags());
                 return if is_mistake { Err(failure.0) } else { Ok(()) };
@@ -149,7 +149,7 @@ impl Search<'_> {
     /// Returns the fewest of the last misses that need values to get past the failure, backwards, so
     /// that they end with the cause, or only that if it suffices. An earlier one may avoid the
     /// failure too, but only by choosing another branch.
-    fn cure(&self, failure: &Failure) -> Vec<Miss> {
+    fn needed_misses(&self, failure: &Failure) -> Vec<Miss> {
         let (member, scope) = (0, Scope::Variables);
         let variables = self
             .template
@@ -176,7 +176,7 @@ impl Search<'_> {
         let fewer = Vec::from_iter(enough / 2 + 1..enough);
         match last(enough / 2 + 1 + fewer.partition_point(still_fails)) {
             [_, .., cause] if !fails_with(std::slice::from_ref(cause)) => vec![cause.clone()],
-            cure => cure.to_vec(),
+            needed => needed.to_vec(),
         }
     }
 
@@ -190,15 +190,15 @@ impl Search<'_> {
             }
             self.blamed.remove(&index);
             let with = |value: Value| self.attempt([(cause.clone(), value)].into()).ok();
+            let (as_false, as_text) = (with(false.into()), with("-80000".into()));
             // A comparison, with zero or of lengths too, tells neither pair apart. A printed value
             // does so for at least one, even if it is clamped, divided or cut off.
-            let is_alike = |pair: [&str; 2]| with(pair[0].into()) == with(pair[1].into());
-            let pairs = [["-70000", "-80000"], ["70000", "80000"]];
-            let (as_false, as_text) = (with(false.into()), with("-80000".into()));
+            let are_numbers_alike =
+                || as_text == with("-70000".into()) && with("70000".into()) == with("80000".into());
             let is_silent = |it: &Vec<u8>| without_spaces(it).eq(without_spaces(&output));
             if !as_false.iter().chain(&as_text).any(is_silent)
                 && (as_false.is_some() && as_false == with(vec![0; 0].into())
-                    || as_text.is_some() && pairs.into_iter().all(is_alike))
+                    || as_text.is_some() && are_numbers_alike())
             {
                 let message = format!("for {}, {reason}", lossy(&self.list[index].name));
                 return Err(RenderError::Unexplained(message, None));

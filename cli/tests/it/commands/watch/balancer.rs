@@ -20,7 +20,7 @@ fn blocks<const N: usize>(language: &str) -> [&'static str; N] {
     let fence = format!("```{language}\n");
     let blocks = page.split(&fence).skip(1);
     let templates = Vec::from_iter(blocks.filter_map(|block| block.split("```").next()));
-    templates.try_into().expect("so many blocks")
+    templates.try_into().expect("the guide has N blocks")
 }
 
 /// Returns the templates for HAProxy, nginx, a hosts file and Prometheus.
