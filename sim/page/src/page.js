@@ -288,7 +288,7 @@ function play(on) {
 function key(event) {
   if (event.target.matches?.("select, textarea, input:not([type=range], [type=checkbox])") || event.ctrlKey || event.metaKey || event.altKey) return;
   // These keys press the control that has the focus.
-  if ([" ", "Enter"].includes(event.key) && event.target.matches?.("button, summary, [type=checkbox], [role=checkbox]")) return;
+  if ([" ", "Enter"].includes(event.key) && event.target.matches?.("button, [type=checkbox], [role=checkbox]")) return;
   const step = event.shiftKey ? 100 : 1000;
   const before = entriesBefore();
   const act = {

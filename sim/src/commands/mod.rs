@@ -1,7 +1,7 @@
 //! The subcommands of the `sim` binary, and what they share. The doc comments of their option
 //! structs are the text of `--help`.
 
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use villein_daemon::sys::Signal;
 use villein_daemon::sys::on_signal;
+use villein_sim::scenario::Scenario;
 
 pub(crate) mod experiment;
 pub(crate) mod merge;
@@ -56,6 +57,19 @@ fn range<T: FromStr + PartialOrd>(text: &str, example: &str) -> Result<Range<T>,
 fn is_scenario(path: &Path) -> bool {
     path.extension()
         .is_some_and(|it| it.eq_ignore_ascii_case("toml"))
+}
+
+/// Returns the text of a scenario or a snapshot, or `None` if the file is missing.
+fn read_if_present(path: &Path) -> Result<Option<String>, String> {
+    if path
+        .metadata()
+        .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    {
+        return Ok(None);
+    }
+    Scenario::read(path)
+        .map(Some)
+        .map_err(|error| error.to_string())
 }
 
 /// Parses the value of `--report`. With `--report *.toml`, it would be the first scenario.

@@ -1,6 +1,5 @@
 //! `sim run --snapshot`: compares the snapshot of a scenario with the file beside it, or writes that.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use similar::TextDiff;
@@ -151,19 +150,10 @@ fn by_chance(scenario: &Scenario, taken: &[Taken], other: &Taken) -> [String; 2]
 
 /// Reads a snapshot without what editors and Git add to it. Returns `None` if the file is missing.
 fn read(file: &Path) -> Result<Option<String>, String> {
-    if file
-        .metadata()
-        .is_err_and(|error| error.kind() == ErrorKind::NotFound)
-    {
-        return Ok(None);
-    }
-    let text = Scenario::read(file).map_err(|error| error.to_string())?;
-    Ok(Some(
-        text.trim_end()
-            .lines()
-            .flat_map(|line| [line.trim_end(), "\n"])
-            .collect(),
-    ))
+    Ok(super::read_if_present(file)?.map(|text| {
+        let lines = text.trim_end().lines();
+        lines.flat_map(|line| [line.trim_end(), "\n"]).collect()
+    }))
 }
 
 fn label(taken: &Taken) -> String {

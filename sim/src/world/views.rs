@@ -14,11 +14,8 @@ impl Scene<'_> {
     /// Returns each running host, with the status that it lists for each name of the scenario.
     pub(crate) fn statuses(&self) -> Vec<(HostId, Vec<Status>)> {
         let view = |host| {
-            let members = self.hosts[host].node()?.members();
-            let status = |name: &str| {
-                let member = members.iter().find(|it| it.info.name == Name::from(name));
-                member.map_or(Status::None, |it| it.info.status)
-            };
+            let node = self.hosts[host].node()?;
+            let status = |name: &str| node.status(&name.into());
             Some((host, self.scenario.names().map(status).collect()))
         };
         self.scenario.hosts().filter_map(view).collect()

@@ -3,13 +3,12 @@
 //! A browser's text has only `\n`, so a file's byte-order mark and line endings are restored when it
 //! is saved. It is written in place, which keeps its links and permissions and needs no other file.
 
-use std::io::{self, ErrorKind, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use villein_sim::scenario::Scenario;
-
 use super::http::{Refusal, Status};
+use crate::commands::read_if_present;
 
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
@@ -66,16 +65,8 @@ impl File {
     }
 
     fn text(&self) -> Result<Option<String>, Refusal> {
-        if self
-            .path
-            .metadata()
-            .is_err_and(|it| it.kind() == ErrorKind::NotFound)
-        {
-            return Ok(None);
-        }
-        let text = Scenario::read(&self.path)
-            .map_err(|error| Refusal::new(Status::FileError, error.to_string()))?;
-        Ok(Some(text.replace("\r\n", "\n").replace('\r', "\n")))
+        let text = read_if_present(&self.path).map_err(|it| Refusal::new(Status::FileError, it))?;
+        Ok(text.map(|it| it.replace("\r\n", "\n").replace('\r', "\n")))
     }
 }
 

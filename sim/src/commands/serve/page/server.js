@@ -39,6 +39,8 @@ export const asRefusal = (error) => (error instanceof Refusal ? error : new Refu
 export class Series {
   #series = crypto.randomUUID();
   #number = 0;
+  /** The number of the last cancellation. */
+  #cancelled = 0;
 
   constructor() {
     addEventListener("pagehide", () => this.cancel());
@@ -46,7 +48,9 @@ export class Series {
 
   /** Stops the last run, with a newer one that has no text. A beacon outlives its page. */
   cancel() {
-    if (this.#number > 0) navigator.sendBeacon("call", JSON.stringify({ call: "run", text: "", job: this.next() }));
+    if (this.#number === this.#cancelled) return;
+    navigator.sendBeacon("call", JSON.stringify({ call: "run", text: "", job: this.next() }));
+    this.#cancelled = this.#number;
   }
 
   /** @returns {{series: string, number: number}} */
