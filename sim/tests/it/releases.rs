@@ -1,4 +1,4 @@
-//! Scenarios and recordings of earlier releases.
+//! Scenarios, snapshots and recordings of earlier releases.
 
 use std::process::Command;
 
@@ -12,6 +12,19 @@ fn a_stored_scenario_still_passes() {
         let text = std::fs::read_to_string(files.join("scenario.toml"));
         met(&play(&text.expect("a scenario")));
     }
+}
+
+#[test]
+fn stored_snapshots_are_unchanged() {
+    let directories = releases().into_iter().map(|(_, it)| it.join("snapshots"));
+    // Releases before 0.2.3 have none.
+    let directories = Vec::from_iter(directories.filter(|it| it.is_dir()));
+    assert!(!directories.is_empty());
+    let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+    sim.args(["run", "--snapshot=check"]).args(directories);
+    let output = sim.output().expect("sim runs");
+    let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success() && err.is_empty(), "{out}{err}");
 }
 
 #[test]
