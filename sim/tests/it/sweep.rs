@@ -1,9 +1,12 @@
 //! Sweeps: random scenarios of many seeds, with faults.
 
+use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use villein_sim::play::play_quickly;
+use villein_sim::scenario::Scenario;
 use villein_sim::search::sweep::{Plan, Shard, sweep};
 
 fn plan(seeds: std::ops::Range<u64>, shard: Shard) -> Plan {
@@ -46,94 +49,18 @@ fn no_seed_fails_and_every_fault_fires() {
     assert_eq!(silent, [""; 0], "faults that never fired");
 }
 
+/// The scenarios are stored, because a change of the sweep gives their seeds other ones.
 #[test]
-#[ignore = "run by .ci/stress"]
+#[ignore = "run by .ci/run"]
 fn slow_seeds_that_once_failed_stay_green() {
-    for (seeds, why) in [
-        (
-            &[920_000_660, 920_001_474][..],
-            "a clock that jumps does not make an event older than the members that have missed it",
-        ),
-        (
-            &[921_005_118],
-            "a forged leave makes a crash look like an orderly restart",
-        ),
-        (
-            &[921_011_030],
-            "a member that restarts while a query waits for its paused asker need not respond",
-        ),
-        (
-            &[921_011_849],
-            "a small gap that a peer shares need not be reported by both",
-        ),
-        (
-            &[940_009_591],
-            "a repair is in order only if the sender has stopped sending its large events",
-        ),
-        (
-            &[9_129_872],
-            "a host that crashes before its supervisor restarts it stays down, because another has its name",
-        ),
-        (
-            &[59_000_058, 59_000_874, 59_005_978],
-            "agents without snapshots that meet each other first get only the last 512 past events",
-        ),
-        (
-            &[38_331],
-            "a second announced stop restarts the suspicion of a member that missed the return",
-        ),
-        (
-            &[59_322_156],
-            "a restart in the calm phase joins through a member that keeps running",
-        ),
-        (
-            &[9_180_670],
-            "members that lost the cluster join one that knows it, not one that was just started",
-        ),
-        (
-            &[9_223_802],
-            "an attacker can take the name of a member that has not joined yet",
-        ),
-        (
-            &[
-                2_831, 3_603, 4_275, 9_637, 9_989, 18_999, 21_653, 22_155, 24_257, 35_321,
-            ],
-            "a member that missed a refutation asks another one before it reports anybody",
-        ),
-        (
-            &[18_841],
-            "gossip can miss one of sixty members, which learns of a death by push/pull",
-        ),
-        (
-            &[5_230],
-            "nobody stops for a namesake that the others list as failed",
-        ),
-        (
-            &[623_403],
-            "a member that joins while another is suspected compares its list again soon",
-        ),
-        (
-            &[642_659],
-            "members compare their lists after a return, also in HashiCorp's encoding",
-        ),
-        (
-            &[656_218],
-            "an attacker can have a member reported whose direct link has just broken",
-        ),
-        (
-            &[623_464, 627_848],
-            "a member asks many helpers before it reports one that too few others accuse",
-        ),
-    ] {
-        for &seed in seeds {
-            let tally = sweep(
-                &plan(seed..seed + 1, Shard::WHOLE),
-                &AtomicBool::new(false),
-                &|_, _| {},
-            )
-            .expect("is written");
-            assert_eq!((tally.played, tally.failed), (1, vec![]), "{why}");
-        }
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/seeds");
+    let files = Vec::from_iter(directory.read_dir().expect("the directory is there"));
+    assert!(!files.is_empty());
+    for file in files {
+        let scenario = Scenario::load(&file.expect("an entry").path()).expect("a scenario");
+        let outcome = play_quickly(&scenario, scenario.seed).expect("no panic");
+        let failure = outcome.failure().map(|it| it.to_string());
+        assert_eq!(failure, None, "{}", scenario.file);
     }
 }
 
