@@ -9,11 +9,13 @@
 //!   could aim this node's traffic at a third party.
 //! - **Answers carry what gossip may not deliver.** A member with few working links misses gossip.
 //!   So an ack tells the sender that it is accused, or carries this node's own refutation. An
-//!   accuser that has missed a refutation gets it directly ([`answer_accuser`]).
+//!   accuser that has missed a refutation gets it directly ([`answer_accuser`]), and one that takes
+//!   this node for its predecessor learns its name ([`introduce_to_accuser`]).
 //! - **A ping tells this node about its sender** ([`learn_from_sender`]). For example, a node that
 //!   has restarted with an empty member list finds its cluster through those who still probe it.
 
 use crate::api::config::{Config, SwimConfig};
+use crate::api::event::Status;
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Slot};
@@ -111,7 +113,12 @@ fn learn_from_sender(
         }
     }
     let named = named_sender.and_then(|slot| Some((slot, ctx.table.entry(slot)?)));
-    let Some((slot, sender)) = named.or_else(|| ctx.table.at(from).next()) else {
+    // The entry of a forgotten member can stay for a while, but nothing would bring it back.
+    let is_known = |(_, it): &(Slot, &Member)| it.status != Status::None || it.state().is_some();
+    let Some((slot, sender)) = named
+        .filter(is_known)
+        .or_else(|| ctx.table.at(from).find(is_known))
+    else {
         shared.events.push(SwimEvent::PingedByUnknown(from));
         return;
     };
@@ -239,12 +246,10 @@ pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
     }
     let has_refuted =
         |member: &Member| member.is_alive() && member.incarnation > accused.incarnation;
-    // Only the accuser itself gets an answer, and not a member that forwards the accusation.
-    let is_proven_sender = |member: &Member| member.is_proven && member.socket_addr() == from.addr;
     // `may_answer_stale` follows the other checks, because it uses up the one answer that is
     // allowed per accused member and probe interval.
     if ctx.table.find(slot).is_some_and(has_refuted)
-        && ctx.table.named(&accused.from).is_some_and(is_proven_sender)
+        && is_from_accuser(ctx.table, from, accused)
         && ctx
             .table
             .may_answer_stale(slot, ctx.now, swim.probe_interval)
@@ -253,4 +258,34 @@ pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
         let alive = Message::Alive(member.alive());
         ctx.send(Activity::Gossip, from, &[alive]);
     }
+}
+
+/// Handles a suspicion that may be meant for this node under another name: sends the accuser this
+/// node's alive message.
+///
+/// A ping in the native encoding names no sender. So a member that lists a failed predecessor at
+/// this node's address takes our pings for that one's, and adds a suspicion of it to its acks. If it
+/// has few working links, nothing else tells it of this node.
+pub(super) fn introduce_to_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
+    let (swim, me) = (&ctx.config.swim, ctx.table.me());
+    let is_predecessor = |member: &Member| {
+        *member.name() != ctx.config.name && member.identity.addr.is_same(ctx.config.advertise)
+    };
+    // This node need not have heard of its predecessor.
+    if ctx.table.named(&accused.node).is_none_or(is_predecessor)
+        && swim.lifeguard.ask_first
+        && ctx.is_member()
+        && is_from_accuser(ctx.table, from, accused)
+        && ctx.table.may_answer_stale(me, ctx.now, swim.probe_interval)
+    {
+        let alive = Message::Alive(ctx.table.own().alive());
+        ctx.send(Activity::Gossip, from, &[alive]);
+    }
+}
+
+/// Returns `true` if an accusation comes from the accuser itself, and not from a member that
+/// forwards it. Only a proven accuser gets an answer.
+fn is_from_accuser(table: &Table, from: To, accused: &Accused) -> bool {
+    let accuser = table.named(&accused.from);
+    accuser.is_some_and(|member| member.is_proven && member.socket_addr() == from.addr)
 }

@@ -145,7 +145,8 @@ fn fill(
         spent = spent.saturating_add(cost(&event.fired));
         last_ltime = Some(event.ltime);
         encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
-        let held = ctx.evidence.running_time(ctx.now, arrival.at);
+        let timer_gap = ctx.config.swim.probe_interval;
+        let held = ctx.evidence.running_time(ctx.now, arrival.at, timer_gap);
         let held = u32::try_from(held.as_millis()).unwrap_or(u32::MAX);
         let age = arrival.age.saturating_add(held);
         ages.extend(postcard::to_allocvec(&age).unwrap_or_default());

@@ -25,6 +25,12 @@ pub(super) const USE_KEY: &[u8] = b"_serf_use-key";
 pub(super) const REMOVE_KEY: &[u8] = b"_serf_remove-key";
 pub(super) const LIST_KEYS: &[u8] = b"_serf_list-keys";
 
+/// Returns `false` for a change of keys that no member would get now. It would wait in the gossip
+/// queue until this node finds a cluster, and could then undo a later change there.
+pub(super) fn may_queue(ctx: &Ctx<'_>, name: &[u8]) -> bool {
+    ctx.table.has_live_others() || ![INSTALL_KEY, USE_KEY, REMOVE_KEY].contains(&name)
+}
+
 impl Queries {
     /// Handles an internal query. `kind` is its name without the prefix.
     pub(super) fn on_internal_query(

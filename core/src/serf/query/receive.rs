@@ -68,7 +68,7 @@ impl Queries {
         }
         self.responder
             .prove_asker(ctx, swim, &query.node, query.origin);
-        if !query.no_broadcast {
+        if !query.no_broadcast && internal::may_queue(ctx, &query.name) {
             ctx.broadcast_unique(SerfMessage::Query(query), original, IfTooLong::Ignore);
         }
     }
