@@ -36,6 +36,10 @@ pub(crate) enum Purpose {
     Forge = 10,
     /// The choices of a model of HashiCorp's agent.
     Model = 11,
+    /// The entropy of nodes that have moved to another address.
+    Move = 12,
+    /// The tags, keys, moves and inquiries of a random scenario, and whether its cluster is large.
+    RandomOperations = 13,
 }
 
 /// A stream of random numbers for one purpose.

@@ -111,6 +111,8 @@ counters! {
     moved,
     /// Processes started under another name than the previous process on their host.
     renamed,
+    /// Hosts that switched to their other address.
+    address_changes,
     /// Processes that were frozen.
     pauses,
     /// Inputs that waited for a slow processor.

@@ -43,7 +43,7 @@ pub struct Outcome {
     pub(crate) narration: Narration,
     /// Its packets, if the scenario's selection has them.
     pub(crate) packets: Packets,
-    /// Its final member lists, if it was played for a snapshot.
+    /// Its final member lists, if it has a story.
     pub(crate) views: Vec<String>,
     /// Counts of the injected faults.
     pub faults: Faults,
@@ -193,7 +193,8 @@ pub fn play_once(scenario: &Scenario, seed: u64) -> Outcome {
 
 /// Plays `scenario` once or twice, and keeps all that its snapshot or its text report needs.
 pub fn play_for_snapshot(scenario: &Scenario, seed: u64, plays: u8) -> Outcome {
-    run(scenario, [seed; 2], plays, Detail::Snapshot, &|_, _| {})
+    let detail = Detail::Full(Records::default());
+    run(scenario, [seed; 2], plays, detail, &|_, _| {})
 }
 
 /// Plays `scenario` once or twice. Returns `None` if the core panicked.
@@ -251,10 +252,8 @@ enum Detail<'a> {
     Verdict,
     /// The times at which expectations come true.
     Times,
-    /// The causes of reports, the story, and these records.
+    /// The causes of reports, the story, the final member lists, and these records.
     Full(Records<'a>),
-    /// The final member lists.
-    Snapshot,
 }
 
 /// Largest cluster in which the times of expectations are looked for, ten times a second.
@@ -285,6 +284,7 @@ fn run(
     warnings.extend(scenario.missing_faults(&played.faults));
     warnings.extend(scenario.idle_settings());
     warnings.extend(scenario.doubtful_names());
+    warnings.extend(scenario.doubts.iter().cloned());
     if !seen.unmet.is_empty() {
         warnings.extend(still_apart(scenario, &played.links));
     }
@@ -311,15 +311,14 @@ fn run(
 fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(Time)) -> Played {
     let nodes = scenario.nodes.len();
     let is_quick = matches!(detail, Detail::Quick);
-    let keeps_views = matches!(detail, Detail::Snapshot);
-    let has_report = keeps_views || matches!(detail, Detail::Full(_));
+    let has_report = matches!(detail, Detail::Full(_));
     let is_timed = (has_report || matches!(detail, Detail::Times)) && nodes <= TIMED_NODES_MAX;
     let records = match detail {
         Detail::Full(records) => records,
-        Detail::Quick | Detail::Verdict | Detail::Times | Detail::Snapshot => Records::default(),
+        Detail::Quick | Detail::Verdict | Detail::Times => Records::default(),
     };
     let mut world = World::new(scenario, seed, Purpose::RestoreFirst, None, records.history);
-    world.keeps_views = keeps_views;
+    world.keeps_views = has_report;
     world.observer.record_to(records.tapes);
     if has_report {
         world.observer.narrate();

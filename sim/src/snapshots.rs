@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -15,6 +15,10 @@ use crate::play::{Verdict, play_for_snapshot};
 use crate::report;
 use crate::scenario::Scenario;
 use crate::workers::work;
+
+/// The number of seeds with which [`repeat`] tries, and the inputs that it aims at: a few seconds.
+const REPEATS: RangeInclusive<u64> = 2..=19;
+const REPEAT_INPUTS: u64 = 500_000;
 
 /// Runs the scenario in a file with its own seed, and returns its snapshot, as
 /// `sim run FILE --format=snapshot` prints it. Pass that to `insta::assert_snapshot!`.
@@ -67,6 +71,8 @@ pub struct Taken {
     pub seeds: Vec<u64>,
     /// The warnings of the first of them.
     pub warnings: Vec<String>,
+    /// The number of inputs in its run, as a measure of the work.
+    pub inputs: u64,
 }
 
 /// Takes the snapshot of one seed. A second play verifies determinism.
@@ -91,8 +97,37 @@ pub fn take(scenario: &Scenario, seed: u64, plays: u8) -> Result<Taken, Snapshot
     Ok(Taken {
         text: report::snapshot(scenario, &outcome),
         seeds: vec![seed],
+        inputs: outcome.inputs,
         warnings: outcome.warnings.iter().map(ToString::to_string).collect(),
     })
+}
+
+/// What other seeds make of a snapshot.
+pub struct Repeats {
+    /// The seeds that were tried. They follow that of the snapshot.
+    pub seeds: Range<u64>,
+    /// The seeds with another result, each with its snapshot unless its run has failed.
+    pub others: BTreeMap<u64, Option<String>>,
+}
+
+/// Tries to repeat a snapshot with the next seeds. A large scenario gets fewer of them.
+pub fn repeat(scenario: &Scenario, taken: &Taken, threads: usize) -> Repeats {
+    let count = (REPEAT_INPUTS / taken.inputs.max(1)).clamp(*REPEATS.start(), *REPEATS.end());
+    let first = taken.seeds[0].saturating_add(1).min(u64::MAX - count);
+    let seeds = first..first + count;
+    let mut others = BTreeMap::new();
+    work(
+        seeds.clone(),
+        threads,
+        &AtomicBool::new(false),
+        |seed| (seed, take(scenario, seed, 1).ok().map(|it| it.text)),
+        |(seed, text)| {
+            if text.as_ref() != Some(&taken.text) {
+                others.insert(seed, text);
+            }
+        },
+    );
+    Repeats { seeds, others }
 }
 
 /// Takes the snapshots of many seeds, until `stop` is set. Returns the distinct ones, the most

@@ -154,6 +154,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) watches: Vec<Watch<'a>>,
     pub(crate) unmet: Vec<Unmet>,
     pub(crate) met: usize,
+    /// `true` if an expectation forbids a standing that [`Standing::is_brief`].
+    pub(crate) forbids_brief_status: bool,
     /// The names of the running queries.
     queries: BTreeMap<(HostId, RequestId), Box<[u8]>>,
 }
@@ -167,6 +169,10 @@ impl<'a> Judge<'a> {
             hosts_by_name: scenario.places(),
             unmet: Vec::new(),
             met: 0,
+            forbids_brief_status: scenario.expects.iter().any(|expect| {
+                matches!(&expect.what, Expectation::NeverSees(sees)
+                    if sees.iter().any(|(_, standing)| standing.is_brief()))
+            }),
             queries: BTreeMap::new(),
         }
     }
@@ -395,6 +401,18 @@ impl<'a> Judge<'a> {
     ) {
         self.find_forbidden(now, host, |name, standing| {
             name == member && standing.fits(entry)
+        });
+    }
+
+    /// Looks for the forbidden standings that are brief. `entry` returns the node's entry for a name.
+    pub(crate) fn view_brief_statuses(
+        &mut self,
+        now: Time,
+        host: HostId,
+        entry: impl Fn(&Name) -> Option<MemberView>,
+    ) {
+        self.find_forbidden(now, host, |name, standing| {
+            standing.is_brief() && standing.fits(entry(name).as_ref())
         });
     }
 

@@ -5,11 +5,17 @@
 //! and the two against each other.
 //!
 //! Coalescing weakens these rules. It drops events, so their order proves nothing, and it delays
-//! them, so a status must agree with the last event only after [`COALESCING_MAX`].
+//! them, so a status must agree with the last event only after a delay.
 //!
-//! A list is looked at after every input, and reading it takes long. So [`Listing`] keeps the last
-//! one, and a full check happens only if the list or the events have changed.
+//! Reading a list takes long. So [`Listing`] keeps the last one, and a full check happens only if
+//! the list or the events have changed.
+//!
+//! In a large cluster, many inputs pass between two lists, and a member can fail, be forgotten and
+//! return meanwhile. The rules compare *successive* entries, so the caller must also pass each entry
+//! whose change the node has logged to [`Checkers::entry`]. Only changes that no rule depends on
+//! have no log line: a higher incarnation, a suspicion, the status `leaving`, and an inherited entry.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use villein_core::event::{MemberEventKind, Status};
@@ -20,7 +26,7 @@ use villein_core::{Time, limits};
 use super::{Broken, Checkers, Process, broken, is_invented, require};
 use crate::scenario::HostId;
 
-/// Time after which no window of coalesced events is still open.
+/// Time for which coalescing may delay an event, unless its period is longer than half of this.
 const COALESCING_MAX: Duration = Duration::from_secs(20);
 
 /// Minimum time between two full checks of an unchanged member list.
@@ -44,6 +50,9 @@ pub(super) struct Listing {
     members: Vec<MemberView>,
     /// For each of `members`, the time since which it has had its status.
     status_since: Vec<Time>,
+    /// The entries that were read after the list, each with the time since which it has had its
+    /// status. A forgotten member has `None`.
+    newer: BTreeMap<Name, Option<(MemberView, Time)>>,
     summary: Summary,
     /// The table from which the list was read, if that is known.
     revision: Option<Revision>,
@@ -85,6 +94,12 @@ impl Summary {
 impl Listing {
     /// Returns the entry for a member. `likely` is the index that is tried first.
     pub(super) fn find(&self, name: &Name, likely: usize) -> Option<Listed<'_>> {
+        if let Some(newer) = self.newer.get(name) {
+            return newer.as_ref().map(|(member, since)| Listed {
+                member,
+                status_since: *since,
+            });
+        }
         let index = match self.members.get(likely) {
             Some(member) if member.info.name == *name => likely,
             Some(_) | None => self
@@ -112,7 +127,7 @@ impl Checkers {
         let process = &mut self.processes[host.index()];
         process.listing.has_new_events = true;
         let last = process.last_events.get(name).copied();
-        if !process.coalesces {
+        if process.coalescing.is_none() {
             require(
                 may_follow(last, kind),
                 "events about a member follow each other sensibly",
@@ -138,6 +153,26 @@ impl Checkers {
                 process.last_events.insert(name.clone(), kind);
             }
         }
+        Ok(())
+    }
+
+    /// Checks the entry of a member that has just changed. `None` means that it is forgotten.
+    pub fn entry(
+        &mut self,
+        host: HostId,
+        at: Time,
+        name: &Name,
+        member: Option<MemberView>,
+    ) -> Result<(), Broken> {
+        let process = &mut self.processes[host.index()];
+        let mut entry = None;
+        if let Some(member) = member {
+            let before = process.listing.find(name, 0);
+            let status_since = check_entry(&self.names, process, at, before, &member)?;
+            entry = Some((member, status_since));
+        }
+        process.listing.newer.insert(name.clone(), entry);
+        process.listing.revision = None;
         Ok(())
     }
 
@@ -167,7 +202,9 @@ impl Checkers {
         let process = &mut self.processes[host.index()];
         let mut changed = None;
         if revision.is_none() || revision != process.listing.revision {
-            changed = Some(members()).filter(|members| *members != process.listing.members);
+            let listing = &process.listing;
+            changed =
+                Some(members()).filter(|it| !listing.newer.is_empty() || *it != listing.members);
         }
         if let Some(members) = changed {
             let summary = Summary::of(&members, process.name.as_ref());
@@ -176,6 +213,7 @@ impl Checkers {
             process.listing = Listing {
                 members,
                 status_since,
+                newer: BTreeMap::new(),
                 summary,
                 revision,
                 checked_at: at,
@@ -186,7 +224,8 @@ impl Checkers {
         check_stats(process, process.listing.summary, stats)?;
         // Apart from the list, the result of a full check depends only on the events, and on the time
         // if they are coalesced.
-        let is_old = process.coalesces && at.since(process.listing.checked_at) >= RECHECK_INTERVAL;
+        let is_old = process.coalescing.is_some()
+            && at.since(process.listing.checked_at) >= RECHECK_INTERVAL;
         if process.listing.has_new_events || is_old {
             process.listing.status_since =
                 check_list(&self.names, process, at, &process.listing.members)?;
@@ -244,14 +283,7 @@ fn check_list(
         let name = &member.info.name;
         let status = member.info.status;
         let before = process.listing.find(name, index);
-        match before {
-            Some(before) => check_change(process.is_named(name), before.member, member)?,
-            None => check_new_entry(cluster, process, member)?,
-        }
-        let status_since = match before {
-            Some(before) if before.member.info.status == status => before.status_since,
-            Some(_) | None => at,
-        };
+        let status_since = check_entry(cluster, process, at, before, member)?;
         let last_event = process.last_events.get(name).copied();
         // An agent that starts learns of failed members from its peers, and reports nothing about
         // them until they return.
@@ -259,14 +291,17 @@ fn check_list(
             && matches!(status, Status::Failed | Status::Left)
             && before.is_none_or(|before| before.member.state.is_none())
             && last_event.is_none();
-        let may_be_delayed = process.coalesces && at.since(status_since) < COALESCING_MAX;
+        // A move of the node opens its window anew, so an event can wait for two periods.
+        let may_be_delayed = process.coalescing.is_some_and(|period| {
+            at.since(status_since) < period.saturating_mul(2).max(COALESCING_MAX)
+        });
         if !is_inherited && !may_be_delayed {
             check_agreement(name, status, last_event)?;
         }
         times.push(status_since);
     }
     // Coalescing delays the event about a forgotten member, which has already left the list.
-    if !process.coalesces {
+    if process.coalescing.is_none() {
         // Both are sorted, so each search continues where the last one ended.
         let mut listed = members.iter().map(|member| &member.info.name);
         for name in process.last_events.keys() {
@@ -278,6 +313,26 @@ fn check_list(
         }
     }
     Ok(times)
+}
+
+/// Checks an entry against the one `before`. Returns the time since which it has had its status.
+fn check_entry(
+    cluster: &[Name],
+    process: &Process,
+    at: Time,
+    before: Option<Listed<'_>>,
+    member: &MemberView,
+) -> Result<Time, Broken> {
+    let Some(before) = before else {
+        return check_new_entry(cluster, process, member).map(|()| at);
+    };
+    check_change(process.is_named(&member.info.name), before.member, member)?;
+    let has_same_status = before.member.info.status == member.info.status;
+    Ok(if has_same_status {
+        before.status_since
+    } else {
+        at
+    })
 }
 
 /// Checks an entry that the last list did not have.
@@ -319,8 +374,8 @@ fn check_change(is_own: bool, before: &MemberView, now: &MemberView) -> Result<(
     if is_replaced {
         return Ok(());
     }
-    // Tags that are set after a leave are announced by a rejoin.
-    let is_silent = is_own && now.info.status == Status::Left;
+    // Tags that are set during or after a leave are announced by a rejoin.
+    let is_silent = is_own && matches!(now.info.status, Status::Leaving | Status::Left);
     let has_other_tags =
         || now.info.meta != before.info.meta && now.info.tags() != before.info.tags();
     if new == old && !is_silent && has_other_tags() {

@@ -11,10 +11,12 @@
 //! | `healthy.rs` | failure reports about members that can be reached |
 //! | `replies.rs` | replies to commands, user events and queries |
 //! | `own.rs` | a node's own state, its datagrams and its files |
+//! | `keys.rs` | changes of keys |
 //! | `runs.rs` | `serf run` |
 
 pub(crate) mod expectations;
 mod healthy;
+pub(crate) mod keys;
 mod members;
 pub(crate) mod observation;
 mod own;
@@ -96,7 +98,8 @@ struct Process {
     name: Option<Name>,
     /// The incarnation that was on its disk at its start.
     saved_incarnation: Option<Incarnation>,
-    coalesces: bool,
+    /// The period in which member events are coalesced.
+    coalescing: Option<Duration>,
     awareness_max: u8,
     invariants: InvariantChecks,
     listing: Listing,
@@ -142,13 +145,13 @@ impl Checkers {
         host: HostId,
         name: Name,
         saved_incarnation: Option<Incarnation>,
-        coalesces: bool,
+        coalescing: Option<Duration>,
         awareness_max: u8,
     ) {
         self.processes[host.index()] = Process {
             name: Some(name),
             saved_incarnation,
-            coalesces,
+            coalescing,
             awareness_max,
             ..Process::default()
         };

@@ -125,7 +125,8 @@ impl Checkers {
         )
     }
 
-    /// Checks that a member is not forgotten too early. Must not be called for pruned members.
+    /// Checks that a member is not forgotten too early. It must be called at that moment, and not
+    /// for pruned members.
     pub fn reaped(
         &self,
         host: HostId,
@@ -133,9 +134,14 @@ impl Checkers {
         name: &Name,
         remembered: Remembered,
     ) -> Result<(), Broken> {
-        let Some(listed) = self.processes[host.index()].listing.find(name, 0) else {
+        let process = &self.processes[host.index()];
+        let Some(listed) = process.listing.find(name, 0) else {
             return Ok(());
         };
+        // An inherited failure is older than its entry.
+        if listed.member.state.is_none() && !process.last_events.contains_key(name) {
+            return Ok(());
+        }
         let status = listed.member.info.status;
         let timeout = match status {
             Status::Failed => remembered.failed,

@@ -37,6 +37,11 @@ impl Checkers {
         self.processes[host.index()].commands.insert(id, command);
     }
 
+    /// Forgets the commands of a node that a move has replaced. They get no reply.
+    pub(crate) fn forget_commands(&mut self, host: HostId) {
+        self.processes[host.index()].commands.clear();
+    }
+
     /// Checks a reply.
     pub fn reply(&mut self, host: HostId, id: RequestId, reply: &Reply) -> Result<(), Broken> {
         let commands = &mut self.processes[host.index()].commands;

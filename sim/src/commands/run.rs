@@ -140,6 +140,9 @@ impl RunArgs {
         } else {
             Arc::default()
         };
+        if self.snapshot.is_some() {
+            suite::warn_of_orphans(&self.files)?;
+        }
         let code = match &suite::files(&self.files)?[..] {
             [file] => self.run_file(file, &stop)?,
             files => self.run_suite(files, &stop)?,
@@ -313,7 +316,13 @@ impl RunArgs {
             eprintln!("interrupted: no snapshot was taken");
             return Ok(1);
         }
-        snapshot::conclude(self.snapshot, path, scenario, taken)
+        let code = snapshot::conclude(self.snapshot, path, scenario, &taken)?;
+        if let (Some(snapshot::Mode::Update), None, Ok(taken)) =
+            (self.snapshot, &self.seeds, &taken)
+        {
+            snapshot::warn_of_luck(scenario, &taken[0], super::threads(self.jobs));
+        }
+        Ok(code)
     }
 
     fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>, stop: &AtomicBool) -> u8 {

@@ -1,11 +1,13 @@
 //! `sim run --snapshot`: compares the snapshot of a scenario with the file beside it, or writes that.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
 use similar::TextDiff;
 use villein_sim::report::{repeat, run_command};
 use villein_sim::scenario::Scenario;
-use villein_sim::snapshots::Taken;
+use villein_sim::snapshots::{self, Taken};
 use villein_sim::{SnapshotError, escaped, escaped_lines};
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -21,7 +23,7 @@ pub(super) fn conclude(
     mode: Option<Mode>,
     path: &Path,
     scenario: &Scenario,
-    taken: Result<Vec<Taken>, SnapshotError>,
+    taken: &Result<Vec<Taken>, SnapshotError>,
 ) -> Result<u8, String> {
     // A printed snapshot is often redirected to a file, where an error would go unnoticed.
     let report = |text: &str| match mode {
@@ -39,16 +41,64 @@ pub(super) fn conclude(
         eprintln!("{}", escaped(&format!("{}: {warning}", scenario.file)));
     }
     if let Some(mode) = mode {
-        let comparison = compare(mode, path, scenario, &taken)?;
+        let comparison = compare(mode, path, scenario, taken)?;
         report(&escaped_lines(comparison.lines));
         return Ok(u8::from(!comparison.has_passed));
     }
-    if let Some(lines) = disagreement(scenario, &taken) {
+    if let Some(lines) = disagreement(scenario, taken) {
         report(&escaped_lines(lines));
         return Ok(1);
     }
     super::print(&taken[0].text);
     Ok(0)
+}
+
+/// Warns if other seeds do not repeat a snapshot, which then records the luck of its own seed.
+pub(super) fn warn_of_luck(scenario: &Scenario, taken: &Taken, threads: usize) {
+    let snapshots::Repeats { seeds, others } = snapshots::repeat(scenario, taken, threads);
+    let Some((seed, other)) = others.first_key_value() else {
+        return;
+    };
+    let advice = match other.as_deref().map(|it| next_heading(&taken.text, it)) {
+        None => format!("Seed {seed} fails an expectation or an invariant"),
+        Some(Some(step)) => {
+            format!("Leave more time before \"{step}\", or use expectations instead")
+        }
+        Some(None) => "Let the run last longer, or use expectations instead".to_owned(),
+    };
+    let range = format!("{}..{}", seeds.start, seeds.end);
+    eprint!(
+        "{}",
+        escaped_lines([
+            format!(
+                "{}: warning: the snapshot depends on chance: {} of {} other seeds have another result. {advice}. To compare them:",
+                scenario.file,
+                others.len(),
+                seeds.count()
+            ),
+            run_command(scenario, None, ["--snapshot=check", "--seeds", &range]),
+        ])
+    );
+}
+
+/// Returns the step that ends the first phase in which two snapshots differ, unless the run ends it.
+fn next_heading<'a>(one: &'a str, other: &str) -> Option<&'a str> {
+    let same = one.lines().zip(other.lines()).take_while(|(a, b)| a == b);
+    let mut headings = one.lines().skip(same.count()).filter(|it| is_heading(it));
+    // The last heading is that of the final views.
+    headings.next().filter(|_| headings.next().is_some())
+}
+
+fn is_heading(line: &str) -> bool {
+    line.starts_with("at ")
+}
+
+/// Returns `true` if a file is a snapshot of ours. Those of insta begin with a header of their own.
+pub(super) fn is_ours(file: &Path) -> bool {
+    let mut start = Vec::new();
+    let read = File::open(file).and_then(|it| it.take(16).read_to_end(&mut start));
+    let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
+    read.is_ok() && start.starts_with(b"at 0s: ")
 }
 
 /// What to print about a scenario's snapshot.
@@ -114,10 +164,12 @@ fn compare(
     } else {
         "is missing"
     };
+    let seed = Some(other.seeds[0]).filter(|_| !other.seeds.contains(&scenario.seed));
+    lines.push("To see the timeline with times and causes, run:".to_owned());
+    lines.push(run_command(scenario, seed, []));
     lines.push(format!(
         "FAILED    {name} {problem}; if the new outcome is right, run:"
     ));
-    let seed = Some(other.seeds[0]).filter(|_| !other.seeds.contains(&scenario.seed));
     lines.push(run_command(scenario, seed, ["--snapshot=update"]));
     failed(lines)
 }

@@ -1,6 +1,7 @@
 //! `sim run` with several scenarios: finds their files, and formats the summary.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::{Component, Path, PathBuf};
 
 use villein_sim::escaped;
 
@@ -10,7 +11,7 @@ pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for path in paths {
         let found = if path.is_dir() {
-            scenarios_in(path)?
+            files_in(path, super::is_scenario)?
         } else {
             vec![path.clone()]
         };
@@ -25,9 +26,52 @@ pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-/// Lists `*.toml` recursively, sorted by path. Skips hidden entries, such as an editor's lock files,
+/// Warns of each snapshot that has no scenario, and so tests nothing. It looks in the directories
+/// among `paths`, and beside the files, which a shell's `*.toml` has listed.
+pub(super) fn warn_of_orphans(paths: &[PathBuf]) -> Result<(), String> {
+    // Without `.`, so that two spellings of a path are one file.
+    let plain =
+        |path: &Path| PathBuf::from_iter(path.components().filter(|it| *it != Component::CurDir));
+    let mut files = BTreeSet::new();
+    let mut parents = BTreeSet::new();
+    for path in paths {
+        if path.is_dir() {
+            let is_wanted = |path: &Path| super::is_scenario(path) || is_snapshot(path);
+            files.extend(files_in(path, is_wanted)?.iter().map(|it| plain(it)));
+        } else {
+            parents.extend(path.parent().map(plain));
+        }
+    }
+    for parent in parents {
+        let entries = parent.join(".").read_dir().into_iter().flatten().flatten();
+        files.extend(entries.map(|entry| parent.join(entry.file_name())));
+    }
+    // A scenario that is named explicitly can have any extension.
+    let scenarios = files
+        .iter()
+        .filter(|it| super::is_scenario(it))
+        .chain(paths);
+    let used = BTreeSet::from_iter(scenarios.map(|it| plain(it).with_extension("snap")));
+    for file in files.difference(&used) {
+        if is_snapshot(file) && file.is_file() && super::snapshot::is_ours(file) {
+            let warning = format!(
+                "{}: warning: this snapshot has no scenario; restore {}, or delete the snapshot",
+                file.display(),
+                file.with_extension("toml").display()
+            );
+            eprintln!("{}", escaped(&warning));
+        }
+    }
+    Ok(())
+}
+
+fn is_snapshot(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "snap")
+}
+
+/// Lists the wanted files recursively, sorted by path. Skips hidden entries, such as an editor's lock files,
 /// and links to directories, which can form a loop.
-fn scenarios_in(directory: &Path) -> Result<Vec<PathBuf>, String> {
+fn files_in(directory: &Path, is_wanted: fn(&Path) -> bool) -> Result<Vec<PathBuf>, String> {
     let unreadable =
         |error: std::io::Error| format!("{}: cannot be read: {error}", directory.display());
     let mut files = Vec::new();
@@ -38,8 +82,8 @@ fn scenarios_in(directory: &Path) -> Result<Vec<PathBuf>, String> {
             continue;
         }
         if entry.file_type().map_err(unreadable)?.is_dir() {
-            files.extend(scenarios_in(&path)?);
-        } else if super::is_scenario(&path) {
+            files.extend(files_in(&path, is_wanted)?);
+        } else if is_wanted(&path) {
             files.push(path);
         }
     }

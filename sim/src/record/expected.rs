@@ -50,6 +50,9 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
             ),
         },
         Expectation::Converged => "all running nodes that reach each other to agree".to_owned(),
+        Expectation::TagsAgree => {
+            "all running nodes that reach each other to list each other's current tags".to_owned()
+        }
         Expectation::Delivered => "all events and responses to be delivered".to_owned(),
     }
 }

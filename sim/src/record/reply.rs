@@ -1,9 +1,10 @@
 //! The line with a command and its reply, in the forms that its readers need.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::time::Duration;
 
-use villein_core::{Finding, JoinError, Reply, RunStatus};
+use villein_core::{Finding, JoinError, Reply};
 
 use crate::record::words::{answer, counted, name_list, sorted_names};
 use crate::scenario::Series;
@@ -151,8 +152,8 @@ impl ReplyLine {
         }
     }
 
-    /// Describes a run that has ended, given its members by their status.
-    pub(crate) fn of_run(command: &str, members: &BTreeMap<RunStatus, Vec<String>>) -> Self {
+    /// Describes a run or an inquiry that has ended, given its members by their result.
+    pub(crate) fn of_members(command: &str, members: &BTreeMap<impl Display, Vec<String>>) -> Self {
         let parts = |list: fn(&[String]) -> String| {
             let part = |(status, names): (_, &Vec<String>)| {
                 Part::new(format!("{} {status}", names.len()), &list(names))

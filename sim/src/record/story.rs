@@ -105,6 +105,10 @@ pub(crate) struct PerformedStep {
     pub(crate) series: Series,
     /// How often it was performed. Only the first time begins a phase.
     pub(crate) times: usize,
+    /// The time at which it was last performed.
+    pub(crate) last: Time,
+    /// `true` if it neither disturbs nor repairs the cluster.
+    pub(crate) is_traffic: bool,
     /// The number of occurrences before it.
     pub(crate) position: usize,
 }
@@ -114,6 +118,8 @@ pub(crate) struct PerformedStep {
 pub(crate) struct Story {
     pub(crate) steps: Vec<PerformedStep>,
     pub(crate) occurrences: Vec<Occurrence>,
+    /// The times at which a step that is no traffic was repeated. Each begins a *round*.
+    rounds: Vec<Time>,
     topics: Vec<Topic>,
     topic_numbers: BTreeMap<Topic, u32>,
 }
@@ -137,18 +143,29 @@ impl Story {
             .insert(position, Occurrence { at, host, topic });
     }
 
-    pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Series) {
+    pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Series, is_traffic: bool) {
         let mut steps = self.steps.iter_mut();
         match steps.rfind(|step| step.series == series) {
-            Some(first) => first.times += 1,
+            Some(first) => {
+                first.times += 1;
+                first.last = at;
+                self.rounds.extend((!is_traffic).then_some(at));
+            }
             None => self.steps.push(PerformedStep {
                 at,
                 text: text.to_owned(),
                 series,
                 times: 1,
+                last: at,
+                is_traffic,
                 position: self.occurrences.len(),
             }),
         }
+    }
+
+    /// Returns the number of the round that a time is in.
+    pub(crate) fn round(&self, at: Time) -> usize {
+        self.rounds.partition_point(|&begin| begin <= at)
     }
 
     pub(crate) fn topic(&self, occurrence: &Occurrence) -> &Topic {

@@ -62,6 +62,11 @@ impl Tapes {
         self.segments.push((host, bytes));
     }
 
+    /// Ends the segment of a host, because its node is replaced.
+    pub(crate) fn interrupt(&mut self, host: HostId) {
+        self.open.remove(&host);
+    }
+
     pub(crate) fn input(&mut self, host: HostId, at: Time, given: &Given<'_>) {
         let Some(OpenSegment { index, writer }) = self.open.get(&host) else {
             return;

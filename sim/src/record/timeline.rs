@@ -12,7 +12,7 @@ use villein_core::types::Name;
 
 use crate::record::clue::Clue;
 use crate::record::words::{all_names, first_two, member_change, one_line, shutdown};
-use crate::scenario::{HostId, Scenario, addr, host_at};
+use crate::scenario::{HostId, Scenario};
 use crate::units::{Clock, TimeExt};
 
 /// Number of entries that are kept by default. A run with 1,000 nodes has a million.
@@ -31,7 +31,7 @@ pub struct Place {
 
 impl Place {
     pub(crate) fn new(scenario: &Scenario, name: &Name, addr: SocketAddr) -> Self {
-        let label = match host_at(addr, scenario.nodes.len()) {
+        let label = match scenario.host_with(addr) {
             Some(host) if *name == Name::from(scenario.name(host)) => {
                 format!("{name} ({})", addr.ip())
             }
@@ -104,7 +104,9 @@ impl Entry {
             Self::Member {
                 host, name, place, ..
             } => {
-                let runs_there = place.as_ref().is_some_and(|place| place.addr == addr(one));
+                let runs_there = place
+                    .as_ref()
+                    .is_some_and(|place| scenario.host_with(place.addr) == Some(one));
                 is(host, &one) || scenario.name(one) == name || runs_there
             }
             Self::Received { host, .. }

@@ -360,6 +360,27 @@ fn verb_with(scenario: &Scenario, verb: &Verb, named: &dyn Fn(&[HostId]) -> Stri
                 named(&Vec::from_iter(ended.copied()))
             )
         }
+        Verb::Move { nodes, keep_old } => {
+            let kept = if *keep_old {
+                ", keeping the old address"
+            } else {
+                ""
+            };
+            format!("move {}{kept}", named(nodes))
+        }
+        Verb::Ask {
+            nodes,
+            inquiry,
+            members,
+        } => {
+            let members = members.iter().map(|it| format!(" {}", sorted_names(it)));
+            format!(
+                "{}{} at {}",
+                inquiry.name(),
+                String::from_iter(members),
+                named(nodes)
+            )
+        }
         Verb::Cpu {
             nodes,
             by: Some(by),

@@ -245,9 +245,16 @@ impl<'a> Drawn<'a> {
             Verb::Link(rule) => self.link(rule, text),
             Verb::Rolling(_) => self.mark(Lane::Host(HostFault::Down), text),
             Verb::Dns(_) => self.mark(Lane::Dns, text),
-            Verb::Event { .. } | Verb::Run { .. } => self.mark(Lane::Asked, text),
+            Verb::Event { .. } | Verb::Run { .. } | Verb::Ask { .. } => {
+                self.mark(Lane::Asked, text)
+            }
             Verb::Key { .. } => self.mark(Lane::Settings, text),
             Verb::Leave { .. } => self.mark(Lane::Members, text),
+            Verb::Move { nodes, .. } => {
+                self.close(|lane, part| lane == Lane::Members && part.is_on(nodes));
+                let parts = nodes.iter().map(|&host| Part::Node(host, None));
+                self.open(Lane::Members, "move".to_owned(), parts);
+            }
             Verb::Command { command, .. } => match command {
                 Command::Stop => {}
                 Command::Query(_) => self.mark(Lane::Asked, text),

@@ -25,6 +25,9 @@ mod story;
 pub use json::JsonReport;
 pub(crate) use json::entry_json;
 
+/// Maximum number of lines with final views in a folded timeline.
+const VIEWS_MAX: usize = 10;
+
 /// Formats the text report. That of a failed run marks its first failure, shows what may explain it,
 /// and ends with the command that repeats the run.
 pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
@@ -41,6 +44,7 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
         outcome,
         first.filter(|it| scenario.selection.has(it.at)),
     ));
+    lines.extend(final_views(scenario, outcome));
     lines.extend(cause::lines(scenario, outcome));
     lines.push(String::new());
     lines.push(format!("faults    {}", outcome.faults.line()));
@@ -87,6 +91,22 @@ fn timeline(scenario: &Scenario, outcome: &Outcome, failure: Option<&Finding>) -
     }
     lines.sort_by_key(|&(at, _)| at);
     lines.into_iter().map(|(_, text)| text).collect()
+}
+
+/// Returns the end of the timeline: the member lists when the run ended, unless `--to` is earlier.
+fn final_views(scenario: &Scenario, outcome: &Outcome) -> Vec<String> {
+    let end = outcome.broken.as_ref().map_or(scenario.until, |it| it.at);
+    if !scenario.selection.has(end) {
+        return Vec::new();
+    }
+    let mut views = outcome.views.clone();
+    if !scenario.selection.is_unfolded && views.len() > VIEWS_MAX + 1 {
+        let more = views.split_off(VIEWS_MAX).len();
+        views.push(format!("… {more} more lines; --timeline=full shows them"));
+    }
+    let heading = format!("{:>9}  final views", Seconds::at(end));
+    let views = views.iter().map(|view| format!("{:13}{view}", ""));
+    [heading].into_iter().chain(views).collect()
 }
 
 /// Formats the snapshot of a run that has met its expectations (`snapshots.rs`).

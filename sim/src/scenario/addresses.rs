@@ -1,9 +1,10 @@
 //! The addresses of the simulated hosts. They follow from a host's index: the first is
-//! 10.0.0.1:7946. A host behind a NAT gateway also has a *mapped* address, which the others see.
+//! 10.0.0.1:7946. A host behind a NAT gateway also has a *mapped* address, which the others see,
+//! and one that moves has a second address, starting with 10.1.0.1.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::{HostId, Nat, NodeSpec};
+use super::{HostId, Nat, NodeSpec, Scenario};
 
 /// The port of every simulated agent.
 pub(crate) const PORT: u16 = 7946;
@@ -23,6 +24,51 @@ pub(crate) fn host_at(addr: SocketAddr, hosts: usize) -> Option<HostId> {
     };
     let place = u32::from(ip).checked_sub(FIRST)?;
     (addr.port() == PORT && (place as usize) < hosts).then_some(HostId(place))
+}
+
+/// The distance from a host's first address to its second one.
+const SECOND_OFFSET: u32 = 1 << 16;
+
+/// One of the two addresses of a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Address {
+    First,
+    Second,
+}
+
+impl Address {
+    pub(crate) fn of(self, host: HostId) -> SocketAddr {
+        match self {
+            Self::First => addr(host),
+            Self::Second => addr(HostId(host.0 + SECOND_OFFSET)),
+        }
+    }
+
+    pub(crate) const fn other(self) -> Self {
+        match self {
+            Self::First => Self::Second,
+            Self::Second => Self::First,
+        }
+    }
+}
+
+impl Scenario {
+    /// Returns the host that an address belongs to, whether or not the host is there now. Only a host
+    /// that a step moves has a second address, so that other scenarios can use those as they like.
+    pub(crate) fn owner(&self, addr: SocketAddr) -> Option<(HostId, Address)> {
+        let count = self.nodes.len();
+        let place = host_at(addr, SECOND_OFFSET as usize + count)?;
+        let Some(host) = place.0.checked_sub(SECOND_OFFSET).map(HostId) else {
+            return (place.index() < count).then_some((place, Address::First));
+        };
+        let moves = self.nodes[host.index()].moves;
+        moves.then_some((host, Address::Second))
+    }
+
+    /// Returns the host of [`Self::owner`].
+    pub(crate) fn host_with(&self, addr: SocketAddr) -> Option<HostId> {
+        self.owner(addr).map(|(host, _)| host)
+    }
 }
 
 /// The address of the first gateway, 100.64.0.1.

@@ -58,6 +58,8 @@ pub enum Expectation {
     /// At `by`, all running nodes that can reach each other agree on every member and list each
     /// other as alive.
     Converged,
+    /// At `by`, all running nodes that can reach each other list each other with their current tags.
+    TagsAgree,
     /// At `by`, each process has handled the user events that it must and none that it must skip,
     /// and each query so far got the responses of the members that its asker could reach.
     Delivered,
@@ -73,6 +75,11 @@ pub enum Standing {
 }
 
 impl Standing {
+    /// Returns `true` if it can begin and end without a member event or a log line.
+    pub(crate) const fn is_brief(self) -> bool {
+        matches!(self, Self::Suspect | Self::Status(Status::Leaving))
+    }
+
     /// Returns `true` if it describes a node's entry for a member, or the lack of one.
     pub(crate) fn fits(self, member: Option<&MemberView>) -> bool {
         match self {
@@ -103,6 +110,7 @@ impl Expectation {
             | Self::Tags(_)
             | Self::Keys(_)
             | Self::Converged
+            | Self::TagsAgree
             | Self::Delivered => true,
         }
     }

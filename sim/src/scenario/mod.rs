@@ -22,18 +22,18 @@ pub(crate) mod script;
 mod step;
 mod warning;
 
-pub(crate) use addresses::{addr, host_at, mapped, mapped_host};
+pub(crate) use addresses::{Address, addr, host_at, mapped, mapped_host};
 pub use expect::{Counted, Expect, Expectation, Standing};
 pub(crate) use link::LinkProperty;
 pub use link::{Block, Link, LinkRule, Stateful};
-pub(crate) use node::{config, key, model_draw, seed};
+pub(crate) use node::{config, entropy, gossip_addr, key, model_draw, seed};
 pub use parse::effective;
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
-pub use step::{Answer, DiskFault, KeyOperation, Rolling, Series, Step, Turn, Verb};
+pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Rolling, Series, Step, Turn, Verb};
 pub(crate) use step::{HostFault, Lasting, across, one_way};
 pub(crate) use warning::WarningGroup;
-pub use warning::{NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
+pub use warning::{Doubt, NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
 
 /// The name of the user events and queries that a `forge` step sends.
 pub(crate) const FORGED_NAME: &str = "forged";
@@ -151,6 +151,8 @@ pub struct Scenario {
     pub steps: Vec<Step>,
     /// The expectations, in the order of the file.
     pub expects: Vec<Expect>,
+    /// Warnings about values that are valid, but probably mean something else than intended.
+    pub(crate) doubts: BTreeSet<Warning>,
 }
 
 /// The way in which the cluster forms.
@@ -230,6 +232,8 @@ pub struct NodeSpec {
     pub advertise: Option<SocketAddr>,
     /// The gateway in front of the host.
     pub nat: Option<Nat>,
+    /// `true` if a step moves the host to its second address.
+    pub(crate) moves: bool,
     /// `true` if packets in memberlist's encoding are compressed.
     pub compress: bool,
     /// `true` if the node stores its incarnation on its disk.
@@ -325,8 +329,15 @@ impl Scenario {
     /// # Errors
     /// Returns the unknown name and the valid ones.
     pub fn show_only(&mut self, words: &[String]) -> Result<(), String> {
-        self.selection.hosts = parse::selected(&self.nodes, words)?;
+        self.selection.hosts = parse::selected(&self.nodes, words, &mut self.doubts)?;
         Ok(())
+    }
+
+    /// Returns `true` if the range from one node to another selects other nodes than its numbers do.
+    pub fn is_doubtful_range(&self, first: &str, last: &str) -> bool {
+        let mut doubts = BTreeSet::new();
+        let hosts = parse::selected(&self.nodes, &[format!("{first}..{last}")], &mut doubts);
+        hosts.is_err() || !doubts.is_empty()
     }
 
     /// Returns the values of `--set`.
@@ -388,7 +399,7 @@ impl Scenario {
         &self.nodes[host.index()].name
     }
 
-    /// Returns the address that the agent on a host announces.
+    /// Returns the address that the agent on a host announces, unless the host has moved.
     pub(crate) fn announced(&self, host: HostId) -> SocketAddr {
         let advertise = self.nodes[host.index()].advertise;
         advertise.unwrap_or_else(|| addr(host))
@@ -410,9 +421,10 @@ impl Scenario {
             Verb::Restart { name, .. } => name.as_deref(),
             _ => None,
         });
-        let advertising = self.nodes.iter().filter(|node| node.advertise.is_some());
+        let nodes = self.nodes.iter();
+        let elsewhere = nodes.filter(|node| node.moves || node.advertise.is_some());
         moved
-            .chain(advertising.map(|node| &*node.name))
+            .chain(elsewhere.map(|node| &*node.name))
             .map(Name::from)
             .collect()
     }
@@ -438,7 +450,7 @@ impl Scenario {
     }
 
     /// Returns all hosts.
-    pub fn hosts(&self) -> impl Iterator<Item = HostId> + use<> {
+    pub fn hosts(&self) -> impl Iterator<Item = HostId> + Clone + use<> {
         (0..u32::try_from(self.nodes.len()).unwrap_or(u32::MAX)).map(HostId)
     }
 }

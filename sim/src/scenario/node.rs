@@ -2,22 +2,19 @@
 //! configuration, its gossip keys and its random seed. `life` tells the successive processes of one
 //! host apart, so that each gets other random numbers.
 
+use std::net::SocketAddr;
+
 use villein_core::keyring::Key;
 use villein_core::types::{GossipAddr, Name};
 use villein_core::{Config, Seed};
 
-use super::{HostId, Scenario};
+use super::{HostId, NodeSpec, Scenario};
 use crate::draw::{Draw, Purpose};
 
 /// Returns the configuration of a node. Its key is derived from the seed.
 pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     let node = &scenario.nodes[host.index()];
-    let addr = scenario.announced(host);
-    let addr = if node.any_address {
-        GossipAddr::in_16_bytes(addr)
-    } else {
-        GossipAddr::from(addr)
-    };
+    let addr = gossip_addr(node, scenario.announced(host));
     let mut config = Config::new(Name::from(node.name.as_str()), addr, scenario.profile);
     config.tags = node.tags.clone();
     config.wire = node.wire;
@@ -34,6 +31,21 @@ pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
         .keys
         .extend(node.key.iter().map(|word| key(seed, word)));
     config
+}
+
+/// Returns an address in the form in which a node announces it.
+pub(crate) fn gossip_addr(node: &NodeSpec, addr: SocketAddr) -> GossipAddr {
+    if node.any_address {
+        GossipAddr::in_16_bytes(addr)
+    } else {
+        GossipAddr::from(addr)
+    }
+}
+
+/// Returns the entropy for the node that replaces another in the move with this number.
+pub(crate) fn entropy(seed: u64, host: HostId, number: u32) -> [u8; 32] {
+    let mut draw = Draw::new(mixed(seed, host, number), Purpose::Move);
+    std::array::from_fn(|_| draw.next() as u8)
 }
 
 /// Returns the key that a scenario calls `word`.

@@ -8,7 +8,7 @@ use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::config::Wire;
 use villein_core::io::Activity;
-use villein_core::types::JoinTarget;
+use villein_core::types::{JoinTarget, Name};
 
 use super::{HostId, Like, LinkRule};
 use crate::faults::{Counter, RequestedFault};
@@ -84,6 +84,22 @@ pub enum Verb {
     },
     /// Restarts one node after the other.
     Rolling(Box<Rolling>),
+    /// Switches hosts to their other address. Their agents follow without a restart.
+    Move {
+        /// The hosts that move.
+        nodes: Vec<HostId>,
+        /// `true` if the address that a host leaves still reaches it.
+        keep_old: bool,
+    },
+    /// Asks members directly, as `serf watch` and `serf status` do.
+    Ask {
+        /// The nodes that ask.
+        nodes: Vec<HostId>,
+        /// The question.
+        inquiry: Inquiry,
+        /// The members to ask. `None` means all that the node lists.
+        members: Option<Vec<Name>>,
+    },
     /// Makes processors slow, or fast again.
     Cpu {
         /// The nodes whose processors are affected.
@@ -191,6 +207,25 @@ pub enum Verb {
     },
 }
 
+/// What a [`Verb::Ask`] wants to know of members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Inquiry {
+    /// Whether they answer now.
+    Ping,
+    /// Which software they run.
+    Releases,
+}
+
+impl Inquiry {
+    /// Returns the name of its step.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Ping => "ping",
+            Self::Releases => "releases",
+        }
+    }
+}
+
 /// A restart of some nodes, each when the one before is a member again.
 #[derive(Clone, Debug)]
 pub struct Rolling {
@@ -248,6 +283,8 @@ impl Verb {
             }
             Self::Crash { nodes, .. }
             | Self::Restart { nodes, .. }
+            | Self::Move { nodes, .. }
+            | Self::Ask { nodes, .. }
             | Self::Cpu { nodes, .. }
             | Self::WallClock { nodes, .. }
             | Self::Command { nodes, .. }
@@ -288,6 +325,7 @@ impl Verb {
             Self::Cut { .. } | Self::CutOneWay { .. } => ("cut", |faults| faults.cut),
             Self::Crash { .. } => ("crash", |faults| faults.crashes),
             Self::Restart { .. } => ("restart", |faults| faults.restarts),
+            Self::Move { .. } => ("move", |faults| faults.address_changes),
             Self::Pause(_) => ("pause", |faults| faults.pauses),
             Self::Unplug(_) => ("unplug", |faults| faults.unsent),
             Self::Clock { .. } | Self::WallClock { .. } => ("clock", |faults| faults.clock_steps),
@@ -312,6 +350,7 @@ impl Verb {
             | Self::Event { .. }
             | Self::Key { .. }
             | Self::Run { .. }
+            | Self::Ask { .. }
             | Self::Plug(_)
             | Self::Link(_)
             | Self::Dns(_)
@@ -365,6 +404,21 @@ impl Verb {
         self.lasting().is_some_and(|it| {
             it.fault == HostFault::Down && it.begins.is_some() && it.nodes.contains(&host)
         })
+    }
+
+    /// Returns `true` if the step only uses the cluster, and neither disturbs nor repairs it.
+    pub(crate) const fn is_traffic(&self) -> bool {
+        matches!(
+            self,
+            Self::Event { .. }
+                | Self::Run { .. }
+                | Self::Ask { .. }
+                | Self::Key { .. }
+                | Self::Command {
+                    command: Command::Query(_) | Command::SetTags { .. } | Command::Why(_),
+                    ..
+                }
+        )
     }
 
     /// Returns `true` if the step can change which packets pass between two hosts.

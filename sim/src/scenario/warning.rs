@@ -15,7 +15,10 @@ use super::{
     Block, Counted, Expect, Expectation, HostId, Like, NodeSpec, Scenario, Standing, Verb,
 };
 use crate::faults::Faults;
-use crate::units::Seconds;
+use crate::units::{Seconds, join};
+
+/// Maximum number of nodes that a warning about a range names.
+const NAMES_MAX: usize = 8;
 
 /// A warning about a scenario.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,12 +54,38 @@ pub enum Warning {
     },
     /// This name of one node looks like a list or a range.
     DoubtfulName(String),
+    /// A value is valid, but probably means something else than intended. One from the command line
+    /// has no line.
+    Doubtful(Option<usize>, Doubt),
     /// A run has failed, and some hosts were still apart at its end.
     StillApart {
         /// What keeps them apart.
         separation: Separation,
         /// The names of the first few.
         hosts: String,
+    },
+}
+
+/// The problem of a [`Warning::Doubtful`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Doubt {
+    /// A range selects nodes by their positions in the cluster's list, and its numbers select others.
+    Range {
+        /// The range.
+        word: String,
+        /// The nodes that only their position selects.
+        added: Vec<String>,
+        /// The nodes that only their number selects.
+        omitted: Vec<String>,
+        /// A range that selects the nodes by their numbers.
+        by_number: String,
+    },
+    /// The error of a `dns` step would be valid as an answer.
+    DnsError {
+        /// The DNS name.
+        name: String,
+        /// The text of the error.
+        text: String,
     },
 }
 
@@ -123,6 +152,8 @@ pub enum NoEffectReason {
     NoProcess,
     /// All nodes of a `run` step are models of HashiCorp's agent.
     RunUnsupported,
+    /// All nodes of a `ping` or `releases` step are such models.
+    InquiryUnsupported,
     /// There is no running process to pause.
     AlreadyFrozen,
     /// There is no paused process to resume.
@@ -215,6 +246,12 @@ impl Warning {
             Self::Step { line, at, problem } => {
                 write!(f, "line {line}: at {} {problem}", Seconds::at(*at))
             }
+            // The timeline has these steps, so they have happened.
+            Self::NeverHappened(step @ ("cut" | "unplug" | "stall")) => {
+                write!(f, "the scenario asks for {step}, but it affected no packet")
+            }
+            Self::Doubtful(Some(line), doubt) => write!(f, "line {line}: {doubt}"),
+            Self::Doubtful(None, doubt) => write!(f, "{doubt}"),
             Self::NeverHappened(fault) => {
                 write!(f, "the scenario asks for {fault}, but it never happened")
             }
@@ -266,6 +303,38 @@ impl fmt::Display for Warning {
     }
 }
 
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Range {
+                word,
+                added,
+                omitted,
+                by_number,
+            } => {
+                let effects = [("includes", added), ("omits", omitted)];
+                let effects = effects.iter().filter(|(_, names)| !names.is_empty());
+                let effects =
+                    effects.map(|(verb, names)| match names.split_at_checked(NAMES_MAX) {
+                        Some((shown, rest @ [_, ..])) => {
+                            format!("{verb} {} and {} more", shown.join(","), rest.len())
+                        }
+                        _ => format!("{verb} {}", names.join(",")),
+                    });
+                write!(
+                    f,
+                    "{word:?} selects by position in the cluster's list, so it {}; write {by_number:?} to select by number, or list the nodes",
+                    join(effects, " and ")
+                )
+            }
+            Self::DnsError { name, text } => write!(
+                f,
+                "lookups of {name} fail with the error {text:?}; for an answer, write [{text:?}]"
+            ),
+        }
+    }
+}
+
 impl fmt::Display for StepProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -303,6 +372,7 @@ impl fmt::Display for NoEffectReason {
             Self::NoPower => "the host has no power",
             Self::NoProcess => "no process runs there",
             Self::RunUnsupported => "HashiCorp's agent has no serf run",
+            Self::InquiryUnsupported => "HashiCorp's agent cannot ask that",
             Self::AlreadyFrozen => "it is already frozen",
             Self::NotFrozen => "it is not frozen",
             Self::AlreadyStalled => "it is already stalled",

@@ -17,10 +17,11 @@ use std::time::Duration;
 use villein_core::Time;
 use villein_core::io::{Activity, Host, Persist, PersistId, ResolveId, StreamError};
 
-use crate::scenario::{HostId, Route};
+use crate::scenario::{Address, HostId, Route};
 use crate::units::TimeExt;
 use crate::world::Invocation;
 use crate::world::hosts::Inbound;
+use crate::world::inquiries::Survey;
 use crate::world::network::{ConnectionId, Endpoint};
 use crate::world::queue::Queue;
 
@@ -33,7 +34,12 @@ pub(crate) enum WorldEvent {
     /// A node's deadline may have passed.
     Wake(HostId),
     /// A datagram arrives.
-    Packet { route: Route, bytes: Box<[u8]> },
+    Packet {
+        route: Route,
+        /// The address from which it was sent.
+        source: Address,
+        bytes: Box<[u8]>,
+    },
     /// The oldest segment that this end of a stream has sent may arrive.
     Segment(Endpoint),
     /// Both ends of a stream receive an error.
@@ -71,6 +77,10 @@ pub(crate) enum ProcessEvent {
     Stalled(Activity),
     /// The process reads the next part of its backlog.
     Drain,
+    /// The agent looks whether its host has moved.
+    FollowHost,
+    /// A client asks again for the releases of members.
+    Survey(Box<Survey>),
     /// A supervisor restarts the process that has exited.
     Revive,
     /// The process exits. If `revives` is set, a supervisor restarts it.

@@ -149,7 +149,11 @@ impl Scene<'_> {
                 !answers.iter().any(|(name, _)| self.is_join_target(name)),
                 NoEffectReason::UnusedDnsName,
             ),
-            Verb::Restart { .. } | Verb::Rolling(_) | Verb::Cpu { .. } | Verb::WallClock { .. } => {
+            Verb::Restart { .. }
+            | Verb::Rolling(_)
+            | Verb::Move { .. }
+            | Verb::Cpu { .. }
+            | Verb::WallClock { .. } => {
                 return None;
             }
             Verb::Crash { power: true, .. } => (all(&Host::is_off), NoEffectReason::NoPower),
@@ -158,6 +162,10 @@ impl Scene<'_> {
             Verb::Run { .. } => (
                 all(&|host| host.core().is_none()),
                 NoEffectReason::RunUnsupported,
+            ),
+            Verb::Ask { .. } => (
+                all(&|host| host.core().is_none()),
+                NoEffectReason::InquiryUnsupported,
             ),
             Verb::Pause(_) => (all(&|host| !host.runs()), NoEffectReason::AlreadyFrozen),
             Verb::Resume(_) => (

@@ -8,6 +8,7 @@
 //! | [`Network`] | links, streams, an attacker, and the trail of lost pings |
 //! | [`Script`] | the commands that wait for a reply |
 //! | [`Runs`] | the runs of `serf run`, and their handlers |
+//! | [`Inquiries`] | the pings that wait for their result |
 //! | [`Observer`] | all checks and records |
 //!
 //! A part that needs another gets it as a parameter. [`Scene`] is the read-only view that checks
@@ -19,10 +20,13 @@ mod deliveries;
 mod effects;
 mod handlers;
 pub(crate) mod hosts;
+mod inquiries;
 mod meter;
+mod moves;
 pub(crate) mod network;
 mod observer;
 mod outputs;
+mod presence;
 mod queue;
 mod reach;
 mod rolling;
@@ -46,11 +50,12 @@ use crate::record::history::History;
 use crate::record::packet::Packets;
 use crate::record::tapes::Given;
 use crate::record::timeline::EntrySink;
-use crate::scenario::{HostId, Scenario, Warning};
+use crate::scenario::{HostId, Scenario, Verb, Warning};
 use crate::units::SECOND;
 use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Host, Hosts, Inbound};
+use crate::world::inquiries::Inquiries;
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
 use crate::world::rolling::Progress;
@@ -88,11 +93,14 @@ pub(crate) struct World<'a> {
     pub(crate) network: Network<'a>,
     script: Script<'a>,
     runs: Runs<'a>,
+    inquiries: Inquiries,
     pub(crate) observer: Observer<'a>,
     /// Counts of the faults that steps cause.
     faults: Faults,
     /// The rolling restarts that have not ended, by the index of their step.
     rolling: BTreeMap<usize, Progress>,
+    /// `true` if a step changes keys.
+    changes_keys: bool,
     /// Warnings about steps, by their line.
     warnings: BTreeMap<usize, Warning>,
     /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
@@ -134,9 +142,11 @@ impl<'a> World<'a> {
             network: Network::new(scenario, seed),
             script: Script::new(scenario),
             runs: Runs::new(scenario),
+            inquiries: Inquiries::default(),
             observer: Observer::new(scenario, seed, window, history),
             faults: Faults::default(),
             rolling: BTreeMap::new(),
+            changes_keys: scenario.verbs().any(|it| matches!(it, Verb::Key { .. })),
             warnings: BTreeMap::new(),
             outputs: Vec::new(),
             keeps_views: false,
@@ -317,10 +327,14 @@ impl<'a> World<'a> {
                     self.input(host, at, Stimulus::Tick);
                 }
             }
-            WorldEvent::Packet { route, bytes } => {
+            WorldEvent::Packet {
+                route,
+                source,
+                bytes,
+            } => {
                 if let Some(datagram) =
                     self.network
-                        .deliver(route, bytes, &self.hosts, &self.agenda)
+                        .deliver(route, source, bytes, &self.hosts, &self.agenda)
                 {
                     self.arrive(route.to, datagram);
                 }
@@ -377,6 +391,8 @@ impl<'a> World<'a> {
                 }
             }
             ProcessEvent::Drain => self.drain(host),
+            ProcessEvent::FollowHost => self.follow_host(host),
+            ProcessEvent::Survey(survey) => self.continue_survey(host, survey),
             ProcessEvent::Revive => self.restart(host, None),
             ProcessEvent::Restart { down } => {
                 self.observer.note_change();
@@ -472,6 +488,20 @@ impl<'a> World<'a> {
         self.observer.on_input(host, at, &given);
         let mut outputs = std::mem::take(&mut self.outputs);
         let deadline = self.hosts[host].handle(at, given, &mut outputs);
+        self.on_outputs(host, at, deadline, outputs);
+    }
+
+    /// Performs the outputs and the notes of a node whose clock shows `at`.
+    fn on_outputs(
+        &mut self,
+        host: HostId,
+        at: Time,
+        deadline: Option<Time>,
+        mut outputs: Vec<Output>,
+    ) {
+        if self.changes_keys {
+            self.hosts[host].note_keys(self.agenda.now());
+        }
         let notes = self.hosts[host].notes().to_vec();
         self.observe(|observer, scene| observer.on_outputs(scene, host, at, deadline, &outputs));
         for output in outputs.drain(..) {
@@ -489,6 +519,9 @@ impl<'a> World<'a> {
     fn on_note(&mut self, host: HostId, at: Time, note: Note) {
         if let Note::SendFromNewPort(to, bytes) = note {
             return self.send_from_new_port(host, to, bytes);
+        }
+        if let Note::Pinged(id, answered) = note {
+            return self.on_pinged(host, id, &answered);
         }
         match self
             .runs

@@ -139,7 +139,7 @@ impl World<'_> {
             }),
             Event::User(event) => self.observer.on_user_event(&self.agenda, host, &event),
             Event::Query(query) => {
-                self.observer.on_query(&self.agenda, host, &query);
+                self.observe(|observer, scene| observer.on_query(scene, host, &query));
                 self.start_query_handler(host, &query);
             }
             Event::Shutdown(reason) => {

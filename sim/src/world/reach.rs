@@ -3,7 +3,7 @@
 //! A node may report a member only if something has gone wrong between the two. So this file finds
 //! out for how long a pair has been *undisturbed*: both run without a pause, stall or backlog, they
 //! understand each other's packets, and the links between them deliver every datagram in good time.
-//! `check/healthy.rs` has the limits for that time.
+//! `check/healthy.rs` and `presence.rs` have the limits for that time.
 //!
 //! Any doubt counts as a fault. That can hide a defect in one run, but never blames a correct core.
 
@@ -14,41 +14,31 @@ use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::config::Wire;
 use villein_core::event::{MemberInfo, Status};
-use villein_core::scale::suspicion_min;
 use villein_core::types::Name;
 
-use crate::check::{Broken, PRESENT_PROBES, Reach};
-use crate::scenario::{Block, HostId, Link, NodeSpec, Route, Scenario, addr, host_at};
+use crate::check::{Broken, Reach};
+use crate::scenario::{Block, HostId, Link, NodeSpec, Route, Scenario};
 use crate::world::hosts::Host;
 use crate::world::network::CHECKSUM;
+use crate::world::presence::quiet_within;
 use crate::world::scene::Scene;
-
-/// Largest cluster in which every pair of nodes is checked each second.
-const PRESENT_HOSTS_MAX: usize = 16;
 
 /// Number of probe intervals without a fault after which two nodes count as in touch with each
 /// other.
 const IN_TOUCH_PROBES: u32 = 10;
 
-/// Factor of the time for a member that can reach less than half of the others.
-const FEW_NEIGHBOURS: u32 = 4;
-
 /// The link filters that let probes pass.
 const PROBES_PASS: &[Block] = &[Block::Nothing, Block::Streams];
 
 /// The link filters that let a restarted member learn of all others, which takes a stream.
-const ALL_PASSES: &[Block] = &[Block::Nothing];
-
-/// For a node and a process that lists it: the true time since which the node has not listed that
-/// process as alive.
-pub(super) type Evictions = BTreeMap<(HostId, HostId), Time>;
+pub(super) const ALL_PASSES: &[Block] = &[Block::Nothing];
 
 impl Scene<'_> {
     /// Returns how long a node and a member have been able to reach each other. Returns `None` if
-    /// another process has the member's address.
+    /// another process has the member's address, or if its host has moved on.
     pub(crate) fn reach(&self, host: HostId, member: &MemberInfo) -> Option<Reach> {
-        let other = host_at(member.addr.socket_addr(), self.hosts.len())?;
-        if *self.hosts[other].name() != member.name {
+        let (other, address) = self.scenario.owner(member.addr.socket_addr())?;
+        if *self.hosts[other].name() != member.name || self.hosts[other].address() != address {
             return None;
         }
         let directly = self.undisturbed(host, other, PROBES_PASS);
@@ -64,6 +54,24 @@ impl Scene<'_> {
         Some(Reach {
             directly: directly.unwrap_or_default().saturating_sub(delay),
             through_others: through_others.unwrap_or_default().saturating_sub(delay),
+        })
+    }
+
+    /// Returns the reach that a failure report must not contradict. A node that does not verify
+    /// reports, as with memberlist's settings, passes on those of any member. Only a cluster without
+    /// any fault then rules a report out.
+    pub(crate) fn reach_for_report(&self, host: HostId, member: &MemberInfo) -> Option<Reach> {
+        let reach = self.reach(host, member)?;
+        let node = &self.scenario.nodes[host.index()];
+        if node.swim.lifeguard.ask_first {
+            return Some(reach);
+        }
+        let other = self.hosts.at(member.addr.socket_addr())?;
+        let thirds = self.scenario.hosts().filter(|&third| third != other);
+        let of_all = thirds.map(|third| self.undisturbed(third, other, PROBES_PASS));
+        Some(Reach {
+            directly: Duration::ZERO,
+            through_others: of_all.min()??.saturating_sub(coalescing(node)),
         })
     }
 
@@ -88,7 +96,7 @@ impl Scene<'_> {
     }
 
     /// Returns the running processes except for one.
-    fn others(&self, host: HostId) -> impl Iterator<Item = HostId> {
+    pub(super) fn others(&self, host: HostId) -> impl Iterator<Item = HostId> {
         let others = self.scenario.hosts().filter(move |&other| other != host);
         others.filter(|&other| self.hosts[other].node().is_some())
     }
@@ -121,89 +129,15 @@ impl Scene<'_> {
         })
     }
 
-    /// Checks that a member that has long been reachable, and that lists the node, is listed as
-    /// alive. `evicted` keeps since when one is not. Skips clusters with more than
-    /// [`PRESENT_HOSTS_MAX`] hosts.
-    pub(super) fn missing(&self, evicted: &mut Evictions) -> Option<(HostId, Broken)> {
-        if self.hosts.len() > PRESENT_HOSTS_MAX {
-            return None;
-        }
-        let now = self.agenda.now();
-        for host in self.scenario.hosts() {
-            for other in self.scenario.hosts() {
-                if !self.is_evicted(host, other) || self.is_impersonated(host, other) {
-                    evicted.remove(&(host, other));
-                    continue;
-                }
-                let evicted_for = now.since(*evicted.entry((host, other)).or_insert(now));
-                let undisturbed = self
-                    .undisturbed(host, other, ALL_PASSES)
-                    .unwrap_or_default();
-                let allowed = self.may_be_missing(host, other);
-                if undisturbed.min(evicted_for) >= allowed {
-                    let name = self.hosts[other].name();
-                    let rule = "a healthy, reachable member keeps its place";
-                    let seen = format!("{name} has not been alive for {allowed:?}");
-                    return Some((host, Broken { rule, seen }));
-                }
-            }
-        }
-        None
-    }
-
-    /// Returns how long a node may list a reachable member as not alive. Leaving members are
-    /// checked late (U-20), because a leave takes time.
-    fn may_be_missing(&self, host: HostId, other: HostId) -> Duration {
-        let NodeSpec { swim, serf, .. } = &self.scenario.nodes[host.index()];
-        let mut allowed = swim.probe_interval * PRESENT_PROBES;
-        // Members share the work of contacting one that has failed, and one that reaches few others
-        // probes slowly.
-        let reaches_it = |&third: &HostId| self.undisturbed(third, other, ALL_PASSES).is_some();
-        if 2 * self.others(other).filter(reaches_it).count() < self.others(other).count() {
-            allowed *= FEW_NEIGHBOURS;
-        }
-        if let Some(node) = self.hosts[host].core()
-            && node.status(self.hosts[other].name()) == Status::Leaving
-        {
-            let members = node.entries() as u64;
-            let suspicion = suspicion_min(swim.suspicion_mult, members, swim.probe_interval)
-                * swim.suspicion_max_mult;
-            let leave = serf.broadcast_timeout + serf.leave_propagate_delay;
-            allowed = allowed.max(leave + suspicion + swim.probe_interval);
-        }
-        allowed
-    }
-
-    /// Returns `true` if a node does not list a process as alive that lists the node. Returns
-    /// `false` if another process has the same name, because only one of them can be listed.
-    fn is_evicted(&self, host: HostId, other: HostId) -> bool {
-        let name = self.hosts[other].name();
-        let namesakes = self
-            .hosts
-            .iter()
-            .filter(|host| host.node().is_some() && host.name() == name);
-        // HashiCorp's agents make no such promise, and do not help others to keep it.
-        let are_ours = self.hosts[host].core().is_some() && self.hosts[other].core().is_some();
-        host != other
-            && are_ours
-            && !self.lists(host, other)
-            && self.lists(other, host)
-            && namesakes.count() == 1
-    }
-
-    /// Returns `true` if a node pings an attacker that responds in the member's name. The node
-    /// cannot detect this while the attacker responds.
-    fn is_impersonated(&self, host: HostId, other: HostId) -> bool {
-        self.entry(host, other).is_some_and(|member| {
-            self.network
-                .attacker_answers_at(member.addr.socket_addr(), self.agenda.now())
-        })
-    }
-
     /// Returns the time for which a node and a member have run without a fault.
     /// Only `filters` may be between them. Returns `None` if there is a fault now, or if one of
     /// them is no longer a member.
-    fn undisturbed(&self, host: HostId, other: HostId, filters: &[Block]) -> Option<Duration> {
+    pub(super) fn undisturbed(
+        &self,
+        host: HostId,
+        other: HostId,
+        filters: &[Block],
+    ) -> Option<Duration> {
         let here = &self.hosts[host];
         let there = &self.hosts[other];
         if !is_member(here) || !is_member(there) || !understand_each_other(here, there) {
@@ -212,7 +146,8 @@ impl Scene<'_> {
         let links = &self.network.links;
         let is_unreachable = |host: HostId| {
             let node = &self.scenario.nodes[host.index()];
-            links.is_unplugged(host) || node.advertise.is_some() || node.nat.is_some()
+            let is_elsewhere = node.advertise.is_some() || self.hosts.is_behind_move(host);
+            links.is_unplugged(host) || is_elsewhere || node.nat.is_some()
         };
         if is_unreachable(host) || is_unreachable(other) {
             return None;
@@ -222,6 +157,9 @@ impl Scene<'_> {
         let since = [
             here.steady_since()?,
             there.steady_since()?,
+            // With their earlier keys, they may not have understood each other.
+            here.keys_since(),
+            there.keys_since(),
             links.good_since(Route::new(host, other), is_good)?,
             links.good_since(Route::new(other, host), is_good)?,
         ];
@@ -229,6 +167,16 @@ impl Scene<'_> {
             return None;
         }
         Some(self.agenda.now().since(since.into_iter().max()?))
+    }
+
+    /// Returns the time for which streams have passed between two undisturbed processes.
+    pub(super) fn streams_pass_for(&self, host: HostId, other: HostId) -> Option<Duration> {
+        let is_good = |link: &Link| !link.refuse.is_possible() && !link.reset.is_possible();
+        let since = |route| self.network.links.good_since(route, is_good);
+        let route = Route::new(host, other);
+        let since = since(route)?.max(since(route.reversed())?);
+        let undisturbed = self.undisturbed(host, other, ALL_PASSES)?;
+        Some(undisturbed.min(self.agenda.now().since(since)))
     }
 
     /// Returns the entry that a node has for the name of the process on another host.
@@ -240,7 +188,7 @@ impl Scene<'_> {
     /// Returns `true` if a node lists the process on another host as alive.
     pub(super) fn lists(&self, host: HostId, other: HostId) -> bool {
         self.entry(host, other).is_some_and(|member| {
-            member.status == Status::Alive && member.addr.socket_addr() == addr(other)
+            member.status == Status::Alive && member.addr.socket_addr() == self.hosts.addr(other)
         })
     }
 
@@ -254,9 +202,8 @@ impl Scene<'_> {
 
 /// Returns the time for which the checks of this module look back at earlier states of the links.
 pub(crate) fn memory(scenario: &Scenario) -> Duration {
-    let memory = scenario.nodes.iter().map(|node| {
-        let undisturbed = node.swim.probe_interval.saturating_mul(PRESENT_PROBES);
-        undisturbed.saturating_add(coalescing(node))
+    let memory = scenario.hosts().map(|host| {
+        quiet_within(scenario, host).saturating_add(coalescing(&scenario.nodes[host.index()]))
     });
     memory.max().unwrap_or_default()
 }
@@ -324,8 +271,9 @@ fn is_good(link: &Link, node: &NodeSpec) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::event::{Event, MemberEventKind};
-    use villein_core::{Input, Node, Saved, Stimulus};
+    use villein_core::event::{Event, MemberEventKind, QueryEvent, QueryKey};
+    use villein_core::types::QueryId;
+    use villein_core::{Input, LamportTime, Node, Saved, Stimulus};
 
     use super::*;
     use crate::draw::Purpose;
@@ -409,7 +357,15 @@ mod tests {
 
     #[test]
     fn a_member_that_keeps_its_neighbours_and_is_missing_in_a_list_for_long_is_caught() {
-        let scenario = scenario(r#"["a", "b", "c"]"#, "start = \"joined\"\n");
+        assert_eq!(seconds_until_missing(r#"["a", "b", "c"]"#), 30);
+        // In a large cluster, the list first has to wait for its turn.
+        let allowed = 4 * 17 + 2 * 30;
+        assert!((allowed..allowed + 17).contains(&seconds_until_missing(r#"["n1..n17"]"#)));
+    }
+
+    /// Empties the list of the first node, and returns the time until the check catches that.
+    fn seconds_until_missing(nodes: &str) -> u64 {
+        let scenario = scenario(nodes, "start = \"joined\"\n");
         let mut world = run_for(&scenario, 40);
         let mut evicted = BTreeMap::new();
         assert!(world.scene().missing(&mut evicted).is_none());
@@ -429,16 +385,61 @@ mod tests {
             stimulus: Stimulus::Tick,
         });
         world.hosts[HostId(0)].replace(node);
-        let mut is_broken_after = |seconds: u64| {
-            world
-                .agenda
-                .reach(world.now() + Duration::from_secs(seconds));
+        let is_caught = |_: &u64| {
             world.observe(Observer::check_present);
+            world.agenda.reach(world.now() + Duration::from_secs(1));
             is_broken(&world, "a healthy, reachable member keeps its place")
         };
-        assert!(!is_broken_after(0), "it may be corrected yet");
-        assert!(!is_broken_after(29), "it may be corrected yet");
-        assert!(is_broken_after(1));
+        (0..1_000).find(is_caught).expect("it is caught")
+    }
+
+    #[test]
+    fn a_silent_member_of_a_healthy_cluster_is_caught() {
+        let (nodes, joined) = (r#"["a", "b", "c"]"#, "start = \"joined\"\n");
+        let blocked = "[link]\nfrom = \"a\"\nto = \"b\"\nblock = \"udp\"";
+        let blocked = scenario(nodes, &format!("{joined}{blocked}"));
+        let alarmed = run_for(&blocked, 100);
+        let checkpoint = alarmed.hosts[HostId(0)]
+            .core()
+            .expect("it runs")
+            .checkpoint_exact();
+        let healthy = scenario(nodes, joined);
+        let mut world = run_for(&healthy, 100);
+        let has_alarm = |world: &mut World<'_>| {
+            (0..3).any(|_| {
+                world.agenda.reach(world.now() + Duration::from_secs(1));
+                world.scene().false_alarm().is_some()
+            })
+        };
+        assert!(!has_alarm(&mut world));
+        world.hosts[HostId(0)].replace(Node::restore_exact(&checkpoint).expect("a node"));
+        assert!(has_alarm(&mut world));
+    }
+
+    #[test]
+    fn a_query_that_reaches_a_member_outside_its_filter_is_caught() {
+        let query = step(
+            "50s",
+            "query = { nodes = \"a\", name = \"q\", for = \"b\" }",
+        );
+        let scenario = scenario(r#"["a", "b", "c"]"#, &query);
+        for (host, is_target) in [(HostId(1), true), (HostId(2), false)] {
+            let mut world = run_for(&scenario, 1);
+            let event = QueryEvent {
+                key: QueryKey {
+                    ltime: LamportTime(0),
+                    id: QueryId(1),
+                },
+                from: "a".into(),
+                name: b"q".as_slice().into(),
+                payload: Box::default(),
+            };
+            world.on_node_event(host, Event::Query(event));
+            assert_eq!(
+                is_broken(&world, "a filtered query reaches only its targets"),
+                !is_target
+            );
+        }
     }
 
     #[test]

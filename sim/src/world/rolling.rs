@@ -102,7 +102,7 @@ impl Scene<'_> {
         let lists = |one: HostId, other: HostId| {
             self.entry(one, other).is_some_and(|member| {
                 member.status == Status::Alive
-                    && member.addr.socket_addr() == self.scenario.announced(other)
+                    && member.addr.socket_addr() == self.hosts.announced(other)
             })
         };
         let mut peers = self.hosts.started();

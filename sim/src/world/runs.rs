@@ -67,10 +67,16 @@ impl<'a> Runs<'a> {
 
     /// Forgets the runs that a process has asked for. Its handlers continue.
     pub(super) fn on_process_end(&mut self, host: HostId, exit: Exit) {
-        self.asked.retain(|(whose, _), _| *whose != host);
+        self.forget_asked(host);
         for handler in self.handlers_on(host) {
             handler.on_agent_end(exit);
         }
+    }
+
+    /// Forgets the runs that a node has asked for, and returns their commands.
+    pub(super) fn forget_asked(&mut self, host: HostId) -> Vec<String> {
+        let runs = self.asked.extract_if(.., |(whose, _), _| *whose == host);
+        runs.map(|(_, asked)| words::run(&asked.run)).collect()
     }
 
     pub(super) fn on_power_loss(&mut self, host: HostId) {
@@ -330,7 +336,7 @@ impl<'a> Runs<'a> {
                 return Ok(None);
             }
             RunUpdate::Refused(error) => reply(run, &format!("error: {error}")),
-            RunUpdate::Done => ReplyLine::of_run(&words::run(run), &self.rules.done(*id)?),
+            RunUpdate::Done => ReplyLine::of_members(&words::run(run), &self.rules.done(*id)?),
             RunUpdate::Left(..)
             | RunUpdate::Restarting(..)
             | RunUpdate::AskerIsNext

@@ -32,6 +32,22 @@ impl Scene<'_> {
         state.runs() && !state.node().is_some_and(left)
     }
 
+    /// Returns the hosts for which that holds.
+    fn members(&self) -> Vec<HostId> {
+        let hosts = self.scenario.hosts();
+        hosts.filter(|host| self.is_member(*host)).collect()
+    }
+
+    /// Returns a host's process as the observer in a failed expectation.
+    pub(super) fn watcher(&self, host: HostId) -> Watcher {
+        let (name, host) = (
+            self.hosts[host].name().to_string(),
+            self.scenario.name(host),
+        );
+        let host = (name != host).then(|| host.to_owned());
+        Watcher { name, host }
+    }
+
     /// Returns `true` if packets pass in both directions between two hosts of one cluster.
     fn can_talk(&self, one: HostId, other: HostId) -> bool {
         self.scenario.is_one_cluster(one, other)
@@ -41,9 +57,8 @@ impl Scene<'_> {
 
     /// Returns the packet and the fault behind a host's suspicion or report of a member.
     pub(crate) fn explain(&self, host: HostId, member: &Name) -> Option<Clue> {
-        let node = self.hosts[host].node()?;
         self.network
-            .explain(self.agenda.scenario_time(), host, node, member)
+            .explain(self.agenda.scenario_time(), self.hosts, host, member)
     }
 
     /// Returns the first other host of the same cluster that runs a process.
@@ -67,8 +82,7 @@ impl Scene<'_> {
     /// each other must list the same members with the same statuses, and each other as alive
     /// (protocol.md 5.5).
     pub(crate) fn disagreement(&self) -> Option<Observation> {
-        let mut members = self.hosts.started();
-        members.retain(|host| self.is_member(*host));
+        let members = self.members();
         if members.is_empty() {
             return Some(Observation::NoMember);
         }
@@ -102,6 +116,41 @@ impl Scene<'_> {
                     status,
                     wanted: None,
                 });
+            }
+        }
+        None
+    }
+
+    /// Returns the first node that can reach a member, and does not list it with the tags that the
+    /// member has now.
+    pub(crate) fn stale_tags(&self) -> Option<Observation> {
+        let members = self.members();
+        if members.is_empty() {
+            return Some(Observation::NoMember);
+        }
+        let first_of = self.first_of_partition(&members);
+        for &owner in &members {
+            let Some(own) = self.entry(owner, owner) else {
+                continue;
+            };
+            for &host in members.iter().filter(|it| first_of[it] == first_of[&owner]) {
+                let (watcher, member) = (|| self.watcher(host), || own.name.clone());
+                match self.entry(host, owner) {
+                    Some(listed) if listed.meta == own.meta || listed.tags() == own.tags() => {}
+                    Some(listed) => {
+                        return Some(Observation::Tags {
+                            watcher: watcher(),
+                            member: member(),
+                            tags: listed.tags(),
+                        });
+                    }
+                    None => {
+                        return Some(Observation::NotListed {
+                            watcher: watcher(),
+                            member: member(),
+                        });
+                    }
+                }
             }
         }
         None

@@ -4,6 +4,7 @@
 //! also has a generous deadline, by which the end of a run finds replies that the core has lost.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use villein_core::command::{Command, Reply};
@@ -16,7 +17,7 @@ use crate::check::{Broken, ONE_REPLY};
 use crate::hashicorp::is_selected;
 use crate::record::reply::{QueryTally, ReplyLine};
 use crate::record::words;
-use crate::scenario::{HostId, Scenario, Step, host_at};
+use crate::scenario::{HostId, Scenario, Step};
 use crate::units::SECOND;
 use crate::world::hosts::{Agent, Hosts};
 use crate::world::scene::Scene;
@@ -46,6 +47,8 @@ struct Pending<'a> {
     text: String,
     /// The text for a snapshot, if the usual one is cut off.
     whole_text: Option<String>,
+    /// `true` for a leave or a stop.
+    is_ending: bool,
     stays: bool,
     given_at: Time,
     due_at: Time,
@@ -96,6 +99,7 @@ impl<'a> Script<'a> {
         let pending = Pending {
             whole_text,
             text: invocation.text.clone(),
+            is_ending: matches!(invocation.command, Command::Leave | Command::Stop),
             stays: invocation.stays,
             given_at: now,
             due_at: now + self.time_limit(host, &invocation.command, addresses_max),
@@ -160,9 +164,17 @@ impl<'a> Script<'a> {
         })
     }
 
-    /// Forgets the commands of a process that has ended.
-    pub(crate) fn forget(&mut self, host: HostId) {
-        self.pending.retain(|(whose, _), _| *whose != host);
+    /// Forgets the commands of a node that has ended, and returns their texts.
+    pub(crate) fn forget(&mut self, host: HostId) -> Vec<String> {
+        let commands = self.pending.extract_if(of_host(host), |_, _| true);
+        commands.map(|(_, pending)| pending.text).collect()
+    }
+
+    /// Returns `true` if a process was told to leave or to stop, and has not replied yet.
+    pub(super) fn is_ending(&self, host: HostId) -> bool {
+        self.pending
+            .range(of_host(host))
+            .any(|(_, it)| it.is_ending)
     }
 
     /// Returns `true` if every command has its reply.
@@ -213,8 +225,7 @@ impl<'a> Script<'a> {
             }
             // Key operations run one after another.
             Command::Key(_) => {
-                let of_host = (host, RequestId(0))..=(host, RequestId(u64::MAX));
-                let waiting = self.pending.range(of_host).count();
+                let waiting = self.pending.range(of_host(host)).count();
                 scaled(self.query_timeout(host), waiting as u64 + 1, 1)
             }
         };
@@ -233,6 +244,11 @@ impl<'a> Script<'a> {
     }
 }
 
+/// Returns the keys of all commands of a host.
+const fn of_host(host: HostId) -> RangeInclusive<(HostId, RequestId)> {
+    (host, RequestId(0))..=(host, RequestId(u64::MAX))
+}
+
 impl Scene<'_> {
     /// Returns the tally with which a query starts. It has the members that the asker lists and that
     /// have a handler, so that a report can say who has not responded.
@@ -245,7 +261,7 @@ impl Scene<'_> {
             .into_iter()
             .flat_map(Agent::members)
         {
-            let host = host_at(info.addr.socket_addr(), nodes.len());
+            let host = self.scenario.host_with(info.addr.socket_addr());
             let has_handler = host.is_none_or(|it| nodes[it.index()].answers.contains_key(&*name));
             if !has_handler || info.status == Status::Left {
                 continue;

@@ -8,7 +8,7 @@ use villein_core::{Status, Stimulus};
 
 use crate::record::reply::{QueryTally, ReplyLine};
 use crate::record::words;
-use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, across, addr, one_way};
+use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, across, one_way};
 use crate::world::agenda::ProcessEvent;
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
@@ -69,6 +69,20 @@ impl World<'_> {
             }
             // `roll` performs its parts.
             Verb::Rolling(_) => {}
+            Verb::Move { nodes, keep_old } => {
+                for &host in nodes {
+                    self.move_host(host, *keep_old);
+                }
+            }
+            Verb::Ask {
+                nodes,
+                inquiry,
+                members,
+            } => {
+                for &host in nodes {
+                    self.ask(host, *inquiry, members.as_deref());
+                }
+            }
             Verb::Pause(nodes) => self.pause(nodes),
             Verb::Resume(nodes) => self.resume(nodes),
             Verb::Stall { nodes, activities } => self.set_gates(nodes, activities, Gate::Closed),
@@ -220,6 +234,7 @@ impl World<'_> {
         }
         self.hosts.stop(host, down, &mut self.agenda);
         self.script.forget(host);
+        self.inquiries.forget(host);
         self.runs.on_process_end(host, exit);
         self.observe(|observer, scene| observer.on_stop(scene, host, exit));
     }
@@ -309,7 +324,7 @@ impl World<'_> {
     /// Joins a node to the first other host of its cluster that runs a process.
     pub(super) fn first_join(&mut self, host: HostId) {
         if let Some(other) = self.scene().first_other(host) {
-            let target = JoinTarget::from(addr(other).to_string().as_str());
+            let target = JoinTarget::from(self.hosts.addr(other).to_string().as_str());
             self.join(host, vec![target]);
         }
     }

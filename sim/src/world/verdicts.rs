@@ -13,9 +13,7 @@ use villein_core::types::{Name, Tags};
 use crate::check::expectations::{ClosestReply, Judge, Unmet, Watch};
 use crate::check::{Observation, Watcher};
 use crate::record::expected::{LISTED_MAX, expected};
-use crate::scenario::{
-    Counted, Expect, Expectation, HostId, KeyOperation, Standing, Verb, addr, host_at,
-};
+use crate::scenario::{Counted, Expect, Expectation, HostId, KeyOperation, Standing, Verb};
 use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
 use crate::world::scene::Scene;
@@ -99,6 +97,7 @@ impl<'w> Verdict<'w> {
             Expectation::Addresses(members) => self.wrong_address(members),
             Expectation::Tags(members) => self.wrong_tags(members),
             Expectation::Keys(words) => self.wrong_keys(words),
+            Expectation::TagsAgree => self.scene.stale_tags(),
             Expectation::Converged => self.scene.disagreement(),
             Expectation::Delivered => self.deliveries.problem(self.scene),
             Expectation::NeverSees(_) | Expectation::Ordered => self.vacuous(),
@@ -171,19 +170,12 @@ impl<'w> Verdict<'w> {
         if checked.is_empty() {
             return Some(Observation::NoProcess(None));
         }
-        checked.into_iter().find_map(|host| {
-            let host_name = self.name(host);
-            let Some(node) = hosts[host].node() else {
-                return Some(Observation::NoProcess(Some(host_name)));
-            };
-            let name = hosts[host].name().to_string();
-            let host = if name == host_name {
-                None
-            } else {
-                Some(host_name)
-            };
-            check(&Watcher { name, host }, node)
-        })
+        checked
+            .into_iter()
+            .find_map(|host| match hosts[host].node() {
+                Some(node) => check(&self.scene.watcher(host), node),
+                None => Some(Observation::NoProcess(Some(self.name(host)))),
+            })
     }
 
     /// Returns the first member that a node does not list, or in whose entry `check` finds a problem.
@@ -230,14 +222,14 @@ impl<'w> Verdict<'w> {
     fn wrong_address(&self, members: &[(HostId, HostId)]) -> Option<Observation> {
         self.check_entries(members, |watcher, &wanted, member| {
             let seen = member.addr.socket_addr();
-            if seen == addr(wanted) {
+            if seen == self.scene.hosts.addr(wanted) {
                 return None;
             }
             Some(Observation::Address {
                 watcher: watcher.clone(),
                 member: member.name,
                 addr: seen,
-                host: host_at(seen, self.members.len()).map(|host| self.name(host)),
+                host: self.scene.hosts.at(seen).map(|host| self.name(host)),
             })
         })
     }

@@ -1,4 +1,4 @@
-//! The member lists at the end of a run, as a snapshot has them.
+//! The member lists at the end of a run, as a snapshot and the timeline have them.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use villein_core::{MemberInfo, Name, Status};
 use crate::record::expected::shown;
 use crate::record::words::nodes;
 use crate::scenario::HostId;
+use crate::world::hosts::Agent;
 use crate::world::scene::Scene;
 
 impl Scene<'_> {
@@ -21,28 +22,32 @@ impl Scene<'_> {
         self.scenario.hosts().filter_map(view).collect()
     }
 
-    /// Returns lines such as `a,b: c,d failed`, in a fixed order.
+    /// Returns lines such as `a,b: c,d failed` for the selected hosts, in a fixed order.
     pub(super) fn views(&self) -> Vec<String> {
         let places = self.scenario.places();
-        let mut observers = BTreeMap::<(String, Vec<Name>), Vec<String>>::new();
-        for host in self.scenario.hosts() {
-            let mut view = BTreeMap::<String, Vec<Name>>::new();
-            match self.hosts[host].node() {
-                None => _ = view.insert("not running".to_owned(), Vec::new()),
-                Some(node) => {
-                    for member in node.members() {
-                        let state =
-                            self.state(&member.info, places.get(&member.info.name).copied());
-                        view.entry(state).or_default().push(member.info.name);
-                    }
-                }
+        let selected = self.scenario.selection.hosts.as_ref();
+        let is_selected = |host: HostId| {
+            let own = places.get(self.hosts[host].name());
+            selected.is_none_or(|all| all.iter().any(|it| *it == host || Some(it) == own))
+        };
+        // Most hosts have the list of the one before, and describing a list takes long.
+        let mut lists = Vec::<(BTreeMap<String, Vec<Name>>, Vec<String>)>::new();
+        let mut last = None;
+        for host in self.scenario.hosts().filter(|&it| is_selected(it)) {
+            let members = self.hosts[host].node().map(Agent::members);
+            let list = members.map(|all| Vec::from_iter(all.into_iter().map(|it| it.info)));
+            if last.as_ref() != Some(&list) {
+                lists.push((self.by_state(list.as_deref(), &places), Vec::new()));
+                last = Some(list);
             }
-            for (state, mut members) in view {
-                members.sort();
-                observers
-                    .entry((state, members))
-                    .or_default()
-                    .push(self.scenario.name(host).to_owned());
+            if let Some((_, hosts)) = lists.last_mut() {
+                hosts.push(self.scenario.name(host).to_owned());
+            }
+        }
+        let mut observers = BTreeMap::<(String, Vec<Name>), Vec<String>>::new();
+        for (view, hosts) in lists {
+            for group in view {
+                observers.entry(group).or_default().extend(hosts.clone());
             }
         }
         let list = |mut names: Vec<String>| {
@@ -65,6 +70,24 @@ impl Scene<'_> {
         }
         lines.sort_by_cached_key(|line| natural_order(line.as_bytes()));
         lines
+    }
+
+    /// Returns the sorted members of a list by their state. A host without a process has no list.
+    fn by_state(
+        &self,
+        list: Option<&[MemberInfo]>,
+        places: &BTreeMap<Name, HostId>,
+    ) -> BTreeMap<String, Vec<Name>> {
+        let Some(list) = list else {
+            return [("not running".to_owned(), Vec::new())].into();
+        };
+        let mut view = BTreeMap::<String, Vec<Name>>::new();
+        for member in list {
+            let state = self.state(member, places.get(&member.name).copied());
+            view.entry(state).or_default().push(member.name.clone());
+        }
+        view.values_mut().for_each(|members| members.sort());
+        view
     }
 
     /// Returns a member's status, with its address and its tags if they differ from those that the

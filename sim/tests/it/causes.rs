@@ -1,5 +1,7 @@
 //! What the report of a failed run says about the cause.
 
+use std::collections::BTreeSet;
+
 use super::{expects, joined, run, steps};
 
 fn explanation(scenario: &str) -> String {
@@ -192,4 +194,106 @@ fn a_restart_that_loses_a_key_is_pointed_out() {
     let nodes =
         "a, b (started at 5.00s, without the earlier key changes, as it has no keyring_file)";
     assert!(text.contains(nodes), "{text}");
+}
+
+/// Returns the causes of all failures in the timelines of several seeds.
+fn causes(scenario: &str) -> BTreeSet<String> {
+    let mut causes = BTreeSet::new();
+    for seed in 1..=5 {
+        let (_, text) = run(scenario, &format!("--seed {seed} --set plays=1"));
+        let lines = text
+            .lines()
+            .filter_map(|it| it.trim().strip_prefix("because of "));
+        causes.extend(lines.map(|it| it.split(';').next().unwrap().to_owned()));
+    }
+    causes
+}
+
+#[test]
+fn a_certain_cause_outranks_packet_loss() {
+    let rotation = steps(&[
+        ("1s", "key = { nodes = 'a', install = 'second' }"),
+        ("6s", "key = { nodes = 'a', use = 'second' }"),
+        ("11s", "key = { nodes = 'a', remove = 'first' }"),
+    ]);
+    for (keys, fault, cause) in [
+        (
+            format!("encrypt = true\n{rotation}"),
+            "restart = 'c'",
+            "different keys",
+        ),
+        (
+            String::new(),
+            "restart = { nodes = 'c', wire = 'memberlist' }",
+            "different encodings (wire)",
+        ),
+        (
+            String::new(),
+            "cut_one_way = { from = 'c', to = '*' }",
+            "cut c -> a,b,c,d,e (line 11)",
+        ),
+    ] {
+        let more = format!("{keys}\n[link]\nloss = '10%'\n{}", steps(&[("20s", fault)]));
+        assert_eq!(
+            causes(&joined("a b c d e", "50s", &more)),
+            [cause.to_owned()].into()
+        );
+    }
+}
+
+#[test]
+fn a_step_that_found_its_fault_in_effect_is_not_blamed() {
+    for (fault, cause) in [
+        ("cut = ['a', '*']", "cut a | b,c (line 8)"),
+        ("pause = 'a'", "pause a (line 8)"),
+        ("unplug = 'a'", "unplug a (line 8)"),
+        (
+            "link = { from = 'a', block = 'all' }",
+            "link a -> all: udp and tcp blocked (line 8)",
+        ),
+    ] {
+        let scenario = joined("a b c", "30s", &steps(&[("1s", fault), ("2s", fault)]));
+        assert_eq!(causes(&scenario), [cause.to_owned()].into());
+    }
+}
+
+#[test]
+fn a_fault_that_has_ended_or_is_elsewhere_does_not_outrank_packet_loss() {
+    let loss = "link = { from = 'c', both = true, loss = '100%' }";
+    let earlier = steps(&[
+        ("10s", "cut = ['c', '*']"),
+        ("11.2s", "heal = 'all'"),
+        ("14s", loss),
+    ]);
+    let causes = causes(&joined("a b c", "50s", &earlier));
+    assert_eq!(
+        causes,
+        ["link c <-> all: loss 100% (line 14)".to_owned()].into()
+    );
+
+    for fault in ["rolling = 'c'", "move = 'c'"] {
+        let scenario = joined("a b c d e", "40s", &steps(&[("5s", fault), ("10s", loss)]));
+        let (_, text) = run(&scenario, "--from 10s");
+        let mut lines = text.lines().filter(|it| it.contains("because")).peekable();
+        assert!(
+            lines.peek().is_some() && lines.all(|it| it.contains("of link")),
+            "{text}"
+        );
+    }
+
+    let elsewhere = steps(&[
+        ("1s", "key = { nodes = 'a', install = 'second' }"),
+        ("4s", "key = { nodes = 'a', use = 'second' }"),
+        ("7s", "key = { nodes = 'a', remove = 'first' }"),
+        ("10s", "restart = { nodes = 'd', join = [] }"),
+        (
+            "10s",
+            "link = { from = 'c', to = ['a', 'b'], both = true, loss = '100%' }",
+        ),
+    ]);
+    let (_, text) = run(
+        &joined("a b c d", "50s", &format!("encrypt = true\n{elsewhere}")),
+        "",
+    );
+    assert!(text.contains("because of link c <-> a,b"), "{text}");
 }

@@ -27,7 +27,7 @@ impl History {
     fn of(saved: Option<u32>) -> Self {
         let names = [Name::from("a"), Name::from("b")];
         let mut checkers = Checkers::new(&names);
-        checkers.start(A, Name::from("a"), saved.map(Incarnation), false, 8);
+        checkers.start(A, Name::from("a"), saved.map(Incarnation), None, 8);
         Self(checkers)
     }
 
@@ -241,6 +241,49 @@ fn a_member_that_is_forgotten_too_soon_is_caught() {
 }
 
 #[test]
+fn single_entries_between_two_lists_are_checked_and_remembered() {
+    let (b, at) = (Name::from("b"), |second: u64| {
+        Time::from_millis(second * 1_000)
+    });
+    let failed = || {
+        let mut history = History::with_b();
+        assert_eq!(
+            history.event(MemberEventKind::Failed, Status::Failed),
+            Ok(())
+        );
+        let entry = Some(member("b", 5, Status::Failed));
+        assert_eq!(history.0.entry(A, at(10), &b, entry), Ok(()));
+        history
+    };
+    caught(
+        failed()
+            .0
+            .entry(A, at(11), &b, Some(member("b", 5, Status::Alive))),
+        "nobody comes back without a higher incarnation",
+    );
+    // The failure counts from its entry, not from the next list.
+    let mut history = failed();
+    assert_eq!(
+        history.view_at(30, &[member("b", 5, Status::Failed)]),
+        Ok(())
+    );
+    let minute = Duration::from_secs(60);
+    let remembered = Remembered {
+        failed: minute,
+        left: minute,
+    };
+    assert!(history.0.reaped(A, at(69), &b, remembered).is_err());
+    assert_eq!(history.0.reaped(A, at(70), &b, remembered), Ok(()));
+    // A forgotten member may return with any incarnation.
+    assert_eq!(history.0.entry(A, at(70), &b, None), Ok(()));
+    assert_eq!(history.event(MemberEventKind::Join, Status::Alive), Ok(()));
+    assert_eq!(
+        history.view_at(80, &[member("b", 1, Status::Alive)]),
+        Ok(())
+    );
+}
+
+#[test]
 fn a_datagram_that_is_too_large_and_tags_that_are_not_kept_are_caught() {
     let checkers = History::of(None).0;
     assert_eq!(checkers.datagram(1_405, 1_405), Ok(()));
@@ -348,7 +391,9 @@ fn an_event_or_a_listing_that_says_otherwise_is_caught() {
     let rule = "the listing agrees with the events";
     // Coalescing may delay an event, but by less than 20 s.
     let mut history = History::with_b();
-    history.0.start(A, Name::from("a"), None, true, 8);
+    history
+        .0
+        .start(A, Name::from("a"), None, Some(Duration::from_secs(3)), 8);
     for second in [0, 19] {
         assert_eq!(
             history.view_at(second, &[member("b", 5, Status::Alive)]),
@@ -504,7 +549,7 @@ fn an_event_and_a_query_that_come_twice_to_one_process_are_caught() {
     assert_eq!(history.0.asked(A, key), Ok(()));
     caught(history.0.asked(A, key), "a process gets a query once");
     // A new process on the host may receive both again.
-    history.0.start(A, Name::from("a"), None, false, 8);
+    history.0.start(A, Name::from("a"), None, None, 8);
     assert_eq!(history.0.user_event(A, &event(b"1")), Ok(()));
     assert_eq!(history.0.asked(A, key), Ok(()));
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
 
 use villein_sim::record::expected::expected;
-use villein_sim::scenario::Scenario;
+use villein_sim::scenario::{Scenario, Verb};
 use villein_sim::search::trials::{Score, trials};
 
 /// The milliseconds of something that did not happen.
@@ -234,8 +234,15 @@ fn random_scenarios_break_no_rule_when_every_second_node_is_a_model() {
     for seed in 0..30 {
         let text = villein_sim::search::random::scenario(seed)
             .replace("wire = \"native\"", "wire = \"auto\"");
-        let nodes = Scenario::parse("random", &text).expect("a scenario").nodes;
-        let models = Vec::from_iter(nodes.iter().step_by(2).map(|node| &node.name));
+        let scenario = Scenario::parse("random", &text).expect("a scenario");
+        // A model cannot move.
+        let moves = scenario
+            .steps
+            .iter()
+            .filter(|it| matches!(it.verb, Verb::Move { .. }));
+        let movers = Vec::from_iter(moves.flat_map(|it| it.verb.nodes()));
+        let hosts = scenario.hosts().filter(|it| !movers.contains(&it));
+        let models = Vec::from_iter(hosts.step_by(2).map(|it| scenario.name(it)));
         let outcome = play_with(
             &format!("{text}\n[[node]]\nname = {models:?}\nlike = \"serf-0.9\"\n"),
             &[],

@@ -82,9 +82,10 @@ fn play_all(directory: &str, snapshot: &str, check: fn(&str, &Outcome, &str)) {
             .iter()
             .filter(|it| tables.insert(it.series.table))
         {
-            let time = format!(" {}  ", Seconds::at(step.at));
+            let time = Seconds::at(step.at);
             assert!(
-                text.replace('\n', " ").contains(&time),
+                text.replace('\n', " ").contains(&format!(" {time}  "))
+                    || text.contains(&format!("  and from {time}: ")),
                 "line {} is missing: {text}",
                 step.line
             );

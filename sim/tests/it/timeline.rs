@@ -2,12 +2,13 @@
 
 use super::{joined, run, steps};
 
-/// Returns the lines of the timeline without their times.
+/// Returns the lines of the timeline before its final views, without their times.
 fn timeline(scenario: &str, flags: &str) -> Vec<String> {
     let (code, text) = run(scenario, &format!("--set plays=1 {flags}"));
     assert_eq!(code, 0, "{text}");
     let lines = text.split("\n\n").nth(1).unwrap().lines();
-    lines.map(|line| line[11..].to_owned()).collect()
+    let lines = lines.map(|line| line[11..].to_owned());
+    lines.take_while(|line| line != "final views").collect()
 }
 
 #[track_caller]
@@ -218,5 +219,38 @@ fn many_names_without_numbers_are_not_repeated_in_each_line() {
     assert!(
         snapshot.contains(&failure) && snapshot.contains(&view),
         "{snapshot}"
+    );
+}
+
+#[test]
+fn alternating_faults_share_a_heading_and_the_final_views_end_the_timeline() {
+    let script = steps(&[
+        ("10s", "cut = ['a', '*']\nevery = '60s'\ntimes = 3"),
+        ("40s", "heal = 'all'\nevery = '60s'\ntimes = 3"),
+    ]);
+    let scenario = joined("a b c d e", "200s", &script);
+    let (_, text) = run(&scenario, "");
+    let heading = "10.00s  cut a | b,c,d,e (3 times, every 60s)\n   10.00s  and from 40.00s: heal all (3 times, every 60s)\n";
+    assert!(text.contains(heading), "{text}");
+    assert!(
+        text.contains("200.00s  final views\n             a,b,c,d,e: a,b,c,d,e alive\n\n"),
+        "{text}"
+    );
+    // No member returns before it has failed.
+    for member in ["b", "c", "d", "e"] {
+        let first = |verb: &str| {
+            text.lines().position(|line| {
+                let (_, what) = line.split_once("  a: ").unwrap_or_default();
+                what.split_once(verb)
+                    .is_some_and(|(members, _)| members.contains(member))
+            })
+        };
+        assert!(first(" failed") <= first(" joined"), "{member}: {text}");
+    }
+    assert!(!run(&scenario, "--to 199s").1.contains("final views"));
+    assert!(
+        run(&scenario, "--node b")
+            .1
+            .contains("final views\n             b: a,b,c,d,e alive")
     );
 }

@@ -134,10 +134,11 @@ fn ranges<T: Clone + PartialEq>(scenario: &Scenario, values: &[T]) -> Vec<(Strin
     let all = Vec::from_iter(names.cloned().zip(values.iter().cloned()));
     // Dots in a name could make a range ambiguous.
     let is_plain = |name: &str| !name.contains("..") && !name.ends_with('.');
+    let is_clear = |first, last| is_plain(first) && !scenario.is_doubtful_range(first, last);
     let folded = all
         .chunk_by(|one, next| one.1 == next.1)
         .flat_map(|run| match run {
-            [(first, value), .., (last, _)] if run.len() >= RANGE_MIN && is_plain(first) => {
+            [(first, value), .., (last, _)] if run.len() >= RANGE_MIN && is_clear(first, last) => {
                 vec![(format!("{first}..{last}"), value.clone())]
             }
             _ => run.to_vec(),

@@ -4,6 +4,8 @@
 //! Invariants:
 //! - Each occurrence is in exactly one [`Group`].
 //! - A group's [`Coverage`] and its number of `times` hold for each of its observers.
+//! - In the timeline, member events that first occur in different rounds of a repeated fault never
+//!   share an exact group, because its one time would be wrong for some of them.
 //! - A repeated event never shares a group with a single one, so that no flap is hidden.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +13,7 @@ use std::ops::RangeInclusive;
 
 use villein_core::Time;
 
+use super::Style;
 use crate::record::story::{Kind, Occurrence, Story, Topic};
 use crate::scenario::HostId;
 
@@ -28,6 +31,8 @@ pub(super) struct Group<'a> {
     pub(super) times: RangeInclusive<usize>,
     /// The index of the first occurrence in the phase.
     pub(super) first: usize,
+    /// The round of the first one, if rounds are kept apart.
+    round: usize,
     /// The time of the last one.
     pub(super) last: Time,
     /// The faults behind failures, each with its last occurrence.
@@ -59,6 +64,7 @@ impl<'a> Group<'a> {
             coverage: Coverage::All,
             times: indices.len()..=indices.len(),
             first: indices[0],
+            round: 0,
             last: phase[indices[indices.len() - 1]].at,
             causes: indices.iter().filter_map(cause).collect(),
         }
@@ -130,6 +136,7 @@ pub(super) fn fold<'a>(
     phase: &[Occurrence],
     kind: Kind,
     hosts: &BTreeMap<&str, HostId>,
+    style: Style,
 ) -> Vec<Group<'a>> {
     let of_kind = (0..phase.len()).filter(|&index| story.topic(&phase[index]).kind == kind);
     // These are read for their order.
@@ -146,15 +153,30 @@ pub(super) fn fold<'a>(
     let groups = by_subject.into_values().flat_map(|mut indices| {
         indices.sort_by_key(|&index| phase[index].host);
         let by_host = indices.chunk_by(|&one, &other| phase[one].host == phase[other].host);
-        merge_by(by_host.map(|it| Group::of(story, phase, it)), |it| {
-            it.class(kind)
-        })
+        let mut groups = Vec::from_iter(by_host.map(|it| Group::of(story, phase, it)));
+        if style == Style::Timeline && matches!(kind, Kind::Member(_)) {
+            for group in &mut groups {
+                group.round = story.round(phase[group.first].at);
+            }
+        }
+        merge_by(groups, |it| (it.class(kind), it.round))
     });
-    let key = |it: &Group<'a>| (it.class(kind), it.observers());
+    let groups = Vec::from_iter(groups);
+    // The events of one member at two addresses are read for their order.
+    let mut subjects = BTreeMap::<_, BTreeSet<_>>::new();
+    for (&text, topic) in groups.iter().flat_map(|it| &it.subjects) {
+        subjects.entry(&topic.member).or_default().insert(text);
+    }
+    let address = |it: &Group<'a>| {
+        let (&text, topic) = it.subjects.first_key_value()?;
+        let has_several = topic.member.is_some() && subjects[&topic.member].len() > 1;
+        (style == Style::Timeline && has_several).then_some(text)
+    };
+    let key = |it: &Group<'a>| (it.class(kind), it.round, address(it), it.observers());
     match kind {
         Kind::Member(_) | Kind::Suspicion => merge_mutual(merge_by(groups, key), kind, hosts),
         Kind::Received => merge_by(groups, key),
-        _ => groups.collect(),
+        _ => groups,
     }
 }
 
@@ -173,7 +195,7 @@ fn merge_mutual<'a>(
             && let Some(&own) = hosts.get(subject)
             && observers.insert(own)
         {
-            let key = (group.class(kind), observers);
+            let key = (group.class(kind), group.round, observers);
             candidates.entry(key).or_default().push(group);
         } else {
             result.push(group);

@@ -3,6 +3,10 @@
 //! Steps divide a run into *phases*. Within a phase, `fold.rs` merges the occurrences of each kind, and
 //! `wording.rs` describes the result. Limits apply to each kind in each phase, so a step is never
 //! dropped, and a flood of one kind hides no other.
+//!
+//! Only the first performance of a repeated step begins a phase. If repeated faults take turns, like
+//! a cut and its heal, the timeline gives them one heading and one phase. Otherwise the failures of
+//! all later cuts would seem to follow from the heal.
 
 mod fold;
 mod wording;
@@ -83,10 +87,24 @@ pub(super) fn lines(
         let (before, after) = occurrences.split_at(before);
         folder.phase(before).into_iter().chain(folder.phase(after))
     };
-    let mut lines = Vec::new();
+    let mut lines = Vec::<Line>::new();
     let mut start = 0;
+    // The heading of repeated faults: the index of its last line, and the time of their last step.
+    let mut heading: Option<(usize, Time)> = None;
     for step in &story.steps {
+        let is_repeated_fault = style == Style::Timeline && step.times > 1 && !step.is_traffic;
+        if let Some((index, last)) = heading.filter(|it| is_repeated_fault && step.at < it.1) {
+            let mut line = step_line(step);
+            line.what = format!("and from {}: {}", Seconds::at(line.at), line.what);
+            line.at = lines[index].at;
+            lines.insert(index + 1, line);
+            heading = Some((index + 1, last.max(step.last)));
+            continue;
+        }
         lines.extend(divided(&story.occurrences[start..step.position]));
+        if is_repeated_fault {
+            heading = Some((lines.len(), step.last));
+        }
         lines.push(step_line(step));
         start = step.position;
     }
@@ -153,7 +171,7 @@ impl Folder<'_> {
     fn for_snapshot(&self, phase: &[Occurrence]) -> Vec<Line> {
         let mut all = Vec::new();
         for kind in IN_SNAPSHOT {
-            let groups = fold(self.story, phase, kind, &self.hosts);
+            let groups = fold(self.story, phase, kind, &self.hosts, self.style);
             let mut lines =
                 Vec::from_iter(groups.iter().flat_map(|it| self.lines(phase, kind, it)));
             lines.sort_by_cached_key(|line| natural_order(line.text().as_bytes()));
@@ -168,7 +186,7 @@ impl Folder<'_> {
         kinds.remove(&Kind::StableReply);
         let mut by_index = BTreeMap::new();
         for kind in kinds {
-            let mut groups = fold(self.story, phase, kind, &self.hosts);
+            let mut groups = fold(self.story, phase, kind, &self.hosts, self.style);
             groups.sort_by_key(|group| group.first);
             match Limit::of(kind) {
                 Limit::Summarize(most) => groups = summarize(groups, kind, most),

@@ -1,7 +1,7 @@
 //! Parses a scenario file. This file has the entry point and the sections `[run]`, `[cluster]` and
 //! `[[node]]`. `scenarios/README.md` documents the format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use villein_core::types::Tags;
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
-use super::{Names, expand, expects, pasted, steps, tunables};
+use super::{Names, expand, expects, moves, pasted, steps, tunables};
 use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
@@ -59,7 +59,7 @@ pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Sc
 
 /// Parses a scenario with the settings of the command line, and with a default for `wire`.
 fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scenario> {
-    let source = &Source { file, text };
+    let source = &Source::new(file, text);
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
         let mut lines = text.trim_start_matches('\u{feff}').lines();
@@ -122,12 +122,16 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
         rules,
         steps: Vec::new(),
         expects: Vec::new(),
+        doubts: BTreeSet::new(),
     };
     run.text("description")?;
     run.finish()?;
     scenario.steps = steps::steps(&root, &scenario)?;
     scenario.expects = expects::expects(&root, &scenario)?;
     root.finish()?;
+    moves::assign_addresses(source, &mut scenario)?;
+    scenario.doubts.extend(source.warnings());
+    scenario.doubts.extend(set.source.warnings_without_lines());
     check(&cluster, &scenario)?;
     Ok(scenario)
 }
@@ -170,7 +174,7 @@ fn nodes(
             return Err(count.error("[cluster] has both \"nodes\" and \"count\"; use only one"));
         }
     };
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let is_invalid =
         |name: &&String| name.is_empty() || *name == "*" || !seen.insert((*name).clone());
     if let Some(name) = names.iter().find(is_invalid) {
@@ -195,6 +199,7 @@ fn nodes(
         any_address: false,
         advertise: None,
         nat: None,
+        moves: false,
         compress: cluster.flag("compress", true)?,
         persist: true,
         down: false,

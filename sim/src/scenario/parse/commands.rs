@@ -1,4 +1,5 @@
-//! Parses steps that run operator commands: user events, queries, runs, tags, keys and force-leave.
+//! Parses steps that run operator commands: user events, queries, runs, tags, keys, pings and
+//! force-leave.
 
 use villein_core::command::{Command, Question};
 use villein_core::types::Name;
@@ -8,7 +9,7 @@ use villein_core::{Amount, Run};
 use super::Names;
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value};
-use crate::scenario::{HostId, KeyOperation, Verb};
+use crate::scenario::{HostId, Inquiry, KeyOperation, Verb};
 
 /// Maximum number of events per step.
 const COUNT_MAX: i64 = 100_000;
@@ -79,16 +80,8 @@ pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     };
     let mut run = Run::new(table.need("name")?.text()?);
     run.payload = table.text("payload")?.unwrap_or_default().as_bytes().into();
-    let members = |key| {
-        table.read(key, |value| {
-            let hosts = names.list(&value, key)?.into_iter();
-            Ok(hosts
-                .map(|host| names.0[host.index()].name.as_str().into())
-                .collect())
-        })
-    };
-    run.nodes = members("for")?;
-    run.exclude = members("exclude")?.unwrap_or_default();
+    run.nodes = members(table, "for", names)?;
+    run.exclude = members(table, "exclude", names)?.unwrap_or_default();
     run.tags.extend(
         table
             .read("tags", |value| tags(&value))?
@@ -104,6 +97,32 @@ pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     let nodes = names.nodes(table)?;
     let run = Box::new(run);
     Ok(Verb::Run { nodes, run })
+}
+
+pub(super) fn ping(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    ask(Inquiry::Ping, nodes, table, names)
+}
+
+pub(super) fn releases(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    ask(Inquiry::Releases, nodes, table, names)
+}
+
+fn ask(inquiry: Inquiry, nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    Ok(Verb::Ask {
+        nodes,
+        inquiry,
+        members: members(table, "for", names)?,
+    })
+}
+
+/// Parses a key that selects members by their names.
+fn members(table: &Table<'_>, key: &'static str, names: &Names<'_>) -> Parsed<Option<Vec<Name>>> {
+    table.read(key, |value| {
+        let hosts = names.list(&value, key)?.into_iter();
+        Ok(hosts
+            .map(|host| names.0[host.index()].name.as_str().into())
+            .collect())
+    })
 }
 
 pub(super) fn change_tags(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {

@@ -16,7 +16,7 @@ use crate::scenario::{
 };
 use crate::units::{Seconds, TimeExt, duration};
 
-const KINDS: [&str; 14] = [
+const KINDS: [&str; 15] = [
     "sees",
     "addresses",
     "never",
@@ -31,6 +31,7 @@ const KINDS: [&str; 14] = [
     "converged",
     "answers",
     "delivered",
+    "tags_agree",
 ];
 
 const STATUSES: [(&str, Standing); 7] = [
@@ -52,7 +53,8 @@ const EVENTS: [(&str, MemberEventKind); 5] = [
 ];
 
 /// Expectations about one moment. All others are about a window.
-const AT_ONCE: [&str; 6] = [
+const AT_ONCE: [&str; 7] = [
+    "tags_agree",
     "sees",
     "addresses",
     "tags",
@@ -103,7 +105,7 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
             let at = Seconds::at(by);
             return Err(value.error(format!("the window from {at} to {at} is empty")));
         }
-        if ["converged", "shutdown", "delivered"].contains(&kind) && at.is_some() {
+        if ["converged", "shutdown", "delivered", "tags_agree"].contains(&kind) && at.is_some() {
             return Err(value.error(format!("{kind} applies to all nodes; remove \"at\"")));
         }
         let line = value.source.line(&value.span);
@@ -220,11 +222,12 @@ fn what(kind: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<Expectat
         }
         "logs" => texts(value, Counted::Logs)?,
         "replies" => replies(value)?,
-        "in_order" | "converged" | "delivered" if !value.flag()? => {
+        "in_order" | "converged" | "delivered" | "tags_agree" if !value.flag()? => {
             return Err(value.error(format!("{kind} must be true")));
         }
         "in_order" => Expectation::Ordered,
         "converged" => Expectation::Converged,
+        "tags_agree" => Expectation::TagsAgree,
         "delivered" => Expectation::Delivered,
         "answers" => value.whole(|table| {
             let (min, max) = counts(table)?;

@@ -1,16 +1,19 @@
 //! Parses scenario files. Every error has the file and the line.
 
+use std::collections::BTreeSet;
+
 use villein_core::ranges::{self, RangeError};
 use villein_core::types::JoinTarget;
 
 use self::cluster::NODES_MAX;
 use self::read::{Parsed, Source, Table, Value};
-use super::{HostId, NodeSpec, addr};
+use super::{Doubt, HostId, NodeSpec, Warning, addr};
 use crate::units::join;
 
 mod cluster;
 mod commands;
 mod expects;
+mod moves;
 mod pasted;
 pub(super) mod read;
 mod restarts;
@@ -31,9 +34,10 @@ const NAMES_SHOWN: usize = 20;
 pub(super) fn selected(
     nodes: &[NodeSpec],
     words: &[String],
+    warnings: &mut BTreeSet<Warning>,
 ) -> Result<Option<Vec<HostId>>, String> {
     let value = Value {
-        source: &Source { file: "", text: "" },
+        source: &Source::new("", ""),
         what: String::new(),
         span: 0..0,
         value: &toml::de::DeValue::Boolean(false),
@@ -44,6 +48,7 @@ pub(super) fn selected(
     let hosts: Vec<_> = hosts
         .collect::<Parsed<_>>()
         .map_err(|error| error.problem.to_string())?;
+    warnings.extend(value.source.warnings_without_lines());
     Ok((!hosts.is_empty()).then(|| hosts.concat()))
 }
 
@@ -109,7 +114,34 @@ impl Names<'_> {
                 "invalid range \"{word}\" in {place}: the first node comes after the last one"
             )));
         }
+        if let Some(doubt) = self.doubt_about_range(word, first, last) {
+            value.warn(doubt);
+        }
         Ok((first.0..=last.0).map(HostId).collect())
+    }
+
+    /// Compares the nodes between two others with those that the numbers of the range select.
+    fn doubt_about_range(&self, word: &str, first: HostId, last: HostId) -> Option<Doubt> {
+        let numbered = BTreeSet::from_iter(numbered_range(word).ok()??);
+        let mut by_number = Vec::new();
+        let (mut added, mut omitted) = (Vec::new(), Vec::new());
+        for (index, NodeSpec { name, .. }) in self.0.iter().enumerate() {
+            let is_between = (first.index()..=last.index()).contains(&index);
+            let has_number = numbered.contains(name);
+            by_number.extend(has_number.then_some(name.as_bytes()));
+            added.extend((is_between && !has_number).then(|| name.clone()));
+            omitted.extend((has_number && !is_between).then(|| name.clone()));
+        }
+        if added.is_empty() && omitted.is_empty() {
+            return None;
+        }
+        by_number.sort_by_cached_key(|it| ranges::natural_order(it));
+        Some(Doubt::Range {
+            word: word.to_owned(),
+            added,
+            omitted,
+            by_number: String::from_utf8_lossy(&ranges::fold(by_number.into_iter())).into_owned(),
+        })
     }
 
     /// Parses a word that selects nodes, or a list of such words.
@@ -117,7 +149,7 @@ impl Names<'_> {
         let hosts = value
             .texts(|word, item| self.some(word, item, place))?
             .concat();
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         if let Some(twice) = hosts.iter().find(|host| !seen.insert(**host)) {
             let name = &self.0[twice.index()].name;
             return Err(value.error(format!("duplicate node \"{name}\" in {place}")));

@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 use villein::internal::log::text::{Breaks, LogText};
 use villein_core::Time;
 
-use crate::scenario::line_at;
+use crate::scenario::{Doubt, Warning, line_at};
 use crate::units;
 
 /// A part of a scenario, or the reason why it is invalid.
@@ -88,17 +88,43 @@ impl fmt::Display for ScenarioError {
 pub(crate) struct Source<'a> {
     pub(crate) file: &'a str,
     pub(crate) text: &'a str,
+    /// The doubtful values so far, each with its line.
+    doubts: RefCell<Vec<(usize, Doubt)>>,
 }
 
-impl Source<'_> {
+impl<'a> Source<'a> {
+    pub(crate) const fn new(file: &'a str, text: &'a str) -> Self {
+        Self {
+            file,
+            text,
+            doubts: RefCell::new(Vec::new()),
+        }
+    }
+
+    /// Returns the warnings about the values of a file.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = Warning> + use<> {
+        let doubts = self.doubts.take().into_iter();
+        doubts.map(|(line, doubt)| Warning::Doubtful(Some(line), doubt))
+    }
+
+    /// Returns the warnings about the values of a command line.
+    pub(crate) fn warnings_without_lines(&self) -> impl Iterator<Item = Warning> + use<> {
+        let doubts = self.doubts.take().into_iter();
+        doubts.map(|(_, doubt)| Warning::Doubtful(None, doubt))
+    }
+
     pub(crate) fn line(&self, span: &Range<usize>) -> usize {
         line_at(self.text.as_bytes(), span.start)
     }
 
     pub(crate) fn error(&self, span: &Range<usize>, problem: impl Into<Problem>) -> ScenarioError {
+        self.error_in_line(self.line(span), problem)
+    }
+
+    pub(crate) fn error_in_line(&self, line: usize, problem: impl Into<Problem>) -> ScenarioError {
         ScenarioError {
             file: self.file.to_owned(),
-            line: self.line(span),
+            line,
             problem: problem.into(),
             settings: Box::default(),
         }
@@ -276,6 +302,12 @@ impl<'a> Table<'a> {
 }
 
 impl<'a> Value<'a> {
+    /// Warns that this value probably means something else than intended.
+    pub(crate) fn warn(&self, doubt: Doubt) {
+        let line = self.source.line(&self.span);
+        self.source.doubts.borrow_mut().push((line, doubt));
+    }
+
     pub(crate) fn error(&self, problem: impl Into<Problem>) -> ScenarioError {
         self.source.error(&self.span, problem)
     }

@@ -92,7 +92,7 @@ pub(super) fn with_table<T>(
         });
     }
     let text = &lines.join("\n");
-    let source = &Source { file: FILE, text };
+    let source = &Source::new(FILE, text);
     let parsed = DeTable::parse(text)
         .map_err(|error| source.error(&error.span().unwrap_or(0..0), error.message()));
     let result = parsed.and_then(|root| {

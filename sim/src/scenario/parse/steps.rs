@@ -1,6 +1,7 @@
 //! Parses the `[[step]]` sections of a scenario file. Each has a time and one *verb*, the key that
 //! names its action, as in `crash = ["a"]`. `scenarios/README.md` documents the format.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use villein_core::command::Command;
@@ -9,8 +10,10 @@ use villein_core::time::scaled;
 
 use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
-use super::{Names, commands, restarts};
-use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Scenario, Series, Step, Verb, addr};
+use super::{Names, commands, moves, restarts};
+use crate::scenario::{
+    Answer, DiskFault, Doubt, HostId, LinkRule, Scenario, Series, Step, Verb, addr,
+};
 use crate::units::{Delay, Seconds, duration, join, signed_nanos, time};
 
 /// The form of a verb's value, with the function that makes a step of it.
@@ -54,6 +57,7 @@ const VERBS: &[(&str, Form)] = &[
     ("stop", Nodes(|nodes| Verb::order(nodes, Command::Stop))),
     ("restart", NodesOrKeys(restarts::restart)),
     ("rolling", NodesOrKeys(restarts::rolling)),
+    ("move", NodesOrKeys(moves::step)),
     ("pause", Nodes(Verb::Pause)),
     ("resume", Nodes(Verb::Resume)),
     ("join", Keys(commands::join)),
@@ -66,6 +70,8 @@ const VERBS: &[(&str, Form)] = &[
     ("tags", Keys(commands::change_tags)),
     ("key", Keys(commands::key)),
     ("why", Nodes(|nodes| Verb::order(nodes, Command::Why(None)))),
+    ("ping", NodesOrKeys(commands::ping)),
+    ("releases", NodesOrKeys(commands::releases)),
     ("unplug", Nodes(Verb::Unplug)),
     ("plug", Nodes(Verb::Plug)),
     ("disk_full", Nodes(|nodes| disk(nodes, DiskFault::Full))),
@@ -107,7 +113,13 @@ pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> 
             let at = at + scaled(every, round, 1);
             if at > scenario.until {
                 let at = Seconds::at(at);
-                return Err(at_value.error(format!("at: {at} is after the end of the run")));
+                return Err(at_value.error(match round {
+                    0 => format!("at: {at} is after the end of the run"),
+                    _ => format!(
+                        "repetition {} of {times} would be at {at}, after the end of the run; use times = {round}, or a later \"until\"",
+                        round + 1
+                    ),
+                }));
             }
             let mut verb = verb.clone();
             if let Verb::Event { numbers, .. } = &mut verb {
@@ -289,15 +301,30 @@ fn dns(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
             )));
         }
         let answer = match value.text() {
-            Ok(text) => Answer::Error(text.to_owned()),
-            Err(_) => Answer::Addresses(value.texts(|text, item| {
-                let of_node = |_| names.one(text, item, "dns").map(|host| addr(host).ip());
-                text.parse().or_else(of_node)
-            })?),
+            Ok(text) => {
+                if addresses(text, &value, names).is_ok() {
+                    let (name, text) = (name.clone(), text.to_owned());
+                    value.warn(Doubt::DnsError { name, text });
+                }
+                Answer::Error(text.to_owned())
+            }
+            Err(_) => {
+                let ips = value.texts(|text, item| addresses(text, item, names))?;
+                Answer::Addresses(ips.concat())
+            }
         };
         answers.push((name, answer));
     }
     Ok(Verb::Dns(answers))
+}
+
+/// Parses a word of a DNS answer: an IP address, or nodes.
+fn addresses(word: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<IpAddr>> {
+    if let Ok(ip) = word.parse() {
+        return Ok(vec![ip]);
+    }
+    let hosts = names.some(word, value, "dns")?;
+    Ok(hosts.into_iter().map(|host| addr(host).ip()).collect())
 }
 
 /// The activities that can be stalled: all except `Upkeep`.

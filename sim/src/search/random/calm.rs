@@ -7,21 +7,28 @@ use super::{ProcessState, Profile, RandomScenario, SPARE, Start, others};
 
 impl RandomScenario {
     /// Ends every fault, restarts every missing member, and adds the expectations for the calm
-    /// phase.
-    pub(super) fn calm(&mut self, at: u64, profile: Profile) {
+    /// phase. Returns the time at which that ends.
+    pub(super) fn calm(&mut self, at: u64, profile: Profile) -> u64 {
+        self.return_to_seed_addresses(at);
         self.end_faults(at);
+        let at = self.repair_keys(at, profile);
         self.join_the_lost(at + 1_000);
         self.script.expect("converged = true");
+        self.script.expect("tags_agree = true");
         self.script.expect("shutdown = []");
         self.script.expect("delivered = true");
         let converged = at + profile.converges;
         if !self.falsely_reported {
             self.script.expect_by(converged, "converged = true");
         }
-        if profile.name != villein_core::Profile::Wan {
-            self.disturb(converged, profile);
+        let mut quiet = (at + profile.calm / 2).max(converged + 15_000);
+        if self.operations.chance(10) {
+            quiet = quiet.max(self.move_in_calm(converged, profile));
+        } else if profile.name != villein_core::Profile::Wan {
+            quiet = quiet.max(self.disturb(converged, profile));
         }
-        let quiet = at + profile.calm / 2;
+        self.operations_in_calm(quiet);
+        self.rotate_in_calm(quiet);
         let script = &mut self.script;
         let hosts = &self.final_hosts;
         script.with(quiet, "event", [&hosts[0]], "name = \"calm\"");
@@ -31,11 +38,13 @@ impl RandomScenario {
             let logs = format!("logs = {{ contains = {line:?}, count = 0 }}");
             script.expect_from(quiet, &logs);
         }
+        quiet + profile.calm / 2
     }
 
     /// Crashes one member in the calm phase. If it is back within 2 s, no member may report it as
     /// failed. If it returns at another address, all members must list the new address soon.
-    fn disturb(&mut self, at: u64, profile: Profile) {
+    /// Returns the time at which that is over.
+    fn disturb(&mut self, at: u64, profile: Profile) -> u64 {
         let node = self
             .draw
             .one_of(&self.all(|state| state != ProcessState::Moved));
@@ -49,10 +58,12 @@ impl RandomScenario {
             script.restart_as(back, SPARE, name);
             let tags = format!("at = {others:?}\ntags = {{ {name} = {{ host = {SPARE:?} }} }}");
             script.expect_by(back + profile.moves, &tags);
+            back + profile.moves
         } else {
             script.on(at + self.draw.below(2_000), "restart", [name]);
             let events = format!("{{ kind = \"member-failed\", of = [{name:?}], count = 0 }}");
             script.expect_from(at, &format!("at = {others:?}\nevents = {events}"));
+            at + 2_000
         }
     }
 
@@ -65,7 +76,7 @@ impl RandomScenario {
             self.script.on(at, verb, "*");
         }
         if self.named {
-            self.answer(at, &format!("{:?}", &self.final_hosts[..2]));
+            self.answer(at, &format!("{:?}", [self.address(0), self.address(1)]));
         }
         for (node, name) in self.names.iter().enumerate() {
             match self.processes[node] {
@@ -75,7 +86,7 @@ impl RandomScenario {
                 // By default it would join the first host that runs. That may be a member whose
                 // stalled leave has yet to end, and which is restarted next.
                 ProcessState::Down => {
-                    let keys = format!("join = [{:?}]", self.final_hosts[self.join_target()]);
+                    let keys = format!("join = [{:?}]", self.address(self.join_target()));
                     self.script.with(at + 500, "restart", [name], &keys);
                 }
                 ProcessState::Running | ProcessState::Out => {
@@ -96,7 +107,7 @@ impl RandomScenario {
         let lost = (0..self.names.len()).filter(|&node| node != target && self.is_lost(node));
         let lost: Vec<&String> = lost.map(|node| &self.final_hosts[node]).collect();
         if !lost.is_empty() {
-            let keys = format!("targets = [{:?}]", self.final_hosts[target]);
+            let keys = format!("targets = [{:?}]", self.address(target));
             self.script.with(at, "join", lost, &keys);
         }
     }
@@ -114,6 +125,8 @@ impl RandomScenario {
         let forgotten = self.forgets.is_some();
         !self.seeded
             && (self.attacked
+                || self.key_operations > 0
+                || self.forgets_leavers && self.gone[node]
                 || self.started_empty[node] && !self.is_remembered(node)
                 || forgotten && !self.snapshot)
     }

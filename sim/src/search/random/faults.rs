@@ -181,6 +181,7 @@ impl RandomScenario {
             self.script.on(at, "crash", [name]);
             let at = at + self.draw.below(LASTS);
             self.script.restart_as(at, name, SPARE);
+            self.final_names[node] = SPARE.to_owned();
         }
     }
 

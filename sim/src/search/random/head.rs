@@ -18,6 +18,11 @@ impl RandomScenario {
             12..19 => PROFILES[1],
             _ => PROFILES[2],
         };
+        let profile = if self.is_large() {
+            profile.for_large_cluster()
+        } else {
+            profile
+        };
         // In a mixed cluster, some nodes have only memberlist's encoding.
         let (wire, is_mixed) = match self.draw.below(8) {
             0..3 => (Wire::Native, false),
@@ -110,13 +115,20 @@ impl RandomScenario {
 
     /// Draws the files and other options of all nodes.
     fn options(&mut self, text: &mut String) {
-        *text +=
-            "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
+        *text += "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" }";
+        if self.has_large_messages {
+            let _ = write!(text, ", dump = {:?}", self.large_payload());
+        }
+        *text += " }\n";
         self.snapshot = self.draw.chance(30);
         for (line, wanted) in [
             ("encrypt = true\n", self.encrypted),
             ("snapshot = true\n", self.snapshot),
             ("tags_file = true\n", self.draw.chance(30)),
+            (
+                "keyring_file = true\n",
+                self.encrypted && self.operations.chance(60),
+            ),
             ("persist = false\n", self.draw.chance(30)),
             ("replay = true\n", self.traffic.chance(15)),
             ("direct_send = false\n", self.traffic.chance(15)),
@@ -144,7 +156,8 @@ impl RandomScenario {
         } else if is_balanced {
             vec![BALANCER.to_owned()]
         } else {
-            self.names[..seeds].to_vec()
+            self.seeds = self.names[..seeds].to_vec();
+            self.seeds.clone()
         };
         *text += &format!("retry_join = {{ targets = {targets:?}, interval = \"5s\" }}\n");
         is_balanced
@@ -153,13 +166,25 @@ impl RandomScenario {
     /// Draws the settings of all nodes.
     fn config(&mut self) -> String {
         let mut text = "push_pull_interval = \"10s\", reconnect_interval = \"5s\"".to_owned();
-        if self.draw.chance(20) {
+        if self.has_large_messages {
+            text.push_str(
+                ", user_event_bytes = 9216, query_bytes = 9216, query_response_bytes = 9216",
+            );
+        }
+        // The rules for these settings depend most on what happens between two scans of a list.
+        let (coalescing, forgetting) = if self.is_large() { (50, 30) } else { (20, 10) };
+        if self.draw.chance(coalescing) {
             text.push_str(", coalesce = true");
+        }
+        if self.operations.chance(forgetting) {
+            let timeout = 10_000 + self.operations.below(20_000);
+            text += &format!(", tombstone_timeout = \"{timeout}ms\"");
+            self.forgets_leavers = true;
         }
         if self.spare && self.draw.chance(50) {
             text.push_str(", dead_reclaim = \"10s\"");
         }
-        if self.draw.chance(10) {
+        if self.draw.chance(forgetting) {
             let timeout = 20_000 + self.draw.below(20_000);
             self.forgets = Some(timeout);
             text += &format!(", reconnect_timeout = \"{timeout}ms\", reap_interval = \"5s\"");

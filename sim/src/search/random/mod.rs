@@ -4,6 +4,8 @@
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 
+use std::collections::BTreeSet;
+
 use crate::draw::{Draw, Purpose};
 use crate::scenario::script::Script;
 
@@ -11,7 +13,10 @@ mod calm;
 mod faults;
 mod head;
 mod incident;
+mod keys;
 mod load;
+mod moves;
+mod operations;
 mod restarts;
 mod rollout;
 mod traffic;
@@ -48,6 +53,10 @@ enum Start {
 /// another host.
 const SPARE: &str = "z";
 
+/// The share of the scenarios with any faults that have a large cluster, in percent. Only there are
+/// member lists sampled, and does gossip miss members. One costs as much as ten others.
+const LARGE_PERCENT: u64 = 5;
+
 /// The DNS name of the seeds.
 const SEEDS: &str = "seeds.example";
 
@@ -59,6 +68,8 @@ struct Profile {
     /// the profile local each member gossips a message only twice, so one of them may learn it by
     /// its next push/pull.
     moves: u64,
+    /// The default timeout of a query in a small cluster, in milliseconds.
+    query_timeout: u64,
     /// Time within which the cluster must converge when every fault has ended, in milliseconds.
     converges: u64,
     /// Length of the calm phase, in milliseconds. It covers the longest suspicion, a rejoin after a
@@ -70,28 +81,47 @@ const PROFILES: [Profile; 3] = [
     Profile {
         name: villein_core::Profile::Lan,
         moves: 3_000,
+        query_timeout: 3_200,
         converges: 32_000,
         calm: 120_000,
     },
     Profile {
         name: villein_core::Profile::Local,
         moves: 12_000,
+        query_timeout: 1_600,
         converges: 30_000,
         calm: 90_000,
     },
     Profile {
         name: villein_core::Profile::Wan,
         moves: 15_000,
+        query_timeout: 8_000,
         converges: 120_000,
         calm: 600_000,
     },
 ];
+
+impl Profile {
+    /// Returns the times for a large cluster, in which suspicions last longer, and push/pulls are
+    /// half as frequent.
+    const fn for_large_cluster(self) -> Self {
+        Self {
+            name: self.name,
+            moves: self.moves + 25_000,
+            query_timeout: self.query_timeout * 2,
+            converges: self.converges * 2,
+            calm: self.calm * 3 / 2,
+        }
+    }
+}
 
 /// A scenario while it is being drawn.
 struct RandomScenario {
     draw: Draw,
     /// The draws for events, queries and balancers.
     traffic: Draw,
+    /// The draws for tags, keys, moves, filters and large messages, and for the size of the cluster.
+    operations: Draw,
     names: Vec<String>,
     processes: Vec<ProcessState>,
     /// Members that received a rejoin command. A rejoin is refused while the leave is still in
@@ -100,12 +130,16 @@ struct RandomScenario {
     encrypted: bool,
     native: bool,
     start: Start,
+    /// The hosts that are retry-join targets by their first address.
+    seeds: Vec<String>,
     /// `true` if nodes have retry-join targets.
     seeded: bool,
     /// `true` if nodes have snapshots.
     snapshot: bool,
     /// Reconnect timeout in milliseconds, if the scenario has a cut that lasts longer.
     forgets: Option<u64>,
+    /// `true` if members that have left are forgotten before the calm phase.
+    forgets_leavers: bool,
     /// The tag `forget_after` in milliseconds, if any member has it.
     forget_after: Option<u64>,
     /// `true` if a force-leave or a forged message has reported a running member as gone.
@@ -118,6 +152,14 @@ struct RandomScenario {
     spare: bool,
     /// The hosts that run a member in the calm phase.
     final_hosts: Vec<String>,
+    /// The names of those members.
+    final_names: Vec<String>,
+    /// The hosts that are at their second address.
+    at_second: BTreeSet<String>,
+    /// `true` if events, queries and responses may be too large for a datagram.
+    has_large_messages: bool,
+    /// Number of key operations during the faults.
+    key_operations: u64,
     /// `true` if the retry-join target is a DNS name.
     named: bool,
     /// Members whose process started with an empty member table, and whose join may have failed.
@@ -157,6 +199,8 @@ pub fn scenario(seed: u64) -> String {
     } else {
         None
     };
+    random.move_hosts(&times);
+    random.rotate_keys(&times);
     for (number, at) in times.into_iter().enumerate() {
         if moves == Some(number) {
             random.change_host(at)
@@ -164,14 +208,14 @@ pub fn scenario(seed: u64) -> String {
             random.fault(at)
         }
         random.traffic_around(at, number);
+        random.operations_around(at, number);
         if seed % 16 == 10 && number < 2 {
             random.load_around(at, number);
         }
     }
     // A fault that starts last can still last this long.
     let end = random.long_cut(BEGIN + length + LASTS);
-    random.calm(end, profile);
-    let until = end + profile.calm;
+    let until = random.calm(end, profile);
     let run = format!("[run]\ntitle = \"any faults\"\nseed = {seed}\nuntil = \"{until}ms\"\n");
     format!(
         "# Drawn by `sim sweep`, seed {seed}.\n{run}\n{head}{}",
@@ -184,15 +228,26 @@ impl RandomScenario {
         let mut draw = Draw::new(seed, Purpose::RandomScenario);
         // Most races need only a small cluster; a few defects need a larger one.
         let count = draw.one_of(&[3, 3, 4, 5, 5, 6, 7, 9]);
-        let names: Vec<String> = (0..count)
-            .map(|number| char::from(b'a' + number).to_string())
-            .collect();
+        let mut operations = Draw::new(seed, Purpose::RandomOperations);
+        let names = if operations.chance(LARGE_PERCENT) {
+            let more = operations.one_of(&[8, 16, 48]);
+            let count = 17 + operations.below(more);
+            Vec::from_iter((1..=count).map(|number| format!("n{number:02}")))
+        } else {
+            Vec::from_iter((0..count).map(|number| char::from(b'a' + number).to_string()))
+        };
         let final_hosts = names.clone();
         let processes = vec![ProcessState::Running; names.len()];
         let no = vec![false; names.len()];
         Self {
             draw,
             traffic: Draw::new(!seed, Purpose::RandomScenario),
+            has_large_messages: operations.chance(25),
+            operations,
+            final_names: names.clone(),
+            at_second: BTreeSet::new(),
+            key_operations: 0,
+            seeds: Vec::new(),
             names,
             processes,
             final_hosts,
@@ -205,6 +260,7 @@ impl RandomScenario {
             seeded: false,
             snapshot: false,
             forgets: None,
+            forgets_leavers: false,
             forget_after: None,
             falsely_reported: false,
             attacked: false,
@@ -214,17 +270,13 @@ impl RandomScenario {
         }
     }
 
+    const fn is_large(&self) -> bool {
+        self.names.len() > 16
+    }
+
     /// Draws between one member and half of them.
     fn some(&mut self) -> Vec<String> {
-        let count = 1 + self.draw.index(self.names.len() / 2);
-        let mut names = self.names.clone();
-        for place in 0..count {
-            let other = place + self.draw.index(names.len() - place);
-            names.swap(place, other);
-        }
-        names.truncate(count);
-        names.sort_unstable();
-        names
+        some_of(&self.names, &mut self.draw)
     }
 
     /// Divides the members into at most half of them and the others.
@@ -272,6 +324,19 @@ impl RandomScenario {
         }
         Some(self.draw.one_of(&running))
     }
+}
+
+/// Draws between one of the names and half of them.
+fn some_of(names: &[String], draw: &mut Draw) -> Vec<String> {
+    let count = 1 + draw.index(names.len() / 2);
+    let mut names = names.to_vec();
+    for place in 0..count {
+        let other = place + draw.index(names.len() - place);
+        names.swap(place, other);
+    }
+    names.truncate(count);
+    names.sort_unstable();
+    names
 }
 
 /// Returns all names except `some`.
@@ -343,7 +408,7 @@ mod tests {
     fn the_calm_phase_ends_all_faults_of_nodes() {
         for seed in (0..400).step_by(2) {
             let read = Scenario::parse("random.toml", &scenario(seed)).expect("it can be played");
-            let mut open = std::collections::BTreeSet::new();
+            let mut open = BTreeSet::new();
             for Lasting {
                 fault,
                 nodes,

@@ -113,6 +113,15 @@ impl Deliveries {
         }
     }
 
+    /// Records that a move is about to replace the node of a process, which ends its commands.
+    pub(crate) fn before_move(&mut self, host: HostId) {
+        self.stream = None;
+        self.queries.forget_asked(host);
+        if let Some(receiver) = self.receivers.get_mut(&host) {
+            receiver.process.joins.clear();
+        }
+    }
+
     /// Records an input before the node handles it.
     pub(crate) fn on_input(&mut self, host: HostId, at: Time, stimulus: &Stimulus<'_>) {
         let Some(receiver) = self.receivers.get_mut(&host) else {

@@ -39,7 +39,8 @@ enum Exemption {
     ForgottenReported,
     /// The members have forgotten it, and it has left no gap that the host could report.
     ForgottenUnreported,
-    /// The members have forgotten it, and its small gap looks unused, because a peer has it too.
+    /// The members have forgotten it, and its small gap looks unused, because a peer has it too or
+    /// has restarted since it handled the event.
     ForgottenSharedGap,
     /// The host or the sender runs HashiCorp's agent.
     OlderAgent,
@@ -210,13 +211,15 @@ impl Deliveries {
         {
             return Some(Exemption::ForgottenUnreported);
         }
-        // Another member must have reported the gap, so a core that reports nothing still fails.
+        // Another member must have reported the gap or restarted, so a core that reports nothing
+        // still fails.
+        let shares_gap = |(&other, it): (&HostId, &Receiver)| match it.handled.contains_key(id) {
+            true => !it.process.held.contains(id),
+            false => other != host && it.has_reported(id.ltime),
+        };
         if id.ltime < kept_since
             && receiver.gap_around(id) < CERTAIN_GAP_MIN
-            && self
-                .receivers
-                .values()
-                .any(|it| it.has_reported(id.ltime) && !it.handled.contains_key(id))
+            && self.receivers.iter().any(shares_gap)
         {
             return Some(Exemption::ForgottenSharedGap);
         }

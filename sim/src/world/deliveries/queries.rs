@@ -13,6 +13,9 @@ use crate::check::Observation;
 use crate::scenario::HostId;
 use crate::world::scene::Scene;
 
+/// Room in a datagram for all but the name and the payload of a query or a response.
+const OVERHEAD_BYTES: usize = 200;
+
 /// The queries of a run. Times are true times.
 #[derive(Default)]
 pub(super) struct Queries {
@@ -26,6 +29,7 @@ pub(super) struct Queries {
 #[derive(Default)]
 struct Asked {
     name: String,
+    payload_bytes: usize,
     /// The time of the command on the asker's clock.
     given_at: Time,
     started: Time,
@@ -39,11 +43,15 @@ struct Asked {
 
 impl Queries {
     pub(super) fn on_start(&mut self, scene: Scene<'_>, host: HostId) {
-        self.asked.retain(|&(asker, _), _| asker != host);
+        self.forget_asked(host);
         match scene.hosts[host].core() {
             Some(_) => self.started.insert(host, scene.agenda.now()),
             None => self.started.remove(&host),
         };
+    }
+
+    pub(super) fn forget_asked(&mut self, host: HostId) {
+        self.asked.retain(|&(asker, _), _| asker != host);
     }
 
     pub(super) fn on_command(&mut self, host: HostId, at: Time, id: RequestId, command: &Command) {
@@ -52,6 +60,7 @@ impl Queries {
         {
             let asked = Asked {
                 name: String::from_utf8_lossy(&question.name).into(),
+                payload_bytes: question.payload.len(),
                 given_at: at,
                 ..Asked::default()
             };
@@ -163,6 +172,13 @@ impl Queries {
         let is_reached = scene
             .reach(asker, &member.info)
             .is_some_and(|reach| reach.directly >= took / 2);
-        is_quick && is_old && is_reached && scene.lists(asker, host)
+        // A large message takes a stream, which is slow to recover from a fault.
+        let bytes = asked.name.len() + asked.payload_bytes.max(answer.payload.len());
+        let fits = |host: HostId| {
+            bytes + OVERHEAD_BYTES <= scene.scenario.nodes[host.index()].swim.packet_bytes
+        };
+        let has_transport =
+            (fits(asker) && fits(host)) || scene.streams_pass_for(asker, host) >= Some(took);
+        is_quick && is_old && is_reached && has_transport && scene.lists(asker, host)
     }
 }

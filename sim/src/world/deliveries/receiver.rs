@@ -23,6 +23,9 @@ pub(super) struct Receiver {
     reported: Vec<RangeInclusive<u64>>,
     /// When the first process of those that continue each other had its first contact.
     joined_at: Option<Time>,
+    /// Set if the member of that contact knew no event. Others must then date the events for this
+    /// host, which they cannot do for those that they have only just received.
+    has_blank_contact: bool,
     skip: Skip,
     /// It may skip the events that were sent before this time, whatever their Lamport time.
     skips_before: Time,
@@ -134,6 +137,7 @@ impl Receiver {
             } else {
                 None
             };
+            self.has_blank_contact = false;
             self.cluster_clock = 0;
             self.skips_before = Time::ZERO;
             self.skip = Skip {
@@ -210,7 +214,10 @@ impl Receiver {
         let is_first_contact = node.has_contact() && !process.has_contact;
         if is_first_contact {
             process.has_contact = true;
-            self.joined_at.get_or_insert(now);
+            if self.joined_at.is_none() {
+                self.joined_at = Some(now);
+                self.has_blank_contact = clock <= 1;
+            }
         }
         let is_outbound = direction == Direction::Outbound;
         let retry_join = process.deciding_retry_join(node);
@@ -294,7 +301,7 @@ impl Receiver {
         let remembered = accepted.kept_since(now).max(missed.first.0)..=missed.last.0;
         if missed.count > unhandled {
             Err(WrongReport::NotMissed)
-        } else if missed.count > sent_since_join {
+        } else if missed.count > sent_since_join && !self.has_blank_contact {
             Err(WrongReport::SentBeforeJoin)
         } else if missed.loss == Loss::Forgotten && accepted.with_times(remembered).next().is_some()
         {

@@ -21,6 +21,9 @@ use crate::world::agenda::{Agenda, ProcessEvent};
 const BUFFER_BYTES: usize = 2 << 20;
 const BUFFER_OVERHEAD: usize = 256;
 
+/// The id of the requests that have no reply.
+const DRIVER: RequestId = RequestId(0);
+
 /// An input that travels to a process. It owns its bytes.
 pub(crate) enum Inbound {
     Datagram(SocketAddr, Box<[u8]>),
@@ -43,7 +46,7 @@ impl Inbound {
 
     /// Returns a request of the driver, which has no reply and so needs no id.
     pub(crate) fn from_driver(request: Request) -> Self {
-        Self::Request(RequestId(0), Box::new(request))
+        Self::Request(DRIVER, Box::new(request))
     }
 
     /// Passes the input to `handle` in the form that a node takes, which borrows its bytes.
@@ -56,6 +59,16 @@ impl Inbound {
             }
             Self::Other(stimulus) => handle((*stimulus).into()),
             Self::Request(id, request) => handle(Given::Request(id, *request)),
+        }
+    }
+
+    /// Returns `true` if the input is of use to a node that replaces the one that it was meant for.
+    pub(crate) fn outlasts_move(&self) -> bool {
+        match self {
+            Self::Datagram(..) => true,
+            Self::Bytes(..) => false,
+            Self::Other(stimulus) => matches!(**stimulus, Stimulus::Persisted { .. }),
+            Self::Request(id, _) => *id == DRIVER,
         }
     }
 
@@ -164,6 +177,16 @@ impl Host {
         Opened {
             held_back: self.held_back.extract_if(.., is_released).collect(),
             was_stalled: gate == Gate::Stalled,
+        }
+    }
+
+    /// Drops the streams, lookups and commands of a node that was replaced in a move. The new node
+    /// has yet to learn of closed gates.
+    pub(super) fn drop_work_of_old_node(&mut self) {
+        self.backlog.retain(Inbound::outlasts_move);
+        self.held_back.clear();
+        for gate in self.gates.iter_mut().filter(|it| **it == Gate::Stalled) {
+            *gate = Gate::Closed;
         }
     }
 

@@ -13,6 +13,7 @@
 //! `process.rs` has the changes between them. A process runs Villein's core or the model of
 //! HashiCorp's agent, and `agent.rs` hides which.
 
+mod address;
 mod agent;
 mod backlog;
 mod clock;
@@ -37,7 +38,7 @@ use self::cpu::SlowCpu;
 use self::disk::Disk;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
-use crate::scenario::{HostId, Like, Scenario};
+use crate::scenario::{Address, HostId, Like, Scenario};
 use crate::world::agenda::Agenda;
 
 pub(crate) use self::agent::Agent;
@@ -56,6 +57,12 @@ pub(crate) enum Down {
 pub(crate) struct Host {
     /// Name of the current or next process.
     name: Name,
+    /// The address from which the host sends.
+    address: Address,
+    /// `true` if its other address reaches it too.
+    has_both_addresses: bool,
+    /// Number of times that a node was replaced because the host had moved.
+    moves: u32,
     /// Gossip encoding of the process, if it is Villein's.
     wire: Wire,
     /// Program of the next process.
@@ -75,6 +82,9 @@ pub(crate) struct Host {
     paused: bool,
     /// Time at which the last fault of the host or its process ended.
     steady_since: Time,
+    /// The keys of the process after its last input, and the time at which they last changed.
+    keys: Vec<Key>,
+    keys_since: Time,
     /// `true` while the process works through `backlog`.
     draining: bool,
     backlog: VecDeque<Inbound>,
@@ -95,6 +105,9 @@ impl Host {
     fn new(name: Name, like: Like, wire: Wire, clock: Clock) -> Self {
         Self {
             name,
+            address: Address::First,
+            has_both_addresses: false,
+            moves: 0,
             wire,
             like,
             node: None,
@@ -107,6 +120,8 @@ impl Host {
             wake_at: Time::MAX,
             paused: false,
             steady_since: Time::ZERO,
+            keys: Vec::new(),
+            keys_since: Time::ZERO,
             draining: false,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
@@ -185,6 +200,21 @@ impl Host {
             return None;
         }
         Some(self.steady_since)
+    }
+
+    /// Returns the true time since which the process has had its keys.
+    pub(crate) const fn keys_since(&self) -> Time {
+        self.keys_since
+    }
+
+    /// Records whether the last input has changed the keys.
+    pub(crate) fn note_keys(&mut self, now: Time) {
+        if let Some(node) = &self.node
+            && !node.keys().eq(&self.keys)
+        {
+            self.keys = node.keys().cloned().collect();
+            self.keys_since = now;
+        }
     }
 
     /// Returns the files of the agent.

@@ -10,7 +10,7 @@ use villein_core::{Input, Node, Output, Time};
 use super::{Agent, Down, Gate, Host, Hosts};
 use crate::hashicorp::Model;
 use crate::record::tapes::Given;
-use crate::scenario::{HostId, Like, Start, config, model_draw, seed};
+use crate::scenario::{HostId, Like, Start, config, gossip_addr, model_draw, seed};
 use crate::world::agenda::{Agenda, WorldEvent};
 
 impl Host {
@@ -77,8 +77,9 @@ impl Hosts<'_> {
     pub(crate) fn start(&mut self, host: HostId, agenda: &mut Agenda) {
         let now = agenda.now();
         let first_restore = self.draw_first_restore();
-        let state = &mut self.list[host.index()];
         let mut config = config(self.scenario, host, self.seed);
+        config.advertise = gossip_addr(&self.scenario.nodes[host.index()], self.announced(host));
+        let state = &mut self.list[host.index()];
         config.name = state.name.clone();
         config.wire = state.wire();
         let at = state.clock.local(now);

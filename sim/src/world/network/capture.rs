@@ -18,7 +18,7 @@ use super::links::{Fate, Links};
 use super::streams::Endpoint;
 use super::trail::LossCause;
 use crate::record::packet::{self, Packet, PacketFate, Packets, Transport};
-use crate::scenario::{HostId, Route, Scenario, host_at, mapped_host};
+use crate::scenario::{HostId, Route, Scenario, mapped_host};
 use crate::world::hosts::{Agent, Hosts};
 
 /// Maximum number of packets in a trace. Each takes about 300 bytes.
@@ -215,7 +215,10 @@ impl<'a> Capture<'a> {
         is_unplugged: bool,
     ) {
         let behind_nat = mapped_host(to, &self.scenario.nodes);
-        let to = host_at(to, self.scenario.nodes.len()).map_or(Party::Address(to), Party::Host);
+        let to = self
+            .scenario
+            .host_with(to)
+            .map_or(Party::Address(to), Party::Host);
         let index = self.add(now, [Party::Host(from), to], Transport::Tcp, 0, || {
             readable(stream(None, &[], false))
         });
@@ -376,7 +379,8 @@ fn check_encoding(node: Option<&Agent>, encoding: Option<Encoding>) -> Result<()
     Ok(())
 }
 
-fn datagram(node: Option<&Agent>, bytes: &[u8]) -> Decoded {
+/// Returns the messages that a node reads in a datagram.
+pub(super) fn datagram(node: Option<&Agent>, bytes: &[u8]) -> Decoded {
     as_node(node, |envelope| {
         let mut incoming = Incoming::default();
         incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()))?;

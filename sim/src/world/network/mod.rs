@@ -29,9 +29,9 @@ use self::trail::{LossCause, Trail};
 use crate::faults::Faults;
 use crate::record::clue::Clue;
 use crate::record::packet::Packets;
-use crate::scenario::{Answer, HostId, Link, LinkProperty, Route, Scenario, host_at};
+use crate::scenario::{Address, Answer, HostId, Link, LinkProperty, Route, Scenario};
 use crate::world::agenda::{Agenda, WorldEvent};
-use crate::world::hosts::{Agent, Hosts, Inbound};
+use crate::world::hosts::{Hosts, Inbound};
 
 pub(crate) use self::links::Links;
 pub(crate) use self::streams::{ConnectionId, Endpoint};
@@ -112,13 +112,13 @@ impl<'a> Network<'a> {
     pub(crate) fn explain(
         &self,
         now: Time,
+        hosts: &Hosts<'_>,
         host: HostId,
-        node: &Agent,
         member: &Name,
     ) -> Option<Clue> {
         self.trail
             .as_ref()?
-            .explain(self.scenario, now, host, node, member)
+            .explain(self.scenario, now, hosts, host, member)
     }
 
     /// Shows a datagram to the trail and the capture.
@@ -196,18 +196,32 @@ impl<'a> Network<'a> {
         let fate = if self.is_unmapped(route, to, now) {
             self.faults.unmapped += 1;
             Fate::lost(LossCause::Unmapped)
+        } else if self.is_vacated(to, hosts) && !self.links.is_cut(route) {
+            self.faults.undeliverable += 1;
+            Fate::lost(LossCause::Moved)
         } else {
             self.links.packet(route, bytes.len(), now, &mut self.faults)
         };
         self.note_datagram(route, &bytes, &fate, hosts, agenda);
+        let source = hosts[from].address();
+        let packet = |bytes| WorldEvent::Packet {
+            route,
+            source,
+            bytes,
+        };
         if let Some(travel_time) = fate.duplicate {
-            let bytes = bytes.clone();
-            agenda.push(travel_time, WorldEvent::Packet { route, bytes });
+            agenda.push(travel_time, packet(bytes.clone()));
         }
         if let Ok(flight) = fate.original {
             self.links.damage(flight, &mut bytes, &mut self.faults);
-            agenda.push(flight.travel_time, WorldEvent::Packet { route, bytes });
+            agenda.push(flight.travel_time, packet(bytes));
         }
+    }
+
+    /// Returns `true` if an address belongs to a host that is not there now.
+    fn is_vacated(&self, addr: SocketAddr, hosts: &Hosts<'_>) -> bool {
+        let owner = self.scenario.owner(addr);
+        owner.is_some_and(|(host, address)| !hosts[host].has_address(address))
     }
 
     /// Counts a datagram that a host cannot send, because its network interface is down.
@@ -220,7 +234,7 @@ impl<'a> Network<'a> {
         agenda: &Agenda,
     ) {
         self.faults.unsent += 1;
-        if let Some(to) = host_at(to, hosts.len()) {
+        if let Some(to) = self.scenario.host_with(to) {
             let fate = Fate::lost(LossCause::Unplugged);
             self.note_datagram(Route { from, to }, bytes, &fate, hosts, agenda);
         }
@@ -230,6 +244,7 @@ impl<'a> Network<'a> {
     pub(crate) fn deliver(
         &mut self,
         route: Route,
+        source: Address,
         bytes: Box<[u8]>,
         hosts: &Hosts<'_>,
         agenda: &Agenda,
@@ -241,7 +256,7 @@ impl<'a> Network<'a> {
             self.faults.undeliverable += 1;
             return None;
         }
-        Some(Inbound::Datagram(self.source(route), bytes))
+        Some(Inbound::Datagram(self.source(route, source), bytes))
     }
 
     /// Cuts links in one direction. Streams across the cut are reset if `reset` is set, and time
@@ -299,7 +314,9 @@ impl<'a> Network<'a> {
             None => Err(ResolveError(format!("lookup {name}: no such host"))),
         };
         let runs = |addr: &SocketAddr| {
-            host_at(*addr, hosts.len()).is_some_and(|host| hosts[host].node().is_some())
+            hosts
+                .at(*addr)
+                .is_some_and(|host| hosts[host].node().is_some())
         };
         match &answer {
             Ok(addrs) if !addrs.is_empty() => {

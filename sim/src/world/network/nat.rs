@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use villein_core::Time;
 
 use super::Network;
-use crate::scenario::{HostId, Nat, Route, addr, host_at, mapped, mapped_host};
+use crate::scenario::{Address, HostId, Nat, Route, addr, mapped, mapped_host};
 
 impl Network<'_> {
     /// Returns the gateway between a host and its peer, if the host is behind one.
@@ -22,17 +22,19 @@ impl Network<'_> {
     }
 
     /// Returns the source address that a receiver sees.
-    pub(super) fn source(&self, route: Route) -> SocketAddr {
+    pub(super) fn source(&self, route: Route, address: Address) -> SocketAddr {
         match self.gateway(route.from, route.to) {
             Some(nat) => mapped(route.from, nat),
-            None => addr(route.from),
+            None => address.of(route.from),
         }
     }
 
     /// Returns the host that an address leads to.
     pub(super) fn receiver(&self, to: SocketAddr) -> Option<HostId> {
         let nodes = &self.scenario.nodes;
-        host_at(to, nodes.len()).or_else(|| mapped_host(to, nodes))
+        self.scenario
+            .host_with(to)
+            .or_else(|| mapped_host(to, nodes))
     }
 
     /// Returns `true` if the receiver's gateway drops what is sent to `address`, which is the

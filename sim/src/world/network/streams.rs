@@ -22,7 +22,7 @@ use villein_core::io::{StreamAction, StreamError, StreamEvent, StreamId};
 use super::capture::Refusal;
 use super::trail::LossCause;
 use super::{Arrival, Network};
-use crate::scenario::{HostId, LinkProperty, Route, addr, host_at};
+use crate::scenario::{Address, HostId, LinkProperty, Route, addr};
 use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Down, Hosts, Inbound};
 
@@ -71,6 +71,8 @@ struct Connection {
 
 struct End {
     host: HostId,
+    /// No segment passes while the host does not have this address.
+    address: Address,
     /// The id that its process knows. That of a server is 0 until it has accepted the stream.
     id: StreamId,
     state: State,
@@ -143,9 +145,10 @@ impl Endpoint {
 }
 
 impl End {
-    const fn opening(host: HostId, id: StreamId) -> Self {
+    const fn opening((host, address): (HostId, Address), id: StreamId) -> Self {
         Self {
             host,
+            address,
             id,
             state: State::Opening,
             in_flight: VecDeque::new(),
@@ -201,6 +204,13 @@ impl Streams {
             Side::Client => Route::new(client.host, server.host),
             Side::Server => Route::new(server.host, client.host),
         })
+    }
+
+    /// Returns `true` if one of the two hosts has left the address of a connection.
+    fn has_lost_address(&self, id: ConnectionId, hosts: &Hosts<'_>) -> bool {
+        let is_gone = |end: &End| !hosts[end.host].has_address(end.address);
+        let connection = self.connections.get(&id);
+        connection.is_some_and(|it| is_gone(&it.client) || is_gone(&it.server))
     }
 
     /// Takes an end to `Finished` or `Gone`, so that its process can no longer use it.
@@ -304,7 +314,7 @@ impl Network<'_> {
     ) {
         self.faults.streams += 1;
         let failed = |error| Inbound::stream(id, StreamEvent::Failed(error));
-        let (is_unplugged, server) = (self.links.is_unplugged(host), self.server_at(to));
+        let (is_unplugged, server) = (self.links.is_unplugged(host), self.server_at(to, hosts));
         if (is_unplugged || server.is_none())
             && let Some(capture) = self.capture()
         {
@@ -326,7 +336,7 @@ impl Network<'_> {
         };
         self.streams.opened += 1;
         let connection = Connection {
-            client: End::opening(host, id),
+            client: End::opening((host, hosts[host].address()), id),
             server: End::opening(server, StreamId(0)),
         };
         self.streams
@@ -354,15 +364,16 @@ impl Network<'_> {
 
     /// Returns the host that gets the next connection to an address. The hosts behind a load balancer
     /// take turns.
-    fn server_at(&self, to: SocketAddr) -> Option<HostId> {
+    fn server_at(&self, to: SocketAddr, hosts: &Hosts<'_>) -> Option<(HostId, Address)> {
         let nodes = &self.scenario.nodes;
-        if let Some(host) = host_at(to, nodes.len()) {
-            return Some(host);
+        if let Some(owner) = self.scenario.owner(to) {
+            return Some(owner);
         }
         let is_behind = |host: &HostId| nodes[host.index()].balancer == Some(to);
         let behind = Vec::from_iter(self.scenario.hosts().filter(is_behind));
         let turn = self.streams.opened.checked_rem(behind.len() as u64)?;
-        Some(behind[turn as usize])
+        let host = behind[turn as usize];
+        Some((host, hosts[host].address()))
     }
 
     /// Splits written bytes at random places, so that the reader meets every possible boundary.
@@ -416,7 +427,9 @@ impl Network<'_> {
             return None;
         }
         let opens = matches!(oldest.segment, Segment::Syn);
-        if let Some(cause) = self.stops_segment(route, opens, hosts, now) {
+        let moved = self.streams.has_lost_address(sender.connection, hosts);
+        let moved = moved.then_some(LossCause::Moved);
+        if let Some(cause) = self.stops_segment(route, opens, hosts, now).or(moved) {
             if let Some(capture) = self.capture() {
                 capture.on_stopped(agenda.scenario_time(), sender, route, cause);
             }
@@ -562,7 +575,8 @@ impl Network<'_> {
         }
         // The client's port differs from the agent's port, and from stream to stream.
         let port = 32_768 + u16::try_from(server.connection.0 % 28_000).unwrap_or_default();
-        let from = SocketAddr::new(self.source(route).ip(), port);
+        let address = self.streams.end(server.peer())?.address;
+        let from = SocketAddr::new(self.source(route, address).ip(), port);
         let id = self.streams.next_id(route.to);
         self.streams.usable.insert((route.to, id), server);
         let end = self.streams.end(server)?;

@@ -4,17 +4,20 @@
 //! When a node reports a member, the packet that led to it is long gone. So the trail keeps the last
 //! miss of each pair of hosts, with the [`LossCause`] that the network knew at the time. The step is
 //! looked up only when a report needs it. Times are those of the scenario.
+//!
+//! On a lossy network, some packet is always lost by chance. So misses with a *certain* cause, such
+//! as a cut or a missing key, are kept apart, and are preferred.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use villein_core::types::Name;
 use villein_core::{Activity, Time};
 
+use super::capture;
 use super::links::Fate;
 use crate::record::clue::{Clue, Probe, Sniffer};
 use crate::record::words;
-use crate::scenario::{HostId, LinkProperty, Route, Scenario, Step, Verb, host_at};
+use crate::scenario::{HostId, LinkProperty, Route, Scenario, Step, Verb};
 use crate::units::{Chance, TimeExt};
 use crate::world::hosts::{Agent, Host, Hosts};
 
@@ -22,12 +25,18 @@ use crate::world::hosts::{Agent, Host, Hosts};
 /// with the worst health score stretches a probe to eight.
 const INTERVALS: u32 = 10;
 
+/// Number of probe intervals within which a member refutes a suspicion once its fault has ended.
+const RECOVERY_INTERVALS: u32 = 2;
+
 /// The last misses.
 pub(super) struct Trail {
-    /// By the probed host and the probing host, so that all misses about one member are adjacent.
-    last: BTreeMap<(HostId, HostId), Miss>,
+    certain: Misses,
+    by_chance: Misses,
     sniffer: Sniffer,
 }
+
+/// By the probed host and the probing host, so that all misses about one member are adjacent.
+type Misses = BTreeMap<(HostId, HostId), Miss>;
 
 /// A ping or an ack that was not read in time.
 #[derive(Clone, Copy)]
@@ -59,6 +68,42 @@ pub(super) enum LossCause {
     Slow,
     /// A gateway has not let it in.
     Unmapped,
+    /// One of the two hosts has left the address that it has.
+    Moved,
+    /// The receiver cannot read it.
+    Rejected(Mismatch),
+}
+
+/// The setting in which a sender and a receiver differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mismatch {
+    Label,
+    Key,
+    Encoding,
+}
+
+impl Mismatch {
+    /// Returns why a receiver rejects an intact datagram, if it does.
+    fn of(sender: &Agent, receiver: &Agent, bytes: &[u8]) -> Option<Self> {
+        let mismatch = Self::in_settings(sender, receiver)?;
+        // Some settings make a node accept it anyway.
+        let is_rejected = capture::datagram(Some(receiver), bytes).is_err();
+        is_rejected.then_some(mismatch)
+    }
+
+    fn in_settings(sender: &Agent, receiver: &Agent) -> Option<Self> {
+        let has_key = match sender.keys().next() {
+            Some(primary) => receiver.keys().any(|key| key == primary),
+            None => receiver.keys().next().is_none(),
+        };
+        if sender.config().label != receiver.config().label {
+            Some(Self::Label)
+        } else if !has_key {
+            Some(Self::Key)
+        } else {
+            (sender.config().wire != receiver.config().wire).then_some(Self::Encoding)
+        }
+    }
 }
 
 /// The fault behind a [`LossCause`].
@@ -74,7 +119,8 @@ struct Origin {
 impl Trail {
     pub(super) fn new() -> Self {
         Self {
-            last: BTreeMap::new(),
+            certain: Misses::new(),
+            by_chance: Misses::new(),
             sniffer: Sniffer::new(),
         }
     }
@@ -92,7 +138,7 @@ impl Trail {
             return;
         };
         let config = sender.config();
-        let Some(cause) = LossCause::of(fate, route, config.swim.probe_timeout, hosts) else {
+        let Some(cause) = LossCause::of(fate, route, bytes, sender, hosts) else {
             return;
         };
         let Some(probe) = self.sniffer.probe(sender.keys(), &config.label, bytes) else {
@@ -103,7 +149,12 @@ impl Trail {
         let barrier = fate
             .cause()
             .filter(|cause| matches!(cause, LossCause::Cut | LossCause::Unplugged));
-        self.last.insert(
+        let misses = if cause.is_certain() {
+            &mut self.certain
+        } else {
+            &mut self.by_chance
+        };
+        misses.insert(
             (ping.to, ping.from),
             Miss {
                 at,
@@ -115,17 +166,18 @@ impl Trail {
         );
     }
 
-    /// Explains why `node` on `host` suspects or reports a member.
+    /// Explains why the node on `host` suspects or reports a member.
     pub(super) fn explain(
         &self,
         scenario: &Scenario,
         now: Time,
+        hosts: &Hosts<'_>,
         host: HostId,
-        node: &Agent,
         member: &Name,
     ) -> Option<Clue> {
+        let node = hosts[host].node()?;
         let addr = node.member(member)?.info.addr.socket_addr();
-        let Some(target) = host_at(addr, scenario.nodes.len()) else {
+        let Some(target) = scenario.host_with(addr) else {
             if !scenario
                 .nodes
                 .iter()
@@ -147,29 +199,91 @@ impl Trail {
         {
             age_max += failure.suspected;
         }
-        let miss = self.miss(target, host, now.earlier_by(age_max))?;
+        let since = now.earlier_by(age_max);
+        // A move explains only the failure at the address that the host has left.
+        let has_followed = hosts.addr(target) == addr;
+        let is_relevant =
+            |miss: &&Miss| miss.at >= since && !(has_followed && miss.cause == LossCause::Moved);
+        let miss = self.miss(scenario, hosts, [host, target], is_relevant)?;
         Some(miss.clue(scenario))
     }
 
-    /// Returns the last miss of `host` in probing `target` since a time. Without one of its own, the
-    /// host has believed another member, so the latest miss of any host counts.
-    fn miss(&self, target: HostId, host: HostId, since: Time) -> Option<&Miss> {
-        if let Some(own) = self.last.get(&(target, host))
-            && own.at >= since
-        {
-            return Some(own);
-        }
-        let of_all = self
-            .last
-            .range((target, HostId(0))..=(target, HostId(u32::MAX)));
-        of_all
-            .map(|(_, miss)| miss)
-            .filter(|miss| miss.at >= since)
-            .max_by_key(|miss| miss.at)
+    /// Returns the relevant miss that best explains why `host` doubts `target`. Without one of
+    /// its own, the host has believed another member, so the latest miss of any host counts.
+    fn miss(
+        &self,
+        scenario: &Scenario,
+        hosts: &Hosts<'_>,
+        [host, target]: [HostId; 2],
+        is_relevant: impl Fn(&&Miss) -> bool + Copy,
+    ) -> Option<&Miss> {
+        let own = |misses| Misses::get(misses, &(target, host)).filter(is_relevant);
+        let latest = |misses| {
+            let of_all = Misses::range(misses, (target, HostId(0))..=(target, HostId(u32::MAX)));
+            let recent = of_all.map(|(_, miss)| miss).filter(is_relevant);
+            recent.max_by_key(|miss| miss.at)
+        };
+        let Some(last_chance) = latest(&self.by_chance) else {
+            return own(&self.certain).or_else(|| latest(&self.certain));
+        };
+        // A member that is still missed well after the end of a fault has had time to refute that.
+        let interval = scenario.nodes[host.index()].swim.probe_interval;
+        let recovered_at = last_chance.at.earlier_by(interval * RECOVERY_INTERVALS);
+        let lasts = |miss: &&Miss| !miss.has_ended(scenario, hosts, recovered_at);
+        let applies = |miss: &&Miss| miss.applies_to(scenario, hosts, host);
+        let of_others = || latest(&self.certain).filter(lasts);
+        own(&self.certain)
+            .filter(lasts)
+            .or_else(|| of_others().filter(applies))
+            .or_else(|| own(&self.by_chance))
+            .or_else(|| Some(last_chance).filter(applies))
+            .or_else(of_others)
+            .or(Some(last_chance))
     }
 }
 
 impl Miss {
+    /// Returns `true` if its fault has ended by this time.
+    fn has_ended(&self, scenario: &Scenario, hosts: &Hosts<'_>, by: Time) -> bool {
+        // A rolling restart, a handler or a supervisor starts a process without a step of that time.
+        if self.cause == LossCause::NoProcess {
+            return self.at < by && hosts[self.route.to].node().is_some();
+        }
+        let steps = &scenario.steps;
+        let later = &steps[steps.partition_point(|step| step.at <= self.at)..];
+        let later = later.iter().take_while(|step| step.at <= by);
+        later
+            .flat_map(|step| step.verb.with_parts())
+            .any(|verb| self.cause.is_ended_by(verb, self.route))
+    }
+
+    /// Returns `true` if the same fault would have stopped the packet if `prober` had probed.
+    fn applies_to(&self, scenario: &Scenario, hosts: &Hosts<'_>, prober: HostId) -> bool {
+        let route = if self.is_ack {
+            Route::new(self.route.from, prober)
+        } else {
+            Route::new(prober, self.route.to)
+        };
+        let line = |route| self.cause.step(scenario, self.at, route).map(|it| it.line);
+        match self.cause {
+            LossCause::Rejected(mismatch) => {
+                let ends = hosts[route.from].node().zip(hosts[route.to].node());
+                ends.is_some_and(|(from, to)| Mismatch::in_settings(from, to) == Some(mismatch))
+            }
+            cause => match [line(self.route), line(route)] {
+                // Without a step, it comes from the receiving host, or from the links at the start.
+                [None, None] if matches!(cause, LossCause::NoProcess | LossCause::Unmapped) => {
+                    route.to == self.route.to
+                }
+                [None, None] => {
+                    let mut rules = scenario.rules.iter();
+                    rules.all(|rule| rule.covers(route) == rule.covers(self.route))
+                }
+                [theirs, own] => theirs == own,
+            },
+        }
+    }
+
     fn clue(&self, scenario: &Scenario) -> Clue {
         let mut cause = self.cause;
         let mut origin = cause.origin(scenario, self.at, self.route);
@@ -200,18 +314,31 @@ impl Miss {
 
 impl LossCause {
     /// Returns the reason why a packet with this fate is not read in time, if there is one.
-    fn of(fate: &Fate, route: Route, probe_timeout: Duration, hosts: &Hosts<'_>) -> Option<Self> {
+    fn of(
+        fate: &Fate,
+        route: Route,
+        bytes: &[u8],
+        sender: &Agent,
+        hosts: &Hosts<'_>,
+    ) -> Option<Self> {
         let receiver = &hosts[route.to];
+        let Some(node) = receiver.node() else {
+            return Some(Self::NoProcess);
+        };
+        let lost = fate.cause().filter(|_| fate.duplicate.is_none());
+        let probe_timeout = sender.config().swim.probe_timeout;
         // Half of the timeout remains for the other direction.
         let is_late = fate
             .original
             .is_ok_and(|flight| flight.travel_time > probe_timeout / 2);
-        if receiver.node().is_none() {
-            Some(Self::NoProcess)
-        } else if let Some(cause) = Self::unread(receiver, Activity::Receiver) {
+        if let Some(cause) = Self::unread(receiver, Activity::Receiver) {
             Some(cause)
-        } else if fate.cause().is_some() && fate.duplicate.is_none() {
-            fate.cause()
+        } else if lost.is_some_and(Self::is_certain) {
+            lost
+        } else if let Some(mismatch) = Mismatch::of(sender, node, bytes) {
+            Some(Self::Rejected(mismatch))
+        } else if lost.is_some() {
+            lost
         } else if is_late {
             Some(Self::Late)
         } else if receiver.is_slow() || hosts[route.from].is_slow() {
@@ -229,9 +356,20 @@ impl LossCause {
         host.is_closed(reader).then_some(Self::Stalled(reader))
     }
 
+    /// Returns `false` if the next packet of this kind may well arrive in time.
+    const fn is_certain(self) -> bool {
+        !matches!(
+            self,
+            Self::Dropped(LinkProperty::Loss) | Self::Damaged(_) | Self::Late | Self::Slow
+        )
+    }
+
     const fn outcome(self) -> &'static str {
         match self {
-            Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped => "was lost",
+            Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped | Self::Moved => {
+                "was lost"
+            }
+            Self::Rejected(_) => "was rejected",
             Self::Damaged(_) => "was damaged",
             Self::Late | Self::Slow => "was delayed",
             Self::NoProcess => "got no reply",
@@ -258,6 +396,10 @@ impl LossCause {
             Self::Late => "delays in [link]".to_owned(),
             Self::Unmapped => format!("nat of {}", scenario.name(route.to)),
             Self::NoProcess => "it shut down, or was never started".to_owned(),
+            Self::Rejected(Mismatch::Label) => "different labels".to_owned(),
+            Self::Rejected(Mismatch::Key) => "different keys".to_owned(),
+            Self::Rejected(Mismatch::Encoding) => "different encodings (wire)".to_owned(),
+            Self::Moved => "an address that the host has yet to move to".to_owned(),
             Self::Cut | Self::Unplugged | Self::Paused | Self::Stalled(_) | Self::Slow => {
                 "not caused by a step".to_owned()
             }
@@ -275,7 +417,7 @@ impl LossCause {
         self.origin(scenario, at, route).text
     }
 
-    /// Returns the last step up to `at` that can have caused it.
+    /// Returns the step up to `at` that has caused it.
     fn step(self, scenario: &Scenario, at: Time, route: Route) -> Option<&Step> {
         let past = &scenario.steps[..scenario.steps.partition_point(|step| step.at <= at)];
         let is_cause = |step: &&Step| {
@@ -283,35 +425,44 @@ impl LossCause {
                 .with_parts()
                 .any(|verb| self.is_caused_by(verb, route))
         };
-        // A process is ended by the first such step after its start. Later ones find none.
-        if self == Self::NoProcess {
-            let starts = |verb: &Verb| matches!(verb, Verb::Restart { nodes, .. } if nodes.contains(&route.to));
-            let last_start = past
-                .iter()
-                .rposition(|step| step.verb.with_parts().any(starts));
-            let since_start = &past[last_start.map_or(0, |index| index + 1)..];
-            if let Some(end) = since_start.iter().find(is_cause) {
-                return Some(end);
+        match self {
+            Self::Dropped(_) | Self::Damaged(_) | Self::Late => {
+                link_changes(scenario, past, route).filter(is_cause).last()
+            }
+            Self::Unplugged => [route.from, route.to]
+                .into_iter()
+                .filter_map(|host| self.beginning(past, Route::new(host, host)))
+                .min_by_key(|step| step.at),
+            // A rolling restart both ends and starts processes, and so leaves no later step.
+            Self::Cut | Self::Paused | Self::Stalled(_) | Self::NoProcess => self
+                .beginning(past, route)
+                .or_else(|| past.iter().rfind(is_cause)),
+            Self::Slow | Self::Moved | Self::Unmapped | Self::Rejected(_) => {
+                past.iter().rfind(is_cause)
             }
         }
-        past.iter().rfind(is_cause)
+    }
+
+    /// Returns the step that has begun a lasting fault. Later ones have found it in effect.
+    fn beginning(self, past: &[Step], route: Route) -> Option<&Step> {
+        let ends = |step: &Step| step.verb.with_parts().any(|it| self.is_ended_by(it, route));
+        let since_end = &past[past.iter().rposition(ends).map_or(0, |index| index + 1)..];
+        since_end.iter().find(|step| {
+            let mut parts = step.verb.with_parts();
+            parts.any(|verb| self.is_caused_by(verb, route))
+        })
     }
 
     fn is_caused_by(self, verb: &Verb, route: Route) -> bool {
         let has_either_end =
             |nodes: &[HostId]| nodes.contains(&route.from) || nodes.contains(&route.to);
         match (self, verb) {
-            (Self::Cut, Verb::Cut { groups, .. }) => {
-                let group_of = |host| groups.iter().position(|group| group.contains(&host));
-                match (group_of(route.from), group_of(route.to)) {
-                    (Some(one), Some(other)) => one != other,
-                    _ => false,
-                }
-            }
+            (Self::Cut, Verb::Cut { groups, .. }) => is_across(groups, route),
             (Self::Cut, Verb::CutOneWay { from, to }) => {
                 from.contains(&route.from) && to.contains(&route.to)
             }
             (Self::Unplugged, Verb::Unplug(nodes))
+            | (Self::Moved, Verb::Move { nodes, .. })
             | (Self::Slow, Verb::Cpu { nodes, by: Some(_) }) => has_either_end(nodes),
             (Self::Dropped(property) | Self::Damaged(property), Verb::Link(rule)) => {
                 rule.covers(route) && rule.properties().any(|changed| changed == property)
@@ -331,4 +482,56 @@ impl LossCause {
             _ => false,
         }
     }
+
+    /// Returns `true` if a step can end this fault. If it has not, later packets show that.
+    fn is_ended_by(self, verb: &Verb, route: Route) -> bool {
+        match (self, verb) {
+            (Self::Cut, Verb::Heal(None)) => true,
+            (Self::Cut, Verb::Heal(Some(groups))) => is_across(groups, route),
+            (Self::Dropped(_), Verb::Link(_)) => self.is_caused_by(verb, route),
+            (Self::Rejected(_), Verb::Key { .. }) => true,
+            (Self::Unplugged, Verb::Plug(nodes))
+            | (Self::Rejected(_), Verb::Restart { nodes, .. }) => {
+                nodes.contains(&route.from) || nodes.contains(&route.to)
+            }
+            (Self::Paused, Verb::Resume(nodes))
+            | (Self::NoProcess | Self::Paused | Self::Stalled(_), Verb::Restart { nodes, .. }) => {
+                nodes.contains(&route.to)
+            }
+            (Self::Stalled(reader), Verb::Unstall { nodes, activities }) => {
+                nodes.contains(&route.to) && activities.contains(&reader)
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Returns `true` if a route leads from one group to another.
+fn is_across(groups: &[Vec<HostId>], route: Route) -> bool {
+    let group_of = |host| groups.iter().position(|group| group.contains(&host));
+    match (group_of(route.from), group_of(route.to)) {
+        (Some(one), Some(other)) => one != other,
+        _ => false,
+    }
+}
+
+/// Returns the steps that have changed the properties of a route.
+fn link_changes<'s>(
+    scenario: &Scenario,
+    steps: &'s [Step],
+    route: Route,
+) -> impl Iterator<Item = &'s Step> + use<'s> {
+    let mut link = scenario.link;
+    for rule in scenario.rules.iter().filter(|rule| rule.covers(route)) {
+        rule.apply(&mut link);
+    }
+    steps.iter().filter(move |step| {
+        let before = link;
+        if let Verb::Link(rule) = &step.verb
+            && rule.covers(route)
+        {
+            rule.apply(&mut link);
+        }
+        link != before
+    })
 }

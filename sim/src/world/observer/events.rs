@@ -4,19 +4,19 @@
 use std::fmt::Display;
 
 use villein_core::Level;
-use villein_core::command::{Command, Reply};
+use villein_core::command::Reply;
 use villein_core::event::{MemberEventKind, MemberInfo, QueryEvent, ShutdownReason, UserEvent};
 use villein_core::io::RequestId;
 use villein_core::log::Log;
 use villein_core::types::Name;
 
 use super::Observer;
-use crate::check::{Broken, INVARIANTS_HOLD, Remembered};
+use crate::check::{Broken, INVARIANTS_HOLD};
 use crate::record::history::SpreadId;
 use crate::record::reply::ReplyLine;
 use crate::record::timeline::{Entry, Place};
 use crate::record::words;
-use crate::scenario::{HostId, Step};
+use crate::scenario::HostId;
 use crate::world::agenda::Agenda;
 use crate::world::meter::{Delivery, MemberReport};
 use crate::world::scene::Scene;
@@ -40,6 +40,7 @@ impl Observer<'_> {
         if let Log::Suspect(member) = log {
             self.on_suspicion(scene, host, member);
         }
+        self.on_change_of_member(scene, host, log);
         self.on_log_line(scene, host, log.level(), log);
         self.narrate_log(scene, host, log);
     }
@@ -130,38 +131,13 @@ impl Observer<'_> {
         member: &MemberInfo,
     ) {
         if kind == MemberEventKind::Failed
-            && let Some(reach) = scene.reach(host, member)
+            && let Some(reach) = scene.reach_for_report(host, member)
         {
             let interval = self.scenario.nodes[host.index()].swim.probe_interval;
             let checked = self.checkers.failed(&member.name, reach, interval);
             self.check(scene.agenda, host, checked);
         }
-        if kind == MemberEventKind::Reap {
-            self.check_reap(scene, host, &member.name);
-        }
         let checked = self.checkers.event(host, kind, &member.name, member.status);
-        self.check(scene.agenda, host, checked);
-    }
-
-    /// Checks that a member was not forgotten before its timeout. Skipped if the scenario prunes
-    /// members or has an attacker with the key.
-    fn check_reap(&mut self, scene: Scene<'_>, host: HostId, name: &Name) {
-        let prunes = |Step { verb, .. }: &Step| {
-            matches!(
-                verb.command(),
-                Some(Command::ForceLeave { prune: true, .. })
-            )
-        };
-        if self.scenario.has_keyed_attacker() || self.scenario.steps.iter().any(prunes) {
-            return;
-        }
-        let serf = &self.scenario.nodes[host.index()].serf;
-        let remembered = Remembered {
-            failed: serf.reconnect_timeout,
-            left: serf.tombstone_timeout,
-        };
-        let at = scene.hosts[host].local(scene.agenda.now());
-        let checked = self.checkers.reaped(host, at, name, remembered);
         self.check(scene.agenda, host, checked);
     }
 
@@ -219,7 +195,9 @@ impl Observer<'_> {
     }
 
     /// Records and checks a query that a node receives.
-    pub(crate) fn on_query(&mut self, agenda: &Agenda, host: HostId, query: &QueryEvent) {
+    pub(crate) fn on_query(&mut self, scene: Scene<'_>, host: HostId, query: &QueryEvent) {
+        let agenda = scene.agenda;
+        self.check_filters(scene, host, query);
         let checked = self.checkers.asked(host, query.key);
         self.check(agenda, host, checked);
         self.judge
@@ -270,6 +248,9 @@ impl Observer<'_> {
         self.judge.on_reply(agenda.scenario_time(), host, id, reply);
         let checked = self.checkers.reply(host, id, reply);
         self.check(agenda, host, checked);
+        for counted in self.keys.on_reply(host, id, reply, agenda.now()) {
+            self.check_keys(scene, counted);
+        }
         if !state.has_backlog()
             && let Some(node) = state.core()
         {

@@ -1,34 +1,112 @@
 //! The scans of a node's state, for the safety rules, the expectations and the history.
 //!
 //! Reading a member list takes time in proportion to the cluster. So a small cluster is scanned after
-//! every input, and a large one after some inputs and on some nodes (`Observer::new`).
+//! every input, and a large one after some inputs and on some nodes (`Observer::new`). Between two
+//! scans, single entries are read instead: each one whose change the node logs. Member events would
+//! not do for that, because coalescing delays and drops them.
 
 use std::borrow::Cow;
 
-use villein_core::Node;
 use villein_core::node::Stats;
+use villein_core::{Log, Node};
 use villein_page::Process;
 
 use super::Observer;
-use crate::check::{Broken, Revision};
+use crate::check::{Broken, Remembered, Revision};
 use crate::scenario::{Expectation, HostId};
 use crate::world::hosts::Host;
 use crate::world::scene::Scene;
 
 impl Observer<'_> {
-    /// Scans a node after an input, if that is due.
+    /// Notes the member that a log record is about, if its entry has changed.
+    pub(super) fn on_change_of_member(&mut self, scene: Scene<'_>, host: HostId, log: &Log) {
+        let (Log::MemberJoin(name, _)
+        | Log::MemberLeave(name, _)
+        | Log::MemberLeaveForced(name, _)
+        | Log::MemberFailed(name, _)
+        | Log::MemberUpdate(name)
+        | Log::MemberReap(name)
+        | Log::MemberReapForced(name, _)) = log
+        else {
+            return;
+        };
+        self.changed.push(name.clone());
+        let is_pruned = matches!(log, Log::MemberReapForced(..));
+        if !self.watches(host) || !(is_pruned || matches!(log, Log::MemberReap(_))) {
+            return;
+        }
+        // The same input can bring the member back, so its old entry ends now.
+        let at = scene.hosts[host].last_at();
+        if !is_pruned {
+            let serf = &self.scenario.nodes[host.index()].serf;
+            let remembered = Remembered {
+                failed: serf.reconnect_timeout,
+                left: serf.tombstone_timeout,
+            };
+            let checked = self.checkers.reaped(host, at, name, remembered);
+            self.check(scene.agenda, host, checked);
+        }
+        let checked = self.checkers.entry(host, at, name, None);
+        self.check(scene.agenda, host, checked);
+    }
+
+    /// Scans a node after an input if that is due, and otherwise reads the entries that have changed.
     pub(crate) fn after_input(&mut self, scene: Scene<'_>, host: HostId) {
         let inputs = scene.hosts[host].inputs();
+        if !self.measures() {
+            self.follow_keys(scene, host);
+        }
         if !self.measures() && inputs.is_multiple_of(self.scan_every) {
+            self.changed.clear();
             if self.is_model[host.index()] {
                 self.scan_model(scene, host);
             } else {
                 self.scan_core(scene, host);
             }
-        } else if let Some(history) = &self.history
+            return;
+        }
+        if !self.measures() {
+            self.read_changed_entries(scene, host);
+            self.search_brief_statuses(scene, host);
+        }
+        if let Some(history) = &self.history
             && history.is_due(scene.agenda.now(), host)
         {
             self.record_view(scene, host);
+        }
+    }
+
+    /// Shows the entries whose change was logged to the safety rules and the expectations.
+    fn read_changed_entries(&mut self, scene: Scene<'_>, host: HostId) {
+        let state = &scene.hosts[host];
+        let now = scene.agenda.scenario_time();
+        let is_checked = self.watches(host) && !self.is_model[host.index()];
+        while let Some(name) = self.changed.pop() {
+            let wants_view = self.judge.wants_view(now, host);
+            let Some(node) = state.node().filter(|_| is_checked || wants_view) else {
+                continue;
+            };
+            let member = node.member(&name);
+            self.judge.view_member(now, host, &name, member.as_ref());
+            if is_checked {
+                let checked = self.checkers.entry(host, state.last_at(), &name, member);
+                self.check(scene.agenda, host, checked);
+            }
+        }
+    }
+
+    /// Shows the expectations the statuses that begin and end without a log line.
+    fn search_brief_statuses(&mut self, scene: Scene<'_>, host: HostId) {
+        let state = &scene.hosts[host];
+        let Some(node) = state.node().filter(|_| self.judge.forbids_brief_status) else {
+            return;
+        };
+        let revision = state.core().map(|node| revision(state, node));
+        let last = std::mem::replace(&mut self.searched[host.index()], revision);
+        if revision.is_none() || revision != last {
+            let now = scene.agenda.scenario_time();
+            self.judge
+                .view_brief_statuses(now, host, |name| node.member(name));
         }
     }
 
@@ -59,10 +137,7 @@ impl Observer<'_> {
         {
             return self.fail(agenda, Some(host), broken);
         }
-        let revision = Revision {
-            restores: state.restores(),
-            table: node.revision(),
-        };
+        let revision = revision(state, node);
         let stats = node.stats();
         if is_watched {
             let checked = self.check_state(host, state, node, revision, &stats);
@@ -163,5 +238,12 @@ impl Observer<'_> {
                 node.health(),
             );
         }
+    }
+}
+
+const fn revision(state: &Host, node: &Node) -> Revision {
+    Revision {
+        restores: state.restores(),
+        table: node.revision(),
     }
 }

@@ -13,11 +13,13 @@
 //! | [`Meter`] | counts for a measurement, which replace nearly all of the above |
 //!
 //! This file has processes, inputs and outputs. `events.rs` has what nodes tell their operators,
-//! `inspection.rs` the scans of their state, and `narration.rs` the records for reports.
+//! `inspection.rs` the scans of their state, `operations.rs` keys and query filters, and `narration.rs`
+//! the records for reports.
 
 mod events;
 mod inspection;
 mod narration;
+mod operations;
 mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,9 +31,11 @@ use villein_core::types::Name;
 use villein_core::{Output, Stimulus, Time};
 
 pub(crate) use self::narration::{Narration, ProcessChange};
+use self::operations::{QueryFilters, query_filters};
 use self::timing::Timing;
 use crate::check::expectations::{Judge, Unmet};
-use crate::check::{Broken, Checkers, Violation};
+use crate::check::keys::KeyRules;
+use crate::check::{Broken, Checkers, Revision, Violation};
 use crate::draw::{Draw, Purpose};
 use crate::record::history::History;
 use crate::record::tapes::{Given, Tapes};
@@ -43,7 +47,7 @@ use crate::world::deliveries::{Deliveries, Owed};
 use crate::world::handlers::Exit;
 use crate::world::meter::Meter;
 use crate::world::network::CHECKSUM;
-use crate::world::reach::Evictions;
+use crate::world::presence::Evictions;
 use crate::world::scene::Scene;
 use crate::world::verdicts::Verdict;
 
@@ -60,6 +64,8 @@ pub(crate) struct Observer<'a> {
     scenario: &'a Scenario,
     trace: Trace,
     checkers: Checkers,
+    keys: KeyRules,
+    query_filters: QueryFilters<'a>,
     deliveries: Deliveries,
     /// The counts at the last verdict on `delivered`.
     owed: Owed,
@@ -75,6 +81,10 @@ pub(crate) struct Observer<'a> {
     tapes: Option<&'a mut Tapes>,
     /// A node is scanned after every n-th of its inputs.
     scan_every: u64,
+    /// The members whose change the current input has logged.
+    changed: Vec<Name>,
+    /// For each host, the revision of its table when it was last searched for brief statuses.
+    searched: Vec<Option<Revision>>,
     /// Every n-th node is checked.
     watch_every: usize,
     /// True times at which a process last reported that a member joined. Kept only if there is an
@@ -110,6 +120,8 @@ impl<'a> Observer<'a> {
             scenario,
             trace: Trace::new((key.next(), key.next()), window),
             checkers: Checkers::new(&judge.names),
+            keys: KeyRules::default(),
+            query_filters: query_filters(scenario),
             deliveries: Deliveries::new(scenario),
             owed: Owed::default(),
             judge,
@@ -123,6 +135,8 @@ impl<'a> Observer<'a> {
             } else {
                 count as u64 * 4
             },
+            changed: Vec::new(),
+            searched: vec![None; count],
             watch_every: count
                 .div_ceil(WATCHED_NODES_MAX)
                 .max(count * count / WATCHED_ENTRIES_MAX)
@@ -217,10 +231,11 @@ impl<'a> Observer<'a> {
             host,
             state.name().clone(),
             state.disk().incarnation(),
-            node.serf.coalesce.is_some(),
+            node.serf.coalesce.map(|it| it.period),
             node.swim.lifeguard.awareness_max,
         );
         self.is_model[host.index()] = state.core().is_none();
+        self.searched[host.index()] = None;
         match self.judge.hosts_by_name.get(state.name()) {
             Some(&owner) if owner != host => self.guests.insert(host, owner),
             Some(_) | None => self.guests.remove(&host),
@@ -228,7 +243,26 @@ impl<'a> Observer<'a> {
         self.judge.on_running(scene.agenda.scenario_time(), host);
         self.deliveries.on_start(scene, host);
         self.keep_process(scene.agenda, host, Some(state.name()));
+        self.keys
+            .on_process_change(host, state.name(), scene.agenda.now());
         self.record_process(scene, host);
+        self.begin_recording(scene, host);
+    }
+
+    /// Records that a move is about to replace the node of a process.
+    pub(crate) fn before_move(&mut self, agenda: &Agenda, host: HostId) {
+        self.checkers.forget_commands(host);
+        self.keys.forget_operations(host, agenda.now());
+        self.deliveries.before_move(host);
+        self.note_change();
+        if let Some(tapes) = &mut self.tapes {
+            tapes.interrupt(host);
+        }
+    }
+
+    /// Begins the recording of a new node, if recordings are wanted.
+    pub(crate) fn begin_recording(&mut self, scene: Scene<'_>, host: HostId) {
+        let state = &scene.hosts[host];
         if let (Some(tapes), Some(node)) = (&mut self.tapes, state.core()) {
             tapes.begin(host, node, scene.agenda.now(), state.last_at());
         }
@@ -239,6 +273,8 @@ impl<'a> Observer<'a> {
         self.deliveries.on_stop(scene, host, exit);
         self.keep_process(scene.agenda, host, None);
         self.note_change();
+        self.keys
+            .on_process_change(host, scene.hosts[host].name(), scene.agenda.now());
         self.joined.remove(&host);
         self.record_process(scene, host);
     }
@@ -253,6 +289,9 @@ impl<'a> Observer<'a> {
             let is_query = matches!(command, Command::Query(_));
             self.checkers.command(host, *id, is_query);
             self.judge.on_command(host, *id, command);
+            if let Command::Key(request) = command {
+                self.keys.on_command(host, *id, request);
+            }
         }
         self.deliveries.on_input(host, at, stimulus);
         if let Some(tapes) = &mut self.tapes {
@@ -321,10 +360,13 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Checks that every member that has long been reachable keeps its place in the member lists.
+    /// Checks that every member that has long been reachable keeps its place in the member lists,
+    /// and causes no alarm.
     pub(crate) fn check_present(&mut self, scene: Scene<'_>) {
         if self.violation.is_none()
-            && let Some((host, broken)) = scene.missing(&mut self.evicted)
+            && let Some((host, broken)) = scene
+                .missing(&mut self.evicted)
+                .or_else(|| scene.false_alarm())
         {
             self.fail(scene.agenda, Some(host), broken);
         }

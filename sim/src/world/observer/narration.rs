@@ -124,7 +124,7 @@ impl Observer<'_> {
             .map(|it| &mut it.story);
         for story in of_page.into_iter().chain(of_text) {
             match series {
-                Some(series) => story.add_step(now, &text, series),
+                Some(series) => story.add_step(now, &text, series, verb.is_traffic()),
                 None => story.add(now, verb.nodes()[0], Topic::new(Kind::Turn, &text)),
             }
         }

@@ -348,3 +348,12 @@ fn a_window_has_the_packets_of_the_trace() {
     assert!(packets.iter().any(|it| it["lost"].is_string()));
     assert_eq!(window["packets"], Value::Array(packets));
 }
+
+#[test]
+fn no_range_is_written_whose_numbers_mean_other_nodes() {
+    let server = Server::start(None);
+    let nodes = ["web1", "db1", "web2", "db2", "web3"];
+    let text = joined(&format!("{} lb", nodes.join(" ")), "60s", "");
+    let text = edit(&server, &text, step(10, "crash".into(), &nodes));
+    assert!(text.contains(&format!("crash = {nodes:?}")), "{text}");
+}
