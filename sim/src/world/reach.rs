@@ -14,6 +14,7 @@ use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::config::Wire;
 use villein_core::event::{MemberInfo, Status};
+use villein_core::limits::LAST_PING_RELAYS_MAX;
 use villein_core::types::Name;
 
 use crate::check::{Broken, Reach};
@@ -75,7 +76,8 @@ impl Scene<'_> {
         })
     }
 
-    /// Returns the time for which some third member, which both list, has been in touch with both.
+    /// Returns the time for which some third member, which both list, has been in touch with both. A
+    /// node asks only so many relays, so a larger cluster needs that many more such members.
     fn undisturbed_through_others(&self, host: HostId, other: HostId) -> Option<Duration> {
         let links = &self.network.links;
         // Cuts come first, because a lookup in each member list of a large cluster takes long.
@@ -92,7 +94,11 @@ impl Scene<'_> {
             let here = self.undisturbed(host, third, PROBES_PASS)?;
             Some(here.min(self.undisturbed(third, other, PROBES_PASS)?))
         });
-        times.max()
+        let mut times = Vec::from_iter(times);
+        times.sort_unstable();
+        let candidates = self.hosts.len().saturating_sub(2);
+        let needed = candidates.div_ceil(LAST_PING_RELAYS_MAX);
+        times.get(times.len().checked_sub(needed)?).copied()
     }
 
     /// Returns the running processes except for one.
