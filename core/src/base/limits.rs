@@ -206,12 +206,18 @@ pub const PINGS_PER_SECOND_MAX: u32 = 256;
 /// Further pings per second that a node answers if the member that they name has their address,
 /// although it has never answered there. [`AIMED_PINGS_PER_SECOND_MAX`] applies to each address.
 pub const LISTED_PINGS_PER_SECOND_MAX: u32 = 4_096;
+/// Alive messages per second to the accusers of this node's predecessor. Each accuser asks about once
+/// a second, and those that already know this node must leave enough for one that does not.
+pub(crate) const INTRODUCTIONS_PER_SECOND_MAX: u32 = 32;
 /// Average number of members that ping a suspect when they hear of the suspicion. The others rely
 /// on them. In smaller clusters all members do, because only one of them may reach the suspect.
 pub const SUSPECT_PINGERS: usize = 256;
 /// Maximum relays of the last ping to a suspect that this node does not reach, if too few others
 /// have accused it. The fault is then likely a link, and only one relay may reach both.
 pub const LAST_PING_RELAYS_MAX: usize = 16;
+/// Requests that all members together send when they search for relays to their suspects. Each
+/// search gets its share, but at least three, so that an outage of a large cluster causes no flood.
+pub(crate) const SEARCH_REQUESTS: u64 = 4_096;
 /// Pings per second whose source is searched among all members. If it is not found, this node
 /// contacts it, because the sender lists this node as a member.
 pub const SOURCES_SEARCHED_PER_SECOND_MAX: u32 = 4;

@@ -266,17 +266,21 @@ pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
 /// A ping in the native encoding names no sender. So a member that lists a failed predecessor at
 /// this node's address takes our pings for that one's, and adds a suspicion of it to its acks. If it
 /// has few working links, nothing else tells it of this node.
-pub(super) fn introduce_to_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
-    let (swim, me) = (&ctx.config.swim, ctx.table.me());
+pub(super) fn introduce_to_accuser(
+    ctx: &mut Ctx<'_>,
+    shared: &mut Shared,
+    from: To,
+    accused: &Accused,
+) {
     let is_predecessor = |member: &Member| {
         *member.name() != ctx.config.name && member.identity.addr.is_same(ctx.config.advertise)
     };
     // This node need not have heard of its predecessor.
     if ctx.table.named(&accused.node).is_none_or(is_predecessor)
-        && swim.lifeguard.ask_first
+        && ctx.config.swim.lifeguard.ask_first
         && ctx.is_member()
         && is_from_accuser(ctx.table, from, accused)
-        && ctx.table.may_answer_stale(me, ctx.now, swim.probe_interval)
+        && shared.budgets.may_introduce(ctx)
     {
         let alive = Message::Alive(ctx.table.own().alive());
         ctx.send(Activity::Gossip, from, &[alive]);

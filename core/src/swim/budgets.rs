@@ -37,6 +37,8 @@ pub(crate) struct Budgets {
     push_pull_members: TokenBucket,
     /// Pings whose source is looked up among all members.
     searches: TokenBucket,
+    /// Alive messages to members that may take this node for its predecessor.
+    introductions: TokenBucket,
     /// Counts the pings outside the probe cycle, per destination.
     destinations: Sources,
 }
@@ -50,6 +52,7 @@ impl Budgets {
             to_unproven: TokenBucket::new(limits::UNPROVEN_PINGS_PER_SECOND_MAX),
             push_pull_members: TokenBucket::new(limits::UNPROVEN_MEMBERS_PER_SECOND_MAX),
             searches: TokenBucket::new(limits::SOURCES_SEARCHED_PER_SECOND_MAX),
+            introductions: TokenBucket::new(limits::INTRODUCTIONS_PER_SECOND_MAX),
             destinations: Sources::new(key, limits::AIMED_PINGS_PER_SECOND_MAX),
         }
     }
@@ -91,6 +94,11 @@ impl Budgets {
     /// Returns `true` if this node may search the member table for the sender of a ping.
     pub(super) fn may_search(&mut self, ctx: &Ctx<'_>) -> bool {
         self.searches.take_one(ctx.now)
+    }
+
+    /// Returns `true` if this node may introduce itself to an accuser of its predecessor.
+    pub(super) fn may_introduce(&mut self, ctx: &Ctx<'_>) -> bool {
+        self.introductions.take_one(ctx.now)
     }
 
     /// Returns how detailed the answer to a ping may be, or `None` if the ping is not answered.

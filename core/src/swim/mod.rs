@@ -358,7 +358,7 @@ impl Swim {
             }
             Message::Suspect(accused) => {
                 answers::answer_accuser(ctx, from, &accused);
-                answers::introduce_to_accuser(ctx, from, &accused);
+                answers::introduce_to_accuser(ctx, shared, from, &accused);
                 rules.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);
             }
             Message::Alive(alive) => {

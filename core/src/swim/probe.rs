@@ -326,6 +326,7 @@ impl Prober {
     ) {
         if let Some(probe) = self.matching(seq) {
             probe.stream_refused = true;
+            probe.search_after_refusal(ctx, &shared.relays);
             self.end_early_if_refused(ctx, shared, rules);
         }
     }
@@ -493,6 +494,17 @@ impl Probe {
             ctx.send_packet(Activity::Probe, to, &[request], Piggyback::Counted);
         }
         tally
+    }
+
+    /// Asks many more relays about a suspect that this probe could declare dead, if the refusal may
+    /// come from a firewall (`relays.rs`). Their acks arrive while the probe waits for its nacks.
+    fn search_after_refusal(&self, ctx: &mut Ctx<'_>, relays: &RelayCache) {
+        if relays.doubts_links(ctx.now)
+            && ctx.table.find(self.target).is_some_and(Member::is_suspect)
+        {
+            let count = limits::LAST_PING_RELAYS_MAX;
+            relays.ask_relays(ctx, count, self.target, self.identity.addr, self.seq, None);
+        }
     }
 
     /// Records a success by a UDP ack. `from` is the address of the target or of a relay.

@@ -1,7 +1,7 @@
 //! Marks a `dead` message to say that the member's host refused connections.
 //!
-//! The mark lets every member tell its operator why the member failed. It never affects whether a
-//! member is declared dead. memberlist's message has no field for a reason, so the mark is a suffix
+//! The mark lets every member tell its operator why the member failed, and saves it the search for
+//! a relay (`verdict.rs`). memberlist's message has no field for a reason, so the mark is a suffix
 //! of the accuser's name. HashiCorp's agents forward that name unchanged, and only compare it with
 //! the member's name: if the two are equal, the message is a leave.
 //!

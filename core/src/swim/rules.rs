@@ -279,6 +279,7 @@ impl Rules {
                     shared.events.push(SwimEvent::Update(slot));
                 }
                 if before == Some(SwimState::Suspect) {
+                    shared.relays.doubt_links(ctx);
                     shared.events.push(SwimEvent::Refuted);
                 }
             }
@@ -372,12 +373,13 @@ impl Rules {
             }
             true
         } else {
-            is_leave || self.suspects.on_verdict(ctx, shared, slot, &accused)
+            is_leave
+                || self
+                    .suspects
+                    .on_verdict(ctx, shared, slot, &accused, observed)
         };
         if counts {
             self.mark_dead(ctx, shared, slot, accused, observed);
-        } else if observed == Some(Reason::Refused) {
-            self.suspects.hear_of_refusal(slot);
         }
     }
 

@@ -15,6 +15,8 @@
 //!    through, add a stream too.
 //! 4. The suspect's latest ack came through a relay. Add one relay.
 //! 5. Otherwise, add nothing.
+//!
+//! A final ping that is a search asks further relays (`relays.rs`).
 
 use crate::base::limits;
 

@@ -59,6 +59,14 @@ impl PingTiming {
     }
 }
 
+/// The pings whose timeout shows that a suspect does not answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequiredMiss {
+    AnyPing,
+    /// Only a ping through many relays (`relays.rs`).
+    Search,
+}
+
 /// The running suspicion of one member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Suspicion {
@@ -91,8 +99,7 @@ pub(super) struct Suspicion {
     /// Whether the suspect was already missing direct pings before it was suspected, so that only
     /// relays or streams reached it.
     was_silent_before: bool,
-    /// Whether another member has reported a refusal. This affects only the reason that is given
-    /// for the failure.
+    /// Whether another member has reported a refusal.
     refused_other: bool,
 }
 
@@ -105,6 +112,7 @@ const _: () = assert!(
 struct SentPing {
     seq: SeqNo,
     sent_at: Time,
+    is_search: bool,
 }
 
 /// A failed probe whose TCP connection the suspect's host refused.
@@ -143,6 +151,10 @@ impl Suspicion {
     /// Records that the suspect's host has refused a probe by another member.
     pub(super) const fn hear_of_refusal(&mut self) {
         self.refused_other = true;
+    }
+
+    pub(super) const fn has_refused_other(&self) -> bool {
+        self.refused_other
     }
 
     /// Returns `true` if the suspect's host has refused a probe by any member.
@@ -225,20 +237,29 @@ impl Suspicion {
 
     /// Returns `true` if the suspicion has reached its end and the suspect has missed a recent
     /// ping.
-    pub(super) fn is_over(&self, now: Time, timing: PingTiming) -> bool {
-        self.end() <= now && self.has_recent_miss(now, timing)
+    pub(super) fn is_over(&self, now: Time, timing: PingTiming, required: RequiredMiss) -> bool {
+        self.end() <= now && self.has_recent_miss(now, timing, required)
     }
 
     /// Returns `true` if a ping has timed out, at most [`PingTiming::miss_lifetime`] ago.
-    pub(super) fn has_recent_miss(&self, now: Time, timing: PingTiming) -> bool {
+    pub(super) fn has_recent_miss(
+        &self,
+        now: Time,
+        timing: PingTiming,
+        required: RequiredMiss,
+    ) -> bool {
         let is_recent_miss = |sent_at: Time| {
             let timed_out = sent_at + timing.timeout;
             timed_out <= now && now <= timed_out + timing.miss_lifetime
         };
-        // An earlier miss still counts while the latest ping is in flight.
-        self.last_ping
-            .is_some_and(|ping| is_recent_miss(ping.sent_at))
-            || self.missed_ping_at.is_some_and(is_recent_miss)
+        let last_miss = self.last_ping.filter(|ping| is_recent_miss(ping.sent_at));
+        match required {
+            // An earlier miss still counts while the latest ping is in flight.
+            RequiredMiss::AnyPing => {
+                last_miss.is_some() || self.missed_ping_at.is_some_and(is_recent_miss)
+            }
+            RequiredMiss::Search => last_miss.is_some_and(|ping| ping.is_search),
+        }
     }
 
     /// Records a ping to the suspect. Returns the unanswered ping that it replaces, if any.
@@ -247,9 +268,14 @@ impl Suspicion {
         seq: SeqNo,
         now: Time,
         timing: PingTiming,
+        is_search: bool,
     ) -> Option<SeqNo> {
         self.pings_sent = self.pings_sent.saturating_add(1);
-        let previous = self.last_ping.replace(SentPing { seq, sent_at: now })?;
+        let previous = self.last_ping.replace(SentPing {
+            seq,
+            sent_at: now,
+            is_search,
+        })?;
         // A ping that is replaced before its timeout has not been missed.
         if previous.sent_at + timing.timeout <= now {
             self.missed_ping_at = Some(previous.sent_at);

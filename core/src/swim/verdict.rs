@@ -25,6 +25,8 @@
 //!    If the member is presumed to be restarting, the refusal is ignored. Otherwise, if a condition
 //!    is not met, the suspect is probed again out of turn.
 //!
+//! After a sign of broken links, the missed ping of rules 1 and 2 must be a search (`relays.rs`).
+//!
 //! Rules 1 and 2 need the setting `ask_first`, and rule 3 a `refused_grace` above zero.
 //!
 //! ```text
@@ -61,6 +63,7 @@ use crate::api::config::{Config, Lifeguard, SwimConfig};
 use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
+use crate::api::why::Reason;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::slot_map::SlotMap;
@@ -73,10 +76,11 @@ use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::swim::exchange::ExchangeKind;
 use crate::swim::pings::{PingPurpose, Pings, reply_to};
+use crate::swim::relays::search_relays;
 use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
 use crate::swim::suspect_ping::SuspectPing;
-use crate::swim::suspicion::{PingTiming, Suspicion};
+use crate::swim::suspicion::{PingTiming, RequiredMiss, Suspicion};
 use crate::wire::{Accused, Message, Ping, SwimState};
 
 /// The origin of a suspicion.
@@ -105,6 +109,17 @@ pub(super) struct RefusedProbe {
 /// miss is not enough, because it may belong to the very probe that starts the suspicion.
 const fn was_silent_before(member: &Member) -> bool {
     member.unanswered > 1
+}
+
+/// Returns the ping that a suspect must miss before it is declared dead.
+fn required_miss(now: Time, shared: &Shared, suspicion: &Suspicion) -> RequiredMiss {
+    // The member that reports a refusal has had its own chance to search. Waiting for another search
+    // would delay the report of each killed process.
+    if shared.relays.doubts_links(now) && !suspicion.has_refused_other() {
+        RequiredMiss::Search
+    } else {
+        RequiredMiss::AnyPing
+    }
 }
 
 /// The suspicion of each suspect. The values are boxed to keep the map compact, so that a lookup
@@ -197,13 +212,6 @@ impl Suspects {
         // Keep the sequence number registered although the probe has ended, so that a late ack
         // restarts the suspicion, and a late nack corroborates the refusal.
         pings.expect(probe.seq, PingPurpose::Suspect(slot));
-    }
-
-    /// Records that the suspect's host has refused a probe by another member.
-    pub(super) fn hear_of_refusal(&mut self, slot: Slot) {
-        if let Some(suspicion) = self.0.get_mut(slot) {
-            suspicion.hear_of_refusal();
-        }
     }
 
     /// Records a relay's late nack for a refused probe of the suspect.
@@ -384,10 +392,12 @@ impl Suspects {
     ) -> Option<Accused> {
         let suspicion = self.0.get(slot)?;
         let swim = &ctx.config.swim;
+        let required = required_miss(ctx.now, shared, suspicion);
         // Rule 1: with `ask_first`, ping the suspect unless the suspicion is over. Without
         // `ask_first`, the timer fires only at the deadline, and the suspect is declared dead
         // without a ping.
-        if swim.lifeguard.ask_first && !suspicion.is_over(ctx.now, PingTiming::new(swim)) {
+        if swim.lifeguard.ask_first && !suspicion.is_over(ctx.now, PingTiming::new(swim), required)
+        {
             self.ping_suspect(ctx, shared, slot);
             return None;
         }
@@ -408,6 +418,7 @@ impl Suspects {
     /// so an ack on any of them counts.
     fn ping_suspect(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         let seq = shared.pings.new_seq(ctx.rng);
+        let suspects = self.0.len();
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
@@ -426,10 +437,12 @@ impl Suspects {
             source: Some(reply_to(ctx.config)),
         };
         let accusation = Message::Suspect(member.accused_by(&ctx.config.name));
+        let is_final = suspicion.is_final_ping(ctx.now, timing);
+        let is_search = is_final && shared.relays.doubts_links(ctx.now);
 
         // The ping is recorded before the rate limit is checked. A ping that the limit drops thus
         // counts as missed, and the suspicion still comes to an end.
-        if let Some(replaced) = suspicion.record_ping(seq, ctx.now, timing) {
+        if let Some(replaced) = suspicion.record_ping(seq, ctx.now, timing, is_search) {
             shared.pings.end(replaced);
         }
         reschedule(ctx, slot, suspicion);
@@ -443,7 +456,7 @@ impl Suspects {
 
         let paths = SuspectPing {
             number: suspicion.pings_sent(),
-            is_final: suspicion.is_final_ping(ctx.now, timing),
+            is_final,
             own_probe_failed: suspicion.own_probe_failed(),
             is_confirmed: suspicion.is_confirmed(),
             missed_probe_ping,
@@ -459,7 +472,11 @@ impl Suspects {
         // The suspicion precedes the ping, so that the ack can already carry the refutation.
         let messages = [accusation.clone(), Message::Ping(ping)];
         ctx.send(Activity::Probe, to, &messages);
-        if paths.relays() > 0 {
+        let mut relays = paths.relays();
+        if is_search {
+            relays = relays.max(search_relays(ctx.cluster_size(), suspects));
+        }
+        if relays > 0 {
             // Send the suspicion to the relays too, so that a relay that knows of a refutation can
             // send it back.
             //
@@ -470,7 +487,7 @@ impl Suspects {
             // the minimum, and the relay still needs a missed ping of its own (rule 1).
             shared
                 .relays
-                .ask_relays(ctx, paths.relays(), slot, addr, seq, Some(accusation));
+                .ask_relays(ctx, relays, slot, addr, seq, Some(accusation));
         }
     }
 
@@ -511,6 +528,7 @@ impl Suspects {
         shared: &mut Shared,
         slot: Slot,
         accused: &Accused,
+        observed: Option<Reason>,
     ) -> bool {
         if !ctx.config.swim.lifeguard.ask_first {
             return true;
@@ -523,7 +541,10 @@ impl Suspects {
         };
         let timing = PingTiming::new(&ctx.config.swim);
         suspicion.record_verdict(ctx.now, timing);
-        if suspicion.has_recent_miss(ctx.now, timing) {
+        if observed == Some(Reason::Refused) {
+            suspicion.hear_of_refusal();
+        }
+        if suspicion.has_recent_miss(ctx.now, timing, required_miss(ctx.now, shared, suspicion)) {
             return true;
         }
         // The suspect has not missed a recent ping, so the verdict does not count yet. Arm the

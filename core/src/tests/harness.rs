@@ -634,7 +634,7 @@ impl Lone {
                 let Message::Ping(ping) = message else {
                     continue;
                 };
-                let number = (0..10)
+                let number = (0..100)
                     .find(|&number| addr(number) == to)
                     .expect("a known address");
                 if answers(number) {

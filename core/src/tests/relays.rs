@@ -300,3 +300,57 @@ fn a_report_and_a_claim_are_checked_over_tcp_if_the_member_missed_its_last_ping(
         assert!(matches!(lone.dials()[..], [(_, to)] if to == addr(1)));
     }
 }
+
+#[test]
+fn each_accuser_of_a_predecessor_gets_an_introduction() {
+    let mut lone = node(3);
+    for accuser in 1..=3 {
+        lone.meet(accuser);
+        lone.sent();
+        lone.hear(accuser, &[Message::Suspect(accused(9, 1, accuser))]);
+        let introduction = Message::Alive(lone.node.alive());
+        assert_eq!(lone.sent(), [(addr(accuser), introduction)]);
+    }
+}
+
+/// Returns a node with 30 peers that has just seen a suspicion refuted.
+fn doubting() -> Lone {
+    let mut lone = node(30);
+    lone.hear_all([
+        Message::Suspect(accused(5, 1, 2)),
+        Message::Alive(alive(5, 2)),
+    ]);
+    lone
+}
+
+/// Lets n1 miss a direct ping, and then delivers `verdict`. Returns the number of relays that the
+/// node asks before it declares n1 dead.
+fn relays_asked_about(mut lone: Lone, verdict: Accused) -> usize {
+    lone.hear_all([2, 3, 4].map(|accuser| Message::Suspect(accused(1, 1, accuser))));
+    lone.live(SECOND, |number| number != 1);
+    lone.sent();
+    lone.hear(2, &[Message::Dead(verdict)]);
+    lone.wait(600 * MILLISECOND);
+    assert_eq!(lone.belief(1), Some((SwimState::Dead, 1)));
+    // Only the requests of probes ask for a nack.
+    let is_request = |(_, it): &(_, Message)| matches!(it, Message::IndirectPing(ask) if !ask.nack);
+    lone.sent().into_iter().filter(is_request).count()
+}
+
+#[test]
+fn a_verdict_needs_a_search_only_after_a_recent_refutation() {
+    assert_eq!(relays_asked_about(node(30), accused(1, 1, 2)), 0);
+    assert_eq!(relays_asked_about(doubting(), accused(1, 1, 2)), 16);
+    let mut later = doubting();
+    later.live(60 * SECOND, |_| true);
+    assert_eq!(relays_asked_about(later, accused(1, 1, 2)), 0);
+}
+
+#[test]
+fn the_report_of_a_killed_process_needs_no_search() {
+    let verdict = Accused {
+        from: "n2 (refused)".into(),
+        ..accused(1, 1, 2)
+    };
+    assert_eq!(relays_asked_about(doubting(), verdict), 0);
+}
