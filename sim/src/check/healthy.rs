@@ -10,7 +10,7 @@ use super::{Broken, Checkers, require};
 
 /// The number of probe intervals without a fault after which neither of two nodes may report the
 /// other as failed.
-const UNDISTURBED_PROBES: u32 = 3;
+pub const UNDISTURBED_PROBES: u32 = 3;
 
 /// The same, if they reach each other only through a third member.
 const UNDISTURBED_PROBES_OF_OTHERS: u32 = 20;

@@ -39,7 +39,7 @@ use self::own::Clocks;
 use self::replies::OpenCommand;
 use crate::scenario::HostId;
 
-pub use self::healthy::{PRESENT_PROBES, Reach};
+pub use self::healthy::{PRESENT_PROBES, Reach, UNDISTURBED_PROBES};
 pub(crate) use self::members::Revision;
 pub(crate) use self::observation::{Observation, Watcher};
 pub use self::own::Remembered;

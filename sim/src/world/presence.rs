@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::scale::{push_pull_interval, suspicion_min};
-use villein_core::{MemberDetails, Status, Time};
+use villein_core::scale::push_pull_interval;
+use villein_core::{Status, Time};
 
 use crate::check::{Broken, PRESENT_PROBES};
 use crate::scenario::{HostId, NodeSpec, Scenario};
 use crate::units::TimeExt;
-use crate::world::reach::ALL_PASSES;
+use crate::world::reach::{ALL_PASSES, longest_suspicion};
 use crate::world::scene::Scene;
 
 /// Largest cluster in which all member lists are searched for missing members each second. In a
@@ -68,7 +68,8 @@ impl Scene<'_> {
             if missing_for >= allowed {
                 let name = self.hosts[other].name();
                 let rule = "a healthy, reachable member keeps its place";
-                let seen = format!("{name} has not been alive for {allowed:?}");
+                let ip = self.hosts.addr(other).ip();
+                let seen = format!("{name} has not been alive at {ip} for {allowed:?}");
                 found = Some((host, Broken { rule, seen }));
             }
             true
@@ -95,11 +96,7 @@ impl Scene<'_> {
         }
         let silent = node.reach().silent;
         let other = others.find(|&other| {
-            let name = self.hosts[other].name();
-            let is_old = |it: MemberDetails| it.status_age.is_none_or(|age| age >= needed);
-            silent.contains(name)
-                && self.lists(host, other)
-                && node.details(name).is_some_and(is_old)
+            silent.contains(self.hosts[other].name()) && self.has_listed_for(host, other, needed)
         })?;
         let rule = "a healthy cluster raises no alarm";
         let seen = format!(
@@ -112,7 +109,7 @@ impl Scene<'_> {
     /// Returns how long a node may list a reachable member as not alive. Leaving members are
     /// checked late (U-20), because a leave takes time.
     fn may_be_missing(&self, host: HostId, other: HostId) -> Duration {
-        let NodeSpec { swim, serf, .. } = &self.scenario.nodes[host.index()];
+        let spec @ NodeSpec { swim, serf, .. } = &self.scenario.nodes[host.index()];
         let mut allowed = present_within(self.scenario, host);
         // Members share the work of contacting one that has failed, and one that reaches few others
         // probes slowly.
@@ -123,9 +120,7 @@ impl Scene<'_> {
         if let Some(node) = self.hosts[host].core()
             && node.status(self.hosts[other].name()) == Status::Leaving
         {
-            let members = node.entries() as u64;
-            let suspicion = suspicion_min(swim.suspicion_mult, members, swim.probe_interval)
-                * swim.suspicion_max_mult;
+            let suspicion = longest_suspicion(spec, node.entries());
             let leave = serf.broadcast_timeout + serf.leave_propagate_delay;
             allowed = allowed.max(leave + suspicion + swim.probe_interval);
         }

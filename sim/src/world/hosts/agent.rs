@@ -62,6 +62,14 @@ impl Agent {
         either!(self, agent => Box::new(agent.keys()))
     }
 
+    /// Returns `true` if it has the primary key of `sender`, or if neither encrypts.
+    pub(crate) fn has_key_of(&self, sender: &Self) -> bool {
+        match sender.keys().next() {
+            Some(primary) => self.keys().any(|key| key == primary),
+            None => self.keys().next().is_none(),
+        }
+    }
+
     /// Returns the Lamport time of the next user event.
     pub(crate) fn event_clock(&self) -> u64 {
         match self {

@@ -92,13 +92,9 @@ impl Mismatch {
     }
 
     fn in_settings(sender: &Agent, receiver: &Agent) -> Option<Self> {
-        let has_key = match sender.keys().next() {
-            Some(primary) => receiver.keys().any(|key| key == primary),
-            None => receiver.keys().next().is_none(),
-        };
         if sender.config().label != receiver.config().label {
             Some(Self::Label)
-        } else if !has_key {
+        } else if !receiver.has_key_of(sender) {
             Some(Self::Key)
         } else {
             (sender.config().wire != receiver.config().wire).then_some(Self::Encoding)

@@ -20,6 +20,8 @@ mod events;
 mod inspection;
 mod narration;
 mod operations;
+#[cfg(test)]
+mod tests;
 mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
