@@ -283,7 +283,6 @@ fn run(
     let mut warnings = played.warnings;
     warnings.extend(scenario.missing_faults(&played.faults));
     warnings.extend(scenario.idle_settings());
-    warnings.extend(scenario.doubtful_names());
     warnings.extend(scenario.doubts.iter().cloned());
     if !seen.unmet.is_empty() {
         warnings.extend(still_apart(scenario, &played.links));
@@ -318,7 +317,6 @@ fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(
         Detail::Quick | Detail::Verdict | Detail::Times => Records::default(),
     };
     let mut world = World::new(scenario, seed, Purpose::RestoreFirst, None, records.history);
-    world.keeps_views = has_report;
     world.observer.record_to(records.tapes);
     if has_report {
         world.observer.narrate();

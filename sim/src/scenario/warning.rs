@@ -393,13 +393,6 @@ impl fmt::Display for RestartProgress {
 }
 
 impl Scenario {
-    /// Returns a warning for each valid name that was probably meant as several nodes.
-    pub(crate) fn doubtful_names(&self) -> impl Iterator<Item = Warning> {
-        self.names()
-            .filter(|name| name.contains("..") || name.contains([',', '[']))
-            .map(|name| Warning::DoubtfulName(name.to_owned()))
-    }
-
     /// Returns a warning for each fault that the scenario asks for but that never happened, sorted
     /// by its name.
     pub(crate) fn missing_faults(&self, happened: &Faults) -> Vec<Warning> {

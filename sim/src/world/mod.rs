@@ -105,8 +105,6 @@ pub(crate) struct World<'a> {
     warnings: BTreeMap<usize, Warning>,
     /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
     outputs: Vec<Output>,
-    /// `true` if the result has the final member lists, which take long in a large cluster.
-    pub(crate) keeps_views: bool,
     /// Receives the progress, which is `ticked`.
     tick: &'a dyn Fn(Time),
     ticked: Time,
@@ -149,7 +147,6 @@ impl<'a> World<'a> {
             changes_keys: scenario.verbs().any(|it| matches!(it, Verb::Key { .. })),
             warnings: BTreeMap::new(),
             outputs: Vec::new(),
-            keeps_views: false,
             tick: &|_| {},
             ticked: Time::ZERO,
         }
@@ -196,7 +193,7 @@ impl<'a> World<'a> {
         Played {
             faults: self.faults(),
             inputs: self.inputs(),
-            views: if self.keeps_views {
+            views: if self.observer.narrates() {
                 self.scene().views()
             } else {
                 Vec::new()

@@ -19,7 +19,7 @@ use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
     HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Selection, Start,
-    Stateful, addr, host_at,
+    Stateful, Warning, addr, host_at,
 };
 use crate::units::{Delay, SECOND, time};
 
@@ -130,10 +130,20 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     scenario.expects = expects::expects(&root, &scenario)?;
     root.finish()?;
     moves::assign_addresses(source, &mut scenario)?;
+    scenario.doubts = doubtful_names(&scenario);
     scenario.doubts.extend(source.warnings());
     scenario.doubts.extend(set.source.warnings_without_lines());
     check(&cluster, &scenario)?;
     Ok(scenario)
+}
+
+/// Returns a warning for each valid name that was probably meant as several nodes.
+fn doubtful_names(scenario: &Scenario) -> BTreeSet<Warning> {
+    scenario
+        .names()
+        .filter(|name| name.contains("..") || name.contains([',', '[']))
+        .map(|name| Warning::DoubtfulName(name.to_owned()))
+        .collect()
 }
 
 /// Parses `logs`: a level, or `true` for WARN and ERR.

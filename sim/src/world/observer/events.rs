@@ -109,14 +109,8 @@ impl Observer<'_> {
         let now = agenda.scenario_time();
         let is_own = name == scene.hosts[host].name();
         self.judge.on_member_event(now, host, kind, name, is_own);
-        if let Some(node) = scene.hosts[host].node() {
-            if self.judge.wants_view(now, host) {
-                self.judge
-                    .view_member(now, host, name, node.member(name).as_ref());
-            }
-            if let Some(history) = &mut self.history {
-                history.member(now, host, name, node.member(name).as_ref());
-            }
+        if let (Some(history), Some(node)) = (&mut self.history, scene.hosts[host].node()) {
+            history.member(now, host, name, node.member(name).as_ref());
         }
         if !is_own {
             self.record_member_event(scene, host, kind, &member);

@@ -52,11 +52,11 @@ impl Observer<'_> {
 
     /// Scans a node after an input if that is due, and otherwise reads the entries that have changed.
     pub(crate) fn after_input(&mut self, scene: Scene<'_>, host: HostId) {
-        let inputs = scene.hosts[host].inputs();
-        if !self.measures() {
-            self.follow_keys(scene, host);
+        if self.measures() {
+            return;
         }
-        if !self.measures() && inputs.is_multiple_of(self.scan_every) {
+        self.follow_keys(scene, host);
+        if scene.hosts[host].inputs().is_multiple_of(self.scan_every) {
             self.changed.clear();
             if self.is_model[host.index()] {
                 self.scan_model(scene, host);
@@ -65,10 +65,8 @@ impl Observer<'_> {
             }
             return;
         }
-        if !self.measures() {
-            self.read_changed_entries(scene, host);
-            self.search_brief_statuses(scene, host);
-        }
+        self.read_changed_entries(scene, host);
+        self.search_brief_statuses(scene, host);
         if let Some(history) = &self.history
             && history.is_due(scene.agenda.now(), host)
         {
