@@ -215,7 +215,7 @@ pub const SUSPECT_PINGERS: usize = 256;
 /// Maximum relays of the last ping to a suspect that this node does not reach, if too few others
 /// have accused it. The fault is then likely a link, and only one relay may reach both.
 pub const LAST_PING_RELAYS_MAX: usize = 16;
-/// Requests that all members together send when they search for relays to their suspects. Each
+/// Requests that all members together send when their final pings search for relays. Each
 /// search gets its share, but at least three, so that an outage of a large cluster causes no flood.
 pub(crate) const SEARCH_REQUESTS: u64 = 4_096;
 /// Pings per second whose source is searched among all members. If it is not found, this node

@@ -60,7 +60,7 @@ impl Scene<'_> {
     }
 
     /// Returns the reach that a failure report must not contradict. A node that does not verify
-    /// reports, as with memberlist's settings, passes on those of any member. Only a cluster without
+    /// reports, as with memberlist's settings, passes on those of any member or attacker. Only a cluster without
     /// any fault then rules a report out, once the suspicions from the last fault have expired.
     pub(crate) fn reach_for_report(&self, host: HostId, member: &MemberInfo) -> Option<Reach> {
         let reach = self.reach(host, member)?;
@@ -68,13 +68,17 @@ impl Scene<'_> {
         if node.swim.lifeguard.ask_first {
             return Some(reach);
         }
+        if self.scenario.has_attacker() {
+            return None;
+        }
         let other = self.hosts.at(member.addr.socket_addr())?;
         let thirds = self.scenario.hosts().filter(|&third| third != other);
         let of_all = thirds.map(|third| self.undisturbed(third, other, PROBES_PASS));
         let calm = of_all.min()??;
+        let delay = verdict_delay(self.scenario).saturating_add(coalescing(node));
         Some(Reach {
             directly: Duration::ZERO,
-            through_others: calm.saturating_sub(report_delay(self.scenario, node)),
+            through_others: calm.saturating_sub(delay),
         })
     }
 
@@ -226,15 +230,25 @@ impl Scene<'_> {
 /// Returns the time for which the checks of this module look back at earlier states of the links.
 pub(crate) fn memory(scenario: &Scenario) -> Duration {
     let memory = scenario.hosts().map(|host| {
-        quiet_within(scenario, host)
-            .saturating_add(report_delay(scenario, &scenario.nodes[host.index()]))
+        quiet_within(scenario, host).saturating_add(coalescing(&scenario.nodes[host.index()]))
     });
-    memory.max().unwrap_or_default()
+    memory
+        .max()
+        .unwrap_or_default()
+        .saturating_add(verdict_delay(scenario))
 }
 
-/// Returns the longest time from the start of a suspicion until a node reports the failure.
-fn report_delay(scenario: &Scenario, node: &NodeSpec) -> Duration {
-    longest_suspicion(node, scenario.nodes.len()).saturating_add(coalescing(node))
+/// Returns the longest time from a fault until the last verdict that it causes, on any node: a probe
+/// in the worst local health, and a suspicion.
+fn verdict_delay(scenario: &Scenario) -> Duration {
+    let delays = scenario.nodes.iter().map(|node| {
+        let probe = node
+            .swim
+            .probe_interval
+            .saturating_mul(node.swim.lifeguard.awareness_max.into());
+        probe.saturating_add(longest_suspicion(node, scenario.nodes.len()))
+    });
+    delays.max().unwrap_or_default()
 }
 
 /// Returns how long a suspicion lasts that nobody confirms.

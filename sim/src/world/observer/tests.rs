@@ -30,9 +30,13 @@ fn scenario(nodes: &str, more: &str) -> Scenario {
 /// Runs a cluster of three nodes with these steps for 30 seconds, then lets `a` report `b` as
 /// failed. Returns `true` if the check catches the report.
 fn is_caught(steps: &str) -> bool {
+    report_breaks("a healthy, reachable member does not fail", 30, steps)
+}
+
+fn report_breaks(rule: &str, seconds: u64, steps: &str) -> bool {
     let more = format!("start = \"joined\"\nencrypt = true\n{steps}");
     let scenario = scenario(r#"["a", "b", "c"]"#, &more);
-    let mut world = run_for(&scenario, 30);
+    let mut world = run_for(&scenario, seconds);
     let [here, there] = [HostId(0), HostId(1)].map(|host| world.hosts[host].name().clone());
     let node = world.hosts[HostId(0)].node().expect("it runs");
     assert_eq!(node.status(&here), Status::Alive, "{steps}");
@@ -47,7 +51,7 @@ fn is_caught(steps: &str) -> bool {
             members: vec![member],
         },
     );
-    is_broken(&world, "a healthy, reachable member does not fail")
+    is_broken(&world, rule)
 }
 
 fn is_broken(world: &World<'_>, rule: &str) -> bool {
@@ -248,4 +252,16 @@ fn a_member_that_missed_a_change_of_keys_may_be_reported() {
     assert!(!is_caught(
         &(missed + &step("17s", "restart = { nodes = [\"b\"], join = [] }"))
     ));
+}
+
+#[test]
+fn a_false_report_about_a_member_that_others_reach_is_caught() {
+    let rule = "a member that others reach does not fail";
+    assert!(report_breaks(rule, 30, &step("1s", "cut = [['a'], ['b']]")));
+    // Without `ask_first`, the suspicions of all nodes must have expired first.
+    let believing = "config = { ask_first = false }\n";
+    assert!(!report_breaks(rule, 30, believing));
+    assert!(report_breaks(rule, 59, believing));
+    let slow = "[[node]]\nname = 'c'\nconfig = { suspicion_mult = 8 }";
+    assert!(!report_breaks(rule, 59, &format!("{believing}{slow}")));
 }
