@@ -14,7 +14,7 @@ use villein_core::{Output, Request, Stimulus, may_exceed_packet, may_fill_lone_p
 use crate::scenario::HostId;
 use crate::world::agenda::ProcessEvent;
 use crate::world::effects::is_refusal;
-use crate::world::hosts::{Agent, Inbound};
+use crate::world::hosts::{Agent, Host, Inbound};
 use crate::world::network::CHECKSUM;
 use crate::world::{Invocation, World};
 
@@ -69,11 +69,7 @@ impl World<'_> {
             let error = Inbound::other(Stimulus::SendFailed { to, activity });
             return self.agenda.arrive(host, Duration::ZERO, error);
         }
-        let may_be_large = || {
-            self.hosts[host]
-                .node()
-                .is_some_and(|it| is_large_by_design(it, activity, &bytes))
-        };
+        let may_be_large = || is_large_by_design(&self.hosts[host], activity, &bytes);
         self.observer
             .on_datagram(&self.agenda, host, activity, &bytes, may_be_large);
         self.network
@@ -177,10 +173,13 @@ impl World<'_> {
 }
 
 /// Returns `true` if a datagram may exceed `packet_bytes`.
-fn is_large_by_design(sender: &Agent, activity: Activity, datagram: &[u8]) -> bool {
+fn is_large_by_design(host: &Host, activity: Activity, datagram: &[u8]) -> bool {
+    let Some(sender) = host.node() else {
+        return false;
+    };
     let config = sender.config();
     let envelope = Envelope {
-        keyring: &Keyring::new(sender.keys().cloned().collect()),
+        keyring: &Keyring::new(host.sending_keys().cloned().collect()),
         label: &config.label,
     };
     let mut incoming = Incoming::default();

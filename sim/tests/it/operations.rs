@@ -78,3 +78,18 @@ fn with_memberlists_settings_a_report_may_follow_a_heal() {
         ));
     }
 }
+
+#[test]
+fn a_stalled_packet_is_readable_after_its_key_was_removed() {
+    let script = steps(&[
+        ("1s", "stall = 'a'"),
+        ("2s", "why = 'a'"),
+        ("5s", "key = { nodes = 'a', install = 'second' }"),
+        ("6s", "key = { nodes = 'a', use = 'second' }"),
+        ("7s", "key = { nodes = 'a', remove = 'first' }"),
+        ("30s", "unstall = 'a'"),
+    ]);
+    let scenario = joined("a b c", "31s", &format!("encrypt = true\n{script}"));
+    let (code, output) = super::run(&scenario, "--packets");
+    assert!(code == 0 && !output.contains("unreadable"), "{output}");
+}

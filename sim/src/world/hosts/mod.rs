@@ -85,6 +85,8 @@ pub(crate) struct Host {
     /// The keys of the process after its last input, and the time at which they last changed.
     keys: Vec<Key>,
     keys_since: Time,
+    /// The keys that were once the primary one.
+    former_keys: Vec<Key>,
     /// `true` while the process works through `backlog`.
     draining: bool,
     backlog: VecDeque<Inbound>,
@@ -122,6 +124,7 @@ impl Host {
             steady_since: Time::ZERO,
             keys: Vec::new(),
             keys_since: Time::ZERO,
+            former_keys: Vec::new(),
             draining: false,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
@@ -207,11 +210,26 @@ impl Host {
         self.keys_since
     }
 
+    /// Returns the keys that the output of the process may be encrypted with. A stall can hold a
+    /// packet back until its key has been removed.
+    pub(crate) fn sending_keys(&self) -> impl Iterator<Item = &Key> {
+        let primary = self.node().and_then(|node| node.keys().next());
+        let former = self.former_keys.iter().rev();
+        primary
+            .into_iter()
+            .chain(former.filter(move |&it| Some(it) != primary))
+    }
+
     /// Records whether the last input has changed the keys.
     pub(crate) fn note_keys(&mut self, now: Time) {
         if let Some(node) = &self.node
             && !node.keys().eq(&self.keys)
         {
+            let primary = self
+                .keys
+                .first()
+                .filter(|it| !self.former_keys.contains(it));
+            self.former_keys.extend(primary.cloned());
             self.keys = node.keys().cloned().collect();
             self.keys_since = now;
         }

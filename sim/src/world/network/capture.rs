@@ -19,7 +19,7 @@ use super::streams::Endpoint;
 use super::trail::LossCause;
 use crate::record::packet::{self, Packet, PacketFate, Packets, Transport};
 use crate::scenario::{HostId, Route, Scenario, mapped_host};
-use crate::world::hosts::{Agent, Hosts};
+use crate::world::hosts::{Agent, Host, Hosts};
 
 /// Maximum number of packets in a trace. Each takes about 300 bytes.
 const PACKETS_MAX: usize = 500_000;
@@ -123,7 +123,7 @@ impl<'a> Capture<'a> {
         let original = fate.original.map(|flight| flight.travel_time);
         // The network schedules the duplicate first.
         for travel_time in fate.duplicate.map(Ok).into_iter().chain([original]) {
-            let messages = || readable(datagram(hosts[route.from].node(), bytes));
+            let messages = || readable(datagram(Reader::Sender(&hosts[route.from]), bytes));
             let index = self.add(now, parties(route), Transport::Udp, bytes.len(), messages);
             match travel_time {
                 Ok(after) => self
@@ -146,7 +146,7 @@ impl<'a> Capture<'a> {
         hosts: &Hosts<'_>,
     ) {
         let parties = [Party::Host(from), Party::Address(to)];
-        let messages = || readable(datagram(hosts[from].node(), bytes));
+        let messages = || readable(datagram(Reader::Sender(&hosts[from]), bytes));
         let index = self.add(now, parties, Transport::Udp, bytes.len(), messages);
         self.settle(index, no_host);
     }
@@ -160,7 +160,7 @@ impl<'a> Capture<'a> {
         bytes: &[u8],
         hosts: &Hosts<'_>,
     ) {
-        let read = || datagram(hosts[to].node(), bytes);
+        let read = || datagram(Reader::Receiver(hosts[to].node()), bytes);
         let parties = [Party::Attacker, Party::Host(to)];
         let index = self.add(now, parties, Transport::Udp, bytes.len(), || {
             readable(read())
@@ -182,7 +182,7 @@ impl<'a> Capture<'a> {
         let Some(mut pending) = self.datagrams.remove(&(route, now)) else {
             return;
         };
-        let error = || datagram(hosts[route.to].node(), bytes).err();
+        let error = || datagram(Reader::Receiver(hosts[route.to].node()), bytes).err();
         self.settle(pending.pop_front().flatten(), |it| {
             if !hosts[route.to].has_room_for(bytes.len()) {
                 return PacketFate::Lost("the receiver's socket buffer is full".to_owned());
@@ -220,7 +220,7 @@ impl<'a> Capture<'a> {
             .host_with(to)
             .map_or(Party::Address(to), Party::Host);
         let index = self.add(now, [Party::Host(from), to], Transport::Tcp, 0, || {
-            readable(stream(None, &[], false))
+            readable(stream(Reader::Receiver(None), &[], false))
         });
         if is_unplugged {
             self.lose(index, now, Route::new(from, from), LossCause::Unplugged);
@@ -240,7 +240,7 @@ impl<'a> Capture<'a> {
         bytes: &[u8],
         hosts: &Hosts<'_>,
     ) {
-        let read = |has_label| stream(hosts[route.from].node(), bytes, has_label);
+        let read = |has_label| stream(Reader::Sender(&hosts[route.from]), bytes, has_label);
         // Only the first message of a client begins with the label.
         let has_label = sender.is_client() && read(true).is_ok();
         let messages = || readable(read(has_label));
@@ -281,7 +281,12 @@ impl<'a> Capture<'a> {
                 }
                 Some(Refusal::Closed) => "not read: the stream is closed".to_owned(),
                 None => {
-                    let error = stream(hosts[route.to].node(), &write.bytes, write.has_label).err();
+                    let error = stream(
+                        Reader::Receiver(hosts[route.to].node()),
+                        &write.bytes,
+                        write.has_label,
+                    )
+                    .err();
                     return arrival(scenario, now, route, Activity::Stream, error, hosts);
                 }
             };
@@ -362,11 +367,29 @@ fn readable(decoded: Decoded) -> Vec<String> {
         .unwrap_or_else(|| vec!["unreadable data".to_owned()])
 }
 
-/// Decodes something with the keys and the label of a node.
-fn as_node(node: Option<&Agent>, decode: impl FnOnce(Envelope<'_>) -> Decoded) -> Decoded {
-    let keyring = &Keyring::new(node.into_iter().flat_map(Agent::keys).cloned().collect());
-    let label = node.map_or(&[][..], |node| &node.config().label);
-    decode(Envelope { keyring, label })
+/// The side whose keys and label open a packet.
+#[derive(Clone, Copy)]
+pub(super) enum Reader<'a> {
+    Sender(&'a Host),
+    Receiver(Option<&'a Agent>),
+}
+
+impl<'a> Reader<'a> {
+    fn node(self) -> Option<&'a Agent> {
+        match self {
+            Self::Sender(host) => host.node(),
+            Self::Receiver(node) => node,
+        }
+    }
+
+    fn decode(self, decode: impl FnOnce(Envelope<'_>) -> Decoded) -> Decoded {
+        let keyring = &Keyring::new(match self {
+            Self::Sender(host) => host.sending_keys().cloned().collect(),
+            Self::Receiver(node) => node.into_iter().flat_map(Agent::keys).cloned().collect(),
+        });
+        let label = self.node().map_or(&[][..], |node| &node.config().label);
+        decode(Envelope { keyring, label })
+    }
 }
 
 /// Fails for an encoding that a node does not accept.
@@ -380,11 +403,11 @@ fn check_encoding(node: Option<&Agent>, encoding: Option<Encoding>) -> Result<()
 }
 
 /// Returns the messages that a node reads in a datagram.
-pub(super) fn datagram(node: Option<&Agent>, bytes: &[u8]) -> Decoded {
-    as_node(node, |envelope| {
+pub(super) fn datagram(reader: Reader<'_>, bytes: &[u8]) -> Decoded {
+    reader.decode(|envelope| {
         let mut incoming = Incoming::default();
         incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()))?;
-        check_encoding(node, Some(incoming.encoding))?;
+        check_encoding(reader.node(), Some(incoming.encoding))?;
         Ok(incoming
             .messages
             .iter()
@@ -393,12 +416,12 @@ pub(super) fn datagram(node: Option<&Agent>, bytes: &[u8]) -> Decoded {
     })
 }
 
-fn stream(node: Option<&Agent>, bytes: &[u8], has_label: bool) -> Decoded {
+fn stream(reader: Reader<'_>, bytes: &[u8], has_label: bool) -> Decoded {
     if bytes.is_empty() {
         return Ok(vec!["connect".to_owned()]);
     }
-    check_encoding(node, stream_encoding(bytes, has_label))?;
-    as_node(node, |envelope| {
+    check_encoding(reader.node(), stream_encoding(bytes, has_label))?;
+    reader.decode(|envelope| {
         let mut pieces = Pieces::default();
         pieces.push(bytes);
         let message = open_stream(&mut pieces, envelope, has_label, &mut Default::default())?;

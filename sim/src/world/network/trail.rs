@@ -87,7 +87,8 @@ impl Mismatch {
     fn of(sender: &Agent, receiver: &Agent, bytes: &[u8]) -> Option<Self> {
         let mismatch = Self::in_settings(sender, receiver)?;
         // Some settings make a node accept it anyway.
-        let is_rejected = capture::datagram(Some(receiver), bytes).is_err();
+        let is_rejected =
+            capture::datagram(capture::Reader::Receiver(Some(receiver)), bytes).is_err();
         is_rejected.then_some(mismatch)
     }
 
@@ -137,7 +138,8 @@ impl Trail {
         let Some(cause) = LossCause::of(fate, route, bytes, sender, hosts) else {
             return;
         };
-        let Some(probe) = self.sniffer.probe(sender.keys(), &config.label, bytes) else {
+        let keys = hosts[route.from].sending_keys();
+        let Some(probe) = self.sniffer.probe(keys, &config.label, bytes) else {
             return;
         };
         let is_ack = matches!(probe, Probe::Ack(_));
