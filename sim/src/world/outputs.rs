@@ -9,9 +9,11 @@ use villein_core::event::{Event, QueryEvent};
 use villein_core::io::{Activity, RequestId, StreamAction};
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming};
-use villein_core::{Output, Request, Stimulus, may_exceed_packet, may_fill_lone_packet};
+use villein_core::{
+    MemberView, Name, Output, Request, Stimulus, may_exceed_packet, may_fill_lone_packet,
+};
 
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Scenario};
 use crate::world::agenda::ProcessEvent;
 use crate::world::effects::is_refusal;
 use crate::world::hosts::{Agent, Host, Inbound};
@@ -69,7 +71,8 @@ impl World<'_> {
             let error = Inbound::other(Stimulus::SendFailed { to, activity });
             return self.agenda.arrive(host, Duration::ZERO, error);
         }
-        let may_be_large = || is_large_by_design(&self.hosts[host], activity, &bytes);
+        let may_be_large =
+            || is_large_by_design(self.scenario, &self.hosts[host], activity, &bytes);
         self.observer
             .on_datagram(&self.agenda, host, activity, &bytes, may_be_large);
         self.network
@@ -173,7 +176,12 @@ impl World<'_> {
 }
 
 /// Returns `true` if a datagram may exceed `packet_bytes`.
-fn is_large_by_design(host: &Host, activity: Activity, datagram: &[u8]) -> bool {
+fn is_large_by_design(
+    scenario: &Scenario,
+    host: &Host,
+    activity: Activity,
+    datagram: &[u8],
+) -> bool {
     let Some(sender) = host.node() else {
         return false;
     };
@@ -190,7 +198,18 @@ fn is_large_by_design(host: &Host, activity: Activity, datagram: &[u8]) -> bool 
     {
         return true;
     }
-    messages
-        .iter()
-        .any(|it| may_exceed_packet(&it.message, &config.name))
+    let may_send = |name: &Name| {
+        messages
+            .iter()
+            .any(|it| may_exceed_packet(&it.message, name))
+    };
+    // As a relay, a node treats its own response like that of any other name.
+    may_send(&config.name) || (may_be_own_relay(scenario, sender) && may_send(&"".into()))
+}
+
+/// Returns `true` if a node may receive what it has sent to a relay: an attacker replays it, or the
+/// node still lists its predecessor at its own address.
+fn may_be_own_relay(scenario: &Scenario, node: &Agent) -> bool {
+    let is_here = |it: &&MemberView| it.info.addr == node.config().advertise;
+    scenario.has_attacker() || node.members().iter().filter(is_here).count() > 1
 }
