@@ -23,9 +23,9 @@ pub(super) struct Receiver {
     reported: Vec<RangeInclusive<u64>>,
     /// When the first process of those that continue each other had its first contact.
     joined_at: Option<Time>,
-    /// Set if the member of that contact knew no event. Others must then date the events for this
-    /// host, which they cannot do for those that they have only just received.
-    has_blank_contact: bool,
+    /// Its event clock after that contact. It cannot tell that an event from there on was sent earlier,
+    /// on the other side of a partition.
+    joined_clock: Option<u64>,
     skip: Skip,
     /// It may skip the events that were sent before this time, whatever their Lamport time.
     skips_before: Time,
@@ -137,7 +137,7 @@ impl Receiver {
             } else {
                 None
             };
-            self.has_blank_contact = false;
+            self.joined_clock = None;
             self.cluster_clock = 0;
             self.skips_before = Time::ZERO;
             self.skip = Skip {
@@ -216,7 +216,7 @@ impl Receiver {
             process.has_contact = true;
             if self.joined_at.is_none() {
                 self.joined_at = Some(now);
-                self.has_blank_contact = clock <= 1;
+                self.joined_clock = Some(clock);
             }
         }
         let is_outbound = direction == Direction::Outbound;
@@ -291,17 +291,18 @@ impl Receiver {
         self.reported.push(times.clone());
         let joined_at = self.joined_at.unwrap_or(now);
         let mut unhandled = 0;
-        let mut sent_since_join = 0;
+        let mut since_join = 0;
         for (id, acceptance) in accepted.with_times(times) {
             if !matches!(self.handled.get(id), Some(Handled::At(_))) {
                 unhandled += 1;
-                sent_since_join += u64::from(acceptance.at >= joined_at);
+                let looks_newer = self.joined_clock.is_some_and(|clock| id.ltime >= clock);
+                since_join += u64::from(acceptance.at >= joined_at || looks_newer);
             }
         }
         let remembered = accepted.kept_since(now).max(missed.first.0)..=missed.last.0;
         if missed.count > unhandled {
             Err(WrongReport::NotMissed)
-        } else if missed.count > sent_since_join && !self.has_blank_contact {
+        } else if missed.count > since_join {
             Err(WrongReport::SentBeforeJoin)
         } else if missed.loss == Loss::Forgotten && accepted.with_times(remembered).next().is_some()
         {
