@@ -18,7 +18,9 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::{Config, ConfigError};
-use crate::api::io::{Deadline, Input, Output, RequestId, Saved, Stimulus, StreamEvent, StreamId};
+use crate::api::io::{
+    Activity, Deadline, Input, Output, RequestId, Saved, Stimulus, StreamEvent, StreamId,
+};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
 use crate::api::open::{Note, Options, Request};
@@ -353,6 +355,11 @@ impl Node {
         out: &mut Vec<Output>,
         act: impl FnOnce(&mut Self, &mut Vec<Output>),
     ) {
+        if self.timers.is_stalled(Activity::Probe) {
+            // The time after a missed deadline counts as a pause.
+            let until = self.timers.first_due(at).unwrap_or(at);
+            self.evidence.record_untimed(self.now, until);
+        }
         // The node's clock never goes back, even if the driver's does.
         self.now = self.now.max(at);
         self.notes.clear();
