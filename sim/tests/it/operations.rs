@@ -90,6 +90,6 @@ fn a_stalled_packet_is_readable_after_its_key_was_removed() {
         ("30s", "unstall = 'a'"),
     ]);
     let scenario = joined("a b c", "31s", &format!("encrypt = true\n{script}"));
-    let (code, output) = super::run(&scenario, "--packets");
+    let (code, output) = run(&scenario, "--packets");
     assert!(code == 0 && !output.contains("unreadable"), "{output}");
 }
