@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use villein_core::faults::PAUSE_MIN;
 use villein_core::limits::{
     EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX, EVENTS_KEPT_FOR, SEEN_TIMES,
 };
@@ -11,6 +13,7 @@ use villein_core::{Command, Output, Reply, RequestId, Time, UserEvent};
 
 use crate::check::observation::EventLabel;
 use crate::scenario::{HostId, Scenario, Verb};
+use crate::units::TimeExt;
 use crate::world::scene::Scene;
 
 /// The identity of a user event. Ids sort in Lamport order.
@@ -167,4 +170,25 @@ impl Accepted {
         }
         0
     }
+}
+
+/// Returns the most time by which a member can overrate the age of an event that was sent at `since`,
+/// because its clock has made jumps that are too short to notice. A node notices only a timer that is
+/// [`PAUSE_MIN`] late, and its next timer can be a probe interval away.
+pub(super) fn unnoticed_jumps(scene: Scene<'_>, since: Time) -> Duration {
+    let now = scene.agenda.scenario_time();
+    let times = now.earlier_by(scene.agenda.now().since(since))..=now;
+    let mut by_host = BTreeMap::<HostId, Duration>::new();
+    for step in &scene.scenario.steps {
+        if let Verb::Clock { nodes, forward } = &step.verb
+            && times.contains(&step.at)
+        {
+            for &host in nodes {
+                if *forward < PAUSE_MIN + scene.scenario.nodes[host.index()].swim.probe_interval {
+                    *by_host.entry(host).or_default() += *forward;
+                }
+            }
+        }
+    }
+    by_host.into_values().max().unwrap_or_default()
 }

@@ -181,7 +181,7 @@ impl Deliveries {
         if scene.hosts[host].node().is_some() && scene.hosts[host].core().is_none() {
             return Some(Exemption::OlderAgent);
         }
-        match receiver.skips(id.ltime, acceptance.at) {
+        match receiver.skips(scene, id.ltime, acceptance.at) {
             Some(Skipped::SentBefore) => return Some(Exemption::Past),
             Some(Skipped::LooksOlder) => return Some(Exemption::JoinedMeanwhile),
             None => {}
@@ -231,7 +231,7 @@ impl Deliveries {
         // A holder that skips the event as a past one leaves it out of its summaries and fetches.
         let skips_it = |holder| {
             self.receivers[holder]
-                .skips(id.ltime, acceptance.at)
+                .skips(scene, id.ltime, acceptance.at)
                 .is_some()
         };
         if in_touch.iter().all(skips_it) {

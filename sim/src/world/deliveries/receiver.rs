@@ -13,7 +13,8 @@ use villein_core::limits::SEEN_TIMES;
 use villein_core::{Command, Log, Loss, Missed, Node, RequestId, Time, UserEvent};
 
 use crate::check::observation::{WrongDelivery, WrongReport};
-use crate::world::deliveries::accepted::{Accepted, EventId};
+use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};
+use crate::world::scene::Scene;
 
 /// One host. A `Time` is a true time, and a plain number a Lamport time.
 #[derive(Default)]
@@ -28,7 +29,7 @@ pub(super) struct Receiver {
     joined_clock: Option<u64>,
     skip: Skip,
     /// It may skip the events that were sent before this time, whatever their Lamport time.
-    skips_before: Time,
+    skips_before: Option<Time>,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
     pub(super) cluster_clock: u64,
@@ -139,7 +140,7 @@ impl Receiver {
             };
             self.joined_clock = None;
             self.cluster_clock = 0;
-            self.skips_before = Time::ZERO;
+            self.skips_before = None;
             self.skip = Skip {
                 below: process.clock,
                 at: now,
@@ -239,7 +240,7 @@ impl Receiver {
             };
         }
         if skips_past && is_first_contact && !process.has_history {
-            self.skips_before = process.started_at;
+            self.skips_before = Some(process.started_at);
         }
         if has_seen_nothing && !process.has_history {
             self.cluster_clock = self.cluster_clock.max(clock);
@@ -325,8 +326,11 @@ impl Receiver {
     }
 
     /// Returns why the host may leave out an event that was accepted `at` this time, if it may.
-    pub(super) fn skips(&self, ltime: u64, at: Time) -> Option<Skipped> {
-        if at < self.skips_before {
+    pub(super) fn skips(&self, scene: Scene<'_>, ltime: u64, at: Time) -> Option<Skipped> {
+        if self
+            .skips_before
+            .is_some_and(|start| at < start + unnoticed_jumps(scene, at))
+        {
             return Some(Skipped::SentBefore);
         }
         let skipped_at = if ltime < self.skip.below {
