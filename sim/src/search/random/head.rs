@@ -32,6 +32,10 @@ impl RandomScenario {
         };
         let mut text = self.cluster(profile, wire);
         self.options(&mut text);
+        // Messages then reach the size limits sooner, and a run takes less time.
+        if seed % 7 < 4 {
+            text += "compress = false\n";
+        }
         let is_balanced = self.retry_join(&mut text);
         let _ = writeln!(text, "config = {{ {} }}", self.config());
         let link = self.link();

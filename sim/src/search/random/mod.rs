@@ -55,7 +55,7 @@ const SPARE: &str = "z";
 
 /// The share of the scenarios with any faults that have a large cluster, in percent. Only there are
 /// member lists sampled, and does gossip miss members. One costs as much as ten others.
-const LARGE_PERCENT: u64 = 5;
+const LARGE_PERCENT: u64 = 3;
 
 /// The DNS name of the seeds.
 const SEEDS: &str = "seeds.example";

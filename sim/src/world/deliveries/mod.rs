@@ -180,7 +180,7 @@ impl Deliveries {
             }
         }
         if let Some(receiver) = self.receivers.get_mut(&host) {
-            receiver.process.clock = node.stats().event_time.0;
+            receiver.process.clock = node.event_time().0;
         }
     }
 

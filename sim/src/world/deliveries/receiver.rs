@@ -211,7 +211,7 @@ impl Receiver {
         direction: Direction,
     ) {
         let process = &mut self.process;
-        let clock = node.stats().event_time.0;
+        let clock = node.event_time().0;
         let is_first_contact = node.has_contact() && !process.has_contact;
         if is_first_contact {
             process.has_contact = true;

@@ -73,7 +73,7 @@ impl Agent {
     /// Returns the Lamport time of the next user event.
     pub(crate) fn event_clock(&self) -> u64 {
         match self {
-            Self::Villein(node) => node.stats().event_time.0,
+            Self::Villein(node) => node.event_time().0,
             Self::Serf(model) => model.event_clock().0,
         }
     }
