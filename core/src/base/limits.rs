@@ -105,6 +105,8 @@ pub const EXPANDED_PER_MEMBER: usize = 1 << 10;
 pub const UNPROVEN_MEMBERS_PER_SECOND_MAX: u32 = 250_000;
 /// Maximum members whose names are claimed by another address at a time.
 pub const CLAIMS_MAX: usize = 1_024;
+/// Maximum former addresses that a process remembers after its moves.
+pub const LEFT_ADDRESSES_MAX: usize = 16;
 /// Maximum queued broadcasts about members.
 pub const BROADCASTS_MAX: usize = 65_536;
 /// Minimum interval between two conversions of all queued broadcasts to the native encoding.

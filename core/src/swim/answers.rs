@@ -23,6 +23,7 @@ use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, Queues};
 use crate::swim::budgets::Detail;
+use crate::swim::pings::{ADDRESS_NAME_PREFIX, address_name};
 use crate::swim::rules::Rules;
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::wire::{Accused, Ack, IndirectPing, Message, Ping, ReplyTo};
@@ -184,9 +185,13 @@ fn own_news(swim: &SwimConfig, table: &Table, queues: &Queues) -> Option<Message
     }
 }
 
-/// Returns `true` if a ping has this node's name or an empty name.
+/// Returns `true` if a ping has this node's name, an empty name, or the name of its address.
 pub(crate) fn is_for_us(config: &Config, ping: &Ping) -> bool {
-    ping.node == config.name || ping.node.as_bytes().is_empty()
+    let name = ping.node.as_bytes();
+    ping.node == config.name
+        || name.is_empty()
+        || (name.starts_with(ADDRESS_NAME_PREFIX.as_bytes())
+            && ping.node == address_name(config.advertise))
 }
 
 /// Where an answer goes, and whether queued broadcasts are added to it.

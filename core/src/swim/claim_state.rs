@@ -28,6 +28,7 @@ pub(super) struct Claim {
     pub(super) claimant_answered: bool,
     /// Whether the holder has answered at any time, and no leave has been attributed to it yet.
     pub(super) holder_answered: bool,
+    pub(super) holder: Holder,
     /// Set once the member has moved: its last incarnation at the old address.
     ///
     /// HashiCorp's agents accept the new address only after a leave, so this node will gossip a
@@ -40,6 +41,18 @@ pub(super) struct Claim {
     /// How often a leaving holder has postponed the check.
     pub(super) postponed: u8,
     pub(super) state: State,
+}
+
+/// What the running check has found at the holder's address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Holder {
+    Silent,
+    /// An agent of that name has answered. It may be the claimant, on a host with both addresses.
+    Unidentified {
+        attempts: usize,
+    },
+    /// The agent there advertises the claimant's address, so there is no other holder.
+    IsClaimant,
 }
 
 /// The latest leave that has arrived during a claim.
@@ -71,8 +84,7 @@ pub(super) enum State {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct SentPing {
     pub(super) seq: SeqNo,
-    /// [`PingPurpose::Holder`] for a ping to the holder, [`PingPurpose::Claimant`] for one to the
-    /// claimant.
+    /// [`PingPurpose::Holder`], [`PingPurpose::Claimant`] or [`PingPurpose::Identity`].
     pub(super) purpose: PingPurpose,
 }
 
@@ -91,7 +103,11 @@ impl Claim {
     }
 
     pub(super) fn claimant_pings(&self) -> usize {
-        self.outstanding_pings().len() - self.holder_pings()
+        let is_to_claimant = |sent: &&SentPing| matches!(sent.purpose, PingPurpose::Claimant(_));
+        self.outstanding_pings()
+            .iter()
+            .filter(is_to_claimant)
+            .count()
     }
 
     pub(super) fn pending_leave(&self) -> Option<Incarnation> {
@@ -119,9 +135,6 @@ pub(super) struct Incoming {
     pub(super) incarnation: Incarnation,
     /// The result of `Claims::may_check`.
     pub(super) may_check: bool,
-    /// Whether the result of the existing claim is at least one probe interval old. Meaningless if
-    /// there is no result.
-    pub(super) is_result_stale: bool,
 }
 
 /// What to do with an [`Incoming`] claim.
@@ -156,11 +169,8 @@ pub(super) fn admission(existing: Option<&Claim>, incoming: &Incoming) -> Admiss
         State::Vacated => false,
         // The holder has answered, but may since have ended. Then it has restarted at a third
         // address, or the claimant has taken the name over and raised its incarnation. So check
-        // such a claim, if the result is at least one probe interval old.
-        State::Conflict => {
-            let is_newer = incoming.incarnation > existing.alive.incarnation;
-            (!is_duplicate || is_newer) && incoming.is_result_stale
-        }
+        // such a claim. The time that a check takes limits their rate.
+        State::Conflict => !is_duplicate || incoming.incarnation > existing.alive.incarnation,
         // Check any other address at once. The unanswered claim may have been a replayed message,
         // which must not block a real move.
         State::Unanswered => !is_duplicate,
@@ -189,6 +199,8 @@ pub(super) enum Step {
     PingHolder,
     PingBoth,
     PingClaimant,
+    Identify,
+    ConfirmHolder,
     Restart,
     AttributeLeave,
     KeepMove,
@@ -211,14 +223,22 @@ pub(super) fn next_step(claim: &Claim, subject: Subject) -> Step {
     let has_moved = claim.moved_at.is_some();
     // The claimant needs no ping if it is this node, has already answered, or is now the holder.
     let claimant_exists = subject == Subject::ThisNode || claim.claimant_answered || has_moved;
-    if claim.holder_pings() < HOLDER_PINGS {
-        return if claimant_exists {
-            Step::PingHolder
-        } else {
-            Step::PingBoth
-        };
+    match claim.holder {
+        Holder::Silent if claim.holder_pings() < HOLDER_PINGS => {
+            return if claimant_exists {
+                Step::PingHolder
+            } else {
+                Step::PingBoth
+            };
+        }
+        Holder::Unidentified { attempts } if attempts >= HOLDER_PINGS => {
+            return Step::ConfirmHolder;
+        }
+        Holder::Unidentified { .. } if claimant_exists => return Step::Identify,
+        Holder::Unidentified { .. } => return Step::PingClaimant,
+        Holder::Silent | Holder::IsClaimant => (),
     }
-    // From here on the holder counts as silent: an ack would have ended `Pinging`.
+    // From here on, no other agent holds the name.
     //
     // A holder that has never answered may have crashed long ago. The leave is then more likely the
     // claimant's, so it stays pending until after the move, unless there is no claimant.

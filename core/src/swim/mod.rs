@@ -254,6 +254,7 @@ impl Swim {
                 .predecessors
                 .on_stray_ping(ctx, &mut self.shared, &ping.node, peer);
         }
+        self.rules.on_ping(ctx, &self.shared, ping.seq);
         self.streams()
             .answer(ctx, id, &StreamMessage::Ack(ping.seq));
         // If others reach this node only over TCP, push/pulls have to do the work of gossip. A node
@@ -284,6 +285,18 @@ impl Swim {
             self.leave(ctx);
         }
         self.shared.arm_periodic(ctx);
+    }
+
+    /// Continues the layer `old` of the same process, which has moved away from the address `from`.
+    #[cfg(feature = "record")]
+    pub(crate) fn take_over(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        old: &Self,
+        from: crate::base::types::GossipAddr,
+    ) {
+        self.rules.take_over(&old.rules, from);
+        self.shared.silence.take_over(ctx, &old.shared.silence);
     }
 
     /// Changes this node's metadata and announces it.
@@ -335,6 +348,7 @@ impl Swim {
         match message {
             Message::Ping(ping) if answers::is_for_us(ctx.config, &ping) => {
                 self.pinged_at = ctx.now;
+                rules.on_ping(ctx, shared, ping.seq);
                 answers::on_ping(ctx, shared, rules, from, &ping);
             }
             // A ping for another name gets no ack. This node may have taken over the address of a

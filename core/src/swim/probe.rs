@@ -63,7 +63,7 @@ use crate::base::types::{Incarnation, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
-use crate::swim::pings::{Outcome, nack_delay, ping, source};
+use crate::swim::pings::{Outcome, nack_delay, ping, relay_request, source};
 use crate::swim::relays::{RelayCache, RelayPool};
 use crate::swim::rules::Rules;
 use crate::swim::shared::Shared;
@@ -503,7 +503,13 @@ impl Probe {
             && ctx.table.find(self.target).is_some_and(Member::is_suspect)
         {
             let count = limits::LAST_PING_RELAYS_MAX;
-            relays.ask_relays(ctx, count, self.target, self.identity.addr, self.seq, None);
+            let ask = relay_request(
+                ctx.config,
+                self.seq,
+                &self.identity.name,
+                self.identity.addr,
+            );
+            relays.ask_relays(ctx, count, self.target, ask, None);
         }
     }
 

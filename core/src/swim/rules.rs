@@ -119,6 +119,12 @@ impl Rules {
         &self.claims
     }
 
+    /// See [`Claims::take_over`].
+    #[cfg(feature = "record")]
+    pub(super) fn take_over(&mut self, old: &Self, from: crate::base::types::GossipAddr) {
+        self.claims.take_over(&old.claims, from);
+    }
+
     /// Announces this node for the first time, or again after a leave.
     pub(super) fn bootstrap(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
         let me = ctx.table.me();
@@ -553,6 +559,7 @@ impl Rules {
                 shared.end_silence(ctx);
             }
             Some(PingPurpose::Holder(slot)) => self.claims.on_holder_ack(ctx, shared, slot),
+            Some(PingPurpose::Identity(slot, _)) => self.claims.on_same_agent(ctx, slot),
             Some(PingPurpose::Claimant(slot)) => {
                 if self.claims.on_claimant_ack(slot) {
                     self.advance_claim(ctx, shared, slot);
@@ -571,6 +578,16 @@ impl Rules {
             None => return false,
         }
         true
+    }
+
+    /// Notices if a ping that has arrived is this node's own, to a supposed holder of its name.
+    pub(super) fn on_ping(&mut self, ctx: &mut Ctx<'_>, shared: &Shared, seq: SeqNo) {
+        if let Some(PingPurpose::Holder(slot) | PingPurpose::Identity(slot, _)) =
+            shared.pings.purpose(seq)
+            && slot == ctx.table.me()
+        {
+            self.claims.on_same_agent(ctx, slot);
+        }
     }
 
     /// Handles a nack that arrives after the end of its probe.

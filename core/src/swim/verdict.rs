@@ -75,7 +75,7 @@ use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::swim::exchange::ExchangeKind;
-use crate::swim::pings::{PingPurpose, Pings, reply_to};
+use crate::swim::pings::{PingPurpose, Pings, relay_request, reply_to};
 use crate::swim::relays::search_relays;
 use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
@@ -469,6 +469,7 @@ impl Suspects {
         if paths.has_stream() {
             shared.ping_by_stream(ctx, to.addr, ping.clone());
         }
+        let ask = relay_request(ctx.config, seq, &ping.node, addr);
         // The suspicion precedes the ping, so that the ack can already carry the refutation.
         let messages = [accusation.clone(), Message::Ping(ping)];
         ctx.send(Activity::Probe, to, &messages);
@@ -487,7 +488,7 @@ impl Suspects {
             // the minimum, and the relay still needs a missed ping of its own (rule 1).
             shared
                 .relays
-                .ask_relays(ctx, relays, slot, addr, seq, Some(accusation));
+                .ask_relays(ctx, relays, slot, ask, Some(accusation));
         }
     }
 

@@ -91,3 +91,31 @@ fn the_snapshot_gets_the_new_address() {
         "{file}"
     );
 }
+
+#[test]
+fn a_move_is_no_contact_until_somebody_answers() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    cluster.cut(&[2, 9], &[0, 1]);
+    cluster.run(5 * SECOND);
+    cluster.move_node(2, 9);
+    assert_eq!(cluster.node(9).contact(), Contact::CutOff);
+    cluster.heal();
+    let is_connected = |it: &Cluster| it.node(9).contact() == Contact::Connected;
+    assert!(cluster.seconds_until(5, is_connected).is_some());
+}
+
+#[test]
+fn no_former_address_is_a_conflict() {
+    let mut cluster = Cluster::joined(4, |_| ());
+    cluster.move_node(3, 8);
+    cluster.move_node(8, 9);
+    for host in [3, 8, 3] {
+        let stale = Alive {
+            addr: addr(host).into(),
+            ..alive(3, 1)
+        };
+        cluster.inject(9, &packet(&[Message::Alive(stale)]));
+        cluster.run(15 * SECOND);
+        assert_eq!(cluster.node(9).troubles(), []);
+    }
+}

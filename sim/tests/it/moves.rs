@@ -126,3 +126,74 @@ fn hosts_that_cannot_move_are_refused() {
     assert!(parse(&restart("serf-0.9")).is_err());
     assert!(parse(&format!("like = 'serf-0.9'\n{}", restart("villein"))).is_ok());
 }
+
+/// Expects that b keeps running, and that all follow its address and its later tags.
+fn assert_followed(nodes: &str, settings: &str, script: &[(&str, &str)]) {
+    let script = steps(script)
+        + &steps(&[("140s", "tags = { nodes = 'b', set = { v = '2' } }")])
+        + &expects(&[
+            "shutdown = []",
+            "addresses = { b = 'b' }",
+            "converged = true",
+            "tags_agree = true",
+        ]);
+    met(&play(&joined(
+        nodes,
+        "170s",
+        &format!("{settings}\n{script}"),
+    )));
+}
+
+const KEEP_OLD: &str = "move = { nodes = 'b', keep_old = true }";
+
+#[test]
+fn members_follow_a_host_that_keeps_its_old_address() {
+    for settings in [
+        "",
+        "wire = 'memberlist'",
+        "[[node]]\nname = 'a'\nlike = 'serf-0.9'",
+        "[[link]]\nblock = 'udp'",
+        "[[link]]\nclog = '400ms'",
+    ] {
+        for nodes in ["a b", "a b c d e"] {
+            assert_followed(nodes, settings, &[("5s", KEEP_OLD)]);
+        }
+    }
+}
+
+#[test]
+fn a_restart_at_the_other_address_of_a_host_is_no_conflict() {
+    assert_followed(
+        "a b c",
+        "",
+        &[
+            ("5s", "crash = 'b'"),
+            ("5100ms", KEEP_OLD),
+            ("5200ms", "restart = 'b'"),
+        ],
+    );
+}
+
+#[test]
+fn members_follow_a_move_at_the_heal_of_a_cut() {
+    assert_followed(
+        "a b c",
+        "",
+        &[
+            ("5s", "cut = [['a'], ['b', 'c']]"),
+            ("30s", "heal = 'all'"),
+            ("30s", KEEP_OLD),
+        ],
+    );
+}
+
+#[test]
+fn a_move_is_no_conflict_with_memberlists_settings() {
+    for step in ["move = 'b'", KEEP_OLD] {
+        assert_followed(
+            "a b c",
+            "config = { lifeguard = 'upstream' }",
+            &[("5s", step)],
+        );
+    }
+}

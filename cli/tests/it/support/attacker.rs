@@ -131,8 +131,8 @@ impl Attacker {
         }
     }
 
-    /// Starts a thread that acknowledges every ping and passes queries to `react`. The thread ends
-    /// when the attacker is dropped.
+    /// Starts a thread that acknowledges pings for any member, and passes queries to `react`. The
+    /// thread ends when the attacker is dropped.
     pub(crate) fn answer(self: &Arc<Self>, react: impl Fn(&Self, &Query) + Send + 'static) {
         let attacker = Arc::downgrade(self);
         thread::spawn(move || {
@@ -142,7 +142,9 @@ impl Attacker {
                 };
                 for message in messages {
                     match message {
-                        Message::Ping(Ping { seq, .. }) => {
+                        Message::Ping(Ping { seq, node, .. })
+                            if !node.as_bytes().starts_with(b"_villein_at_") =>
+                        {
                             attacker.send_to(
                                 from,
                                 &[Message::Ack(Ack {

@@ -59,7 +59,9 @@ impl RandomScenario {
     }
 
     fn switch(&mut self, at: u64, hosts: &[String]) {
-        self.script.on(at, "move", hosts);
+        let keep_old = self.operations.chance(40);
+        let step = format!("move = {{ nodes = {hosts:?}, keep_old = {keep_old} }}");
+        self.script.step(at, &step);
         for host in hosts {
             if !self.at_second.remove(host) {
                 self.at_second.insert(host.clone());
