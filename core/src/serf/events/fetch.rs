@@ -29,6 +29,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +91,7 @@ pub(super) fn answer(
         // may date the contact too early. Dating it too late would be worse: the requester
         // would assume that some events from after the contact predate its process.
         let age = age.saturating_add(ctx.config.swim.stream_timeout);
-        page.contact_clock = log.time_ago(ctx.now, age);
+        page.contact_clock = log.past_time(|at| held_since(ctx, at) > age);
     }
     // When the requester gets this page, it raises its floor to one window below
     // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.
@@ -145,8 +146,7 @@ fn fill(
         spent = spent.saturating_add(cost(&event.fired));
         last_ltime = Some(event.ltime);
         encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
-        let timer_gap = ctx.config.swim.probe_interval;
-        let held = ctx.evidence.running_time(ctx.now, arrival.at, timer_gap);
+        let held = held_since(ctx, arrival.at);
         let held = u32::try_from(held.as_millis()).unwrap_or(u32::MAX);
         let age = arrival.age.saturating_add(held);
         ages.extend(postcard::to_allocvec(&age).unwrap_or_default());
@@ -154,6 +154,12 @@ fn fill(
     page.ages = ages.into();
     page.events = encoded.into();
     spent
+}
+
+/// Returns for how long this node has at least held an event, even if its clock has jumped.
+fn held_since(ctx: &Ctx<'_>, arrival: Time) -> Duration {
+    let timer_gap = ctx.config.swim.probe_interval;
+    ctx.evidence.running_time(ctx.now, arrival, timer_gap)
 }
 
 /// Decodes the events, and stops at the first that is malformed or too large.
