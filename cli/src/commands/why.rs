@@ -11,9 +11,10 @@ use std::net::{IpAddr, SocketAddr};
 use clap::Parser;
 use serde_json::{Value, json};
 use villein_core::phrases::{Guess, LinkCell};
-use villein_core::{Cause, faults};
+use villein_core::{Cause, Contact, faults};
 use villein_daemon::rpc::protocol::{WhyFinding, WhyReport};
 
+use super::explain::{contact, warn_about_contact};
 use super::{ClientCommand, Failure};
 use crate::error::ErrorMessage;
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
@@ -65,6 +66,13 @@ impl Why {
             Some(word) => Some(find(&mut client, word.into_encoded_bytes())?),
             None => None,
         };
+        // A finding about the only peer does not show that the fault may be on this side.
+        if client
+            .try_stats()
+            .is_ok_and(|it| contact(&it) == Some(Contact::CutOff))
+        {
+            warn_about_contact(Some(Contact::CutOff));
+        }
         let report = test(&mut client, member.clone().unwrap_or_default())?;
         let is_healthy = with_verdict(&report, Verdict::Fault).next().is_none();
         if let Some(ip) = &member

@@ -54,6 +54,8 @@ pub(crate) struct Survey {
     pub(crate) unresolved_targets: Vec<String>,
     /// The addresses of its join targets that are not those of subjects, such as a retired seed.
     pub(crate) absent_seeds: Vec<SocketAddr>,
+    /// Set if the asker expects other members, and none answers it.
+    pub(crate) is_cut_off: bool,
 }
 
 /// A member, or a join target of an asker that is alone.

@@ -205,3 +205,18 @@ fn a_member_that_was_cut_off_is_no_witness_of_a_crash() {
         assert_answer(&faults, asker, &["![crashed]"]);
     }
 }
+
+#[test]
+fn an_asker_that_has_forgotten_its_peers_is_cut_off() {
+    let cut = steps(&[("5s", "cut = [['n1'], ['n2..7']]")]);
+    let faults = format!("[[node]]\nname = 'n1..7'\ntags = {{ forget_after = '10s' }}\n{cut}");
+    assert_answer(&faults, "n1", &["[host-down] n1 is cut off"]);
+    assert_answer(&faults, "n2", &["!cut off"]);
+}
+
+#[test]
+fn a_sample_decides_about_the_mtu() {
+    let script = steps(&[("1s", "link = { mtu = 1250 }"), ("2s", "why = 'n1'")])
+        + &expects(&["at = 'n1'\nreplies = 'why: no fault'"]);
+    met(&play(&joined("n1..130", "16s", &script)));
+}
