@@ -443,3 +443,20 @@ fn of_two_faults_that_each_suffice_the_earlier_one_is_named_as_the_cause() {
         );
     }
 }
+
+#[test]
+fn an_explicit_packet_size_of_1200_is_a_limit() {
+    let event = format!(
+        "event = {{ nodes = 'a', name = 'e', payload = '{}' }}",
+        "x".repeat(1250)
+    );
+    let script = steps(&[("1s", "link = { mtu = 1200 }"), ("5s", &event)]);
+    for (setting, is_limit) in [("", false), ("packet_bytes = 1200,", true)] {
+        let more =
+            format!("compress = false\nconfig = {{ {setting} user_event_bytes = 2000 }}\n{script}");
+        assert_eq!(
+            play(&joined("a b c", "10s", &more)).faults.oversized == 0,
+            is_limit
+        );
+    }
+}

@@ -106,6 +106,7 @@ tunables! {
         tombstone: Duration = [DAY], Any, only villein;
         /// Maximum bytes that this node packs into a datagram.
         /// With the default, a longer message is gossiped alone in up to 1,400 bytes, as in Serf.
+        /// Setting it to 1200 is the same as the default, so use 1199 for a strict limit.
         packet_bytes: usize = [limits::PACKET_BYTES], Within(512, limits::DATAGRAM_BYTES_MAX - 1024);
     }
     other(profile) {

@@ -88,6 +88,10 @@ pub(super) fn apply_singles(
             _ => value.number(0, i64::MAX)?.unsigned_abs(),
         };
         (tunable.set)(swim, serf, number);
+        // `SwimConfig` takes its default value for "not set", and then exceeds it with lone messages.
+        if tunable.name == "packet_bytes" && swim.lone_packet_bytes() > swim.packet_bytes {
+            swim.packet_bytes -= 1;
+        }
     }
     gossip.iter().try_for_each(Table::finish)?;
     nack_timing(table, swim)?;
