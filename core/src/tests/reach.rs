@@ -149,3 +149,17 @@ fn a_node_that_is_alone_names_its_join_targets_unless_the_others_have_left() {
     young.wait(SECOND);
     assert_eq!(young.node.reach().missed, ["10.0.0.1:7946"]);
 }
+
+#[test]
+fn a_node_knows_when_no_join_target_is_live() {
+    let retries: fn(&mut Config) =
+        |it| it.serf.retry_join = retry_join(&[&addr(0).to_string()], SECOND, 0);
+    for change in [retries, |_| ()] {
+        let mut cluster = Cluster::joined(3, change);
+        let has_none = |it: &Cluster| [0, 1].map(|node| it.node(node).has_no_live_target());
+        assert_eq!(has_none(&cluster), [false, false]);
+        cluster.cut(&[0], &[1, 2]);
+        cluster.run(60 * SECOND);
+        assert_eq!(has_none(&cluster), [false, true]);
+    }
+}

@@ -4,7 +4,8 @@
 use villein_testing::{KEY as OLD, THIRD_KEY as NEW, Value, map, text};
 
 use crate::support::fake_agent::{self, Answer, Step};
-use crate::support::scripted::{against, failure, member};
+use crate::support::scripted::{self, failure, member, success};
+use crate::support::serf::Run;
 
 /// Sorts before the other keys.
 const INVENTED: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
@@ -44,6 +45,103 @@ fn reply(command: &'static str, rings: Value, error: &'static str) -> Step {
     )
 }
 
+/// Returns a member list with n3 in this status, or without it.
+fn members(n3: &str) -> Step {
+    let all = [("n1", "alive"), ("n2", "alive"), ("n3", n3)].into_iter();
+    let listed = all
+        .filter(|it| !it.1.is_empty())
+        .map(|(name, status)| member(name.as_bytes(), &[127, 0, 0, 1], status, &[]));
+    Step::body("members", fake_agent::members(Vec::from_iter(listed)))
+}
+
+/// Adds the member lists that the command reads at its start and after each step. `n3` has that
+/// member's status in the last ones.
+fn with_lists(steps: Vec<Step>, n3: &[&str]) -> Vec<Step> {
+    let statuses = [&vec!["alive"; steps.len() - n3.len()], n3].concat();
+    let pairs = steps
+        .into_iter()
+        .zip(statuses)
+        .flat_map(|(step, n3)| [step, members(n3)]);
+    [members("alive")].into_iter().chain(pairs).collect()
+}
+
+/// Runs the command with all members alive, and returns the bodies of the other requests.
+fn against(steps: Vec<Step>, words: &[&str]) -> (Run, Vec<Value>) {
+    let (run, bodies) = scripted::against(with_lists(steps, &[]), words);
+    (run, bodies.into_iter().step_by(2).collect())
+}
+
+/// Returns the steps of a rotation that only has to remove the old key.
+fn only_removal() -> Vec<Step> {
+    let both = || status(&[NEW, OLD], &[NEW, OLD]);
+    let done = |command| keys(command, Value::Nil);
+    vec![
+        both(),
+        done("install-key"),
+        both(),
+        both(),
+        done("remove-key"),
+        status(&[NEW], &[NEW]),
+    ]
+}
+
+fn rotate(steps: Vec<Step>) -> Run {
+    scripted::against(
+        steps,
+        &["keys", "-rotate", NEW, "-grace=0s", "-patience=0s"],
+    )
+    .0
+}
+
+#[test]
+fn a_member_that_fails_or_vanishes_fails_the_rotation() {
+    for n3 in [["alive", "failed"], ["failed", ""], ["alive", ""]] {
+        let shown = failure(rotate(with_lists(only_removal(), &n3)));
+        assert!(shown.contains("may keep an old one: n3."), "{shown}");
+    }
+    let shown = success(rotate(with_lists(only_removal(), &["left", ""])));
+    assert!(shown.contains("Not running: n3."), "{shown}");
+}
+
+#[test]
+fn the_old_key_is_kept_for_a_member_that_has_missed_the_switch() {
+    let mut steps = only_removal();
+    steps.truncate(3);
+    let ring = || Value::Array(vec![text(NEW), text(OLD)]);
+    steps.push(keys("key-status", map([("n1", ring()), ("n2", ring())])));
+    let shown = failure(rotate(with_lists(steps, &["failed"])));
+    assert!(
+        shown.contains("may still encrypt with them: n3."),
+        "{shown}"
+    );
+}
+
+#[test]
+fn a_rotation_needs_contact_and_warns_without_a_live_join_target() {
+    let stats = |key, value: &str| {
+        vec![Step::body(
+            "stats",
+            map([("gossip", map([(key, text(value))]))]),
+        )]
+    };
+    for contact in ["cut-off", "joining"] {
+        let shown = failure(rotate(stats("contact", contact)));
+        assert!(shown.contains("force-leave -prune"), "{shown}");
+    }
+    for (key, value, warns) in [
+        ("contact", "alone", false),
+        ("join_targets", "absent", true),
+    ] {
+        let mut steps = stats(key, value);
+        steps.extend(with_lists(only_removal(), &[]));
+        let run = rotate(steps);
+        assert_eq!(
+            (run.code, run.stderr.contains("join targets")),
+            (Some(0), warns)
+        );
+    }
+}
+
 #[test]
 fn without_patience_each_step_is_tried_once() {
     let steps = vec![
@@ -60,13 +158,10 @@ fn without_patience_each_step_is_tried_once() {
 #[test]
 fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
     let done = |command| keys(command, Value::Nil);
-    let members =
-        ["n1", "n2", "n3"].map(|name| member(name.as_bytes(), &[127, 0, 0, 1], "alive", &[]));
     let steps = vec![
         status(&[OLD, NEW], &[INVENTED, NEW]),
         done("install-key"),
         status(&[OLD, NEW], &[INVENTED, NEW]),
-        Step::body("members", fake_agent::members(members)),
         status(&[OLD, NEW], &[INVENTED, NEW]),
         done("use-key"),
         status(&[NEW, OLD], &[NEW, NO_KEY, INVENTED]),
@@ -87,7 +182,7 @@ fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
     );
     let shown = failure(run);
     assert_eq!(
-        *bodies[8].field("Key"),
+        *bodies[7].field("Key"),
         text(OLD),
         "the former primary key comes first"
     );
@@ -103,12 +198,7 @@ fn a_switch_or_a_removal_that_is_not_saved_fails_the_rotation() {
     let all = |keys: &[&str]| status(keys, keys);
     let installed = |ring| [all(ring), keys("install-key", Value::Nil), all(ring)];
     let mut switch = Vec::from(installed(&[OLD, NEW]));
-    switch.extend([
-        Step::body("members", fake_agent::members([])),
-        all(&[OLD, NEW]),
-        unsaved("use-key"),
-        all(&[NEW, OLD]),
-    ]);
+    switch.extend([all(&[OLD, NEW]), unsaved("use-key"), all(&[NEW, OLD])]);
     let mut removal = Vec::from(installed(&[NEW, OLD]));
     removal.extend([
         all(&[NEW, OLD]),

@@ -80,6 +80,9 @@ fn gossip(node: &Node, stats: &villein_core::Stats) -> Pairs {
         // This tells a group that was scaled down from a host that has lost its network.
         gossip.push(("last_peer", "left".to_owned()));
     }
+    if node.has_contact() && node.has_no_live_target() {
+        gossip.push(("join_targets", "absent".to_owned()));
+    }
     if stats.without_native > 0 {
         // Because of these members, the cluster uses the memberlist encoding.
         gossip.push(("because_of", shown(&node.without_native())));

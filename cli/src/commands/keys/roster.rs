@@ -1,0 +1,43 @@
+//! The members that a rotation has seen.
+//!
+//! Key operations ask only live members, so their success says nothing about the others. And with
+//! `forget_after`, a failed member is no longer listed after 10 s, just like one that has left. So a
+//! rotation reads the member list all along, and remembers how each member has gone.
+
+use std::collections::BTreeMap;
+
+use villein_core::Status;
+use villein_daemon::rpc::protocol::Member;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Presence {
+    Alive,
+    /// It is leaving or has left.
+    Left,
+    /// It is failed, or has vanished from the list without a leave.
+    Missing,
+}
+
+#[derive(Default)]
+pub(super) struct Roster(BTreeMap<Vec<u8>, Presence>);
+
+impl Roster {
+    pub(super) fn update(&mut self, members: Vec<Member>) {
+        for presence in self.0.values_mut().filter(|it| **it == Presence::Alive) {
+            *presence = Presence::Missing;
+        }
+        for member in members {
+            let presence = match member.read_status() {
+                Status::Alive => Presence::Alive,
+                Status::Leaving | Status::Left => Presence::Left,
+                Status::Failed | Status::None => Presence::Missing,
+            };
+            self.0.insert(member.name, presence);
+        }
+    }
+
+    pub(super) fn with(&self, presence: Presence) -> impl Iterator<Item = &[u8]> {
+        let found = self.0.iter().filter(move |(_, it)| **it == presence);
+        found.map(|(name, _)| name.as_slice())
+    }
+}
