@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 use crate::base::lamport::{EventId, LamportTime};
 use crate::base::limits;
 
-const HANDLED: &str = "# handled: ";
-const MARKS: &str = "# events: ";
+pub(super) const HANDLED: &str = "# handled: ";
+pub(super) const MARKS: &str = "# events: ";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EventRecord {

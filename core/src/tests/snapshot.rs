@@ -6,7 +6,7 @@ use crate::base::limits::{
     SNAPSHOT_NOTICES_MAX,
 };
 use crate::formats::snapshot::{
-    Line, NoticeKind, Parsed, Removal, SnapshotState, parse, should_compact,
+    Line, NoticeKind, Parsed, Removal, SnapshotState, is_foreign, parse, should_compact,
 };
 
 /// A file that a Serf 0.9.4 agent wrote.
@@ -536,5 +536,35 @@ fn any_bytes_are_read_without_a_panic() {
             parsed.book,
             "seed {seed}"
         );
+    }
+}
+
+#[test]
+fn what_a_power_cut_leaves_is_no_foreign_file() {
+    let others = b"leave\n# incarnation: 3\n# failed: a 10.0.0.1:1\n# alone: a\n# events: 1 1 1\n# handled: 1 ff\ncoordinate: {}\n";
+    for line in [CAPTURED, others]
+        .concat()
+        .split_inclusive(|&it| it == b'\n')
+    {
+        let file = [line, line].concat();
+        for cut in 0..=file.len() {
+            let (head, tail) = file.split_at(cut);
+            assert!(!is_foreign(head), "{}", head.escape_ascii());
+            assert!(!is_foreign(&[b"\0", tail].concat()));
+        }
+    }
+    assert!(!is_foreign(b" \r\n\n"));
+}
+
+#[test]
+fn a_file_without_a_record_is_foreign() {
+    for file in [
+        "[\n  \"a2V5\"\n]",
+        "{}",
+        "#!/bin/sh\n# a comment\n",
+        "leave me alone",
+        "clock: utc\nzone: 1\n",
+    ] {
+        assert!(is_foreign(file.as_bytes()), "{file}");
     }
 }

@@ -25,8 +25,8 @@ use std::time::Duration;
 use mio::Waker;
 use villein_core::io::{Persist, PersistError, PersistId};
 use villein_core::keyring::Key;
-use villein_core::limits;
 use villein_core::types::Tags;
+use villein_core::{limits, snapshot};
 
 use crate::files::durable::{DurableError, Operation, RealDisk};
 use crate::limits::{APPENDED_BYTES_MAX, RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX};
@@ -43,6 +43,11 @@ const STACK_BYTES: usize = 128 << 10;
 pub struct SnapshotError(DurableError);
 
 impl SnapshotError {
+    /// Returns `true` if the file has other content than a snapshot.
+    pub fn is_foreign_file(&self) -> bool {
+        self.0.source.kind() == ErrorKind::InvalidData
+    }
+
     /// Returns `true` if the agent's user lacks a permission.
     pub fn is_access_denied(&self) -> bool {
         is_access_denied(&self.0.source)
@@ -129,7 +134,7 @@ impl Files {
         waker: Arc<Waker>,
     ) -> Result<(Self, Option<Content>), SnapshotError> {
         let found = match &options.snapshot {
-            Some(path) => read(path).map_err(|source| {
+            Some(path) => read_snapshot(path).map_err(|source| {
                 SnapshotError(DurableError {
                     operation: Operation::Open,
                     path: path.clone(),
@@ -284,10 +289,12 @@ fn merge_appends(
     None
 }
 
-/// Reads a file, up to one byte more than the maximum size of a snapshot. Returns `None` if it does
-/// not exist.
+/// Reads a snapshot, up to one byte more than its maximum size. Returns `None` if it does not exist.
+///
+/// # Errors
+/// Returns [`ErrorKind::InvalidData`] for a file of another kind, which the agent must not overwrite.
 #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
-fn read(path: &Path) -> io::Result<Option<Content>> {
+pub fn read_snapshot(path: &Path) -> io::Result<Option<Content>> {
     let file = match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => file?,
@@ -295,6 +302,10 @@ fn read(path: &Path) -> io::Result<Option<Content>> {
     let mut bytes = Vec::new();
     file.take(limits::SNAPSHOT_BYTES_MAX as u64 + 1)
         .read_to_end(&mut bytes)?;
+    if snapshot::is_foreign(&bytes) {
+        let problem = "this file is not a snapshot, and would be overwritten";
+        return Err(io::Error::new(ErrorKind::InvalidData, problem));
+    }
     Ok(Some(bytes.into()))
 }
 
@@ -380,7 +391,7 @@ mod tests {
         let records = [
             lines("a\n", false),
             lines("b\n", false),
-            lines("c\n", true),
+            lines("leave\n", true),
             lines("d\n", false),
         ];
         for (id, record) in (0..).map(PersistId).zip(records) {
@@ -399,7 +410,7 @@ mod tests {
             .expect("is taken");
         assert_eq!(one.next(), (PersistId(4), Ok(())));
         let (_, found) = open(options).expect("opens");
-        assert_eq!(found.as_deref(), Some(&b"c\nd\ne\n"[..]));
+        assert_eq!(found.as_deref(), Some(&b"leave\nd\ne\n"[..]));
     }
 
     #[test]

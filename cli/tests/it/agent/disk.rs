@@ -53,7 +53,7 @@ fn a_full_disk_and_one_that_cannot_be_written_are_lived_through() {
     };
     disk.run(&format!("echo '[\"{KEY}\"]' >keyring"));
     // The snapshot fills 4,081 of its first page's 4,096 bytes, so it soon needs a second page.
-    disk.run("printf '#%04079d\\n' 0 >snapshot");
+    disk.run("printf 'clock: 0\\n#%04070d\\n' 0 >snapshot");
     let one = start(&disk, net);
     let two = Agent::start(net, 22, "t2", &["-encrypt", KEY, "-join", &one.ip]);
     one.ask(&["tags", "-set", "kept=1"]);

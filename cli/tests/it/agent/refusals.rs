@@ -255,3 +255,35 @@ fn a_check_shows_warnings_and_the_file_of_a_value_that_equals_the_default() {
         run.stdout
     );
 }
+
+#[test]
+fn a_foreign_snapshot_is_refused_and_kept() {
+    let folder = Folder::new();
+    let path = folder.write("notes", "my notes");
+    for check in ["-check=false", "-check"] {
+        let run = agent(&[check, "-snapshot", &path]);
+        assert!(
+            run.code == Some(1) && run.stdout.contains("is not a snapshot"),
+            "{}",
+            run.stdout
+        );
+        assert_eq!(std::fs::read(&path).unwrap(), b"my notes");
+    }
+}
+
+#[test]
+fn one_path_for_two_files_is_refused() {
+    let folder = Folder::new();
+    let path = folder.path("state");
+    for other in ["state", "./state", "state.handlers", "state.new"] {
+        let run = agent(&["-snapshot", &path, "-tags-file", &folder.path(other)]);
+        let problem = "'snapshot_path' and 'tags_file' would both use";
+        assert!(
+            run.code == Some(1) && run.stdout.contains(problem),
+            "{}",
+            run.stdout
+        );
+    }
+    let run = agent(&["-check", "-snapshot=/dev/null", "-tags-file=/dev/null"]);
+    assert!(!run.stdout.contains("both use"), "{}", run.stdout);
+}

@@ -11,6 +11,7 @@ use std::path::Path;
 use villein::internal::driver::advertised;
 use villein::internal::driver::options::StartError as DriverError;
 use villein::internal::files::durable::written_file;
+use villein::internal::files::read_snapshot;
 use villein::internal::os::address;
 use villein::internal::os::default_address::{DefaultAddress, Hints};
 use villein::internal::os::errors::os_error;
@@ -18,6 +19,7 @@ use villein_core::types::JoinTarget;
 use villein_core::{Config, Name, Node, Saved, Seed, Time, forget_after};
 
 use super::plan::StartPlan;
+use super::remedies::FOREIGN_SNAPSHOT;
 use super::start::node_config;
 use super::{AgentConfig, Settings};
 use crate::handlers::event_script::EventScript;
@@ -70,7 +72,7 @@ pub fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
     {
         problems.push(format!("'discover': {problem}"));
     }
-    if let Some(problem) = file_problem(&settings.snapshot_path, Writing::Appends) {
+    if let Some(problem) = snapshot_problem(&settings.snapshot_path) {
         problems.push(format!("'snapshot_path': {problem}"));
     }
     if !settings.record.is_empty()
@@ -143,6 +145,18 @@ pub fn check_kept_files(settings: &Settings) -> Vec<String> {
         }
     }
     problems
+}
+
+fn snapshot_problem(path: &OsStr) -> Option<String> {
+    file_problem(path, Writing::Appends).or_else(|| {
+        // Reading a device or a pipe could block.
+        let path = Some(Path::new(path)).filter(|it| it.is_file())?;
+        let error = os_error(&read_snapshot(path).err()?);
+        Some(format!(
+            "open {}: {error}: {FOREIGN_SNAPSHOT}",
+            path.display()
+        ))
+    })
 }
 
 /// How the agent writes a file.

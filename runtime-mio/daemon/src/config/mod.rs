@@ -28,6 +28,7 @@ mod banner;
 mod checked;
 mod command_line;
 pub mod config_file;
+mod distinct_files;
 pub mod hints;
 mod host;
 mod ignored;

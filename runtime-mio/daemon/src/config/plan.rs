@@ -13,7 +13,7 @@ use super::kept::{Kept, tags_twice};
 use super::parse::serf_failure;
 use super::refusal::Refusal;
 use super::token::TokenFile;
-use super::{AgentConfig, Settings, remedies};
+use super::{AgentConfig, Settings, distinct_files, remedies};
 use crate::log::syslog::{SYSLOG_PATHS, Syslog, SyslogError};
 use crate::sys;
 
@@ -75,6 +75,7 @@ pub fn plan(config: &AgentConfig) -> Result<StartPlan, Refusal> {
     };
     invalid.check(&["encrypt_key", "profile", "wire"])?;
     invalid.check_all(|key| !REFUSED_LATE.contains(&key))?;
+    distinct_files::check(config)?;
     let rpc_auth = rpc_token(settings, &mut notices)?;
     Ok(StartPlan {
         syslog,

@@ -133,6 +133,9 @@ impl Refusal {
                 refusal.causes = causes_in_gossip(error);
                 refusal
             }
+            StartError::Driver(DriverError::Snapshot(error)) if error.is_foreign_file() => {
+                refusal.caused_by("snapshot_path", remedies::FOREIGN_SNAPSHOT)
+            }
             StartError::Driver(DriverError::Snapshot(_)) => {
                 let remedy = remedies::snapshot(Path::new(&settings.snapshot_path));
                 refusal.caused_by("snapshot_path", remedy)

@@ -173,6 +173,9 @@ pub(super) fn first_keyring(path: &Path) -> String {
     )
 }
 
+pub(super) const FOREIGN_SNAPSHOT: &str =
+    "write another path, or delete the file if you do not need it";
+
 /// Returns the remedy for a snapshot file that cannot be opened.
 pub(super) fn snapshot(path: &Path) -> String {
     if path.to_string_lossy().ends_with(std::path::is_separator) || path.is_dir() {

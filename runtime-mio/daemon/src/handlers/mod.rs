@@ -45,7 +45,7 @@ pub(crate) mod run;
 pub(crate) mod running;
 mod script_file;
 mod shutdown;
-mod state_file;
+pub(crate) mod state_file;
 pub(crate) mod succession;
 #[cfg(test)]
 mod tests;

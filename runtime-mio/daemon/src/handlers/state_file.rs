@@ -78,6 +78,13 @@ struct Mailbox {
     error: Option<io::Error>,
 }
 
+/// Returns the path of the file that belongs to a snapshot.
+pub(crate) fn state_path(snapshot: &Path) -> PathBuf {
+    let mut path = snapshot.as_os_str().to_owned();
+    path.push(".handlers");
+    path.into()
+}
+
 impl StateFile {
     /// Returns the file for a snapshot, or `None` if that is a device such as `/dev/null`.
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
@@ -85,10 +92,8 @@ impl StateFile {
         if !snapshot.is_file() {
             return None;
         }
-        let mut path = snapshot.as_os_str().to_owned();
-        path.push(".handlers");
         Some(Self {
-            path: PathBuf::from(path).into(),
+            path: state_path(snapshot).into(),
             mailbox: Arc::default(),
         })
     }

@@ -438,7 +438,7 @@ fn parent(path: &Path) -> &Path {
 }
 
 /// Returns the path of the temporary file. It is in the same directory, so that it can be renamed.
-fn beside(path: &Path) -> PathBuf {
+pub fn beside(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(".new");
     name.into()
