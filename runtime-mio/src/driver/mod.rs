@@ -262,7 +262,7 @@ impl<P: Parts> Driver<P> {
     )]
     fn poll_own_address(&mut self, now: Time) {
         if let Some(own_address) = &mut self.own_address
-            && let Some(to) = own_address.poll(now, &mut self.journal)
+            && let Some(to) = own_address.poll(now, &self.node, &mut self.journal)
         {
             #[cfg(feature = "record")]
             self.move_to(now, &to);

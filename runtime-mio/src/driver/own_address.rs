@@ -5,24 +5,29 @@
 //! scans the interfaces from time to time. An agent that *follows* its address moves (`moving.rs`):
 //!
 //! - to a new address on the same interface, once the old one is gone, and
-//! - from a container bridge that was its last choice, to whatever a new start would choose instead.
+//! - from a provisional address to a better one ([`Standing`]), unless a live member is in its network.
+//!   That member, such as a container on the bridge, may not reach the better one.
 //!
 //! Two scans in a row must agree, because a network that is being set up passes through many states.
 //! Any other address might be on a network that the cluster does not reach, so the agent only logs
 //! that a restart may help. Each change is logged once.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mio::Waker;
-use villein_core::Time;
+use villein_core::{Node, Status, Time};
 
 use crate::log::Journal;
 use crate::os::address::is_link_local;
 use crate::os::background::Background;
-use crate::os::default_address::{DefaultAddress, Hints, default_address, is_private};
+use crate::os::default_address::{
+    DefaultAddress, Hints, Patience, Standing, default_address, is_private, towards_target,
+};
 use crate::os::interfaces::{self, Interface};
 
 /// Time between two scans of the host's addresses.
@@ -39,19 +44,21 @@ pub(super) struct OwnAddress {
     scanner: Background<Scan>,
 }
 
+#[derive(Default)]
 struct Scan {
     interfaces: Vec<Interface>,
-    /// What a new start would choose.
+    short_lived: Vec<IpAddr>,
+    /// What a new start without join targets would choose.
     default: Option<DefaultAddress>,
+    /// The choice for which a provisional address is given up. It may be that same address.
+    preferred: Option<DefaultAddress>,
 }
 
 /// Where the announced address comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The agent has chosen it.
-    Chosen,
-    /// The same, but it is that of a container bridge, for lack of a better one.
-    Bridge,
+    Chosen(Standing),
     /// The configuration names its interface.
     Interface,
 }
@@ -70,8 +77,12 @@ pub(super) struct Watch {
     ip: IpAddr,
     origin: Origin,
     follows: bool,
-    /// The host's addresses at the first scan that has found the announced one.
-    first_seen: Vec<Interface>,
+    /// The announced address, and the number of the last scan that has found it.
+    last_seen: Option<(Interface, u64)>,
+    /// For each address of the host, the number of the scan since which it has been there.
+    since: BTreeMap<IpAddr, u64>,
+    /// The number of the next scan. The first one that finds the announced address is 0.
+    scans: u64,
     /// Set while the host does not have the address.
     is_lost: bool,
     /// The better address that the log has named last.
@@ -104,7 +115,7 @@ impl OwnAddress {
 
     /// Starts a scan if one is due, and logs what the last one has found. Returns the move that is
     /// due. It is returned again after each scan until [`Self::on_moved`].
-    pub(super) fn poll(&mut self, now: Time, journal: &mut Journal) -> Option<Move> {
+    pub(super) fn poll(&mut self, now: Time, node: &Node, journal: &mut Journal) -> Option<Move> {
         if self.next_scan_at <= now {
             self.next_scan_at = now + SCAN_INTERVAL;
             if !self.scanner.is_busy() {
@@ -112,7 +123,7 @@ impl OwnAddress {
             }
         }
         let scan = self.scanner.take().ok()?;
-        let due = self.watch.decide(&scan);
+        let due = self.watch.decide(&scan, || live_ips(node));
         self.watch.log_changes(scan, journal);
         if self.watch.expects_move() {
             self.next_scan_at = now + CONFIRM_INTERVAL;
@@ -121,17 +132,9 @@ impl OwnAddress {
     }
 
     fn start_scan(&mut self) {
-        // Only the way off a bridge is worth asking a name server again and again.
-        let hints = match self.watch.origin {
-            Origin::Bridge => Some(self.hints.clone()),
-            Origin::Chosen => Some(Hints::default()),
-            Origin::Interface => None,
-        };
+        let (ip, origin, hints) = (self.watch.ip, self.watch.origin, self.hints.clone());
         // If no thread starts, the next scan tries again.
-        let _ = self.scanner.start(move || Scan {
-            default: hints.and_then(|hints| default_address(&hints)),
-            interfaces: interfaces::all(),
-        });
+        let _ = self.scanner.start(move || Scan::run(ip, origin, &hints));
     }
 
     /// Watches the new address from now on.
@@ -148,7 +151,9 @@ impl Watch {
             ip,
             origin,
             follows,
-            first_seen: Vec::new(),
+            last_seen: None,
+            since: BTreeMap::new(),
+            scans: 0,
             is_lost: false,
             suggested: None,
             proposed: None,
@@ -156,24 +161,30 @@ impl Watch {
     }
 
     fn expects_move(&self) -> bool {
-        self.follows && (self.is_lost || self.proposed.is_some() || self.origin == Origin::Bridge)
+        let is_on_bridge = self.origin == Origin::Chosen(Standing::LastChoice);
+        self.follows && (self.is_lost || self.proposed.is_some() || is_on_bridge)
     }
 
-    /// Returns the move that this scan and the one before it propose.
-    fn decide(&mut self, scan: &Scan) -> Option<Move> {
-        let is_there = scan.has(self.ip);
-        if is_there && self.first_seen.is_empty() {
-            self.first_seen.clone_from(&scan.interfaces);
-        }
-        let proposed = match self.way_off_bridge(scan) {
+    /// Returns the move that this scan and the one before it propose. `members` returns the addresses
+    /// of the live members.
+    fn decide(&mut self, scan: &Scan, members: impl FnOnce() -> Vec<IpAddr>) -> Option<Move> {
+        self.remember(scan);
+        let own = scan.find(self.ip);
+        let has_neighbour = |own: &Interface| {
+            members()
+                .into_iter()
+                .any(|ip| ip != own.ip && own.is_in_network(ip))
+        };
+        let proposed = match self.better(scan) {
             _ if !self.follows => None,
+            Some(_) if own.is_some_and(has_neighbour) => None,
             Some(better) => Some(Move {
-                ip: better.ip,
-                origin: Origin::Chosen,
+                ip: scan.lasting(better.ip),
+                origin: Origin::Chosen(better.standing),
                 reason: better.reason.clone(),
             }),
-            None if is_there => None,
-            None => self.successor(&scan.interfaces).map(|found| Move {
+            None if own.is_some() => None,
+            None => self.successor(scan).map(|found| Move {
                 ip: found.ip,
                 origin: self.origin,
                 reason: format!("{}, which no longer has the old address", found.name),
@@ -183,27 +194,61 @@ impl Watch {
         proposed.filter(|to| before.is_some_and(|it| it.ip == to.ip))
     }
 
-    fn way_off_bridge<'a>(&self, scan: &'a Scan) -> Option<&'a DefaultAddress> {
-        let is_better = |it: &&DefaultAddress| !it.is_last_choice && it.ip != self.ip;
-        let default = scan.default.as_ref();
-        default.filter(|it| self.origin == Origin::Bridge && is_better(it))
+    /// Records since when each address is there, and whether a guess has turned out right.
+    fn remember(&mut self, scan: &Scan) {
+        if let Some(own) = scan.find(self.ip) {
+            self.last_seen = Some((own.clone(), self.scans));
+            // Only now, or the addresses of an interface that was down for a while would look new.
+            self.since.retain(|&ip, _| scan.find(ip).is_some());
+        }
+        if self.last_seen.is_some() {
+            for found in &scan.interfaces {
+                self.since.entry(found.ip).or_insert(self.scans);
+            }
+            self.scans += 1;
+        }
+        let confirms = |it: &DefaultAddress| {
+            it.standing == Standing::Final && scan.is_same_choice(self.ip, it.ip)
+        };
+        if self.origin == Origin::Chosen(Standing::Guess)
+            && scan.preferred.as_ref().is_some_and(confirms)
+        {
+            self.origin = Origin::Chosen(Standing::Final);
+        }
     }
 
-    /// Returns the address that has replaced the announced one on its interface.
-    fn successor<'a>(&self, interfaces: &'a [Interface]) -> Option<&'a Interface> {
-        let old = self.first_seen.iter().find(|it| it.ip == self.ip)?;
+    fn better<'a>(&self, scan: &'a Scan) -> Option<&'a DefaultAddress> {
+        scan.preferred
+            .as_ref()
+            .filter(|it| !scan.is_same_choice(self.ip, it.ip))
+    }
+
+    /// Returns the address that has replaced the announced one on its interface. The newest is
+    /// likeliest to be a new lease, while an older one may be that of a service that moves between hosts.
+    fn successor<'a>(&self, scan: &'a Scan) -> Option<&'a Interface> {
+        let (old, last_seen) = self.last_seen.as_ref()?;
+        let since = |it: &Interface| self.since.get(&it.ip).copied().unwrap_or_default();
         let may_be_public = self.origin == Origin::Interface || !is_private(old.ip);
-        interfaces.iter().find(|it| {
+        let needs_label = self.origin == Origin::Interface && old.alias != old.name;
+        let candidates = scan.interfaces.iter().filter(|it| {
             // While a lease is being renewed, the interface may have only an address that is there
-            // for another network, or the /32 of a service that moves between hosts.
-            let is_new = !self.first_seen.iter().any(|seen| seen.ip == it.ip);
+            // for another network, or that of a service, as a /32 or with a label.
             let is_floating = it.ip.is_ipv4() && it.prefix == 32 && old.prefix < 32;
+            let has_other_use = it.alias != it.name && since(it) <= *last_seen;
             it.name == old.name
+                && (it.alias == old.alias || !(needs_label || has_other_use))
                 && it.is_up
                 && it.ip.is_ipv4() == old.ip.is_ipv4()
-                && (is_new || old.is_in_network(it.ip))
+                && (since(it) > 0 || old.is_in_network(it.ip))
                 && !is_floating
                 && (is_private(it.ip) || (may_be_public && !is_link_local(it.ip)))
+        });
+        candidates.min_by_key(|it| {
+            (
+                scan.short_lived.contains(&it.ip),
+                Reverse(since(it)),
+                it.alias != old.alias,
+            )
         })
     }
 
@@ -213,7 +258,7 @@ impl Watch {
             return;
         }
         let ip = self.ip;
-        let is_lost = !scan.has(ip);
+        let is_lost = scan.find(ip).is_none();
         let was_lost = mem::replace(&mut self.is_lost, is_lost);
         if was_lost && !is_lost {
             journal.info(format_args!(
@@ -223,8 +268,8 @@ impl Watch {
         let routed = scan
             .default
             .as_ref()
-            .filter(|it| it.has_route && it.ip != ip);
-        let better = self.way_off_bridge(&scan).or(routed);
+            .filter(|it| it.has_route && !scan.is_same_choice(ip, it.ip));
+        let better = self.better(&scan).or(routed);
         let is_new_suggestion =
             better.is_some_and(|it| self.suggested.replace(it.ip) != Some(it.ip));
         let is_newly_lost = is_lost && !was_lost;
@@ -249,9 +294,53 @@ impl Watch {
 }
 
 impl Scan {
-    fn has(&self, ip: IpAddr) -> bool {
-        self.interfaces.iter().any(|found| found.ip == ip)
+    fn run(ip: IpAddr, origin: Origin, hints: &Hints) -> Self {
+        let mut scan = Self::default();
+        if let Origin::Chosen(standing) = origin {
+            // A silent name server must not delay the move to a new lease.
+            let is_there = interfaces::all().iter().any(|it| it.ip == ip);
+            let patience = if is_there {
+                Patience::Full
+            } else {
+                Patience::Brief
+            };
+            scan.preferred = match standing {
+                Standing::Final => None,
+                Standing::Guess => towards_target(hints, patience),
+                Standing::LastChoice => default_address(hints, Patience::Full)
+                    .filter(|it| it.standing != Standing::LastChoice),
+            };
+            scan.default = default_address(&Hints::default(), patience);
+        }
+        scan.interfaces = interfaces::all();
+        scan.short_lived = interfaces::short_lived();
+        scan
     }
+
+    fn find(&self, ip: IpAddr) -> Option<&Interface> {
+        self.interfaces.iter().find(|found| found.ip == ip)
+    }
+
+    /// Returns a lasting address in the network of a short-lived `ip` if there is one, or else `ip`.
+    fn lasting(&self, ip: IpAddr) -> IpAddr {
+        let Some(own) = self.find(ip).filter(|_| self.short_lived.contains(&ip)) else {
+            return ip;
+        };
+        let lasts = |it: &&Interface| {
+            it.name == own.name && own.is_in_network(it.ip) && !self.short_lived.contains(&it.ip)
+        };
+        self.interfaces.iter().find(lasts).map_or(ip, |it| it.ip)
+    }
+
+    fn is_same_choice(&self, announced: IpAddr, chosen: IpAddr) -> bool {
+        announced == chosen || announced == self.lasting(chosen)
+    }
+}
+
+fn live_ips(node: &Node) -> Vec<IpAddr> {
+    let members = node.members().into_iter().map(|it| it.info);
+    let live = members.filter(|it| matches!(it.status, Status::Alive | Status::Leaving));
+    live.map(|it| it.addr.ip()).collect()
 }
 
 #[cfg(test)]
@@ -259,15 +348,28 @@ mod tests {
     use super::*;
     use crate::os::interfaces::tests::host;
 
-    /// Returns the move that is due after each scan, for an agent at 10.0.0.5.
+    const CHOSEN: Origin = Origin::Chosen(Standing::Final);
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    /// Returns a scan in which IPv6 addresses that end in `e` are short-lived.
+    fn scan(text: &str) -> Scan {
+        let interfaces = host(text);
+        let ips = interfaces.iter().map(|it| it.ip);
+        Scan {
+            short_lived: ips.filter(|it| it.to_string().ends_with('e')).collect(),
+            interfaces,
+            ..Scan::default()
+        }
+    }
+
+    /// Returns the move that is due after each scan, for an agent at the first address.
     fn moves(origin: Origin, scans: &[&str]) -> Vec<String> {
-        let mut watch = Watch::new([10, 0, 0, 5].into(), origin, true);
+        let mut watch = Watch::new(host(scans[0])[0].ip, origin, true);
         let decide = |text: &&str| {
-            let (interfaces, default) = (host(text), None);
-            let due = watch.decide(&Scan {
-                interfaces,
-                default,
-            });
+            let due = watch.decide(&scan(text), Vec::new);
             due.map_or_else(String::new, |to| to.ip.to_string())
         };
         scans.iter().map(decide).collect()
@@ -277,23 +379,79 @@ mod tests {
     fn a_move_needs_two_equal_scans_in_a_row() {
         let [old, one, other] = ["eth0 10.0.0.5/24", "eth0 10.0.0.6/24", "eth0 10.7.0.7/24"];
         assert_eq!(
-            moves(Origin::Chosen, &[old, one, old, one, other, other]),
+            moves(CHOSEN, &[old, one, old, one, other, other]),
             ["", "", "", "", "", "10.7.0.7"]
         );
     }
 
     #[test]
     fn an_agent_that_does_not_follow_never_moves() {
-        let mut watch = Watch::new([10, 0, 0, 5].into(), Origin::Chosen, false);
+        let mut watch = Watch::new([10, 0, 0, 5].into(), CHOSEN, false);
         for text in ["eth0 10.0.0.5/24", "eth0 10.0.0.6/24", "eth0 10.0.0.6/24"] {
-            let (interfaces, default) = (host(text), None);
+            assert_eq!(watch.decide(&scan(text), Vec::new), None);
+        }
+    }
+
+    #[test]
+    fn a_move_prefers_the_newest_address() {
+        let (start, floating) = ("eth0 10.0.0.5/24", "eth0 10.0.0.5/24, eth0 10.0.0.100/24");
+        let after = "eth0 10.0.0.100/24, eth0 10.0.0.6/24";
+        for between in [floating, "lo 127.0.0.1/8", &format!("{start}, {after}")] {
             assert_eq!(
-                watch.decide(&Scan {
-                    interfaces,
-                    default
-                }),
-                None
+                moves(CHOSEN, &[start, floating, between, after, after])[4],
+                "10.0.0.6"
             );
+        }
+    }
+
+    #[test]
+    fn a_short_lived_address_is_taken_last() {
+        let before = "eth0 fd00::1e/64, eth0 fd00::5/64";
+        for (after, want) in [
+            ("eth0 fd00::2e/64, eth0 fd00::5/64", "fd00::5"),
+            ("eth0 fd00::2e/64", "fd00::2e"),
+        ] {
+            assert_eq!(moves(CHOSEN, &[before, after, after])[2], want);
+        }
+    }
+
+    #[test]
+    fn a_move_respects_labels() {
+        let (plain, labelled) = (
+            "eth0 10.0.0.5/24, eth0:1 10.0.0.9/24",
+            "eth0:1 10.0.0.9/24, eth0 10.0.0.5/24",
+        );
+        for (origin, before, after, want) in [
+            (CHOSEN, plain, "eth0:1 10.0.0.9/24", ""),
+            (CHOSEN, plain, "eth0:2 10.0.0.6/24", "10.0.0.6"),
+            (CHOSEN, labelled, "eth0 10.0.0.5/24", "10.0.0.5"),
+            (Origin::Interface, labelled, "eth0 10.0.0.6/24", ""),
+            (
+                Origin::Interface,
+                labelled,
+                "eth0:1 10.0.0.6/24",
+                "10.0.0.6",
+            ),
+        ] {
+            assert_eq!(moves(origin, &[before, after, after])[2], want, "{after}");
+        }
+    }
+
+    #[test]
+    fn a_member_in_its_network_keeps_the_agent_at_a_provisional_address() {
+        let mut scan = scan("docker0 172.17.0.1/16, wg0 fd00::e/64, wg0 fd00::5/64");
+        scan.preferred = Some(DefaultAddress {
+            ip: ip("fd00::e"),
+            reason: String::new(),
+            has_route: false,
+            is_doubtful: false,
+            standing: Standing::Final,
+        });
+        for standing in [Standing::Guess, Standing::LastChoice] {
+            let mut watch = Watch::new(ip("172.17.0.1"), Origin::Chosen(standing), true);
+            let moves = ["172.17.0.2", "172.17.0.2", "172.17.0.1", "10.0.0.2"]
+                .map(|member| watch.decide(&scan, || vec![ip(member)]).map(|to| to.ip));
+            assert_eq!(moves, [None, None, None, Some(ip("fd00::5"))]);
         }
     }
 
@@ -301,19 +459,15 @@ mod tests {
     fn only_a_successor_on_the_same_interface_is_followed() {
         let before = "eth0 10.0.0.5/24, eth0 10.0.0.9/24, eth0 192.168.0.5/24, eth1 10.1.0.5/24";
         for (origin, after, want) in [
-            (Origin::Chosen, "eth0 10.0.0.5/24, eth0 10.0.0.6/24", ""),
-            (Origin::Chosen, "eth1 10.0.0.6/24", ""),
-            (Origin::Chosen, "!eth0 10.0.0.6/24", ""),
-            (Origin::Chosen, "eth0 fd00::6/64", ""),
-            (Origin::Chosen, "eth0 10.0.0.100/32", ""),
-            (Origin::Chosen, "eth0 192.168.0.5/24", ""),
-            (
-                Origin::Chosen,
-                "eth0 192.168.0.5/24, eth0 10.2.0.6/24",
-                "10.2.0.6",
-            ),
-            (Origin::Chosen, "eth0 10.0.0.9/24", "10.0.0.9"),
-            (Origin::Chosen, "eth0 8.8.4.4/24", ""),
+            (CHOSEN, "eth0 10.0.0.5/24, eth0 10.0.0.6/24", ""),
+            (CHOSEN, "eth1 10.0.0.6/24", ""),
+            (CHOSEN, "!eth0 10.0.0.6/24", ""),
+            (CHOSEN, "eth0 fd00::6/64", ""),
+            (CHOSEN, "eth0 10.0.0.100/32", ""),
+            (CHOSEN, "eth0 192.168.0.5/24", ""),
+            (CHOSEN, "eth0 192.168.0.5/24, eth0 10.2.0.6/24", "10.2.0.6"),
+            (CHOSEN, "eth0 10.0.0.9/24", "10.0.0.9"),
+            (CHOSEN, "eth0 8.8.4.4/24", ""),
             (Origin::Interface, "eth0 8.8.4.4/24", "8.8.4.4"),
             (Origin::Interface, "eth0 169.254.3.4/16", ""),
         ] {

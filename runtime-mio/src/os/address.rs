@@ -1,12 +1,12 @@
 //! Parses and resolves addresses as Go does, with Go's error messages (cli.md 3.3, steps 8 to 10).
 
 use std::fmt;
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::os::interfaces::is_shared;
 pub use crate::os::names::TargetNames;
 pub use crate::os::names::look_up;
+use crate::os::names::read_system_file;
 
 /// Default gossip port.
 pub(crate) const GOSSIP_PORT: u16 = 7946;
@@ -105,7 +105,6 @@ pub(crate) fn split_host_port(address: &str) -> Result<(&str, &str), SplitError>
 }
 
 /// Parses a port: a number, the name of a TCP service, or empty text for 0.
-#[expect(clippy::disallowed_methods, reason = "runs only at the start")]
 fn parse_port(port: &str) -> Result<u16, String> {
     if port.is_empty() {
         return Ok(0);
@@ -116,7 +115,7 @@ fn parse_port(port: &str) -> Result<u16, String> {
             .parse()
             .map_err(|_| format!("address {port}: invalid port"));
     }
-    let services = fs::read_to_string(crate::os::sys::etc().join("services")).unwrap_or_default();
+    let services = read_system_file(&crate::os::sys::etc().join("services"));
     service_port(&services, port).ok_or_else(|| format!("address tcp/{port}: unknown port"))
 }
 

@@ -6,6 +6,24 @@ use villein_core::Time;
 
 use crate::os::sys;
 
+/// The end of a wait outside the poll loop.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline(Instant);
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only this module reads the clock"
+)]
+impl Deadline {
+    pub(crate) fn after(wait: Duration) -> Self {
+        Self(Instant::now() + wait)
+    }
+
+    pub(crate) fn remaining(self) -> Duration {
+        self.0.saturating_duration_since(Instant::now())
+    }
+}
+
 /// A monotonic clock that starts with the agent. It stops while the machine is suspended.
 #[derive(Debug)]
 pub struct Clock {

@@ -7,15 +7,26 @@
 //! 1. the address from which this host reaches a join target,
 //! 2. another private address,
 //! 3. the bridge.
+//!
+//! The last two are *provisional*: the network of the cluster may not be up yet, or the name server
+//! may not have answered. `driver/own_address.rs` corrects them.
 
 use std::cmp::Reverse;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::iter;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use villein_core::JoinTarget;
 
 use crate::os::address::is_public;
 use crate::os::interfaces::{self, Interface, is_shared};
-use crate::os::{names, sys};
+use crate::os::paths::{self, Path, source_towards};
+use crate::os::sys;
+
+/// Time for all lookups together, if there is an address to fall back on.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The address of libvirt's default network. Any other one on `virbr0` was chosen for this host.
+const LIBVIRT_DEFAULT: Ipv4Addr = Ipv4Addr::new(192, 168, 122, 1);
 
 /// The address that an agent advertises if neither `bind` nor `advertise` names one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,8 +40,27 @@ pub struct DefaultAddress {
     pub has_route: bool,
     /// Set if the default route is on another interface.
     pub is_doubtful: bool,
-    /// Set if it is that of a container bridge, for lack of a better one.
-    pub is_last_choice: bool,
+    pub(crate) standing: Standing,
+}
+
+/// For what a chosen address is given up while the host still has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// For nothing.
+    Final,
+    /// For an address that leads to a join target.
+    Guess,
+    /// For any other choice, because it is that of a container bridge.
+    LastChoice,
+}
+
+/// How long a choice waits for name servers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// For [`LOOKUP_TIMEOUT`], unless the host has no address to fall back on.
+    Brief,
+    /// As long as the system's resolver does.
+    Full,
 }
 
 /// What the agent's configuration says about the network of its cluster.
@@ -42,33 +72,42 @@ pub struct Hints {
     pub has_key: bool,
 }
 
-/// The way to a join target.
-#[derive(Clone, Copy)]
-struct Path {
-    source: IpAddr,
-    target: IpAddr,
-}
-
 impl Hints {
-    /// Returns the ways to the targets, and looks their names up as it goes.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "runs at the start, or in the thread of a scan"
-    )]
-    fn paths(&self) -> impl Iterator<Item = Path> {
-        let hosts = self.targets.iter().flat_map(|it| it.host_and_port(1));
-        let addrs = hosts.flat_map(|(host, port)| names::look_up(&host, port).unwrap_or_default());
-        addrs.filter_map(|addr| {
-            let target = addr.ip().to_canonical();
-            let source = source_towards(target)?;
-            Some(Path { source, target })
-        })
+    /// Returns the ways to the targets. Nothing is looked up until the first one is read.
+    fn paths(&self, patience: Patience) -> impl Iterator<Item = Path> {
+        let timeout = (patience == Patience::Brief).then_some(LOOKUP_TIMEOUT);
+        iter::once_with(move || paths::to(&self.targets, timeout)).flatten()
     }
 }
 
 /// Returns the address to advertise if the agent listens on all addresses, or `None` if the host has
-/// no suitable one. May wait for a name server.
-pub(crate) fn default_address(hints: &Hints) -> Option<DefaultAddress> {
+/// no suitable one.
+pub(crate) fn default_address(hints: &Hints, patience: Patience) -> Option<DefaultAddress> {
+    with_host(|interfaces, routes| {
+        let fallback = choose(
+            interfaces,
+            routes,
+            paths::to_ips(&hints.targets),
+            hints.has_key,
+        );
+        let patience = if fallback.is_some() {
+            patience
+        } else {
+            Patience::Full
+        };
+        choose(interfaces, routes, hints.paths(patience), hints.has_key)
+    })
+}
+
+/// Returns the address that leads to a join target, even if a start would not consider that.
+pub(crate) fn towards_target(hints: &Hints, patience: Patience) -> Option<DefaultAddress> {
+    with_host(|interfaces, routes| {
+        choose_path(interfaces, routes, hints.paths(patience), hints.has_key)
+    })
+}
+
+/// Calls `decide` with the host's addresses and default routes.
+fn with_host<T>(decide: impl FnOnce(&[Interface], DefaultRoutes<'_>) -> T) -> T {
     let interfaces = interfaces::all();
     let table = sys::read_proc("net/route");
     let routes = match &table {
@@ -83,18 +122,7 @@ pub(crate) fn default_address(hints: &Hints) -> Option<DefaultAddress> {
             }
         }
     };
-    choose(&interfaces, routes, hints.paths(), hints.has_key)
-}
-
-/// Returns the source address of packets to `target`. Connecting a UDP socket sends nothing.
-fn source_towards(target: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = match target {
-        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = mio::net::UdpSocket::bind((any, 0).into()).ok()?;
-    socket.connect((target, 9).into()).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+    decide(&interfaces, routes)
 }
 
 /// Applies the rules of this file. `paths` is read only as far as necessary.
@@ -104,16 +132,45 @@ fn choose(
     paths: impl Iterator<Item = Path>,
     has_key: bool,
 ) -> Option<DefaultAddress> {
-    let is_bridge = |found: &Interface| has_bridge_name(&found.name) && !routes.has(found);
-    let is_on_bridge = |ip| interfaces.iter().any(|it| it.ip == ip && is_bridge(it));
+    let is_on_bridge = |ip| {
+        interfaces
+            .iter()
+            .any(|it| it.ip == ip && is_bridge(it, routes))
+    };
     let usual = choose_private(interfaces.iter(), routes);
     if usual.as_ref().is_some_and(|it| !is_on_bridge(it.ip)) {
         return usual;
     }
+    let other = choose_private(
+        interfaces.iter().filter(|it| !is_bridge(it, routes)),
+        routes,
+    );
+    let other = other.map(|it| DefaultAddress {
+        reason: format!("{}, not counting container bridges", it.reason),
+        standing: Standing::Guess,
+        ..it
+    });
+    let bridge = usual.map(|it| DefaultAddress {
+        standing: Standing::LastChoice,
+        ..it
+    });
+    choose_path(interfaces, routes, paths, has_key)
+        .or(other)
+        .or(bridge)
+}
+
+/// Chooses the source of the first suitable path.
+fn choose_path(
+    interfaces: &[Interface],
+    routes: DefaultRoutes<'_>,
+    paths: impl Iterator<Item = Path>,
+    has_key: bool,
+) -> Option<DefaultAddress> {
     let is_allowed = |path: &Path| {
         is_private(path.source) || (has_key && is_public(path.source) && is_public(path.target))
     };
-    // A target on the bridge is one of this host's containers, for which the bridge is right.
+    // A target on the bridge is one of this host's containers, for which the bridge is right, unless
+    // the way to another target turns up.
     let mut to_container = None;
     for Path { source, target } in paths.filter(is_allowed) {
         let Some(found) = interfaces.iter().find(|it| it.ip == source) else {
@@ -124,23 +181,22 @@ fn choose(
             reason: format!("{}, which leads to the join target {target}", found.name),
             has_route: routes.has(found),
             is_doubtful: false,
-            is_last_choice: false,
+            standing: Standing::Final,
         };
-        if !is_bridge(found) {
+        if !is_bridge(found, routes) {
             return Some(chosen);
         }
-        to_container.get_or_insert(chosen);
+        to_container.get_or_insert(DefaultAddress {
+            standing: Standing::Guess,
+            ..chosen
+        });
     }
-    let other = choose_private(interfaces.iter().filter(|it| !is_bridge(it)), routes);
-    let other = other.map(|it| DefaultAddress {
-        reason: format!("{}, not counting container bridges", it.reason),
-        ..it
-    });
-    let bridge = usual.map(|it| DefaultAddress {
-        is_last_choice: true,
-        ..it
-    });
-    to_container.or(other).or(bridge)
+    to_container
+}
+
+fn is_bridge(found: &Interface, routes: DefaultRoutes<'_>) -> bool {
+    let is_libvirt = found.name == "virbr0" && found.ip == LIBVIRT_DEFAULT;
+    (is_libvirt || has_bridge_name(&found.name)) && !routes.has(found)
 }
 
 /// Returns `true` for the names that Docker, Podman, containerd, Kubernetes, LXC and Incus give their
@@ -228,7 +284,7 @@ fn choose_private<'a>(
         reason: format!("{}, {why}", chosen.name),
         has_route,
         is_doubtful,
-        is_last_choice: false,
+        standing: Standing::Final,
     })
 }
 
@@ -409,6 +465,12 @@ mod tests {
             let host = format!("{name} 172.17.0.1/16, wg0 10.1.0.5/24");
             check(&host, &[], "172.17.0.1");
         }
+    }
+
+    #[test]
+    fn virbr0_is_a_bridge_only_at_its_default_address() {
+        check("virbr0 192.168.122.1/24, wg0 10.1.0.5/24", &[], "10.1.0.5");
+        check("virbr0 192.168.7.1/24, wg0 10.1.0.5/24", &[], "192.168.7.1");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The host's network interfaces.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use getifaddrs::{InterfaceFlags, getifaddrs};
 
@@ -11,7 +11,8 @@ use crate::os::sys;
 pub struct Interface {
     /// The name of the interface, such as `eth0`.
     pub name: String,
-    /// Another name that selects it, such as `ethernet_32769` for `Ethernet` on Windows.
+    /// Another name that selects it, such as the address's label `eth0:1` on Linux, or
+    /// `ethernet_32769` for `Ethernet` on Windows.
     pub alias: String,
     /// Number of the interface. `None` if it has just been removed.
     pub index: Option<u32>,
@@ -53,7 +54,7 @@ pub fn all() -> Vec<Interface> {
         Some(Interface {
             ip: found.address.ip_addr()?,
             prefix,
-            name: sys::interface_name(&found).to_owned(),
+            name: without_label(sys::interface_name(&found)).to_owned(),
             alias: found.name,
             index: found.index,
             is_up: found.flags.contains(sys::INTERFACE_UP),
@@ -61,6 +62,31 @@ pub fn all() -> Vec<Interface> {
         })
     });
     addresses.collect()
+}
+
+/// Returns the interface of a label such as `eth0:1`, which Linux reports in place of the name.
+fn without_label(name: &str) -> &str {
+    name.split_once(':')
+        .map_or(name, |(interface, _)| interface)
+}
+
+/// Returns the host's temporary and deprecated IPv6 addresses, and those that another host has too.
+/// Only Linux tells them.
+pub(crate) fn short_lived() -> Vec<IpAddr> {
+    short_lived_of(&sys::read_proc("net/if_inet6").unwrap_or_default())
+}
+
+fn short_lived_of(table: &str) -> Vec<IpAddr> {
+    const TEMPORARY: u32 = 0x01;
+    const DUPLICATE: u32 = 0x08;
+    const DEPRECATED: u32 = 0x20;
+    let read = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let ip = Ipv6Addr::from_bits(u128::from_str_radix(fields.next()?, 16).ok()?);
+        let flags = u32::from_str_radix(fields.nth(3)?, 16).ok()?;
+        (flags & (TEMPORARY | DUPLICATE | DEPRECATED) != 0).then_some(ip.into())
+    };
+    table.lines().filter_map(read).collect()
 }
 
 /// Returns `true` for 100.64.0.0/10, the shared address space of carriers.
@@ -78,8 +104,8 @@ pub(crate) mod tests {
             let (name, address) = line.trim().split_once(' ').expect("a name and an address");
             let (ip, prefix) = address.split_once('/').expect("a prefix");
             Interface {
-                name: name.trim_start_matches('!').to_owned(),
-                alias: String::new(),
+                name: without_label(name.trim_start_matches('!')).to_owned(),
+                alias: name.trim_start_matches('!').to_owned(),
                 index: Some(index as u32),
                 ip: ip.parse().expect("an address"),
                 prefix: prefix.parse().expect("a number"),
@@ -88,6 +114,16 @@ pub(crate) mod tests {
             }
         };
         text.split(',').enumerate().map(read).collect()
+    }
+
+    #[test]
+    fn temporary_and_deprecated_addresses_are_short_lived() {
+        let table = [(1, "80"), (2, "01"), (3, "a0"), (4, "00")]
+            .map(|(host, flags)| format!("fd{host:030} 02 40 00 {flags}     eth0\n"));
+        assert_eq!(
+            format!("{:?}", short_lived_of(&table.concat())),
+            "[fd00::2, fd00::3]"
+        );
     }
 
     #[test]

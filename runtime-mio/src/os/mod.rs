@@ -7,6 +7,7 @@
 //! | `threads.rs`, `background.rs` | Threads for calls that can block |
 //! | `sockets.rs`, `listener.rs`, `tokens.rs` | Opening, accepting and registering sockets |
 //! | `address.rs`, `names.rs`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
+//! | `default_address.rs`, `paths.rs` | The choice of the address to advertise |
 //! | `errors.rs` | System errors in Go's words, which Serf's messages contain |
 //! | `sys/` | All code that differs between operating systems |
 
@@ -20,6 +21,7 @@ pub mod interfaces;
 pub mod listener;
 pub mod local_time;
 pub(crate) mod names;
+mod paths;
 pub(crate) mod pause;
 pub mod sockets;
 pub mod sys;

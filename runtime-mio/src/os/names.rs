@@ -10,17 +10,19 @@
 )]
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::path::Path;
 use std::time::Duration;
 
+use crate::os::clock::Deadline;
 use crate::os::dns::{DomainName, Message, addresses};
 use crate::os::errors::{lower_first, os_error};
 
 const NO_SUCH_HOST: &str = "no such host";
 /// Longest host name in bytes, with a final dot.
 const NAME_BYTES_MAX: usize = 254;
-/// Time for each step of a question over TCP, as upstream has it.
+/// Time for a whole lookup over TCP, as upstream has it.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns all addresses of a host in the resolver's order, at least one. Blocks during name
@@ -171,10 +173,15 @@ fn padded_ip(host: &str) -> Option<PaddedIp> {
     }
 }
 
+/// Reads a file such as /etc/hosts, whose comments can have any encoding. A missing one is empty.
+pub(super) fn read_system_file(path: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
 /// Returns the addresses that /etc/hosts has for a name.
 fn in_hosts_file(name: &str) -> Vec<IpAddr> {
     hosts_of(
-        &fs::read_to_string(crate::os::sys::etc().join("hosts")).unwrap_or_default(),
+        &read_system_file(&crate::os::sys::etc().join("hosts")),
         name,
     )
 }
@@ -193,7 +200,7 @@ fn hosts_of(file: &str, wanted: &str) -> Vec<IpAddr> {
 
 /// Returns the first name server in /etc/resolv.conf.
 fn name_server() -> Option<SocketAddr> {
-    name_server_of(&fs::read_to_string("/etc/resolv.conf").ok()?)
+    name_server_of(&read_system_file(Path::new("/etc/resolv.conf")))
 }
 
 fn name_server_of(config: &str) -> Option<SocketAddr> {
@@ -206,25 +213,49 @@ fn name_server_of(config: &str) -> Option<SocketAddr> {
 
 /// Asks a name server for the IPv4 and IPv6 addresses of a host (RFC 7766).
 fn ask_over_tcp(server: SocketAddr, host: &DomainName) -> io::Result<Vec<IpAddr>> {
-    let mut stream = TcpStream::connect_timeout(&server, TCP_TIMEOUT)?;
-    stream.set_read_timeout(Some(TCP_TIMEOUT))?;
-    stream.set_write_timeout(Some(TCP_TIMEOUT))?;
+    let deadline = Deadline::after(TCP_TIMEOUT);
+    let stream = TcpStream::connect_timeout(&server, TCP_TIMEOUT)?;
+    let mut connection = Connection { stream, deadline };
     let mut found = Vec::new();
     for (id, is_v6) in [(1, false), (2, true)] {
-        let question = Message::host_query(id, host, is_v6).encode();
-        let len = u16::try_from(question.len()).map_err(io::Error::other)?;
-        stream.write_all(&[&len.to_be_bytes()[..], &question].concat())?;
-        let mut len = [0; 2];
-        // Some servers close the connection after the first answer.
-        match stream.read_exact(&mut len) {
+        match connection.ask(&Message::host_query(id, host, is_v6).encode()) {
+            // Some servers close the connection after the first answer.
             Err(_) if !found.is_empty() => break,
-            read => read?,
+            answer => found.extend(addresses(&answer?, id)),
         }
-        let mut answer = vec![0; u16::from_be_bytes(len).into()];
-        stream.read_exact(&mut answer)?;
-        found.extend(addresses(&answer, id));
     }
     Ok(found)
+}
+
+/// A connection to a name server, which cannot extend the deadline by sending slowly.
+struct Connection {
+    stream: TcpStream,
+    deadline: Deadline,
+}
+
+impl Connection {
+    fn ask(&mut self, question: &[u8]) -> io::Result<Vec<u8>> {
+        let len = u16::try_from(question.len()).map_err(io::Error::other)?;
+        // The questions fit into the socket's buffer, so writing does not wait.
+        self.stream
+            .write_all(&[&len.to_be_bytes(), question].concat())?;
+        let mut len = [0; 2];
+        self.read_exact(&mut len)?;
+        let mut answer = vec![0; u16::from_be_bytes(len).into()];
+        self.read_exact(&mut answer)?;
+        Ok(answer)
+    }
+}
+
+impl Read for Connection {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let left = self.deadline.remaining();
+        if left.is_zero() {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        self.stream.set_read_timeout(Some(left))?;
+        self.stream.read(buffer)
+    }
 }
 
 #[cfg(test)]
@@ -324,6 +355,36 @@ mod tests {
         assert_eq!(found.len(), 1);
         complete(&mut found, &[ip(2), ip(1)], 7);
         assert!(found.contains(&SocketAddr::new(ip(2), 7)));
+    }
+
+    #[test]
+    fn a_latin1_comment_is_harmless() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(
+            &file,
+            b"# g\xe9n\xe9r\xe9\nnameserver 10.0.0.2\n10.0.0.3 db # \xe9\n",
+        )
+        .unwrap();
+        let text = read_system_file(file.path());
+        assert_eq!(name_server_of(&text), "10.0.0.2:53".parse().ok());
+        assert_eq!(hosts_of(&text, "db"), [IpAddr::from([10, 0, 0, 3])]);
+    }
+
+    #[test]
+    fn a_trickling_answer_ends_at_the_deadline() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = listener.local_addr().unwrap();
+        let thread = thread::spawn(move || {
+            let (mut client, _) = listener.accept().unwrap();
+            client.set_read_timeout(Some(TCP_TIMEOUT / 10)).unwrap();
+            // These bytes are a complete answer with its length. A read that times out precedes each.
+            (0..259).all(|_| {
+                let _ = client.read(&mut [0; 64]);
+                client.write_all(&[1]).is_ok()
+            })
+        });
+        assert!(ask_over_tcp(server, &DomainName::new([&b"a"[..]]).unwrap()).is_err());
+        assert!(!thread.join().unwrap(), "the client waited for all of it");
     }
 
     #[test]

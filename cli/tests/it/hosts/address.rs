@@ -6,7 +6,7 @@ use crate::support::process::Program;
 use crate::support::surroundings::{Host, programs};
 
 /// Hosts, and the address that both programs announce there.
-const HOSTS: [(&str, &str); 12] = [
+const HOSTS: [(&str, &str); 13] = [
     (
         "card virbr0; ip addr add 192.168.122.1/24 dev virbr0; card lan0; ip addr add 10.13.0.5/24 dev lan0; \
       ip route add default via 10.13.0.1",
@@ -58,6 +58,11 @@ const HOSTS: [(&str, &str); 12] = [
         "fd00:2::5",
     ),
     ("card eth0; ip addr add 8.8.4.4/24 dev eth0", ""),
+    (
+        "card wg0; ip addr add 10.8.0.5/16 dev wg0; card eth0; ip addr add 8.8.4.4/24 dev eth0; \
+      ip addr add 192.168.7.5/24 dev eth0 label eth0:1; ip route add default via 8.8.4.1",
+        "192.168.7.5",
+    ),
 ];
 
 #[test]
@@ -178,4 +183,48 @@ fn an_agent_only_warns_of_an_address_on_another_interface() {
     agent
         .output
         .wait_for("[INFO] agent: This host has the announced address 10.0.0.5 again\n");
+}
+
+#[test]
+fn a_labelled_address_is_found_by_both_names() {
+    let Some(host) = Host::new(HOSTS[12].0) else {
+        return;
+    };
+    for words in [
+        &["-check", "-iface=eth0:1"][..],
+        &["-check", "-iface=eth0", "-bind=192.168.7.5"],
+    ] {
+        let text = host.agent(&Program::Ours, words).end_with(0);
+        assert!(text.contains("192.168.7.5"), "{text}");
+    }
+}
+
+#[test]
+fn a_guess_is_left_only_for_the_way_to_a_join_target() {
+    let setup = "card docker0; ip addr add 172.17.0.1/16 dev docker0; card wg0; \
+                 card eth1; ip addr add 192.168.50.2/24 dev eth1";
+    let Some(host) = Host::new(setup) else { return };
+    let agent = host.agent(&Program::Ours, &["-retry-join=10.1.0.1"]);
+    agent.output.wait_for("agent: Advertising 192.168.50.2 ");
+    // A new start would choose the largest network.
+    let change = "ip addr add 100.64.0.5/10 dev at-wg0; ip addr add 10.1.0.5/24 dev wg0";
+    host.namespace.run(change).expect("is permitted");
+    agent
+        .output
+        .wait_for("agent: Moving from 192.168.50.2 to 10.1.0.5 ");
+}
+
+#[test]
+fn a_silent_name_server_does_not_hold_up_the_choice() {
+    let setup = "card docker0; ip addr add 172.17.0.1/16 dev docker0; \
+                 card wg0; ip addr add 10.1.0.5/24 dev wg0; ip link set wg0 arp off";
+    let Some(host) = Host::new(setup) else { return };
+    // The lookup takes longer than a test waits.
+    host.replace(
+        "/etc/resolv.conf",
+        "nameserver 10.1.0.53\noptions timeout:30 attempts:5\n",
+    );
+    let words = ["-check", "-retry-join=seed.test", "-retry-join=10.1.0.1"];
+    let text = host.agent(&Program::Ours, &words).end_with(0);
+    assert!(text.contains("leads to the join target 10.1.0.1"), "{text}");
 }

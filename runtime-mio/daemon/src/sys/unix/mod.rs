@@ -48,7 +48,8 @@ pub fn unprivileged_user() -> Option<String> {
         return None;
     }
     let number = geteuid().as_raw().to_string();
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let users = std::fs::read("/etc/passwd").unwrap_or_default();
+    let users = String::from_utf8_lossy(&users);
     let mut users = users.lines().map(|line| Vec::from_iter(line.split(':')));
     let own = users.find(|fields| fields.get(2) == Some(&&*number));
     Some(own.map_or(number, |fields| fields[0].to_owned()))
