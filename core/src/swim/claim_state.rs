@@ -133,7 +133,7 @@ impl Claim {
 pub(super) struct Incoming {
     pub(super) addr: GossipAddr,
     pub(super) incarnation: Incarnation,
-    /// The result of `Claims::may_check`.
+    /// Whether the settings and limits allow a check with pings.
     pub(super) may_check: bool,
 }
 
@@ -199,7 +199,10 @@ pub(super) enum Step {
     PingHolder,
     PingBoth,
     PingClaimant,
-    Identify,
+    /// Asks the holder whether it is the claimant. `attempts` includes this one.
+    Identify {
+        attempts: usize,
+    },
     ConfirmHolder,
     Restart,
     AttributeLeave,
@@ -234,8 +237,11 @@ pub(super) fn next_step(claim: &Claim, subject: Subject) -> Step {
         Holder::Unidentified { attempts } if attempts >= HOLDER_PINGS => {
             return Step::ConfirmHolder;
         }
-        Holder::Unidentified { .. } if claimant_exists => return Step::Identify,
-        Holder::Unidentified { .. } => return Step::PingClaimant,
+        Holder::Unidentified { attempts } => {
+            return Step::Identify {
+                attempts: attempts + 1,
+            };
+        }
         Holder::Silent | Holder::IsClaimant => (),
     }
     // From here on, no other agent holds the name.

@@ -127,6 +127,7 @@ mod exchange;
 
 pub(crate) use connection::Check;
 pub(crate) use exchange::{Exchange, ExchangeKind, StreamStep};
+pub(crate) use pings::address_name;
 pub(crate) use shared::{SwimEvent, phase};
 pub(crate) use stream::Streams;
 
@@ -289,14 +290,14 @@ impl Swim {
 
     /// Continues the layer `old` of the same process, which has moved away from the address `from`.
     #[cfg(feature = "record")]
-    pub(crate) fn take_over(
+    pub(crate) fn inherit(
         &mut self,
         ctx: &mut Ctx<'_>,
         old: &Self,
         from: crate::base::types::GossipAddr,
     ) {
-        self.rules.take_over(&old.rules, from);
-        self.shared.silence.take_over(ctx, &old.shared.silence);
+        self.rules.inherit(&old.rules, from);
+        self.shared.silence.inherit(ctx, &old.shared.silence);
     }
 
     /// Changes this node's metadata and announces it.

@@ -119,10 +119,10 @@ impl Rules {
         &self.claims
     }
 
-    /// See [`Claims::take_over`].
+    /// See [`Claims::inherit`].
     #[cfg(feature = "record")]
-    pub(super) fn take_over(&mut self, old: &Self, from: crate::base::types::GossipAddr) {
-        self.claims.take_over(&old.claims, from);
+    pub(super) fn inherit(&mut self, old: &Self, from: crate::base::types::GossipAddr) {
+        self.claims.inherit(&old.claims, from);
     }
 
     /// Announces this node for the first time, or again after a leave.

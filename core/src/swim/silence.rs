@@ -87,7 +87,7 @@ impl Silence {
     /// Continues the silence from before a move, which is no answer. A round of pings finds out
     /// whether the new address works.
     #[cfg(feature = "record")]
-    pub(super) fn take_over(&mut self, ctx: &mut Ctx<'_>, old: &Self) {
+    pub(super) fn inherit(&mut self, ctx: &mut Ctx<'_>, old: &Self) {
         self.answered_at = old.answered_at;
         ctx.arm(Timer::Silence, ctx.now);
     }

@@ -437,3 +437,25 @@ fn the_leave_of_a_rival_does_not_remove_the_holder_of_the_name() {
     assert_eq!(seen_at(&cluster), [Some(addr(1)); 4]);
     assert_eq!(cluster.events(2)[before..], [""; 0]);
 }
+
+#[test]
+fn a_node_recognises_itself_at_any_number_of_addresses() {
+    let mut one = Lone::new(|_| ());
+    for host in [7, 8, 9] {
+        one.hear(
+            1,
+            &[Message::Alive(Alive {
+                addr: addr(host).into(),
+                ..alive(0, 1)
+            })],
+        );
+        let (_, ping) = one
+            .sent()
+            .into_iter()
+            .find(|(to, _)| *to == addr(host))
+            .expect("it checks");
+        one.hear(0, &[ping]);
+        one.wait(15 * SECOND);
+        assert_eq!(one.node.troubles(), []);
+    }
+}

@@ -563,7 +563,7 @@ fn a_file_without_a_record_is_foreign() {
         "{}",
         "#!/bin/sh\n# a comment\n",
         "leave me alone",
-        "clock: utc\nzone: 1\n",
+        "clock: utc\n",
     ] {
         assert!(is_foreign(file.as_bytes()), "{file}");
     }

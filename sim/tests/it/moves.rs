@@ -133,6 +133,7 @@ fn assert_followed(nodes: &str, settings: &str, script: &[(&str, &str)]) {
         + &steps(&[("140s", "tags = { nodes = 'b', set = { v = '2' } }")])
         + &expects(&[
             "shutdown = []",
+            "logs = { contains = 'was replaced while', count = 0 }",
             "addresses = { b = 'b' }",
             "converged = true",
             "tags_agree = true",

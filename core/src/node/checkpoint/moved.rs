@@ -50,7 +50,7 @@ impl Node {
         crate::serf::stable::take_over(&mut node.serf, &self.serf);
         node.step(at, out, |node, out| {
             node.with(out, |ctx, swim, serf| {
-                swim.take_over(ctx, &self.swim, self.config.advertise);
+                swim.inherit(ctx, &self.swim, self.config.advertise);
                 crate::serf::stable::announce_move(serf, ctx, swim)
             });
         });
