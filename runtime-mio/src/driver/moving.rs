@@ -11,7 +11,7 @@ use villein_core::Time;
 use villein_core::types::GossipAddr;
 
 use crate::driver::Driver;
-use crate::driver::own_address::{Move, Origin};
+use crate::driver::own_address::Move;
 use crate::driver::parts::Parts;
 use crate::driver::stage::Stage;
 use crate::gossip::Network;
@@ -33,7 +33,7 @@ impl<P: Parts> Driver<P> {
     fn try_move(&mut self, now: Time, to: &Move) -> Result<(), Box<dyn std::error::Error>> {
         let from = self.gossip_addr();
         let addr = SocketAddr::new(to.ip, from.port());
-        let is_bound = to.origin == Origin::Interface;
+        let is_bound = to.origin.is_configured();
         // The forms are those of a start (`start.rs`).
         let advertise = if is_bound {
             addr.into()

@@ -33,10 +33,10 @@ pub struct Options {
     /// Join targets besides those in `config`, for the choice of the advertised address.
     pub start_join: Vec<JoinTarget>,
     /// Whether the agent moves when its host's address changes. Otherwise it only warns. It needs the
-    /// feature `record`, and applies if the agent has chosen the address, or with `binds_interface`.
+    /// feature `record`, and applies if the agent has chosen the address, or with `bound_interface`.
     pub follows_address: bool,
-    /// Whether the address in `bind` only stands for its interface.
-    pub binds_interface: bool,
+    /// The interface or label for which the address in `bind` only stands.
+    pub bound_interface: Option<String>,
     /// Gossip key of 16, 24 or 32 bytes. It is inserted before the keys in `config`.
     pub encrypt_key: Option<Vec<u8>>,
     /// Minimum level of log lines that are written.
@@ -63,7 +63,7 @@ impl Options {
             advertises_bound_port: false,
             start_join: Vec::new(),
             follows_address: false,
-            binds_interface: false,
+            bound_interface: None,
             encrypt_key: None,
             log_level: Level::Info,
             sink: Box::new(io::stdout()),

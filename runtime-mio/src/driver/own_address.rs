@@ -6,7 +6,8 @@
 //!
 //! - to a new address on the same interface, once the old one is gone, and
 //! - from a provisional address to a better one ([`Standing`]), unless a live member is in its network.
-//!   That member, such as a container on the bridge, may not reach the better one.
+//!   That member, such as a container on the bridge, may not reach the better one. A choice that was
+//!   only too early for the name server is corrected anyway, or such hosts would hold each other back.
 //!
 //! Two scans in a row must agree, because a network that is being set up passes through many states.
 //! Any other address might be on a network that the cluster does not reach, so the agent only logs
@@ -26,9 +27,10 @@ use crate::log::Journal;
 use crate::os::address::is_link_local;
 use crate::os::background::Background;
 use crate::os::default_address::{
-    DefaultAddress, Hints, Patience, Standing, default_address, is_private, towards_target,
+    DefaultAddress, Hints, Standing, default_address, is_private, preferred_to,
 };
 use crate::os::interfaces::{self, Interface};
+use crate::os::paths;
 
 /// Time between two scans of the host's addresses.
 const SCAN_INTERVAL: Duration = Duration::from_secs(15);
@@ -40,8 +42,12 @@ pub(super) struct OwnAddress {
     watch: Watch,
     hints: Hints,
     next_scan_at: Time,
-    /// Scans run in a thread, because the kernel or a name server may make the caller wait.
+    /// Scans run in a thread, because the kernel may make the caller wait.
     scanner: Background<Scan>,
+    /// Lookups run in another one, so that a silent name server delays no scan.
+    resolver: Background<Vec<IpAddr>>,
+    /// The addresses of the join targets, once they have been looked up.
+    targets: Option<Vec<IpAddr>>,
 }
 
 #[derive(Default)]
@@ -52,6 +58,8 @@ struct Scan {
     default: Option<DefaultAddress>,
     /// The choice for which a provisional address is given up. It may be that same address.
     preferred: Option<DefaultAddress>,
+    /// Set if the lookups for `preferred` had ended.
+    knows_targets: bool,
 }
 
 /// Where the announced address comes from.
@@ -61,6 +69,22 @@ pub(super) enum Origin {
     Chosen(Standing),
     /// The configuration names its interface.
     Interface,
+    /// The configuration names its label, such as `eth0:1`.
+    Label,
+}
+
+impl Origin {
+    pub(super) fn named(name: &str) -> Self {
+        if name.contains(':') {
+            Self::Label
+        } else {
+            Self::Interface
+        }
+    }
+
+    pub(super) const fn is_configured(self) -> bool {
+        matches!(self, Self::Interface | Self::Label)
+    }
 }
 
 /// The address to which the agent should move.
@@ -77,8 +101,8 @@ pub(super) struct Watch {
     ip: IpAddr,
     origin: Origin,
     follows: bool,
-    /// The announced address, and the number of the last scan that has found it.
-    last_seen: Option<(Interface, u64)>,
+    /// The announced address, from the last scan that has found it.
+    last_seen: Option<Interface>,
     /// For each address of the host, the number of the scan since which it has been there.
     since: BTreeMap<IpAddr, u64>,
     /// The number of the next scan. The first one that finds the announced address is 0.
@@ -92,12 +116,14 @@ pub(super) struct Watch {
 }
 
 impl OwnAddress {
-    pub(super) const fn new(watch: Watch, hints: Hints, now: Time, waker: Arc<Waker>) -> Self {
+    pub(super) fn new(watch: Watch, hints: Hints, now: Time, waker: Arc<Waker>) -> Self {
         Self {
             watch,
             hints,
             next_scan_at: now,
-            scanner: Background::new("addresses", waker),
+            scanner: Background::new("addresses", Arc::clone(&waker)),
+            resolver: Background::new("names", waker),
+            targets: None,
         }
     }
 
@@ -116,11 +142,19 @@ impl OwnAddress {
     /// Starts a scan if one is due, and logs what the last one has found. Returns the move that is
     /// due. It is returned again after each scan until [`Self::on_moved`].
     pub(super) fn poll(&mut self, now: Time, node: &Node, journal: &mut Journal) -> Option<Move> {
+        if let Ok(targets) = self.resolver.take() {
+            let is_first_answer = self
+                .targets
+                .as_ref()
+                .is_none_or(|it| it.is_empty() && !targets.is_empty());
+            if is_first_answer {
+                self.next_scan_at = self.next_scan_at.min(now + CONFIRM_INTERVAL);
+            }
+            self.targets = Some(targets);
+        }
         if self.next_scan_at <= now {
             self.next_scan_at = now + SCAN_INTERVAL;
-            if !self.scanner.is_busy() {
-                self.start_scan();
-            }
+            self.start_scan();
         }
         let scan = self.scanner.take().ok()?;
         let due = self.watch.decide(&scan, || live_ips(node));
@@ -131,10 +165,22 @@ impl OwnAddress {
         due
     }
 
+    /// Starts a scan, and the lookups for the next one. If no thread starts, that one tries again.
     fn start_scan(&mut self) {
-        let (ip, origin, hints) = (self.watch.ip, self.watch.origin, self.hints.clone());
-        // If no thread starts, the next scan tries again.
-        let _ = self.scanner.start(move || Scan::run(ip, origin, &hints));
+        let origin = self.watch.origin;
+        if !self.scanner.is_busy() {
+            let (targets, has_key) = (self.targets.clone(), self.hints.has_key);
+            let _ = self
+                .scanner
+                .start(move || Scan::run(origin, targets, has_key));
+        }
+        let is_provisional = matches!(origin, Origin::Chosen(it) if it != Standing::Final);
+        if is_provisional && !self.resolver.is_busy() {
+            let targets = self.hints.targets.clone();
+            let _ = self
+                .resolver
+                .start(move || paths::resolve(&targets).collect());
+        }
     }
 
     /// Watches the new address from now on.
@@ -177,7 +223,7 @@ impl Watch {
         };
         let proposed = match self.better(scan) {
             _ if !self.follows => None,
-            Some(_) if own.is_some_and(has_neighbour) => None,
+            Some(_) if !self.is_early() && own.is_some_and(has_neighbour) => None,
             Some(better) => Some(Move {
                 ip: scan.lasting(better.ip),
                 origin: Origin::Chosen(better.standing),
@@ -197,7 +243,7 @@ impl Watch {
     /// Records since when each address is there, and whether a guess has turned out right.
     fn remember(&mut self, scan: &Scan) {
         if let Some(own) = scan.find(self.ip) {
-            self.last_seen = Some((own.clone(), self.scans));
+            self.last_seen = Some(own.clone());
             // Only now, or the addresses of an interface that was down for a while would look new.
             self.since.retain(|&ip, _| scan.find(ip).is_some());
         }
@@ -206,6 +252,9 @@ impl Watch {
                 self.since.entry(found.ip).or_insert(self.scans);
             }
             self.scans += 1;
+        }
+        if self.is_early() && scan.knows_targets && self.better(scan).is_none() {
+            self.origin = Origin::Chosen(Standing::Guess);
         }
         let confirms = |it: &DefaultAddress| {
             it.standing == Standing::Final && scan.is_same_choice(self.ip, it.ip)
@@ -217,6 +266,10 @@ impl Watch {
         }
     }
 
+    fn is_early(&self) -> bool {
+        self.origin == Origin::Chosen(Standing::Early)
+    }
+
     fn better<'a>(&self, scan: &'a Scan) -> Option<&'a DefaultAddress> {
         scan.preferred
             .as_ref()
@@ -226,20 +279,21 @@ impl Watch {
     /// Returns the address that has replaced the announced one on its interface. The newest is
     /// likeliest to be a new lease, while an older one may be that of a service that moves between hosts.
     fn successor<'a>(&self, scan: &'a Scan) -> Option<&'a Interface> {
-        let (old, last_seen) = self.last_seen.as_ref()?;
+        let old = self.last_seen.as_ref()?;
         let since = |it: &Interface| self.since.get(&it.ip).copied().unwrap_or_default();
-        let may_be_public = self.origin == Origin::Interface || !is_private(old.ip);
-        let needs_label = self.origin == Origin::Interface && old.alias != old.name;
+        let may_be_public = self.origin.is_configured() || !is_private(old.ip);
         let candidates = scan.interfaces.iter().filter(|it| {
             // While a lease is being renewed, the interface may have only an address that is there
             // for another network, or that of a service, as a /32 or with a label.
             let is_floating = it.ip.is_ipv4() && it.prefix == 32 && old.prefix < 32;
-            let has_other_use = it.alias != it.name && since(it) <= *last_seen;
+            let fits_label =
+                it.alias == old.alias || (it.alias == it.name && self.origin != Origin::Label);
+            let is_new = since(it) > 0;
             it.name == old.name
-                && (it.alias == old.alias || !(needs_label || has_other_use))
+                && fits_label
                 && it.is_up
                 && it.ip.is_ipv4() == old.ip.is_ipv4()
-                && (since(it) > 0 || old.is_in_network(it.ip))
+                && (is_new || old.is_in_network(it.ip))
                 && !is_floating
                 && (is_private(it.ip) || (may_be_public && !is_link_local(it.ip)))
         });
@@ -294,23 +348,12 @@ impl Watch {
 }
 
 impl Scan {
-    fn run(ip: IpAddr, origin: Origin, hints: &Hints) -> Self {
+    fn run(origin: Origin, targets: Option<Vec<IpAddr>>, has_key: bool) -> Self {
         let mut scan = Self::default();
         if let Origin::Chosen(standing) = origin {
-            // A silent name server must not delay the move to a new lease.
-            let is_there = interfaces::all().iter().any(|it| it.ip == ip);
-            let patience = if is_there {
-                Patience::Full
-            } else {
-                Patience::Brief
-            };
-            scan.preferred = match standing {
-                Standing::Final => None,
-                Standing::Guess => towards_target(hints, patience),
-                Standing::LastChoice => default_address(hints, Patience::Full)
-                    .filter(|it| it.standing != Standing::LastChoice),
-            };
-            scan.default = default_address(&Hints::default(), patience);
+            scan.knows_targets = targets.is_some();
+            scan.preferred = targets.and_then(|it| preferred_to(standing, it, has_key));
+            scan.default = default_address(&Hints::default());
         }
         scan.interfaces = interfaces::all();
         scan.short_lived = interfaces::short_lived();
@@ -423,15 +466,10 @@ mod tests {
         );
         for (origin, before, after, want) in [
             (CHOSEN, plain, "eth0:1 10.0.0.9/24", ""),
-            (CHOSEN, plain, "eth0:2 10.0.0.6/24", "10.0.0.6"),
-            (CHOSEN, labelled, "eth0 10.0.0.5/24", "10.0.0.5"),
-            (Origin::Interface, labelled, "eth0 10.0.0.6/24", ""),
-            (
-                Origin::Interface,
-                labelled,
-                "eth0:1 10.0.0.6/24",
-                "10.0.0.6",
-            ),
+            (CHOSEN, plain, "eth0:2 10.0.0.6/24", ""),
+            (Origin::Interface, labelled, "eth0 10.0.0.5/24", "10.0.0.5"),
+            (Origin::Label, labelled, "eth0 10.0.0.6/24", ""),
+            (Origin::Label, labelled, "eth0:1 10.0.0.6/24", "10.0.0.6"),
         ] {
             assert_eq!(moves(origin, &[before, after, after])[2], want, "{after}");
         }
@@ -447,6 +485,13 @@ mod tests {
             is_doubtful: false,
             standing: Standing::Final,
         });
+        let mut early = Watch::new(ip("172.17.0.1"), Origin::Chosen(Standing::Early), true);
+        let moves = [(); 2].map(|()| early.decide(&scan, || vec![ip("172.17.0.2")]).is_some());
+        assert_eq!(
+            moves,
+            [false, true],
+            "a late answer corrects the start anyway"
+        );
         for standing in [Standing::Guess, Standing::LastChoice] {
             let mut watch = Watch::new(ip("172.17.0.1"), Origin::Chosen(standing), true);
             let moves = ["172.17.0.2", "172.17.0.2", "172.17.0.1", "10.0.0.2"]

@@ -31,7 +31,7 @@ use crate::gossip::resolver::Resolver;
 use crate::log::Journal;
 use crate::os::address;
 use crate::os::clock::Clock;
-use crate::os::default_address::{DefaultAddress, Hints, Patience, default_address};
+use crate::os::default_address::{DefaultAddress, Hints, default_address};
 use crate::os::pause::PauseDetector;
 use crate::os::sockets::Gossip;
 use crate::os::tokens::Source;
@@ -65,8 +65,8 @@ impl<P: Parts> Driver<P> {
         let chosen = set_advertised(&mut options, gossip.port, &hints)?;
         let origin = match &chosen {
             Some(chosen) => Some(Origin::Chosen(chosen.standing)),
-            None if options.binds_interface && options.advertise.is_none() => {
-                Some(Origin::Interface)
+            None if options.advertise.is_none() => {
+                options.bound_interface.as_deref().map(Origin::named)
             }
             None => None,
         };
@@ -211,7 +211,7 @@ pub fn advertised(
     if !bind.ip().is_unspecified() {
         return Ok((SocketAddr::new(bind.ip(), port).into(), None));
     }
-    let chosen = default_address(hints, Patience::Brief).ok_or(StartError::NoPrivateAddress)?;
+    let chosen = default_address(hints).ok_or(StartError::NoPrivateAddress)?;
     // As in HashiCorp's Serf, this address is encoded in 16 bytes even for IPv4 (rpc.md 6).
     let addr = GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port));
     Ok((addr, Some(chosen)))

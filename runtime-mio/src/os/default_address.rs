@@ -50,17 +50,10 @@ pub(crate) enum Standing {
     Final,
     /// For an address that leads to a join target.
     Guess,
+    /// For what the start would have chosen, had it waited for the name server.
+    Early,
     /// For any other choice, because it is that of a container bridge.
     LastChoice,
-}
-
-/// How long a choice waits for name servers.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patience {
-    /// For [`LOOKUP_TIMEOUT`], unless the host has no address to fall back on.
-    Brief,
-    /// As long as the system's resolver does.
-    Full,
 }
 
 /// What the agent's configuration says about the network of its cluster.
@@ -72,37 +65,52 @@ pub struct Hints {
     pub has_key: bool,
 }
 
-impl Hints {
-    /// Returns the ways to the targets. Nothing is looked up until the first one is read.
-    fn paths(&self, patience: Patience) -> impl Iterator<Item = Path> {
-        let timeout = (patience == Patience::Brief).then_some(LOOKUP_TIMEOUT);
-        iter::once_with(move || paths::to(&self.targets, timeout)).flatten()
-    }
-}
-
 /// Returns the address to advertise if the agent listens on all addresses, or `None` if the host has
-/// no suitable one.
-pub(crate) fn default_address(hints: &Hints, patience: Patience) -> Option<DefaultAddress> {
+/// no suitable one. Waits longer than [`LOOKUP_TIMEOUT`] only without an address to fall back on.
+pub(crate) fn default_address(Hints { targets, has_key }: &Hints) -> Option<DefaultAddress> {
     with_host(|interfaces, routes| {
-        let fallback = choose(
+        if choose(
             interfaces,
             routes,
-            paths::to_ips(&hints.targets),
-            hints.has_key,
-        );
-        let patience = if fallback.is_some() {
-            patience
-        } else {
-            Patience::Full
-        };
-        choose(interfaces, routes, hints.paths(patience), hints.has_key)
+            paths::to(paths::literal(targets)),
+            *has_key,
+        )
+        .is_none()
+        {
+            return choose(
+                interfaces,
+                routes,
+                paths::to(paths::resolve(targets)),
+                *has_key,
+            );
+        }
+        let mut has_timed_out = false;
+        // Most hosts need no lookup at all.
+        let answers = iter::once_with(|| paths::resolve_within(targets, LOOKUP_TIMEOUT)).flatten();
+        let ips = answers.flat_map(|answer| {
+            has_timed_out |= answer.is_none();
+            answer.unwrap_or_default()
+        });
+        let mut chosen = choose(interfaces, routes, paths::to(ips), *has_key)?;
+        if has_timed_out && !is_on_bridge(chosen.ip, interfaces, routes) {
+            chosen.standing = Standing::Early;
+        }
+        Some(chosen)
     })
 }
 
-/// Returns the address that leads to a join target, even if a start would not consider that.
-pub(crate) fn towards_target(hints: &Hints, patience: Patience) -> Option<DefaultAddress> {
-    with_host(|interfaces, routes| {
-        choose_path(interfaces, routes, hints.paths(patience), hints.has_key)
+/// Returns the choice for which an address of this standing is given up. It may be that same address.
+pub(crate) fn preferred_to(
+    standing: Standing,
+    targets: Vec<IpAddr>,
+    has_key: bool,
+) -> Option<DefaultAddress> {
+    let paths = paths::to(targets);
+    with_host(|interfaces, routes| match standing {
+        Standing::Final => None,
+        Standing::Guess | Standing::Early => choose_path(interfaces, routes, paths, has_key),
+        Standing::LastChoice => choose(interfaces, routes, paths, has_key)
+            .filter(|it| it.standing != Standing::LastChoice),
     })
 }
 
@@ -132,13 +140,11 @@ fn choose(
     paths: impl Iterator<Item = Path>,
     has_key: bool,
 ) -> Option<DefaultAddress> {
-    let is_on_bridge = |ip| {
-        interfaces
-            .iter()
-            .any(|it| it.ip == ip && is_bridge(it, routes))
-    };
     let usual = choose_private(interfaces.iter(), routes);
-    if usual.as_ref().is_some_and(|it| !is_on_bridge(it.ip)) {
+    if usual
+        .as_ref()
+        .is_some_and(|it| !is_on_bridge(it.ip, interfaces, routes))
+    {
         return usual;
     }
     let other = choose_private(
@@ -150,7 +156,13 @@ fn choose(
         standing: Standing::Guess,
         ..it
     });
-    let bridge = usual.map(|it| DefaultAddress {
+    // Virtual machines often have a `docker0` of their own, while containers reach `virbr0` too.
+    let libvirt = choose_private(interfaces.iter().filter(|it| is_libvirt(it)), routes);
+    let libvirt = libvirt.map(|it| DefaultAddress {
+        reason: "virbr0, because all private addresses are on bridges".to_owned(),
+        ..it
+    });
+    let bridge = libvirt.or(usual).map(|it| DefaultAddress {
         standing: Standing::LastChoice,
         ..it
     });
@@ -195,8 +207,17 @@ fn choose_path(
 }
 
 fn is_bridge(found: &Interface, routes: DefaultRoutes<'_>) -> bool {
-    let is_libvirt = found.name == "virbr0" && found.ip == LIBVIRT_DEFAULT;
-    (is_libvirt || has_bridge_name(&found.name)) && !routes.has(found)
+    (is_libvirt(found) || has_bridge_name(&found.name)) && !routes.has(found)
+}
+
+fn is_on_bridge(ip: IpAddr, interfaces: &[Interface], routes: DefaultRoutes<'_>) -> bool {
+    interfaces
+        .iter()
+        .any(|it| it.ip == ip && is_bridge(it, routes))
+}
+
+fn is_libvirt(found: &Interface) -> bool {
+    found.name == "virbr0" && found.ip == LIBVIRT_DEFAULT
 }
 
 /// Returns `true` for the names that Docker, Podman, containerd, Kubernetes, LXC and Incus give their
@@ -469,6 +490,11 @@ mod tests {
 
     #[test]
     fn virbr0_is_a_bridge_only_at_its_default_address() {
+        check(
+            "docker0 172.17.0.1/16, virbr0 192.168.122.1/24",
+            &[],
+            "192.168.122.1",
+        );
         check("virbr0 192.168.122.1/24, wg0 10.1.0.5/24", &[], "10.1.0.5");
         check("virbr0 192.168.7.1/24, wg0 10.1.0.5/24", &[], "192.168.7.1");
     }

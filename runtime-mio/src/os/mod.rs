@@ -21,7 +21,7 @@ pub mod interfaces;
 pub mod listener;
 pub mod local_time;
 pub(crate) mod names;
-mod paths;
+pub(crate) mod paths;
 pub(crate) mod pause;
 pub mod sockets;
 pub mod sys;

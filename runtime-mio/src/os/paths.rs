@@ -22,17 +22,49 @@ pub(super) struct Path {
     pub(super) target: IpAddr,
 }
 
-/// Returns the ways to the targets, in their order. With a `timeout`, all names are looked up at once,
-/// and those that take longer are left out. Otherwise each is looked up when its turn comes.
-pub(super) fn to(targets: &[JoinTarget], timeout: Option<Duration>) -> impl Iterator<Item = Path> {
-    let deadline = timeout.map(Deadline::after);
-    let lookups = Vec::from_iter(hosts(targets).map(|host| start_lookup(host, deadline)));
-    lookups.into_iter().flat_map(|wait| wait()).filter_map(path)
+/// Returns the ways to those of the addresses that have a route.
+pub(super) fn to(targets: impl IntoIterator<Item = IpAddr>) -> impl Iterator<Item = Path> {
+    targets.into_iter().filter_map(|target| {
+        let target = target.to_canonical();
+        let source = source_towards(target)?;
+        Some(Path { source, target })
+    })
 }
 
-/// Returns the ways to the targets that are IP addresses.
-pub(super) fn to_ips(targets: &[JoinTarget]) -> impl Iterator<Item = Path> {
-    hosts(targets).filter_map(|host| path(host.parse().ok()?))
+/// Returns the targets that are IP addresses.
+pub(super) fn literal(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
+    hosts(targets).filter_map(|host| host.parse().ok())
+}
+
+/// Returns the addresses of the targets, and looks their names up as it goes.
+pub(crate) fn resolve(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
+    hosts(targets).flat_map(|host| look_up(&host))
+}
+
+/// Looks up all names at once. Returns the addresses of each target, or `None` for one that takes longer.
+pub(super) fn resolve_within(
+    targets: &[JoinTarget],
+    timeout: Duration,
+) -> impl Iterator<Item = Option<Vec<IpAddr>>> {
+    let deadline = Deadline::after(timeout);
+    let start = |host: String| {
+        let (sender, answer) = sync_channel(1);
+        match host.parse() {
+            Ok(ip) => _ = sender.send(vec![ip]),
+            // A lookup cannot be cancelled, so its thread may outlast the wait. If no thread starts,
+            // there is no answer either.
+            Err(_) => {
+                _ = thread::Builder::new()
+                    .name("names".to_owned())
+                    .spawn(move || sender.send(look_up(&host)))
+            }
+        }
+        answer
+    };
+    let answers = Vec::from_iter(hosts(targets).map(start));
+    answers
+        .into_iter()
+        .map(move |it| it.recv_timeout(deadline.remaining()).ok())
 }
 
 fn hosts(targets: &[JoinTarget]) -> impl Iterator<Item = String> {
@@ -42,32 +74,9 @@ fn hosts(targets: &[JoinTarget]) -> impl Iterator<Item = String> {
         .map(|(host, _)| host)
 }
 
-/// Returns the function that waits for the addresses of a host.
-fn start_lookup(host: String, deadline: Option<Deadline>) -> Box<dyn FnOnce() -> Vec<IpAddr>> {
-    let is_name = host.parse::<IpAddr>().is_err();
-    let look_up = move || {
-        let found = names::look_up(&host, 1).unwrap_or_default();
-        found.iter().map(|addr| addr.ip()).collect()
-    };
-    let Some(deadline) = deadline.filter(|_| is_name) else {
-        return Box::new(look_up);
-    };
-    // A lookup cannot be cancelled, so its thread may outlast the wait. If no thread starts, the name
-    // counts as unresolved.
-    let (sender, answer) = sync_channel(1);
-    let _ = thread::Builder::new()
-        .name("names".to_owned())
-        .spawn(move || sender.send(look_up()));
-    Box::new(move || {
-        let left = deadline.remaining();
-        answer.recv_timeout(left).unwrap_or_default()
-    })
-}
-
-fn path(target: IpAddr) -> Option<Path> {
-    let target = target.to_canonical();
-    let source = source_towards(target)?;
-    Some(Path { source, target })
+fn look_up(host: &str) -> Vec<IpAddr> {
+    let found = names::look_up(host, 1).unwrap_or_default();
+    found.iter().map(|addr| addr.ip()).collect()
 }
 
 /// Returns the source address of packets to `target`. Connecting a UDP socket sends nothing.

@@ -284,6 +284,9 @@ fn one_path_for_two_files_is_refused() {
             run.stdout
         );
     }
+    let config = folder.write("config.json", "{}");
+    let run = agent(&["-config-file", &config, "-tags-file", &config]);
+    assert!(run.stdout.contains("both use"), "{}", run.stdout);
     let run = agent(&["-check", "-snapshot=/dev/null", "-tags-file=/dev/null"]);
     assert!(!run.stdout.contains("both use"), "{}", run.stdout);
 }

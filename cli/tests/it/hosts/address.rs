@@ -215,7 +215,7 @@ fn a_guess_is_left_only_for_the_way_to_a_join_target() {
 }
 
 #[test]
-fn a_silent_name_server_does_not_hold_up_the_choice() {
+fn a_silent_name_server_holds_up_neither_the_start_nor_a_move() {
     let setup = "card docker0; ip addr add 172.17.0.1/16 dev docker0; \
                  card wg0; ip addr add 10.1.0.5/24 dev wg0; ip link set wg0 arp off";
     let Some(host) = Host::new(setup) else { return };
@@ -227,4 +227,10 @@ fn a_silent_name_server_does_not_hold_up_the_choice() {
     let words = ["-check", "-retry-join=seed.test", "-retry-join=10.1.0.1"];
     let text = host.agent(&Program::Ours, &words).end_with(0);
     assert!(text.contains("leads to the join target 10.1.0.1"), "{text}");
+    let agent = host.agent(&Program::Ours, &words[1..]);
+    agent.output.wait_for("EventMemberJoin: n1 10.1.0.5\n");
+    ask(&host, &["members"]);
+    let change = "ip addr del 10.1.0.5/24 dev wg0; ip addr add 10.1.0.6/24 dev wg0";
+    host.namespace.run(change).expect("is permitted");
+    agent.output.wait_for("Moving from 10.1.0.5 to 10.1.0.6 ");
 }

@@ -12,9 +12,9 @@ use crate::handlers::state_file::state_path;
 pub(super) fn check(config: &AgentConfig) -> Result<(), Refusal> {
     let settings = &config.settings;
     let socket = settings.rpc_addr.strip_prefix("unix:").unwrap_or_default();
-    let config_files = config.origins.values().filter(|it| it.line.is_some());
+    let config_files = config.files.iter();
     let mut taken: Vec<(String, PathBuf)> = config_files
-        .map(|it| ("the configuration", Path::new(&it.source)))
+        .map(|it| ("the configuration", it.as_path()))
         .chain([
             ("'rpc_auth_file'", Path::new(&settings.rpc_auth_file)),
             ("'rpc_addr'", Path::new(socket)),

@@ -1,7 +1,7 @@
 //! Loads the configuration of an agent: merges its sources and checks the result.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::checked::{CheckedSettings, Invalid, is_reloaded};
 use super::command_line::{CommandLine, Flags};
@@ -30,6 +30,8 @@ pub struct AgentConfig {
     pub notes: Vec<String>,
     /// The last file or flag that set each setting.
     pub origins: Origins,
+    /// The files that were read.
+    pub(super) files: Vec<PathBuf>,
 }
 
 impl AgentConfig {
@@ -51,6 +53,7 @@ impl AgentConfig {
         let Merged {
             mut settings,
             origins,
+            files,
             handler_origins,
             mut notes,
             ..
@@ -94,6 +97,7 @@ impl AgentConfig {
             warnings,
             notes,
             origins,
+            files,
         })
     }
 }
@@ -109,6 +113,7 @@ fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
         merged.notes.extend(found.warning);
         for file in found.files {
             merge_file(&mut merged, &file, sources)?;
+            merged.files.push(file);
         }
     }
     merged.add(flags)?;

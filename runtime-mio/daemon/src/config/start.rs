@@ -43,7 +43,7 @@ pub fn start_options(
         advertise: plan.advertise,
         start_join: settings.start_join.clone(),
         follows_address: true,
-        binds_interface: plan.binds_interface,
+        bound_interface: plan.binds_interface.then(|| settings.interface.clone()),
         // The daemon keeps the settings, but must not keep a key after its removal.
         encrypt_key: settings.encrypt_key.take(),
         log_level: settings.log_level,
