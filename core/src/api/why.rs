@@ -156,7 +156,7 @@ impl Cause {
 pub struct Trouble {
     /// The kind of fault.
     pub cause: Cause,
-    /// The member to look at. It is the agent itself, unless the trouble is a conflict about a name.
+    /// The member to look at. It is the agent itself, unless the trouble is about another's name or address.
     pub member: Name,
     /// The fault and its fix, without the member's name.
     pub text: String,

@@ -26,7 +26,8 @@ pub(super) fn report(case: &mut Case<'_>) {
             let has_wrong_key = |it| case.causes(it).any(|cause| cause == Cause::WrongKey);
             if groups.iter().any(is_listed)
                 || (trouble.cause == Cause::JoinFailing && survey.all().any(has_wrong_key))
-                || (trouble.cause == Cause::DuplicateName && case.causes(member).any(is_misplaced))
+                || (matches!(trouble.cause, Cause::DuplicateName | Cause::WrongAddress)
+                    && case.causes(member).any(is_misplaced))
             {
                 continue;
             }

@@ -440,7 +440,7 @@ fn the_leave_of_a_rival_does_not_remove_the_holder_of_the_name() {
 
 #[test]
 fn a_node_recognises_itself_at_any_number_of_addresses() {
-    let mut one = Lone::new(|_| ());
+    let mut one = Lone::new(|it| it.swim.lifeguard.ask_first = true);
     for host in [7, 8, 9] {
         one.hear(
             1,
@@ -458,4 +458,17 @@ fn a_node_recognises_itself_at_any_number_of_addresses() {
         one.wait(15 * SECOND);
         assert_eq!(one.node.troubles(), []);
     }
+}
+
+#[test]
+fn a_member_that_answers_only_at_its_old_address_is_reported() {
+    let mut cluster = Cluster::joined(2, |_| ());
+    cluster.move_node(1, 9);
+    cluster.nodes.swap(1, 9);
+    cluster.run(10 * SECOND);
+    let troubles = cluster.node(0).troubles();
+    assert_eq!(
+        Vec::from_iter(troubles.iter().map(|it| it.cause.name())),
+        ["wrong-address"]
+    );
 }
