@@ -37,6 +37,12 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(15);
 /// The same while a move may be near, and so also the time between the two scans that decide it.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Time for the lookups of a scan. It is longer than the system's resolver takes to give up.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The addresses of each join target. One that has not resolved has none.
+type Targets = Vec<Vec<IpAddr>>;
+
 /// Runs the scans.
 pub(super) struct OwnAddress {
     watch: Watch,
@@ -45,9 +51,9 @@ pub(super) struct OwnAddress {
     /// Scans run in a thread, because the kernel may make the caller wait.
     scanner: Background<Scan>,
     /// Lookups run in another one, so that a silent name server delays no scan.
-    resolver: Background<Vec<IpAddr>>,
+    resolver: Background<Targets>,
     /// The addresses of the join targets, once they have been looked up.
-    targets: Option<Vec<IpAddr>>,
+    targets: Option<Targets>,
 }
 
 #[derive(Default)]
@@ -58,8 +64,8 @@ struct Scan {
     default: Option<DefaultAddress>,
     /// The choice for which a provisional address is given up. It may be that same address.
     preferred: Option<DefaultAddress>,
-    /// Set if the lookups for `preferred` had ended.
-    knows_targets: bool,
+    /// What `preferred` is based on, or `None` if the first lookups had not ended.
+    targets: Option<Targets>,
 }
 
 /// Where the announced address comes from.
@@ -146,7 +152,7 @@ impl OwnAddress {
             let is_first_answer = self
                 .targets
                 .as_ref()
-                .is_none_or(|it| it.is_empty() && !targets.is_empty());
+                .is_none_or(|old| !are_resolved(old) && are_resolved(&targets));
             if is_first_answer {
                 self.next_scan_at = self.next_scan_at.min(now + CONFIRM_INTERVAL);
             }
@@ -177,9 +183,11 @@ impl OwnAddress {
         let is_provisional = matches!(origin, Origin::Chosen(it) if it != Standing::Final);
         if is_provisional && !self.resolver.is_busy() {
             let targets = self.hints.targets.clone();
-            let _ = self
-                .resolver
-                .start(move || paths::resolve(&targets).collect());
+            let _ = self.resolver.start(move || {
+                paths::resolve_within(&targets, LOOKUP_TIMEOUT)
+                    .map(Option::unwrap_or_default)
+                    .collect()
+            });
         }
     }
 
@@ -253,13 +261,14 @@ impl Watch {
             }
             self.scans += 1;
         }
-        if self.is_early() && scan.knows_targets && self.better(scan).is_none() {
+        if self.is_early() && scan.targets.is_some() && self.better(scan).is_none() {
             self.origin = Origin::Chosen(Standing::Guess);
         }
         let confirms = |it: &DefaultAddress| {
             it.standing == Standing::Final && scan.is_same_choice(self.ip, it.ip)
         };
         if self.origin == Origin::Chosen(Standing::Guess)
+            && scan.targets.as_ref().is_some_and(are_resolved)
             && scan.preferred.as_ref().is_some_and(confirms)
         {
             self.origin = Origin::Chosen(Standing::Final);
@@ -348,11 +357,13 @@ impl Watch {
 }
 
 impl Scan {
-    fn run(origin: Origin, targets: Option<Vec<IpAddr>>, has_key: bool) -> Self {
+    fn run(origin: Origin, targets: Option<Targets>, has_key: bool) -> Self {
         let mut scan = Self::default();
         if let Origin::Chosen(standing) = origin {
-            scan.knows_targets = targets.is_some();
-            scan.preferred = targets.and_then(|it| preferred_to(standing, it, has_key));
+            scan.preferred = targets
+                .as_ref()
+                .and_then(|it| preferred_to(standing, it.concat(), has_key));
+            scan.targets = targets;
             scan.default = default_address(&Hints::default());
         }
         scan.interfaces = interfaces::all();
@@ -378,6 +389,10 @@ impl Scan {
     fn is_same_choice(&self, announced: IpAddr, chosen: IpAddr) -> bool {
         announced == chosen || announced == self.lasting(chosen)
     }
+}
+
+fn are_resolved(targets: &Targets) -> bool {
+    !targets.iter().any(Vec::is_empty)
 }
 
 fn live_ips(node: &Node) -> Vec<IpAddr> {

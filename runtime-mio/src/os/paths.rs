@@ -37,12 +37,12 @@ pub(super) fn literal(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
 }
 
 /// Returns the addresses of the targets, and looks their names up as it goes.
-pub(crate) fn resolve(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
+pub(super) fn resolve(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
     hosts(targets).flat_map(|host| look_up(&host))
 }
 
 /// Looks up all names at once. Returns the addresses of each target, or `None` for one that takes longer.
-pub(super) fn resolve_within(
+pub(crate) fn resolve_within(
     targets: &[JoinTarget],
     timeout: Duration,
 ) -> impl Iterator<Item = Option<Vec<IpAddr>>> {
