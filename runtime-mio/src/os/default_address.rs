@@ -69,29 +69,21 @@ pub struct Hints {
 /// no suitable one. Waits longer than [`LOOKUP_TIMEOUT`] only without an address to fall back on.
 pub(crate) fn default_address(Hints { targets, has_key }: &Hints) -> Option<DefaultAddress> {
     with_host(|interfaces, routes| {
-        if choose(
-            interfaces,
-            routes,
-            paths::to(paths::literal(targets)),
-            *has_key,
-        )
-        .is_none()
-        {
-            return choose(
-                interfaces,
-                routes,
-                paths::to(paths::resolve(targets)),
-                *has_key,
-            );
+        let choose_for = |ips: &mut dyn Iterator<Item = IpAddr>| {
+            choose(interfaces, routes, paths::to(ips), *has_key)
+        };
+        let has_fallback = choose_for(&mut paths::literal(targets)).is_some();
+        if !has_fallback {
+            return choose_for(&mut paths::resolve(targets));
         }
         let mut has_timed_out = false;
         // Most hosts need no lookup at all.
         let answers = iter::once_with(|| paths::resolve_within(targets, LOOKUP_TIMEOUT)).flatten();
-        let ips = answers.flat_map(|answer| {
+        let mut ips = answers.flat_map(|answer| {
             has_timed_out |= answer.is_none();
             answer.unwrap_or_default()
         });
-        let mut chosen = choose(interfaces, routes, paths::to(ips), *has_key)?;
+        let mut chosen = choose_for(&mut ips)?;
         if has_timed_out && !is_on_bridge(chosen.ip, interfaces, routes) {
             chosen.standing = Standing::Early;
         }

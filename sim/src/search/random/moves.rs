@@ -60,8 +60,8 @@ impl RandomScenario {
 
     fn switch(&mut self, at: u64, hosts: &[String]) {
         let keep_old = self.operations.chance(40);
-        let step = format!("move = {{ nodes = {hosts:?}, keep_old = {keep_old} }}");
-        self.script.step(at, &step);
+        self.script
+            .with(at, "move", hosts, &format!("keep_old = {keep_old}"));
         for host in hosts {
             if !self.at_second.remove(host) {
                 self.at_second.insert(host.clone());
