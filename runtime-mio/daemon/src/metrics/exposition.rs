@@ -4,6 +4,7 @@
 //! Here the dots become `_`, and such a word becomes a label: the counter `serf.events.deploy` is
 //! `serf_agent_serf_events_by_name_total{event="deploy"}`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::PREFIX;
@@ -66,6 +67,8 @@ pub(crate) struct Exposition {
     pub(crate) text: String,
     /// Name of the last metric. All values of one name share a single `# TYPE` line.
     last: String,
+    /// How often each name has had each label.
+    series: BTreeMap<String, usize>,
 }
 
 impl Exposition {
@@ -81,7 +84,7 @@ impl Exposition {
     pub(crate) fn add(&mut self, name: &str, value: Value) {
         for family in FAMILIES {
             if let Some(word) = name.strip_prefix(family.prefix) {
-                return self.write(family.name, &labelled(family.label, word), value);
+                return self.write_labelled(family.name, family.label, word, value);
             }
         }
         self.write(name, "", value);
@@ -90,7 +93,20 @@ impl Exposition {
     /// Adds the value of a gauge whose `label` is `word`. All values of one metric must follow one
     /// another.
     pub(crate) fn add_gauge(&mut self, name: &str, label: &str, word: &str, value: f64) {
-        self.write(name, &labelled(label, word), Value::Gauge(value));
+        self.write_labelled(name, label, word, Value::Gauge(value));
+    }
+
+    /// Different words can look alike once they are escaped or shortened. The format forbids a
+    /// repeated series, so a further label tells them apart.
+    fn write_labelled(&mut self, name: &str, label: &str, word: &str, value: Value) {
+        let label = labelled(label, word);
+        let count = self.series.entry(format!("{name} {label}")).or_default();
+        *count += 1;
+        let labels = match *count {
+            1 => format!("{{{label}}}"),
+            count => format!("{{{label},variant=\"{count}\"}}"),
+        };
+        self.write(name, &labels, value);
     }
 
     fn write(&mut self, name: &str, labels: &str, value: Value) {
@@ -116,17 +132,27 @@ impl Exposition {
     }
 }
 
-/// Returns a label and its value in braces. Control characters are shown as in the log, because
+/// Returns a label and its value. Control characters are shown as in the log, because
 /// not every program that reads the page accepts them.
 fn labelled(label: &str, word: &str) -> String {
     let word = LogText(format_args!("{word}"), Breaks::All).to_string();
     let word = word.replace('\\', "\\\\").replace('"', "\\\"");
-    format!("{{{label}=\"{}\"}}", word.replace('\n', "\\n"))
+    format!("{label}=\"{}\"", word.replace('\n', "\\n"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_that_look_alike_are_different_series() {
+        let mut page = Exposition::default();
+        page.add("serf.events.a\r", Value::Counter(1.0));
+        page.add("serf.events.a\\r", Value::Counter(2.0));
+        for wanted in [r#"{event="a\\r"} 1"#, r#"{event="a\\r",variant="2"} 2"#] {
+            assert!(page.text.contains(wanted), "{}", page.text);
+        }
+    }
 
     #[test]
     fn words_of_others_are_labels() {
