@@ -4,6 +4,9 @@
 //! and broadcast. A restart therefore finds the tags that the cluster has seen. Serf also writes
 //! tags that are too long, and then fails to start (U-52).
 //!
+//! The results of health checks, `check.*`, are the exception. A full disk makes applications fail,
+//! and the host must be able to say so. So a change of only those applies even if the write fails.
+//!
 //! Only one change is written at a time. The others wait in order, because each applies to the
 //! result of the previous change.
 
@@ -147,11 +150,14 @@ impl TagChanges {
         };
         match result {
             Ok(()) => announce(ctx, swim, waits, request, meta),
-            Err(PersistError(why)) => reply(
-                ctx,
-                request,
-                Reply::Failed(CommandError::NotKept(why.clone())),
-            ),
+            Err(PersistError(why)) => {
+                apply_unsaved(ctx, swim, meta);
+                reply(
+                    ctx,
+                    request,
+                    Reply::Failed(CommandError::NotKept(why.clone())),
+                );
+            }
         }
         // Begin the queued changes in order until one starts a write. A change that is refused
         // starts none.
@@ -161,6 +167,28 @@ impl TagChanges {
             self.begin(ctx, swim, waits, next.request, next.change);
         }
         true
+    }
+}
+
+/// Applies tags that could not be written, if they differ only in the results of health checks.
+fn apply_unsaved(ctx: &mut Ctx<'_>, swim: &mut Swim, meta: Meta) {
+    let mut own = ctx.table.own().info();
+    let old = own.tags();
+    own.meta = meta;
+    let new = own.tags();
+    let is_setting = |(key, _): &(&Vec<u8>, &Vec<u8>)| !key.starts_with(b"check.");
+    if old == new
+        || old
+            .iter()
+            .filter(is_setting)
+            .ne(new.iter().filter(is_setting))
+    {
+        return;
+    }
+    if swim.is_leaving() {
+        set_own_meta(ctx, own.meta);
+    } else {
+        swim.update(ctx, own.meta, None);
     }
 }
 

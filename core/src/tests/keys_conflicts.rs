@@ -601,6 +601,23 @@ fn a_tag_change_happens_once_it_is_kept() {
 }
 
 #[test]
+fn only_results_of_checks_apply_without_being_kept() {
+    let mut lone = Lone::new(|config| config.serf.tags_file = true);
+    let failing = tags(&[("check.web", "failing")]);
+    for set in [
+        failing.clone(),
+        tags(&[("check.web", "passing"), ("role", "db")]),
+    ] {
+        let delete = Vec::new();
+        lone.command(Command::SetTags { set, delete });
+        let (id, _) = lone.persists().pop().expect("a write");
+        lone.persisted(id, Err(PersistError("disk full".into())));
+        assert!(matches!(lone.replies()[..], [Reply::Failed(_)]));
+        assert_eq!(lone.node.tags(), failing);
+    }
+}
+
+#[test]
 fn a_failed_member_that_is_pruned_is_gone_everywhere_until_it_comes_back() {
     let mut cluster = Cluster::joined(4, |_| ());
     cluster.crash(3);

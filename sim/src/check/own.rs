@@ -160,7 +160,14 @@ impl Checkers {
 
     /// Checks that acknowledged tags are on the disk. `kept` holds the tags on the disk.
     pub fn tags_set(&self, reply: &Reply, own: &Tags, kept: Option<&Tags>) -> Result<(), Broken> {
-        let is_kept = *reply != Reply::TagsSet || kept.is_none_or(|kept| kept == own);
+        // While the reply waited for its broadcast, a check's result may have applied without the disk.
+        let is_setting = |(key, _): &(&Vec<u8>, &Vec<u8>)| !key.starts_with(b"check.");
+        let is_same = |kept: &Tags| {
+            kept.iter()
+                .filter(is_setting)
+                .eq(own.iter().filter(is_setting))
+        };
+        let is_kept = *reply != Reply::TagsSet || kept.is_none_or(is_same);
         require(is_kept, "acknowledged tags are on the disk", || {
             format!("{kept:?} on the disk, {own:?} announced")
         })

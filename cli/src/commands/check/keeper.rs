@@ -36,8 +36,16 @@ pub(super) fn keep(
             match client.ask(&Request::Tags { tags, delete }) {
                 Ok(_) => log(Level::Info, format!("Set the tag {key}={value}")),
                 Err(error @ RpcError::Refused(_)) => {
-                    log(Level::Err, format!("Cannot set {key}: {error}"));
-                    pause = RETRY_DELAY;
+                    // An agent applies the tag even if it cannot save it.
+                    if statistic(&client.try_stats()?, "tags", key) == Some(value.as_bytes()) {
+                        log(
+                            Level::Warn,
+                            format!("Set the tag {key}={value}, but cannot save it: {error}"),
+                        );
+                    } else {
+                        log(Level::Err, format!("Cannot set {key}: {error}"));
+                        pause = RETRY_DELAY;
+                    }
                 }
                 Err(error) => return Err(error.into()),
             }

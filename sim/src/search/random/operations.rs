@@ -25,7 +25,13 @@ impl RandomScenario {
             }
             let script = &mut self.script;
             match self.operations.below(11) {
-                0..2 => script.with(at, "tags", some, &format!("set = {{ role = {role:?} }}")),
+                0 => script.with(
+                    at,
+                    "tags",
+                    some,
+                    &format!("set = {{ \"check.app\" = {role:?} }}"),
+                ),
+                1 => script.with(at, "tags", some, &format!("set = {{ role = {role:?} }}")),
                 2 => script.with(
                     at,
                     "tags",
