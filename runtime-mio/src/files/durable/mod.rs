@@ -8,6 +8,7 @@
 //! renamed over, it is overwritten in place. A power cut or a full disk can then leave it
 //! incomplete.
 
+mod copy;
 mod real;
 
 use std::ffi::OsString;
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use crate::os::errors::os_error;
 use crate::os::sys::files::{is_pinned, link_loop};
 
+pub use self::copy::write_like;
 pub(crate) use self::real::RealDisk;
 
 /// The file operations that durable writes need. [`RealDisk`] performs them; the tests have a disk
@@ -198,29 +200,6 @@ pub fn replace_shared(path: &Path, content: &[u8]) -> Result<(), String> {
         beside(&path.with_file_name(name))
     };
     replace_through(&mut RealDisk, path, content, SHARED, hidden).map_err(|error| error.to_string())
-}
-
-/// Writes a new file `copy` that only those can read who could read the content in `original`.
-///
-/// # Errors
-/// Returns the complete message about the step that failed.
-#[expect(clippy::disallowed_methods, reason = "only `serf watch` calls it")]
-pub fn write_like(copy: &Path, content: &[u8], original: Option<&Path>) -> Result<(), String> {
-    let lets_all_enter = |directory: &Path| {
-        let found = RealDisk.attributes(directory);
-        found.is_ok_and(|it| it.is_some_and(|it| it.mode & 0o001 != 0))
-    };
-    // The mode of a file in a private directory says nothing about who may read it.
-    let original = original.and_then(|path| written_file(path).ok());
-    let original = original.filter(|path| {
-        let directory = parent(path).canonicalize();
-        directory.is_ok_and(|it| it.ancestors().all(lets_all_enter))
-    });
-    let (like, mode) = match original.as_deref().map(|it| (RealDisk.attributes(it), it)) {
-        Some((Ok(found), path)) => (found.map(|found| (found, path)), SHARED),
-        Some((Err(_), _)) | None => (None, PRIVATE),
-    };
-    write_beside(&mut RealDisk, copy, content, like, mode).map_err(|error| error.to_string())
 }
 
 /// Same as [`replace`]. `temporary` returns the path of the temporary file for that of the target.

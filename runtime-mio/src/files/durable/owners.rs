@@ -198,9 +198,13 @@ fn a_copy_is_as_private_as_its_original() {
         (0o755, 0o600, 0o600),
         (0o755, 0o604, 0o604),
         (0o700, 0o644, 0o600),
+        (0o750, 0o644, 0o640),
+        (0o750, 0o640, 0o640),
+        (0o750, 0o600, 0o600),
     ] {
         let directory = tempfile::tempdir_in("/tmp").expect("a directory");
-        let [original, copy] = ["original", "copy"].map(|name| directory.path().join(name));
+        let other = tempfile::tempdir().expect("a directory");
+        let [original, copy] = [&directory, &other].map(|it| it.path().join("list"));
         fs::write(&original, "old").expect("written");
         for (path, mode) in [(directory.path(), directory_mode), (&original, file_mode)] {
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("a mode");
