@@ -92,3 +92,14 @@ pub const OUTPUT_END_MAX: Duration = Duration::from_secs(1);
 
 /// Questions allowed and records read per message. A typical response has four records.
 pub(crate) const MDNS_ENTRIES_MAX: usize = 64;
+
+// Files that are read whole. `docs/reference/file-limits.md` lists them for users.
+
+/// One configuration file.
+pub const CONFIG_FILE_BYTES_MAX: usize = 4 << 20;
+/// A file with tags or keys, or a device in place of a snapshot.
+pub const SMALL_FILE_BYTES_MAX: usize = 1 << 20;
+/// A file such as /etc/hosts, which may be a long blocklist.
+pub(crate) const SYSTEM_FILE_BYTES_MAX: usize = 64 << 20;
+/// One segment of a recording.
+pub const SEGMENT_BYTES_MAX: usize = 2 << 30;

@@ -16,7 +16,7 @@ mod writer;
 use std::collections::VecDeque;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,9 +29,11 @@ use villein_core::types::Tags;
 use villein_core::{limits, snapshot};
 
 use crate::files::durable::{DurableError, Operation, RealDisk};
-use crate::limits::{APPENDED_BYTES_MAX, RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX};
+use crate::limits::{
+    APPENDED_BYTES_MAX, RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX, SMALL_FILE_BYTES_MAX,
+};
 use crate::os::errors::{is_access_denied, os_error};
-use crate::os::threads;
+use crate::os::{bounded, threads};
 
 use self::writer::{Job, Writer};
 
@@ -45,7 +47,7 @@ pub struct SnapshotError(DurableError);
 impl SnapshotError {
     /// Returns `true` if the file has other content than a snapshot.
     pub fn is_foreign_file(&self) -> bool {
-        self.0.source.kind() == ErrorKind::InvalidData
+        is_no_snapshot(&self.0.source)
     }
 
     /// Returns `true` if the agent's user lacks a permission.
@@ -289,7 +291,12 @@ fn merge_appends(
     None
 }
 
-/// Reads a snapshot, up to one byte more than its maximum size. Returns `None` if it does not exist.
+/// Returns `true` if [`read_snapshot`] has refused a file for its content or size.
+pub fn is_no_snapshot(error: &io::Error) -> bool {
+    [ErrorKind::InvalidData, ErrorKind::FileTooLarge].contains(&error.kind())
+}
+
+/// Reads a snapshot. Returns `None` if it does not exist.
 ///
 /// # Errors
 /// Returns [`ErrorKind::InvalidData`] for a file of another kind, which the agent must not overwrite.
@@ -299,9 +306,11 @@ pub fn read_snapshot(path: &Path) -> io::Result<Option<Content>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
-    let mut bytes = Vec::new();
-    file.take(limits::SNAPSHOT_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut bytes)?;
+    let bytes_max = match file.metadata()?.is_file() {
+        true => limits::SNAPSHOT_BYTES_MAX,
+        false => SMALL_FILE_BYTES_MAX,
+    };
+    let bytes = bounded::read_if(&file, bytes_max, |start| !snapshot::is_foreign(start))?;
     if snapshot::is_foreign(&bytes) {
         let problem = "this file is not a snapshot, and would be overwritten";
         return Err(io::Error::new(ErrorKind::InvalidData, problem));

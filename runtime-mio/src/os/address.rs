@@ -3,10 +3,10 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use crate::os::bounded::read_system_file;
 use crate::os::interfaces::is_shared;
 pub use crate::os::names::TargetNames;
 pub use crate::os::names::look_up;
-use crate::os::names::read_system_file;
 
 /// Default gossip port.
 pub(crate) const GOSSIP_PORT: u16 = 7946;

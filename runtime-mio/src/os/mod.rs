@@ -8,11 +8,13 @@
 //! | `sockets.rs`, `listener.rs`, `tokens.rs` | Opening, accepting and registering sockets |
 //! | `address.rs`, `names.rs`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
 //! | `default_address.rs`, `paths.rs` | The choice of the address to advertise |
+//! | `bounded.rs` | Reading a file up to a limit |
 //! | `errors.rs` | System errors in Go's words, which Serf's messages contain |
 //! | `sys/` | All code that differs between operating systems |
 
 pub mod address;
 pub mod background;
+pub mod bounded;
 pub mod clock;
 pub mod default_address;
 pub mod dns;

@@ -9,12 +9,12 @@
     reason = "each lookup has a thread of its own"
 )]
 
-use std::fs;
 use std::io::{self, Read, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
+use super::bounded::read_system_file;
 use crate::os::clock::Deadline;
 use crate::os::dns::{DomainName, Message, addresses};
 use crate::os::errors::{lower_first, os_error};
@@ -171,11 +171,6 @@ fn padded_ip(host: &str) -> Option<PaddedIp> {
     } else {
         Some(PaddedIp::Ambiguous)
     }
-}
-
-/// Reads a file such as /etc/hosts, whose comments can have any encoding. A missing one is empty.
-pub(super) fn read_system_file(path: &Path) -> String {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 /// Returns the addresses that /etc/hosts has for a name.
@@ -360,7 +355,7 @@ mod tests {
     #[test]
     fn a_latin1_comment_is_harmless() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(
+        std::fs::write(
             &file,
             b"# g\xe9n\xe9r\xe9\nnameserver 10.0.0.2\n10.0.0.3 db # \xe9\n",
         )

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use villein::internal::limits::SMALL_FILE_BYTES_MAX;
+use villein::internal::os::bounded;
 use villein_core::keyring::Key;
 use villein_core::limits::LABEL_BYTES_MAX;
 
@@ -101,7 +103,7 @@ impl ProductArgs {
     /// Returns the keys from the flags, or else from the product's usual file. There may be none.
     pub(super) fn keys(&self, product: &Product) -> Result<Vec<Key>, String> {
         let read = |path: &Path| {
-            std::fs::read(path)
+            bounded::read(path, SMALL_FILE_BYTES_MAX)
                 .map_err(|error| format!("{}: {}", path.display(), go::os_error(&error)))
         };
         let listed = |path: &Path| keys_in(&read(path)?, &path.to_string_lossy());

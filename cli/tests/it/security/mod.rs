@@ -3,5 +3,6 @@
 mod attacks;
 mod escapes;
 mod floods;
+mod large_files;
 mod memory;
 mod rpc_access;

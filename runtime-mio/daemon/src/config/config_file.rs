@@ -2,10 +2,12 @@
 //! messages.
 
 use std::fs;
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Number, Value};
+use villein::internal::limits::CONFIG_FILE_BYTES_MAX;
+use villein::internal::os::bounded;
 
 use super::hints;
 use super::json_file::JsonFile;
@@ -88,7 +90,7 @@ fn unread(directory: &Path, is_nothing_read: bool, mut others: Vec<String>) -> O
 /// Returns the content of a file.
 pub(super) fn read(path: &Path, sources: Sources) -> Result<Vec<u8>, Refusal> {
     let text = match sources {
-        Sources::Any => fs::read(path),
+        Sources::Any => bounded::read(path, CONFIG_FILE_BYTES_MAX),
         Sources::Files => read_at_once(path),
     };
     text.map_err(|error| unreadable(path, &error))
@@ -101,15 +103,13 @@ fn unreadable(path: &Path, error: &io::Error) -> Refusal {
 
 /// Reads a regular file. Fails for other files, because they could block.
 fn read_at_once(path: &Path) -> io::Result<Vec<u8>> {
-    let mut file = files::open_to_read(path)?;
+    let file = files::open_to_read(path)?;
     let found = file.metadata()?;
     if !found.is_file() && !found.is_dir() {
         let why = "it is no regular file, and only the start of an agent waits for one";
         return Err(io::Error::new(ErrorKind::InvalidInput, why));
     }
-    let mut text = Vec::new();
-    file.read_to_end(&mut text)?;
-    Ok(text)
+    bounded::read_open(&file, CONFIG_FILE_BYTES_MAX)
 }
 
 /// Merges the settings in the first JSON value of a file. The error has a line for each invalid

@@ -13,11 +13,14 @@ use super::values::{Settings, Slot, duration};
 use super::{Mark, OBJECTS, Setting};
 use crate::go::number::parse_bool;
 
+/// Entries of one object that get hints. Each costs a search, and a file with more is no configuration.
+const ENTRIES_MAX: usize = 200;
+
 /// Returns a line for each unknown key and each invalid value. Each starts with a line break.
 pub fn of_entries(file: &JsonFile<'_>) -> String {
     let mut notes = Vec::new();
     let root = file.entries(&file.text);
-    for entry in &root {
+    for entry in root.iter().take(ENTRIES_MAX) {
         let is_named = |object: &&str| object.eq_ignore_ascii_case(&entry.key);
         let Some(object) = OBJECTS.into_iter().find(is_named) else {
             notes.extend(of_entry(file, "", entry, &root));
@@ -32,7 +35,7 @@ pub fn of_entries(file: &JsonFile<'_>) -> String {
             notes.push(file.note(entry.line, message));
         }
         let inner = file.entries(entry.value);
-        for entry in &inner {
+        for entry in inner.iter().take(ENTRIES_MAX) {
             notes.extend(of_entry(file, object, entry, &inner));
         }
     }

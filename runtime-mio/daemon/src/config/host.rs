@@ -11,7 +11,7 @@ use std::path::Path;
 use villein::internal::driver::advertised;
 use villein::internal::driver::options::StartError as DriverError;
 use villein::internal::files::durable::written_file;
-use villein::internal::files::read_snapshot;
+use villein::internal::files::{is_no_snapshot, read_snapshot};
 use villein::internal::os::address;
 use villein::internal::os::default_address::{DefaultAddress, Hints};
 use villein::internal::os::errors::os_error;
@@ -151,11 +151,12 @@ fn snapshot_problem(path: &OsStr) -> Option<String> {
     file_problem(path, Writing::Appends).or_else(|| {
         // Reading a device or a pipe could block.
         let path = Some(Path::new(path)).filter(|it| it.is_file())?;
-        let error = os_error(&read_snapshot(path).err()?);
-        Some(format!(
-            "open {}: {error}: {FOREIGN_SNAPSHOT}",
-            path.display()
-        ))
+        let error = read_snapshot(path).err()?;
+        let problem = format!("open {}: {}", path.display(), os_error(&error));
+        Some(match is_no_snapshot(&error) {
+            true => format!("{problem}: {FOREIGN_SNAPSHOT}"),
+            false => problem,
+        })
     })
 }
 

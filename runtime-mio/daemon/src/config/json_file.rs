@@ -4,6 +4,8 @@
 //! each entry, entries that have no effect, and the likely cause of a syntax error.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Deserialize;
@@ -18,6 +20,8 @@ pub struct JsonFile<'a> {
     bytes: &'a [u8],
     /// The content, with U+FFFD in place of invalid UTF-8.
     pub text: Cow<'a, str>,
+    /// The offsets of the line breaks in `text`.
+    breaks: OnceCell<Vec<usize>>,
 }
 
 /// An entry of an object, or an element of a list. An element has an empty key.
@@ -45,6 +49,7 @@ impl<'a> JsonFile<'a> {
             path,
             bytes,
             text: readable(bytes),
+            breaks: OnceCell::new(),
         }
     }
 
@@ -60,6 +65,8 @@ impl<'a> JsonFile<'a> {
         let Some(Ok(Parts(parts))) = values.next() else {
             return Vec::new();
         };
+        let breaks = self.text.match_indices('\n').map(|(offset, _)| offset);
+        let breaks = self.breaks.get_or_init(|| breaks.collect());
         let mut entries = Vec::new();
         for (key, value) in parts {
             let value = value.get();
@@ -68,7 +75,7 @@ impl<'a> JsonFile<'a> {
             if let Some(up_to_key) = before.trim_end().strip_suffix(':') {
                 before = up_to_key.trim_end();
             }
-            let line = line_after(before);
+            let line = breaks.partition_point(|&offset| offset < before.len()) + 1;
             entries.push(Entry { key, value, line });
         }
         entries
@@ -100,17 +107,10 @@ impl<'a> JsonFile<'a> {
 
     /// Returns a message for each key that an object has twice.
     fn repeated(&self, entries: &[Entry<'_>]) -> Vec<String> {
-        let mut notes = Vec::new();
-        for (index, entry) in entries
-            .iter()
-            .enumerate()
-            .filter(|(_, entry)| !entry.key.is_empty())
-        {
-            if let Some(earlier) = entries[..index]
-                .iter()
-                .rfind(|earlier| earlier.key == entry.key)
-            {
-                let (key, line) = (&entry.key, earlier.line);
+        let (mut notes, mut lines) = (Vec::new(), BTreeMap::new());
+        for entry in entries.iter().filter(|entry| !entry.key.is_empty()) {
+            let key = &entry.key;
+            if let Some(line) = lines.insert(key, entry.line) {
                 let message = format!(
                     "\"{key}\" replaces the \"{key}\" of line {line}, which is ignored: write it only once"
                 );

@@ -1,11 +1,13 @@
 //! Reads and encodes the files that store tags and keys across restarts (cli.md 3.8).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
 use serde_json::Value;
+use villein::internal::limits::SMALL_FILE_BYTES_MAX;
+use villein::internal::os::bounded;
 use villein_core::keyring::{Key, decode_base64};
 use villein_core::log::Level;
 use villein_core::types::Tags;
@@ -47,7 +49,7 @@ impl Kept {
             return Err(tags_twice());
         }
         let file = Path::new(&settings.tags_file);
-        let text = match fs::read(file) {
+        let text = match bounded::read(file, SMALL_FILE_BYTES_MAX) {
             Ok(text) => text,
             // The first change of a tag creates the file.
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -82,7 +84,7 @@ impl Kept {
             let refusal = Refusal::of_file(format_args!("stat {path}"), &error);
             return Err(refusal.caused_by("keyring_file", remedies::first_keyring(file)));
         }
-        let text = fs::read(file)
+        let text = bounded::read(file, SMALL_FILE_BYTES_MAX)
             .map_err(|error| unreadable(file, &error).after("Failed to read keyring file: "))?;
         let (keys, count) = read_keys(&text, path)?;
         self.keys = keys;
@@ -266,7 +268,7 @@ fn read_key_list(text: &[u8], path: &str) -> Result<(Vec<Key>, usize), String> {
 
 /// Returns the keys without duplicates. `at` describes the place of a key, for error messages.
 fn unique(decoded: &[impl AsRef<[u8]>], at: impl Fn(usize) -> String) -> Result<Vec<Key>, String> {
-    let mut keys: Vec<Key> = Vec::new();
+    let (mut keys, mut seen) = (Vec::new(), BTreeSet::new());
     for (index, bytes) in decoded.iter().enumerate() {
         if index == 0 && bytes.as_ref().is_empty() {
             return Err(format!(
@@ -277,7 +279,7 @@ fn unique(decoded: &[impl AsRef<[u8]>], at: impl Fn(usize) -> String) -> Result<
         let key = Key::new(bytes.as_ref());
         let key =
             key.map_err(|error| format!("Failed to restore keyring: {error} {}", at(index)))?;
-        if !keys.contains(&key) {
+        if seen.insert(bytes.as_ref()) {
             keys.push(key);
         }
     }

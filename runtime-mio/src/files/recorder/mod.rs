@@ -14,6 +14,7 @@ use villein_core::{Input, Node, Output, Request, RequestId, Time};
 
 use self::segments::{Job, Segments, segments};
 use self::writer::Writer;
+use crate::limits::SEGMENT_BYTES_MAX;
 use crate::limits::{DISK_END_MAX, RECORDING_WAITING_BYTES_MAX};
 use crate::log::Journal;
 use crate::os::clock::Clock;
@@ -98,7 +99,8 @@ impl Segment {
     /// Returns `true` if the next segment is due. A segment with a large checkpoint continues until
     /// its inputs are as large, because otherwise most of the recording would be checkpoints.
     const fn is_full(&self, limit: u64) -> bool {
-        self.bytes >= limit / PARTS && self.bytes >= self.head_bytes.saturating_mul(2)
+        let is_large = self.bytes >= limit / PARTS || self.bytes >= SEGMENT_BYTES_MAX as u64 / 2;
+        is_large && self.bytes >= self.head_bytes.saturating_mul(2)
     }
 }
 

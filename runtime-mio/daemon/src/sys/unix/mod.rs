@@ -42,14 +42,12 @@ pub(crate) fn is_unprivileged() -> bool {
 
 /// Returns the name of this process's user, or its number if `/etc/passwd` lacks it. Returns `None`
 /// for root.
-#[expect(clippy::disallowed_methods, reason = "runs only at the start")]
 pub fn unprivileged_user() -> Option<String> {
     if !is_unprivileged() {
         return None;
     }
     let number = geteuid().as_raw().to_string();
-    let users = std::fs::read("/etc/passwd").unwrap_or_default();
-    let users = String::from_utf8_lossy(&users);
+    let users = villein::internal::os::bounded::read_system_file("/etc/passwd".as_ref());
     let mut users = users.lines().map(|line| Vec::from_iter(line.split(':')));
     let own = users.find(|fields| fields.get(2) == Some(&&*number));
     Some(own.map_or(number, |fields| fields[0].to_owned()))
