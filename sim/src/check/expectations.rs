@@ -124,10 +124,13 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Returns `true` if events count. Awaited ones do after the verdict too, which shows how late
-    /// they are.
-    fn is_open(&self, now: Time) -> bool {
-        self.expect.from <= now && (now <= self.expect.by || self.expect.what.waits())
+    /// Records that a process runs on a host.
+    pub(crate) fn on_running(&mut self, host: HostId) {
+        // Replies and ordered events take more than a process.
+        let what = &self.expect.what;
+        if what.reply().is_none() && !matches!(what, Expectation::Ordered) {
+            self.was_possible[host.index()] = true;
+        }
     }
 
     /// Counts an event. `describe` is called only if it is the first one too many.
@@ -141,10 +144,42 @@ impl<'a> Watch<'a> {
         }
     }
 
+    fn find_forbidden(
+        &mut self,
+        names: &[Name],
+        now: Time,
+        host: HostId,
+        is_listed_as: impl Fn(&Name, Standing) -> bool,
+    ) {
+        let Expectation::NeverSees(forbidden) = &self.expect.what else {
+            return;
+        };
+        if self.forbidden.is_some() || !self.covers(host) {
+            return;
+        }
+        for &(member, standing) in forbidden {
+            let member = &names[member.index()];
+            if is_listed_as(member, standing) {
+                let seen = Observation::ForbiddenStatus {
+                    node: names[host.index()].clone(),
+                    member: member.clone(),
+                    standing,
+                    is_from_start: now == self.expect.from && now > Time::ZERO,
+                };
+                self.forbidden = Some(Breach { at: now, seen });
+                break;
+            }
+        }
+    }
+
     fn covers(&self, host: HostId) -> bool {
         self.covered[host.index()]
     }
 }
+
+/// The expectations that still follow events, each as the start of its window and its index. Without
+/// it, each event of a long scenario would visit all expectations.
+type Windows = BTreeSet<(Time, usize)>;
 
 /// Counts events for all expectations and collects the verdicts. Times are those of the scenario.
 pub(crate) struct Judge<'a> {
@@ -152,6 +187,7 @@ pub(crate) struct Judge<'a> {
     pub(crate) names: Vec<Name>,
     pub(crate) hosts_by_name: BTreeMap<Name, HostId>,
     pub(crate) watches: Vec<Watch<'a>>,
+    windows: Windows,
     pub(crate) unmet: Vec<Unmet>,
     pub(crate) met: usize,
     /// `true` if an expectation forbids a standing that [`Standing::is_brief`].
@@ -163,7 +199,13 @@ pub(crate) struct Judge<'a> {
 impl<'a> Judge<'a> {
     pub(crate) fn new(scenario: &'a Scenario) -> Self {
         let watch = |expect| Watch::new(expect, scenario.nodes.len());
+        let windows = scenario
+            .expects
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.what.has_window());
         Self {
+            windows: windows.map(|(index, it)| (it.from, index)).collect(),
             watches: scenario.expects.iter().map(watch).collect(),
             names: scenario.names().map(Name::from).collect(),
             hosts_by_name: scenario.places(),
@@ -186,13 +228,15 @@ impl<'a> Judge<'a> {
 
     /// Records that a process runs on a host.
     pub(crate) fn on_running(&mut self, now: Time, host: HostId) {
-        for watch in open(&mut self.watches, now) {
-            // Replies and ordered events take more than a process.
-            let what = &watch.expect.what;
-            if what.reply().is_none() && !matches!(what, Expectation::Ordered) {
-                watch.was_possible[host.index()] = true;
-            }
+        for index in open(&self.windows, now) {
+            self.watches[index].on_running(host);
         }
+    }
+
+    /// Stops following the events of an expectation.
+    pub(crate) fn close(&mut self, index: usize) {
+        self.windows
+            .remove(&(self.watches[index].expect.from, index));
     }
 
     /// Counts a member event. `is_own` is `true` if it is about the node that reports it.
@@ -220,19 +264,25 @@ impl<'a> Judge<'a> {
             } => *wanted == kind && !is_own,
             _ => false,
         };
-        count(&mut self.watches, now, host, is_counted, || {
-            Observation::MemberEvent {
+        count(
+            &mut self.watches,
+            &self.windows,
+            now,
+            host,
+            is_counted,
+            || Observation::MemberEvent {
                 node: self.names[host.index()].clone(),
                 member: member.clone(),
                 kind,
-            }
-        });
+            },
+        );
     }
 
     /// Counts a user event, and checks its order.
     pub(crate) fn on_user_event(&mut self, now: Time, host: HostId, event: &UserEvent) {
         self.count_received(now, host, false, &event.name, &event.payload);
-        for watch in open(&mut self.watches, now) {
+        for index in open(&self.windows, now) {
+            let watch = &mut self.watches[index];
             if !matches!(watch.expect.what, Expectation::Ordered) {
                 continue;
             }
@@ -276,13 +326,18 @@ impl<'a> Judge<'a> {
             } => *query == is_query && fits(wanted_name, name) && fits(wanted_payload, payload),
             _ => false,
         };
-        count(&mut self.watches, now, host, is_counted, || {
-            Observation::Received {
+        count(
+            &mut self.watches,
+            &self.windows,
+            now,
+            host,
+            is_counted,
+            || Observation::Received {
                 node: self.names[host.index()].clone(),
                 is_query,
                 name: String::from_utf8_lossy(name).into_owned(),
-            }
-        });
+            },
+        );
     }
 
     /// Records a command, so that the responses to a query can be counted.
@@ -303,12 +358,17 @@ impl<'a> Judge<'a> {
                 Counted::Answers(name) => *name.as_bytes() == **query,
                 _ => false,
             };
-            count(&mut self.watches, now, host, is_counted, || {
-                Observation::Response {
+            count(
+                &mut self.watches,
+                &self.windows,
+                now,
+                host,
+                is_counted,
+                || Observation::Response {
                     node: self.names[host.index()].clone(),
                     from: from.clone(),
-                }
-            });
+                },
+            );
         }
     }
 
@@ -316,7 +376,8 @@ impl<'a> Judge<'a> {
     pub(crate) fn on_reply_line(&mut self, now: Time, host: HostId, reply: &ReplyLine) {
         let line = reply.text.as_str();
         let node = &self.names[host.index()];
-        for watch in open(&mut self.watches, now) {
+        for index in open(&self.windows, now) {
+            let watch = &mut self.watches[index];
             let Some(wanted) = watch.expect.what.reply() else {
                 continue;
             };
@@ -342,30 +403,41 @@ impl<'a> Judge<'a> {
             Counted::Replies { text, .. } => line.contains(text),
             _ => false,
         };
-        count(&mut self.watches, now, host, is_counted, || {
-            Observation::Reply {
+        count(
+            &mut self.watches,
+            &self.windows,
+            now,
+            host,
+            is_counted,
+            || Observation::Reply {
                 node: node.clone(),
                 line: line.to_owned(),
-            }
-        });
+            },
+        );
     }
 
     /// Counts a log line. It is formatted only if an expectation is about log lines.
     pub(crate) fn on_log(&mut self, now: Time, host: HostId, line: &dyn Display) {
         let is_counted =
             |what: &Counted| matches!(what, Counted::Logs(text) if line.to_string().contains(text));
-        count(&mut self.watches, now, host, is_counted, || {
-            Observation::Logged {
+        count(
+            &mut self.watches,
+            &self.windows,
+            now,
+            host,
+            is_counted,
+            || Observation::Logged {
                 node: self.names[host.index()].clone(),
                 line: line.to_string(),
-            }
-        });
+            },
+        );
     }
 
     /// Records that a node asks to be stopped.
     pub(crate) fn on_shutdown(&mut self, now: Time, host: HostId) {
         let describe = || Observation::ShutDown(self.names[host.index()].to_string());
-        for watch in open(&mut self.watches, now) {
+        for index in open(&self.windows, now) {
+            let watch = &mut self.watches[index];
             if let Expectation::Shutdown(allowed) = &watch.expect.what {
                 let max = if allowed.contains(&host) { u64::MAX } else { 0 };
                 watch.add(now, host, max, describe);
@@ -375,20 +447,28 @@ impl<'a> Judge<'a> {
 
     /// Returns `true` if an open expectation depends on what this node lists now.
     pub(crate) fn wants_view(&self, now: Time, host: HostId) -> bool {
-        self.watches.iter().any(|watch| {
+        open(&self.windows, now).any(|index| {
+            let watch = &self.watches[index];
             matches!(watch.expect.what, Expectation::NeverSees(_))
                 && watch.forbidden.is_none()
-                && watch.is_open(now)
                 && watch.covers(host)
         })
     }
 
     /// Checks a node's member list, which is sorted by name, for forbidden statuses.
     pub(crate) fn view(&mut self, now: Time, host: HostId, members: &[MemberView]) {
-        self.find_forbidden(now, host, |name, standing| {
-            let index = members.binary_search_by(|member| member.info.name.cmp(name));
-            standing.fits(index.ok().map(|index| &members[index]))
-        });
+        self.find_forbidden(now, host, listed_in(members));
+    }
+
+    /// Same as [`Self::view`], for one expectation.
+    pub(crate) fn view_for(
+        &mut self,
+        index: usize,
+        now: Time,
+        host: HostId,
+        members: &[MemberView],
+    ) {
+        self.watches[index].find_forbidden(&self.names, now, host, listed_in(members));
     }
 
     /// Checks a node's entry for one member.
@@ -423,26 +503,9 @@ impl<'a> Judge<'a> {
         host: HostId,
         is_listed_as: impl Fn(&Name, Standing) -> bool,
     ) {
-        for watch in open(&mut self.watches, now) {
-            let Expectation::NeverSees(forbidden) = &watch.expect.what else {
-                continue;
-            };
-            if watch.forbidden.is_some() || !watch.covers(host) {
-                continue;
-            }
-            for &(member, standing) in forbidden {
-                let member = &self.names[member.index()];
-                if is_listed_as(member, standing) {
-                    let seen = Observation::ForbiddenStatus {
-                        node: self.names[host.index()].clone(),
-                        member: member.clone(),
-                        standing,
-                        is_from_start: now == watch.expect.from && now > Time::ZERO,
-                    };
-                    watch.forbidden = Some(Breach { at: now, seen });
-                    break;
-                }
-            }
+        for index in open(&self.windows, now) {
+            let watch = &mut self.watches[index];
+            watch.find_forbidden(&self.names, now, host, &is_listed_as);
         }
     }
 }
@@ -450,12 +513,14 @@ impl<'a> Judge<'a> {
 /// Counts an event at a host for all open expectations about it.
 fn count(
     watches: &mut [Watch<'_>],
+    windows: &Windows,
     now: Time,
     host: HostId,
     is_counted: impl Fn(&Counted) -> bool,
     describe: impl Fn() -> Observation,
 ) {
-    for watch in open(watches, now) {
+    for index in open(windows, now) {
+        let watch = &mut watches[index];
         if let Expectation::Count { what, max, .. } = &watch.expect.what
             && is_counted(what)
         {
@@ -465,9 +530,15 @@ fn count(
 }
 
 /// Returns the expectations whose window is open.
-fn open<'w, 'a>(
-    watches: &'w mut [Watch<'a>],
-    now: Time,
-) -> impl Iterator<Item = &'w mut Watch<'a>> {
-    watches.iter_mut().filter(move |watch| watch.is_open(now))
+fn open(windows: &Windows, now: Time) -> impl Iterator<Item = usize> {
+    let begun = windows.iter().take_while(move |(from, _)| *from <= now);
+    begun.map(|&(_, index)| index)
+}
+
+/// Returns a test of a member's standing in a list that is sorted by name.
+fn listed_in(members: &[MemberView]) -> impl Fn(&Name, Standing) -> bool {
+    |name, standing| {
+        let index = members.binary_search_by(|member| member.info.name.cmp(name));
+        standing.fits(index.ok().map(|index| &members[index]))
+    }
 }

@@ -115,6 +115,14 @@ impl Expectation {
         }
     }
 
+    /// Returns `true` if it is about what happens in a window, and `false` if about one moment.
+    pub(crate) const fn has_window(&self) -> bool {
+        matches!(
+            self,
+            Self::NeverSees(_) | Self::Ordered | Self::Count { .. } | Self::Shutdown(_)
+        )
+    }
+
     /// Returns the text that replies must contain. Returns `None` if no replies are counted.
     pub(crate) fn reply(&self) -> Option<&str> {
         match self {

@@ -5,6 +5,7 @@
 //! address during a gap. For example, a refused connection means that the process was killed, and a
 //! late ack that it was paused.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -32,8 +33,11 @@ const PAUSES_APART: Duration = Duration::from_secs(10);
 /// pause.
 pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
     let mut all = Vec::new();
+    let recorded = merged.recorded(&merged.span);
+    let mut notes = notes_by_host(merged);
     for host in merged.hosts() {
-        let signs = Signs::new(merged, slow, host);
+        let notes = notes.remove(&host).unwrap_or_default();
+        let signs = Signs::new(merged, slow, host, &recorded, &notes);
         let pauses = merged.runs(host).flat_map(|run| run.pauses.clone());
         let mut faults: Vec<Fault> = pauses
             .map(|time| Fault::of_host(FaultKind::Frozen, host, time))
@@ -53,6 +57,22 @@ pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
     all
 }
 
+/// Returns the commands that each host got, and what the recorded agents noted about it.
+fn notes_by_host<'m>(merged: &Merged<'m>) -> BTreeMap<HostId, Vec<(Time, &'m Note)>> {
+    let mut notes = BTreeMap::<_, Vec<_>>::new();
+    for &(at, witness, note) in &merged.notes {
+        let host = match note {
+            Note::Command(_) => Some(witness),
+            Note::Member(_, name, _) | Note::Belief(name, _) => merged.host(name),
+            _ => None,
+        };
+        if let Some(host) = host {
+            notes.entry(host).or_default().push((at, note));
+        }
+    }
+    notes
+}
+
 /// All that the recordings have about one host. The lists are sorted by time.
 struct Signs<'m> {
     merged: &'m Merged<'m>,
@@ -68,7 +88,13 @@ struct Signs<'m> {
 }
 
 impl<'m> Signs<'m> {
-    fn new(merged: &'m Merged<'m>, slow: &[Fault], host: HostId) -> Self {
+    fn new(
+        merged: &'m Merged<'m>,
+        slow: &[Fault],
+        host: HostId,
+        recorded: &[HostId],
+        notes: &[(Time, &Note)],
+    ) -> Self {
         let mut signs = Self {
             merged,
             host,
@@ -78,12 +104,12 @@ impl<'m> Signs<'m> {
             endings: Vec::new(),
             was_alive: false,
         };
-        for other in merged.recorded(&merged.span) {
+        for &other in recorded {
             signs.add_traffic(other, slow);
         }
         signs.pings.sort_by_key(|ping| ping.at);
         signs.complete_life();
-        signs.add_notes();
+        signs.add_notes(notes);
         signs.dials.sort_by_key(|&(at, _)| at);
         signs
     }
@@ -139,32 +165,28 @@ impl<'m> Signs<'m> {
         self.life.sort_by_key(|time| time.start);
     }
 
-    /// Adds the commands that the host got, and what the recorded agents noted about it.
-    fn add_notes(&mut self) {
-        let merged = self.merged;
-        let host = self.host;
-        let is_it = |name| merged.host(name) == Some(host);
-        for &(at, witness, note) in &merged.notes {
+    fn add_notes(&mut self, notes: &[(Time, &Note)]) {
+        for &(at, note) in notes {
             match note {
-                Note::Command(command) if witness == host => match **command {
+                Note::Command(command) => match **command {
                     Command::Leave => self.endings.push((at, FaultKind::Left)),
                     Command::Stop => self.endings.push((at, FaultKind::Stopped)),
                     _ => {}
                 },
-                Note::Member(MemberEventKind::Leave, name, _) if is_it(name) => {
+                Note::Member(MemberEventKind::Leave, _, _) => {
                     self.endings.push((at, FaultKind::Left));
                 }
-                Note::Member(_, name, Some(Reason::Stopped)) if is_it(name) => {
+                Note::Member(_, _, Some(Reason::Stopped)) => {
                     self.endings.push((at, FaultKind::Stopped));
                 }
                 // The connection may have been that of a member without a recording.
-                Note::Member(_, name, Some(Reason::Refused)) if is_it(name) => {
+                Note::Member(_, _, Some(Reason::Refused)) => {
                     self.dials.push((at, Dial::Refused));
                 }
-                Note::Belief(name, state)
-                    if matches!(state.belief, Belief::Alive | Belief::Suspect) && is_it(name) =>
+                Note::Belief(_, state)
+                    if matches!(state.belief, Belief::Alive | Belief::Suspect) =>
                 {
-                    self.was_alive |= at < merged.span.start + ENDING;
+                    self.was_alive |= at < self.merged.span.start + ENDING;
                 }
                 _ => {}
             }

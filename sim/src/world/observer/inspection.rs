@@ -194,9 +194,9 @@ impl Observer<'_> {
             let Some(node) = scene.hosts[host].node() else {
                 continue;
             };
-            self.judge.on_running(now, host);
+            self.judge.watches[expect].on_running(host);
             if wants_views {
-                self.judge.view(now, host, &node.members());
+                self.judge.view_for(expect, now, host, &node.members());
             }
         }
     }

@@ -380,6 +380,10 @@ impl<'a> Observer<'a> {
         self.scan_for_window(scene, expect);
         self.time_expectation(scene, expect);
         self.judge.watches[expect].is_judged = true;
+        // Awaited events count after the verdict too, which shows how late they are.
+        if !self.is_awaited(expect) {
+            self.judge.close(expect);
+        }
         if matches!(self.scenario.expects[expect].what, Expectation::Delivered) {
             self.owed = self.deliveries.audit(scene).owed;
         }

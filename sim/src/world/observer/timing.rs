@@ -63,12 +63,17 @@ impl Observer<'_> {
         }
     }
 
+    /// Returns `true` if the time of an expectation is wanted, and not yet final.
+    pub(super) fn is_awaited(&self, index: usize) -> bool {
+        let watch = &self.judge.watches[index];
+        let is_final = watch.is_judged && watch.reached.is_some();
+        self.is_timed() && self.scenario.expects[index].what.waits() && !is_final
+    }
+
     /// Tests one expectation. Until its verdict, it can become false again. After it, the first time
     /// counts.
     pub(super) fn time_expectation(&mut self, scene: Scene<'_>, index: usize) {
-        let watch = &self.judge.watches[index];
-        let is_final = watch.is_judged && watch.reached.is_some();
-        if !self.is_timed() || !self.scenario.expects[index].what.waits() || is_final {
+        if !self.is_awaited(index) {
             return;
         }
         let holds = Verdict::new(scene, &self.judge, &self.deliveries, index).has_happened();
