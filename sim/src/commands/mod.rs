@@ -60,14 +60,14 @@ fn is_scenario(path: &Path) -> bool {
 }
 
 /// Returns the text of a scenario or a snapshot, or `None` if the file is missing.
-fn read_if_present(path: &Path) -> Result<Option<String>, String> {
+fn read_if_present(path: &Path, bytes_max: usize) -> Result<Option<String>, String> {
     if path
         .metadata()
         .is_err_and(|error| error.kind() == ErrorKind::NotFound)
     {
         return Ok(None);
     }
-    Scenario::read(path)
+    Scenario::read_up_to(path, bytes_max)
         .map(Some)
         .map_err(|error| error.to_string())
 }

@@ -3,12 +3,17 @@
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
+use std::time::Duration;
 
 use similar::TextDiff;
 use villein_sim::report::{repeat, run_command};
 use villein_sim::scenario::Scenario;
 use villein_sim::snapshots::{self, Taken};
 use villein_sim::{SnapshotError, escaped, escaped_lines};
+
+const FILE_BYTES_MAX: usize = 32 << 20;
+/// The shortest diff takes quadratic time. After this, a longer one will do.
+const DIFF_TIME_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Mode {
@@ -145,6 +150,12 @@ fn compare(
         if let Some(lines) = disagreement(scenario, taken) {
             return failed(lines);
         }
+        if other.text.len() > FILE_BYTES_MAX {
+            let most = FILE_BYTES_MAX >> 20;
+            return Err(format!(
+                "{name}: would exceed the limit of {most} MiB: use expectations instead"
+            ));
+        }
         std::fs::write(&file, &other.text)
             .map_err(|error| format!("{name}: cannot be written: {error}"))?;
         return passed(format!("wrote     {name}"));
@@ -202,7 +213,7 @@ fn by_chance(scenario: &Scenario, taken: &[Taken], other: &Taken) -> [String; 2]
 
 /// Reads a snapshot without what editors and Git add to it. Returns `None` if the file is missing.
 fn read(file: &Path) -> Result<Option<String>, String> {
-    Ok(super::read_if_present(file)?.map(|text| {
+    Ok(super::read_if_present(file, FILE_BYTES_MAX)?.map(|text| {
         let lines = text.trim_end().lines();
         lines.flat_map(|line| [line.trim_end(), "\n"]).collect()
     }))
@@ -216,7 +227,9 @@ fn label(taken: &Taken) -> String {
 }
 
 fn diff(name: &str, old: &str, new: &Taken) -> Vec<String> {
-    let diff = TextDiff::from_lines(old, &new.text);
+    let diff = TextDiff::configure()
+        .timeout(DIFF_TIME_MAX)
+        .diff_lines(old, &new.text);
     let text = diff
         .unified_diff()
         .context_radius(5)

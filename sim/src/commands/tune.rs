@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 
+use villein::internal::limits::CONFIG_FILE_BYTES_MAX;
+use villein::internal::os::bounded;
 use villein_sim::measure::tune::{
     AgentSettings, NODES, Plan, json, measurements, read, text, tune,
 };
@@ -117,7 +119,8 @@ impl Tune {
         let Some(path) = &self.config else {
             return read("", b"{}");
         };
-        let file = std::fs::read(path).map_err(|error| format!("cannot be read: {error}"));
+        let file = bounded::read(path, CONFIG_FILE_BYTES_MAX)
+            .map_err(|error| format!("cannot be read: {error}"));
         file.and_then(|file| {
             read(&path.display().to_string(), &file).map_err(|error| {
                 if super::is_scenario(path) && !file.trim_ascii().starts_with(b"{") {

@@ -40,7 +40,7 @@ pub fn list(
     let mut run = None;
     let mut first = None;
     for path in segments {
-        let bytes = std::fs::read(path).map_err(|error| refused(path, error))?;
+        let bytes = super::read_segment(path)?;
         let opened = Reader::open(&bytes).ok().flatten();
         let Some((head, mut reader)) = opened.filter(|(head, _)| head.check_build().is_err())
         else {

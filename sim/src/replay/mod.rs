@@ -9,6 +9,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use villein::internal::limits::SEGMENT_BYTES_MAX;
+use villein::internal::os::bounded;
 use villein_core::event::Event;
 use villein_core::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader};
 use villein_core::{Config, Input, Node, Output, Request, RequestId, Stimulus, Time};
@@ -187,6 +189,15 @@ pub fn segments(paths: &[PathBuf]) -> Result<Vec<PathBuf>, ReplayError> {
     Ok(segments)
 }
 
+/// Reads a segment. Of another kind of file, it reads only enough for `Reader` to refuse it.
+fn read_segment(path: &Path) -> Result<Vec<u8>, ReplayError> {
+    let has_magic =
+        |start: &[u8]| !Reader::open(start).is_err_and(|it| matches!(it.problem, Problem::Magic));
+    std::fs::File::open(path)
+        .and_then(|file| bounded::read_if(&file, SEGMENT_BYTES_MAX, has_magic))
+        .map_err(|error| refused(path, error))
+}
+
 /// Replays segments in the given order. `each` is called after every finished file.
 ///
 /// Each run of the agent's process is one [`Replayed`]. It ends where the process ended, or where a
@@ -206,7 +217,7 @@ pub fn replay(
     // The run of the previous segment, and its number within that run.
     let mut last: Option<(u64, u64)> = None;
     for path in segments {
-        let bytes = std::fs::read(path).map_err(|error| refused(path, error))?;
+        let bytes = read_segment(path)?;
         let opened = match Reader::open(&bytes) {
             Err(error) if matches!(error.problem, Problem::Format(_)) => {
                 Err(error.problem.to_string())

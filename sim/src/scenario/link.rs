@@ -96,7 +96,7 @@ macro_rules! properties {
             }
 
             /// Parses the keys of a rule. The table may have others.
-            pub(super) fn read(table: &Table<'_>, names: &Names<'_>) -> Parsed<Self> {
+            pub(super) fn read(table: &Table<'_>, names: &Names) -> Parsed<Self> {
                 let hosts = |key| table.read(key, |value| names.list(&value, key));
                 Ok(Self {
                     from: hosts("from")?,
@@ -361,7 +361,7 @@ impl Block {
 }
 
 /// Parses `[link]` or `[[link]]`. Without `from` and `to`, a section applies to all links.
-pub(super) fn links(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Link, Vec<LinkRule>)> {
+pub(super) fn links(value: &Value<'_>, names: &Names) -> Parsed<(Link, Vec<LinkRule>)> {
     let mut link = Link::PERFECT;
     if value.is_table() {
         let rule = value.whole(|table| LinkRule::read(table, names))?;

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use villein::internal::os::bounded;
 use villein_core::Time;
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
 use villein_core::log::Level;
@@ -292,8 +293,19 @@ impl Scenario {
     /// Returns the text of a scenario file.
     ///
     /// # Errors
-    /// The file cannot be read, or is not UTF-8.
+    /// The file cannot be read, is too large, or is not UTF-8.
     pub fn read(path: &Path) -> Result<String, ScenarioError> {
+        Self::read_up_to(path, Self::FILE_BYTES_MAX)
+    }
+
+    /// The size limit of a scenario file. Parsing one takes 20 times its size.
+    pub const FILE_BYTES_MAX: usize = 8 << 20;
+
+    /// Same as [`Scenario::read`], for a text file with another limit.
+    ///
+    /// # Errors
+    /// As for [`Scenario::read`].
+    pub fn read_up_to(path: &Path, bytes_max: usize) -> Result<String, ScenarioError> {
         let file = path.display().to_string();
         let wrong = |line, problem: String| ScenarioError {
             file: file.clone(),
@@ -301,8 +313,8 @@ impl Scenario {
             problem: problem.into(),
             settings: Box::default(),
         };
-        let bytes =
-            std::fs::read(path).map_err(|error| wrong(0, format!("cannot be read: {error}")))?;
+        let bytes = bounded::read(path, bytes_max)
+            .map_err(|error| wrong(0, format!("cannot be read: {error}")))?;
         let text = utf8(&bytes).map_err(|(line, problem)| wrong(line, problem.to_owned()))?;
         Ok(text.to_owned())
     }

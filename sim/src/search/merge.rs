@@ -6,11 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::io::BufRead;
+use std::io::{BufRead, Read as _};
 use std::ops::Range;
 
 use super::line::{self, Origin};
 use super::sweep::{Played, Shard, Tally};
+
+/// A log can have any length, because it is read line by line.
+const LINE_BYTES_MAX: usize = 32 << 20;
 
 /// Largest number of shards that get a command each. Kubernetes has the same limit.
 const SHARDS_MAX: u64 = 100_000;
@@ -57,12 +60,23 @@ impl Merger {
     ///
     /// # Errors
     /// The log cannot be read, or it has a result that is invalid or from another build.
-    pub fn read(&mut self, name: &str, log: impl BufRead) -> Result<Vec<String>, String> {
+    pub fn read(&mut self, name: &str, mut log: impl BufRead) -> Result<Vec<String>, String> {
         let mut warnings = Vec::new();
         let mut is_empty = true;
-        for (bytes, number) in log.split(b'\n').zip(1u64..) {
-            let bytes = bytes.map_err(|error| format!("{name}: cannot be read: {error}"))?;
-            let place = format!("{name}:{number}");
+        for number in 1u64.. {
+            let (mut bytes, place) = (Vec::new(), format!("{name}:{number}"));
+            let read = log
+                .by_ref()
+                .take(LINE_BYTES_MAX as u64 + 1)
+                .read_until(b'\n', &mut bytes);
+            if read.map_err(|error| format!("{name}: cannot be read: {error}"))? == 0 {
+                break;
+            }
+            bytes.pop_if(|last| *last == b'\n');
+            if bytes.len() > LINE_BYTES_MAX {
+                let most = LINE_BYTES_MAX >> 20;
+                return Err(format!("{place}: the line exceeds the limit of {most} MiB"));
+            }
             let (results, is_cut) = line::find(&String::from_utf8_lossy(&bytes));
             if is_cut {
                 warnings.push(format!("{place}: skipped an incomplete line"));

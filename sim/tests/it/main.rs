@@ -13,6 +13,7 @@ mod experiment;
 mod faults;
 mod hashicorp;
 mod incident;
+mod limits;
 mod manual;
 mod merge;
 mod mistakes;

@@ -1,11 +1,15 @@
 //! The scenario's file, which a text editor or another page may change at any time.
 //!
 //! A browser's text has only `\n`, so a file's byte-order mark and line endings are restored when it
-//! is saved. It is written in place, which keeps its links and permissions and needs no other file.
+//! is saved. It is replaced atomically, and keeps its symbolic links and permissions.
 
-use std::io::{self, Seek as _, SeekFrom, Write as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+
+use villein::internal::files::durable::replace_shared;
+use villein::internal::os::bounded;
+use villein_sim::scenario::Scenario;
 
 use super::http::{Refusal, Status};
 use crate::commands::read_if_present;
@@ -48,16 +52,13 @@ impl File {
         if let Some(other) = self.text()?.filter(|it| Some(it.as_str()) != known) {
             return Ok(other);
         }
-        let is_new = self.path.symlink_metadata().is_err();
-        let old = std::fs::read_to_string(&self.path).unwrap_or_default();
+        let old = bounded::read(&self.path, Scenario::FILE_BYTES_MAX).unwrap_or_default();
+        let old = String::from_utf8_lossy(&old);
         let mut new = text.replace('\n', if old.contains("\r\n") { "\r\n" } else { "\n" });
         if old.starts_with(BYTE_ORDER_MARK) {
             new.insert_str(0, BYTE_ORDER_MARK);
         }
-        overwrite(&self.path, new.as_bytes()).map_err(|error| {
-            if is_new {
-                let _ = std::fs::remove_file(&self.path);
-            }
+        replace(&self.path, new.as_bytes()).map_err(|error| {
             let message = format!("{}: cannot be written: {error}", self.name());
             Refusal::new(Status::FileError, message)
         })?;
@@ -65,25 +66,16 @@ impl File {
     }
 
     fn text(&self) -> Result<Option<String>, Refusal> {
-        let text = read_if_present(&self.path).map_err(|it| Refusal::new(Status::FileError, it))?;
+        let text = read_if_present(&self.path, Scenario::FILE_BYTES_MAX)
+            .map_err(|it| Refusal::new(Status::FileError, it))?;
         Ok(text.map(|it| it.replace("\r\n", "\n").replace('\r', "\n")))
     }
 }
 
-/// Lets the file grow before its text is replaced, so that a lack of space shows before any is lost.
-fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = std::fs::File::options()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path)?;
-    let old_length = file.seek(SeekFrom::End(0))?;
-    let (start, growth) = bytes
-        .split_at_checked(old_length as usize)
-        .unwrap_or((bytes, &[]));
-    file.write_all(growth)
-        .inspect_err(|_| _ = file.set_len(old_length))?;
-    file.rewind()?;
-    file.write_all(start)?;
-    file.set_len(bytes.len() as u64)
+fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
+    // A rename would also replace a file that is write-protected.
+    match std::fs::File::options().write(true).open(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error.to_string()),
+        _ => replace_shared(path, bytes),
+    }
 }

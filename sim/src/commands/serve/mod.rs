@@ -4,9 +4,10 @@
 //!
 //! - The scenario's text is the only state, and the page holds it. Each request brings the text, so
 //!   any number of pages can be open, and `sim run` on the saved file repeats what a page showed.
-//! - Only the user's own page is served (`http.rs`), and no file but the scenario's is touched
+//! - Only the user's own page is served (`http.rs`), and no file but the scenario's is changed
 //!   (`file.rs`).
 //!
+//! `connections.rs` reads the requests.
 //! `edit.rs` turns a click into a step, `jobs.rs` limits and cancels runs, and `page/` has the
 //! browser's part, which `main.js` starts.
 
@@ -15,9 +16,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use mio::net::TcpListener;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tiny_http::{Method, Request, Server};
 use villein_core::Time;
 use villein_sim::report;
 use villein_sim::report::html::editor::{self, Progress};
@@ -25,9 +26,10 @@ use villein_sim::scenario::Scenario;
 
 use self::edit::Verb;
 use self::file::File;
-use self::http::{Refusal, Reply, Status, Token};
+use self::http::{Refusal, Reply, Request, Status, Token};
 use self::jobs::{Job, Jobs};
 
+mod connections;
 mod edit;
 mod file;
 mod http;
@@ -68,32 +70,21 @@ impl Serve {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
         let file = self.file.map(File::open).transpose()?;
         let port = self.port.unwrap_or(0);
-        let server = Server::http((Ipv4Addr::LOCALHOST, port))
+        let (address, listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port).into())
+            .and_then(|it| Ok((it.local_addr()?, it)))
             .map_err(|error| format!("cannot listen on 127.0.0.1:{port}: {error}"))?;
         let site = &Site {
             name: file
                 .as_ref()
                 .map_or_else(|| BLANK_NAME.to_owned(), File::name),
             file,
-            token: Token::new()?,
             jobs: Jobs::default(),
         };
-        super::print(&format!(
-            "http://{}/{}/\n",
-            server.server_addr(),
-            site.token
-        ));
+        let token = Token::new()?;
+        super::print(&format!("http://{address}/{token}/\n"));
         eprintln!("Open this address in a browser. Ctrl-C stops the server.");
-        std::thread::scope(|scope| {
-            for mut request in server.incoming_requests() {
-                // If no thread can be started, dropping the request answers it with an error.
-                let _ = std::thread::Builder::new().spawn_scoped(scope, move || {
-                    let reply = site.answer(&mut request);
-                    http::respond(request, reply);
-                });
-            }
-        });
-        Err("the server no longer accepts connections".to_owned())
+        let Err(error) = connections::serve(listener, &token, &|request| site.answer(request));
+        Err(format!("cannot wait for connections: {error}"))
     }
 }
 
@@ -140,25 +131,22 @@ struct Site {
     /// The scenario's name in messages and commands.
     name: String,
     file: Option<File>,
-    token: Token,
     jobs: Jobs,
 }
 
 impl Site {
-    fn answer(&self, request: &mut Request) -> Result<Reply, Refusal> {
-        let path = self.token.admit(request)?;
+    fn answer(&self, request: &Request) -> Result<Reply, Refusal> {
+        let path = request.path.as_str();
         let script = SCRIPTS.iter().find(|(name, _)| *name == path);
-        match (request.method(), path.as_str(), script) {
-            (Method::Get, "", _) => {
+        match (request.method.as_str(), path, script) {
+            ("GET", "", _) => {
                 let page = villein_page::editor_page(&self.name, include_str!("page/editor.html"));
                 Ok(Reply::new("text/html", page))
             }
-            (Method::Get, "editor.css", _) => {
-                Ok(Reply::new("text/css", include_str!("page/editor.css")))
-            }
-            (Method::Get, _, Some((_, text))) => Ok(Reply::new("text/javascript", *text)),
-            (Method::Post, "call", _) => {
-                let result = self.call(http::read_json(request)?)?;
+            ("GET", "editor.css", _) => Ok(Reply::new("text/css", include_str!("page/editor.css"))),
+            ("GET", _, Some((_, text))) => Ok(Reply::new("text/javascript", *text)),
+            ("POST", "call", _) => {
+                let result = self.call(request.json()?)?;
                 Ok(Reply::new("application/json", result.to_string()))
             }
             _ => Err(Refusal::new(Status::NotFound, "there is no such page")),

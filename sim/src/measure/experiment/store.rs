@@ -9,7 +9,11 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use villein::internal::os::bounded;
+
 use super::{Job, Sample};
+
+const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// The results so far, in memory and usually in a file.
 #[derive(Debug)]
@@ -32,7 +36,8 @@ impl ResultStore {
             .append(true)
             .create(true)
             .open(path)?;
-        let text = std::fs::read_to_string(path)?;
+        let bytes = bounded::read_open(&file, FILE_BYTES_MAX)?;
+        let text = String::from_utf8(bytes).map_err(std::io::Error::other)?;
         let whole = text.rfind('\n').map_or(0, |end| end + 1);
         if whole < text.len() {
             // Ends the incomplete line, so that the next result starts a new one.

@@ -80,8 +80,11 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     cluster.finish()?;
-    overrides(&root, preset, &mut nodes)?;
-    let retry = set.read("retry_join", |value| retry_join(&value, &Names(&nodes)))?;
+    let names = Names::new(&nodes);
+    overrides(&root, &names, preset, &mut nodes)?;
+    let retry = set.read("retry_join", |value| {
+        retry_join(&value, &names, nodes.len())
+    })?;
     for node in &mut nodes {
         settings(set, preset, node)?;
         if retry.is_some() {
@@ -102,9 +105,9 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
         }
     }
     let (mut link, mut rules) = root
-        .read("link", |value| links(&value, &Names(&nodes)))?
+        .read("link", |value| links(&value, &names))?
         .unwrap_or((Link::PERFECT, Vec::new()));
-    LinkRule::read(set, &Names(&nodes))?.set_in(&mut link, &mut rules, nodes.len());
+    LinkRule::read(set, &names)?.set_in(&mut link, &mut rules, nodes.len());
     let mut scenario = Scenario {
         file: file.to_owned(),
         title: run.text("title")?.unwrap_or_default(),
@@ -126,8 +129,8 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     };
     run.text("description")?;
     run.finish()?;
-    scenario.steps = steps::steps(&root, &scenario)?;
-    scenario.expects = expects::expects(&root, &scenario)?;
+    scenario.steps = steps::steps(&root, &names, &scenario)?;
+    scenario.expects = expects::expects(&root, &names, &scenario)?;
     root.finish()?;
     moves::assign_addresses(source, &mut scenario)?;
     scenario.doubts = doubtful_names(&scenario);
@@ -228,7 +231,7 @@ fn nodes(
         node.name = name;
     }
     if let Some(value) = cluster.take("retry_join") {
-        let retry = retry_join(&value, &Names(&nodes))?;
+        let retry = retry_join(&value, &Names::new(&nodes), nodes.len())?;
         for node in &mut nodes {
             node.serf.retry_join = Some(retry.clone());
         }
@@ -277,13 +280,17 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
 }
 
 /// Parses `[[node]]`, which overrides the settings of some nodes.
-fn overrides(root: &Table<'_>, preset: Option<Preset>, nodes: &mut [NodeSpec]) -> Parsed<()> {
+fn overrides(
+    root: &Table<'_>,
+    names: &Names,
+    preset: Option<Preset>,
+    nodes: &mut [NodeSpec],
+) -> Parsed<()> {
     for (gateway, item) in (0..).zip(root.items("node")?) {
         let table = item.table()?.named("[[node]]");
-        let names = Names(nodes);
         let hosts = names.list(&table.need("name")?, "[[node]]")?;
-        let retry = table.read("retry_join", |value| retry_join(&value, &names))?;
-        let advertise = table.read("advertise", |value| advertised(&value, &names))?;
+        let retry = table.read("retry_join", |value| retry_join(&value, names, hosts.len()))?;
+        let advertise = table.read("advertise", |value| advertised(&value, names))?;
         let nat = table.read("nat", |value| nat(&value, gateway))?;
         let balancer = table.read("balancer", |value| balancer(&value, nodes.len()))?;
         let drift = table.number("drift_ppm", -100_000, 100_000)?;
@@ -307,7 +314,7 @@ fn overrides(root: &Table<'_>, preset: Option<Preset>, nodes: &mut [NodeSpec]) -
 }
 
 /// Parses `advertise`: a node, or an address with or without a port.
-fn advertised(value: &Value<'_>, names: &Names<'_>) -> Parsed<SocketAddr> {
+fn advertised(value: &Value<'_>, names: &Names) -> Parsed<SocketAddr> {
     let text = value.text()?;
     let usual = addr(HostId(0)).port();
     let written = text
@@ -351,13 +358,16 @@ fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
     })
 }
 
-fn retry_join(value: &Value<'_>, names: &Names<'_>) -> Parsed<RetryJoin> {
+/// Parses a `retry_join`, of which this many `nodes` get a copy.
+fn retry_join(value: &Value<'_>, names: &Names, nodes: usize) -> Parsed<RetryJoin> {
     if !value.is_table() {
         return Err(value.error("retry_join must be a table, such as { targets = [\"a\"] }"));
     }
     value.whole(|table| {
+        let targets = names.targets(&table.need("targets")?)?;
+        super::budget::spend(value, targets.len() as u64 * nodes as u64)?;
         Ok(RetryJoin {
-            targets: names.targets(&table.need("targets")?)?,
+            targets,
             interval: table.duration("interval")?.unwrap_or(30 * SECOND),
             max: table.number("max", 0, u32::MAX.into())?.unwrap_or(0),
             replay: table.flag("replay", false)?,

@@ -14,14 +14,14 @@ use crate::scenario::{HostId, Inquiry, KeyOperation, Verb};
 /// Maximum number of events per step.
 const COUNT_MAX: i64 = 100_000;
 
-pub(super) fn join(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn join(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let targets = names.targets(&table.need("targets")?)?;
     let nodes = names.nodes(table)?;
     let replay = table.flag("replay", false)?;
     Ok(Verb::order(nodes, Command::Join { targets, replay }))
 }
 
-pub(super) fn force_leave(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn force_leave(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let target = table.need("target")?;
     names.one(target.text()?, &target, "force_leave")?;
     let command = Command::ForceLeave {
@@ -31,7 +31,7 @@ pub(super) fn force_leave(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> 
     Ok(Verb::order(names.nodes(table)?, command))
 }
 
-pub(super) fn event(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn event(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let count: u64 = table.number("count", 1, COUNT_MAX)?.unwrap_or(1);
     Ok(Verb::Event {
         nodes: names.nodes(table)?,
@@ -42,11 +42,11 @@ pub(super) fn event(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     })
 }
 
-pub(super) fn query(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn query(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let mut filters = Vec::new();
     if let Some(value) = table.take("for") {
         let hosts = value.texts(|word, item| names.some(word, item, "for"))?;
-        let name = |host: &HostId| names.0[host.index()].name.as_str().into();
+        let name = |host: &HostId| names.all[host.index()].as_str().into();
         let asked = hosts.iter().flatten().map(name).collect();
         filters.push(Filter::Nodes(asked));
     }
@@ -70,7 +70,7 @@ pub(super) fn query(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     Ok(Verb::order(names.nodes(table)?, command))
 }
 
-pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn run(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let amount = |value: Value<'_>| {
         if value.is_text() {
             value.parsed(|text| text.parse().map_err(String::from))
@@ -99,15 +99,15 @@ pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     Ok(Verb::Run { nodes, run })
 }
 
-pub(super) fn ping(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn ping(nodes: Vec<HostId>, table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     ask(Inquiry::Ping, nodes, table, names)
 }
 
-pub(super) fn releases(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn releases(nodes: Vec<HostId>, table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     ask(Inquiry::Releases, nodes, table, names)
 }
 
-fn ask(inquiry: Inquiry, nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn ask(inquiry: Inquiry, nodes: Vec<HostId>, table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     Ok(Verb::Ask {
         nodes,
         inquiry,
@@ -116,16 +116,16 @@ fn ask(inquiry: Inquiry, nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_
 }
 
 /// Parses a key that selects members by their names.
-fn members(table: &Table<'_>, key: &'static str, names: &Names<'_>) -> Parsed<Option<Vec<Name>>> {
+fn members(table: &Table<'_>, key: &'static str, names: &Names) -> Parsed<Option<Vec<Name>>> {
     table.read(key, |value| {
         let hosts = names.list(&value, key)?.into_iter();
         Ok(hosts
-            .map(|host| names.0[host.index()].name.as_str().into())
+            .map(|host| names.all[host.index()].as_str().into())
             .collect())
     })
 }
 
-pub(super) fn change_tags(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn change_tags(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let set = table.read("set", |value| tags(&value))?.unwrap_or_default();
     let delete = table.read("delete", |value| value.texts(|key, _| Ok(key.into())))?;
     let nodes = names.nodes(table)?;
@@ -133,7 +133,7 @@ pub(super) fn change_tags(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> 
     Ok(Verb::order(nodes, Command::SetTags { set, delete }))
 }
 
-pub(super) fn key(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn key(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let nodes = names.nodes(table)?;
     let mut operations = Vec::new();
     operations.extend(table.text("install")?.map(KeyOperation::Install));

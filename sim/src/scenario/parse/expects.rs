@@ -8,9 +8,9 @@ use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::event::{MemberEventKind, Status};
 
-use super::Names;
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value, hint};
+use super::{Names, budget};
 use crate::scenario::{
     Counted, Expect, Expectation, FORGED_NAME, HostId, Scenario, Standing, Step, Verb,
 };
@@ -63,8 +63,7 @@ const AT_ONCE: [&str; 7] = [
     "delivered",
 ];
 
-pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expect>> {
-    let names = &Names(&scenario.nodes);
+pub(super) fn expects(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Parsed<Vec<Expect>> {
     let until = scenario.until;
     let mut expects = Vec::new();
     for (index, item) in root.items("expect")?.iter().enumerate() {
@@ -121,6 +120,8 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
             {
                 can_be_sent(true, name, &value, &scenario.steps)?;
             }
+            // It is followed at each node.
+            budget::spend(&value, scenario.nodes.len() as u64)?;
             expects.push(Expect {
                 line,
                 table: index,
@@ -136,7 +137,7 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
 }
 
 /// Parses `at`, which is easily confused with the time of a step.
-fn checked_nodes(value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<HostId>> {
+fn checked_nodes(value: &Value<'_>, names: &Names) -> Parsed<Vec<HostId>> {
     names.list(value, "at").map_err(|error| match value.text() {
         Ok(time) if duration(time).is_ok() => value.error(format!(
             "in [[expect]], \"at\" selects nodes; for a time, write by = \"{time}\""
@@ -192,7 +193,7 @@ fn is_numbered(sent: &str, numbers: &Range<u64>, name: &str) -> bool {
         })
 }
 
-fn what(kind: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<Expectation>> {
+fn what(kind: &str, value: &Value<'_>, names: &Names) -> Parsed<Vec<Expectation>> {
     Ok(vec![match kind {
         "sees" => {
             let (mut sees, alone) = sees(value, names)?;
@@ -247,7 +248,7 @@ fn what(kind: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<Expectat
 /// Parses a table with a value for each of some members.
 fn by_member<T>(
     table: &Value<'_>,
-    names: &Names<'_>,
+    names: &Names,
     read: impl Fn(&Value<'_>) -> Parsed<T>,
 ) -> Parsed<Vec<(HostId, T)>> {
     let entry =
@@ -260,7 +261,7 @@ type Seen = Vec<(HostId, Standing)>;
 
 /// Returns all members with their statuses, and separately those that are not named as part of a
 /// group.
-fn sees(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Seen, BTreeMap<HostId, Standing>)> {
+fn sees(value: &Value<'_>, names: &Names) -> Parsed<(Seen, BTreeMap<HostId, Standing>)> {
     let mut sees = Vec::new();
     let mut alone = BTreeMap::new();
     for (name, value) in some_entries(value)? {
@@ -283,7 +284,7 @@ fn some_entries<'a>(value: &Value<'a>) -> Parsed<Vec<(String, Value<'a>)>> {
     }
 }
 
-fn events(value: &Value<'_>, names: &Names<'_>) -> Parsed<Expectation> {
+fn events(value: &Value<'_>, names: &Names) -> Parsed<Expectation> {
     let table = value.table()?;
     let (min, max) = counts(&table)?;
     let mut kinds = EVENTS.map(|(word, kind)| (word, Some(kind))).to_vec();

@@ -1,6 +1,6 @@
 //! Parses scenario files. Every error has the file and the line.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use villein_core::ranges::{self, RangeError};
 use villein_core::types::JoinTarget;
@@ -10,6 +10,7 @@ use self::read::{Parsed, Source, Table, Value};
 use super::{Doubt, HostId, NodeSpec, Warning, addr};
 use crate::units::join;
 
+mod budget;
 mod cluster;
 mod commands;
 mod expects;
@@ -42,9 +43,8 @@ pub(super) fn selected(
         span: 0..0,
         value: &toml::de::DeValue::Boolean(false),
     };
-    let hosts = words
-        .iter()
-        .map(|word| Names(nodes).some(word, &value, "--node"));
+    let names = Names::new(nodes);
+    let hosts = words.iter().map(|word| names.some(word, &value, "--node"));
     let hosts: Vec<_> = hosts
         .collect::<Parsed<_>>()
         .map_err(|error| error.problem.to_string())?;
@@ -71,19 +71,28 @@ pub(crate) fn expand(word: &str) -> Result<Vec<String>, String> {
 }
 
 /// The nodes of the cluster, for looking up names.
-pub(crate) struct Names<'a>(&'a [NodeSpec]);
+pub(crate) struct Names {
+    /// In the cluster's order.
+    all: Vec<String>,
+    hosts: BTreeMap<String, HostId>,
+}
 
-impl Names<'_> {
+impl Names {
+    fn new(nodes: &[NodeSpec]) -> Self {
+        let all = Vec::from_iter(nodes.iter().map(|node| node.name.clone()));
+        let hosts = all.iter().cloned().zip((0..).map(HostId)).collect();
+        Self { all, hosts }
+    }
+
     fn find(&self, name: &str) -> Option<HostId> {
-        let place = self.0.iter().position(|node| node.name == name)?;
-        u32::try_from(place).ok().map(HostId)
+        self.hosts.get(name).copied()
     }
 
     /// Returns the node with this name. An error points to `value`.
     fn one(&self, name: &str, value: &Value<'_>, place: &str) -> Parsed<HostId> {
         self.find(name).ok_or_else(|| {
-            let known = self.0.iter().take(NAMES_SHOWN).map(|node| &*node.name);
-            let known = join(known.chain(self.0.get(NAMES_SHOWN).map(|_| "…")), ", ");
+            let known = self.all.iter().take(NAMES_SHOWN).map(String::as_str);
+            let known = join(known.chain(self.all.get(NAMES_SHOWN).map(|_| "…")), ", ");
             value.error(format!(
                 "unknown node \"{name}\" in {place}; the cluster has {known}"
             ))
@@ -93,9 +102,15 @@ impl Names<'_> {
     /// Returns the nodes that a word selects: one name, `"*"` for all, `"a..d"` for those between two
     /// nodes in the cluster's order, or a numbered range.
     fn some(&self, word: &str, value: &Value<'_>, place: &str) -> Parsed<Vec<HostId>> {
+        let hosts = self.select(word, value, place)?;
+        budget::spend(value, hosts.len() as u64)?;
+        Ok(hosts)
+    }
+
+    fn select(&self, word: &str, value: &Value<'_>, place: &str) -> Parsed<Vec<HostId>> {
         let one = |name: &str| self.one(name, value, place);
         if word == "*" {
-            return Ok((0..self.0.len() as u32).map(HostId).collect());
+            return Ok((0..self.all.len() as u32).map(HostId).collect());
         } else if let Some(host) = self.find(word) {
             return Ok(vec![host]);
         }
@@ -125,7 +140,7 @@ impl Names<'_> {
         let numbered = BTreeSet::from_iter(numbered_range(word).ok()??);
         let mut by_number = Vec::new();
         let (mut added, mut omitted) = (Vec::new(), Vec::new());
-        for (index, NodeSpec { name, .. }) in self.0.iter().enumerate() {
+        for (index, name) in self.all.iter().enumerate() {
             let is_between = (first.index()..=last.index()).contains(&index);
             let has_number = numbered.contains(name);
             by_number.extend(has_number.then_some(name.as_bytes()));
@@ -151,7 +166,7 @@ impl Names<'_> {
             .concat();
         let mut seen = BTreeSet::new();
         if let Some(twice) = hosts.iter().find(|host| !seen.insert(**host)) {
-            let name = &self.0[twice.index()].name;
+            let name = &self.all[twice.index()];
             return Err(value.error(format!("duplicate node \"{name}\" in {place}")));
         }
         if hosts.is_empty() {

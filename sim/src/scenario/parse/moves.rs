@@ -4,7 +4,7 @@ use super::Names;
 use super::read::{Parsed, Source, Table};
 use crate::scenario::{Address, HostId, Like, Scenario, Verb};
 
-pub(super) fn step(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn step(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<Verb> {
     let keep_old = table.flag("keep_old", false)?;
     Ok(Verb::Move { nodes, keep_old })
 }

@@ -1,7 +1,7 @@
 //! TOML tables and values with their positions, so that every error has the file, the line and a
 //! hint.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 use villein::internal::log::text::{Breaks, LogText};
 use villein_core::Time;
 
-use crate::scenario::{Doubt, Warning, line_at};
+use crate::scenario::{Doubt, Warning};
 use crate::units;
 
 /// A part of a scenario, or the reason why it is invalid.
@@ -90,14 +90,20 @@ pub(crate) struct Source<'a> {
     pub(crate) text: &'a str,
     /// The doubtful values so far, each with its line.
     doubts: RefCell<Vec<(usize, Doubt)>>,
+    /// The offsets of the line breaks.
+    breaks: Vec<usize>,
+    /// How much of the budget is used (`budget.rs`).
+    pub(super) spent: Cell<u64>,
 }
 
 impl<'a> Source<'a> {
-    pub(crate) const fn new(file: &'a str, text: &'a str) -> Self {
+    pub(crate) fn new(file: &'a str, text: &'a str) -> Self {
         Self {
             file,
             text,
             doubts: RefCell::new(Vec::new()),
+            breaks: text.match_indices('\n').map(|(offset, _)| offset).collect(),
+            spent: Cell::new(0),
         }
     }
 
@@ -114,7 +120,7 @@ impl<'a> Source<'a> {
     }
 
     pub(crate) fn line(&self, span: &Range<usize>) -> usize {
-        line_at(self.text.as_bytes(), span.start)
+        self.breaks.partition_point(|&offset| offset < span.start) + 1
     }
 
     pub(crate) fn error(&self, span: &Range<usize>, problem: impl Into<Problem>) -> ScenarioError {

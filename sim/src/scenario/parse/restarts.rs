@@ -21,7 +21,7 @@ const ENDINGS: [(&str, Ending); 3] = [
     }),
 ];
 
-pub(super) fn restart(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn restart(nodes: Vec<HostId>, table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let name = table.read("as", |value| names.one(value.text()?, &value, "as"))?;
     start(nodes, name, table, names)
 }
@@ -32,20 +32,20 @@ fn start(
     nodes: Vec<HostId>,
     name: Option<HostId>,
     table: &Table<'_>,
-    names: &Names<'_>,
+    names: &Names,
 ) -> Parsed<Verb> {
     let disk = table.word("disk", &[("kept", true), ("lost", false)])?;
     Ok(Verb::Restart {
         nodes,
         disk: disk.unwrap_or(true),
         join: table.read("join", |value| names.targets(&value))?,
-        name: name.map(|host| names.0[host.index()].name.clone()),
+        name: name.map(|host| names.all[host.index()].clone()),
         wire: table.word("wire", &cluster::WIRES)?,
         like: table.word("like", &Like::ALL)?,
     })
 }
 
-pub(super) fn rolling(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+pub(super) fn rolling(nodes: Vec<HostId>, table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let end = table.word("end", &ENDINGS)?.unwrap_or(ENDINGS[0].1);
     let onto = table.read("onto", |value| match names.list(&value, "onto")? {
         hosts if hosts.len() == nodes.len() => Ok(hosts),

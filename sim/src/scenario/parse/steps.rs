@@ -10,7 +10,7 @@ use villein_core::time::scaled;
 
 use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
-use super::{Names, commands, moves, restarts};
+use super::{Names, budget, commands, moves, restarts};
 use crate::scenario::{
     Answer, DiskFault, Doubt, HostId, LinkRule, Scenario, Series, Step, Verb, addr,
 };
@@ -22,16 +22,16 @@ enum Form {
     /// A list of nodes.
     Nodes(fn(Vec<HostId>) -> Verb),
     /// A table with the keys that the function takes.
-    Keys(fn(&Table<'_>, &Names<'_>) -> Parsed<Verb>),
+    Keys(fn(&Table<'_>, &Names) -> Parsed<Verb>),
     /// A list of nodes, or a table with `nodes` and the keys that the function takes.
-    NodesOrKeys(fn(Vec<HostId>, &Table<'_>, &Names<'_>) -> Parsed<Verb>),
+    NodesOrKeys(fn(Vec<HostId>, &Table<'_>, &Names) -> Parsed<Verb>),
     /// A value that the function checks itself.
-    Any(fn(&Value<'_>, &Names<'_>) -> Parsed<Verb>),
+    Any(fn(&Value<'_>, &Names) -> Parsed<Verb>),
 }
 
 impl Form {
     /// Parses the value of a verb.
-    fn read(self, value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    fn read(self, value: &Value<'_>, names: &Names) -> Parsed<Verb> {
         match self {
             Nodes(verb) => names.list(value, &value.what).map(verb),
             Keys(read) => value.whole(|table| read(table, names)),
@@ -91,23 +91,23 @@ const VERBS: &[(&str, Form)] = &[
 /// Maximum number of repetitions of a step, and of packets per `forge`.
 const TIMES_MAX: i64 = 100_000;
 
-pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> {
+pub(super) fn steps(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Parsed<Vec<Step>> {
     let mut steps = Vec::new();
     for (index, item) in root.items("step")?.iter().enumerate() {
         let table = item.table()?.named("[[step]]");
         let at_value = table.need("at")?;
-        let at = at_value.parsed(time).map_err(|error| {
-            match Names(&scenario.nodes).list(&at_value, "at") {
+        let at = at_value
+            .parsed(time)
+            .map_err(|error| match names.list(&at_value, "at") {
                 Ok(_) => at_value.error(
                     "in [[step]], \"at\" is a time such as \"5s\"; name the nodes in the action",
                 ),
                 Err(_) => error,
-            }
-        })?;
+            })?;
         let (every, times) = repeats(&table)?;
         let (value, form) = one_verb(&table)?;
         let line = value.source.line(&value.span);
-        let verb = form.read(&value, &Names(&scenario.nodes))?;
+        let verb = budget::repeated(&value, times, || form.read(&value, names))?;
         table.finish()?;
         for round in 0..times {
             let at = at + scaled(every, round, 1);
@@ -182,7 +182,7 @@ fn one_verb<'a>(table: &Table<'a>) -> Parsed<(Value<'a>, Form)> {
 }
 
 /// Parses groups of nodes. One of them may be `"*"`, for all nodes that are in no other.
-fn groups(value: &Value<'_>, names: &Names<'_>, verb: &str) -> Parsed<Vec<Vec<HostId>>> {
+fn groups(value: &Value<'_>, names: &Names, verb: &str) -> Parsed<Vec<Vec<HostId>>> {
     let mut groups = value.each(|group| names.list(&group, verb))?;
     let words = value.each(|group| group.texts(|word, _| Ok(word)))?;
     if let Some(rest) = words.iter().position(|words| words == &["*"]) {
@@ -205,7 +205,7 @@ fn groups(value: &Value<'_>, names: &Names<'_>, verb: &str) -> Parsed<Vec<Vec<Ho
     Ok(groups)
 }
 
-fn cut(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn cut(value: &Value<'_>, names: &Names) -> Parsed<Verb> {
     let (groups, reset) = if value.is_table() {
         value.whole(|table| {
             let groups = groups(&table.need("groups")?, names, "cut")?;
@@ -217,13 +217,13 @@ fn cut(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
     Ok(Verb::Cut { groups, reset })
 }
 
-fn cut_one_way(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn cut_one_way(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let from = names.list(&table.need("from")?, "cut_one_way")?;
     let to = names.list(&table.need("to")?, "cut_one_way")?;
     Ok(Verb::CutOneWay { from, to })
 }
 
-fn heal(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn heal(value: &Value<'_>, names: &Names) -> Parsed<Verb> {
     match value.text() {
         Ok("all") => Ok(Verb::Heal(None)),
         _ if value.is_list() => Ok(Verb::Heal(Some(groups(value, names, "heal")?))),
@@ -233,12 +233,12 @@ fn heal(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
     }
 }
 
-fn crash(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+fn crash(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<Verb> {
     let power = table.flag("power", false)?;
     Ok(Verb::Crash { nodes, power })
 }
 
-fn leave(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+fn leave(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<Verb> {
     let stay = table.flag("stay", false)?;
     Ok(Verb::Leave { nodes, stay })
 }
@@ -247,24 +247,24 @@ const fn disk(nodes: Vec<HostId>, disk: DiskFault) -> Verb {
     Verb::Disk { nodes, disk }
 }
 
-fn disk_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn disk_slow(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let by = table.need("by")?.parsed(Delay::read)?;
     Ok(disk(names.nodes(table)?, DiskFault::Slow(by)))
 }
 
-fn clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn clock(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let nodes = names.nodes(table)?;
     let forward = table.need("forward")?.parsed(duration)?;
     Ok(Verb::Clock { nodes, forward })
 }
 
-fn wall_clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn wall_clock(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let by = table.need("by")?.parsed(signed_nanos)?;
     let nodes = names.nodes(table)?;
     Ok(Verb::WallClock { nodes, by })
 }
 
-fn cpu_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn cpu_slow(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let nodes = names.nodes(table)?;
     let by = table.need("by")?.parsed(Delay::read)?;
     Ok(Verb::Cpu {
@@ -273,26 +273,26 @@ fn cpu_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     })
 }
 
-fn forge(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn forge(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let count = table.number("count", 1, TIMES_MAX)?.unwrap_or(1);
     let key = table.flag("key", true)?;
     let nodes = names.nodes(table)?;
     Ok(Verb::Forge { nodes, count, key })
 }
 
-fn link(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn link(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     LinkRule::read(table, names).map(Verb::Link)
 }
 
-fn stall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+fn stall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<Verb> {
     activities(table).map(|activities| Verb::Stall { nodes, activities })
 }
 
-fn unstall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+fn unstall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<Verb> {
     activities(table).map(|activities| Verb::Unstall { nodes, activities })
 }
 
-fn dns(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
+fn dns(value: &Value<'_>, names: &Names) -> Parsed<Verb> {
     let mut answers = Vec::new();
     for (name, value) in value.table()?.entries() {
         if names.find(&name).is_some() || !name.contains('.') {
@@ -319,7 +319,7 @@ fn dns(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
 }
 
 /// Parses a word of a DNS answer: an IP address, or nodes.
-fn addresses(word: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<IpAddr>> {
+fn addresses(word: &str, value: &Value<'_>, names: &Names) -> Parsed<Vec<IpAddr>> {
     if let Ok(ip) = word.parse() {
         return Ok(vec![ip]);
     }

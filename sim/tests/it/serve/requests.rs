@@ -357,3 +357,23 @@ fn no_range_is_written_whose_numbers_mean_other_nodes() {
     let text = edit(&server, &text, step(10, "crash".into(), &nodes));
     assert!(text.contains(&format!("crash = {nodes:?}")), "{text}");
 }
+
+#[test]
+fn other_programs_cannot_keep_the_page_out() {
+    let server = Server::start(None);
+    let get = |headers: String| {
+        let headers = format!("Host: {}\r\n{headers}", server.host);
+        server
+            .request(&format!("GET /{}/", server.token), &headers, "")
+            .0
+    };
+    let idle =
+        Vec::from_iter((0..100).map(|_| std::net::TcpStream::connect(&server.host).unwrap()));
+    assert_eq!(get("X: a\r\n".repeat(1_000)), 431);
+    assert_eq!(get(format!("X: {}", "a".repeat(2 << 20))), 431);
+    assert_eq!(
+        get(format!("Cookie: {}", "user=José; ".repeat(10_000))),
+        200
+    );
+    assert_eq!(idle[0].peek(&mut [0]).unwrap(), 0, "it is closed");
+}

@@ -1,0 +1,62 @@
+//! Limits how far a scenario expands.
+//!
+//! Repetitions, nodes and counts each have a limit, but they multiply: ten lines can ask for 500
+//! million of something. So all draw on one budget, before their copies are made.
+
+use toml::de::DeValue;
+
+use super::read::{Parsed, Value};
+use crate::scenario::Verb;
+
+const BUDGET: u64 = 5_000_000;
+/// The least that a step costs, because it takes far more memory than a node in a list.
+const STEP_COST_MIN: u64 = 10;
+/// Each repetition has its own copy of texts such as a payload.
+const BYTES_PER_UNIT: u64 = 32;
+
+/// Takes from the budget. An error points to `value`.
+pub(super) fn spend(value: &Value<'_>, cost: u64) -> Parsed<()> {
+    let spent = &value.source.spent;
+    spent.set(spent.get().saturating_add(cost));
+    if spent.get() <= BUDGET {
+        return Ok(());
+    }
+    Err(value.error(format!(
+        "the scenario is too large: its repetitions times their nodes and counts exceed the limit of {BUDGET}; use fewer of them"
+    )))
+}
+
+/// Reads the action in `value`, and pays for its repetitions.
+pub(super) fn repeated(
+    value: &Value<'_>,
+    times: u64,
+    read: impl FnOnce() -> Parsed<Verb>,
+) -> Parsed<Verb> {
+    let spent = &value.source.spent;
+    let before = spent.get();
+    let verb = read()?;
+    let nodes = spent.replace(before) - before;
+    let count = match &verb {
+        Verb::Event { numbers, .. } => numbers.end - numbers.start,
+        Verb::Forge { count, .. } => *count,
+        _ => 1,
+    };
+    let cost = (nodes * count)
+        .max(verb.with_parts().count() as u64 * STEP_COST_MIN)
+        .max(text_bytes(value.value) / BYTES_PER_UNIT);
+    spend(value, cost.saturating_mul(times))?;
+    Ok(verb)
+}
+
+fn text_bytes(value: &DeValue<'_>) -> u64 {
+    BYTES_PER_UNIT
+        + match value {
+            DeValue::String(text) => text.len() as u64,
+            DeValue::Array(items) => items.iter().map(|it| text_bytes(it.get_ref())).sum(),
+            DeValue::Table(table) => table
+                .iter()
+                .map(|(key, it)| key.get_ref().len() as u64 + text_bytes(it.get_ref()))
+                .sum(),
+            _ => 0,
+        }
+}
