@@ -127,6 +127,10 @@ fn doubtful_tags(flags: &[Flag<'_>], kind: Operands) -> Option<String> {
 /// Finds a filter that is repeated as if it took a list.
 fn repeated_filter(flags: &[Flag<'_>]) -> Option<String> {
     let is_repeated = |name: &&str| flags.iter().filter(|it| it.name == *name).count() > 1;
+    if is_repeated(&"passing") {
+        let advice = "To require several checks, run their commands in one serf check";
+        return Some(format!("only the last -passing counts. {advice}"));
+    }
     let name = ["name", "status"].into_iter().find(is_repeated)?;
     Some(format!(
         "only the last -{name} counts. To match several values, write -{name}='(a|b)'"

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 use villein_core::Level;
-use villein_daemon::subprocess::{self, Failure};
+use villein_daemon::subprocess::{Failure, Runner};
 use villein_daemon::sys::Signal;
 use villein_daemon::{notify_ready, sys};
 
@@ -111,12 +111,12 @@ fn execute(name: Option<OsString>, words: &[OsString]) -> Result<(), ErrorMessag
     let keeper = keeper.map_err(|error| format!("Error: {error}"))?;
     notify_ready();
 
-    let mut last = None;
+    let (runner, mut last) = (Runner::default(), None);
     loop {
         let began = stopwatch();
         let mut command = Command::new(program);
         command.args(arguments);
-        let (result, output) = run_once(command, timeout);
+        let (result, output) = run_once(&runner, command, timeout);
         // At a shutdown, the command may have been killed together with the checker.
         if let Ok(end) = ended.try_recv() {
             return end;
@@ -139,7 +139,11 @@ fn execute(name: Option<OsString>, words: &[OsString]) -> Result<(), ErrorMessag
 }
 
 /// Runs the command, and returns its result and the end of its output.
-fn run_once(mut command: Command, timeout: Duration) -> (Result<(), Failure>, String) {
+fn run_once(
+    runner: &Runner,
+    mut command: Command,
+    timeout: Duration,
+) -> (Result<(), Failure>, String) {
     let (sender, output) = sync_channel(1);
     let reading = io::pipe().and_then(|(mut reader, writer)| {
         command.stdout(writer.try_clone()?).stderr(writer);
@@ -152,7 +156,7 @@ fn run_once(mut command: Command, timeout: Duration) -> (Result<(), Failure>, St
         })
     });
     let result = reading.map_err(Failure::Start);
-    let result = result.and_then(|_| subprocess::run(command, [].into(), timeout));
+    let result = result.and_then(|_| runner.run(command, [].into(), timeout));
     (
         result,
         output.recv_timeout(OUTPUT_DELAY_MAX).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Passes news to the main thread. Senders never wait, and a newer list replaces an unread one.
+//! Passes news to the publisher thread. Senders never wait, and a newer list replaces an unread one.
 
 use std::collections::BTreeSet;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,7 @@ pub(super) struct Mailbox {
     posted: Condvar,
 }
 
-/// What the observer thread (`observer.rs`) and the signal handler tell the main thread.
+/// What the observer thread (`observer.rs`) and the signal handler tell the publisher thread.
 #[derive(Default)]
 pub(super) struct Mail {
     /// A new list.
@@ -30,7 +30,7 @@ pub(super) struct Mail {
 }
 
 impl Mail {
-    /// Returns `true` if the main thread has something to do.
+    /// Returns `true` if the publisher thread has something to do.
     pub(super) const fn has_news(&self) -> bool {
         self.list.is_some() || self.fatal.is_some() || self.must_reload || self.must_stop
     }
@@ -60,6 +60,10 @@ impl Mailbox {
 
     pub(super) fn must_stop(&self) -> bool {
         self.lock().must_stop
+    }
+
+    pub(super) fn missing(&self) -> BTreeSet<Name> {
+        self.lock().missing.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, Mail> {

@@ -1,5 +1,6 @@
 //! A member as the watcher knows it.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use villein_core::Tags;
@@ -18,6 +19,10 @@ pub(super) struct Member {
     pub(super) tags: Tags,
     /// Its result of the check that `-passing` names.
     pub(super) health: Option<Health>,
+}
+
+pub(super) fn names(list: &[Member]) -> BTreeSet<&Name> {
+    list.iter().map(|member| &member.name).collect()
 }
 
 #[cfg(test)]

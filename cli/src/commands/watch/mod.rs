@@ -1,18 +1,16 @@
 //! The `serf watch` command: keeps a file current with the member list.
 //!
 //! ```text
-//!          observer thread                    main thread
+//!          observer thread                    publisher thread
 //! agent --> observer.rs --> mailbox.rs --> publisher.rs --> check, file, command
 //!           witnesses.rs                   template.rs
-//!           roster.rs                      passing.rs
-//!                                          partial.rs
+//!           roster.rs                      rules.rs, passing.rs, partial.rs
 //!                                          schedule.rs
 //! ```
 //!
 //! There are two threads so that a slow command does not interrupt the pings. `roster.rs` decides
 //! who is listed, and `schedule.rs` when to write and run. Both are pure state machines. `target.rs`
-//! runs the check, writes the file and runs the command. `passing.rs` omits members whose
-//! application is failing, and `partial.rs` holds back changes that make the file unusable.
+//! runs the check, writes the file and runs the command. `rules.rs` chooses the list to install.
 //!
 //! The watcher is an RPC client, and no member. Its agent sends the pings for it
 //! (`core/src/swim/on_demand.rs`).
@@ -25,15 +23,18 @@ mod partial;
 mod passing;
 mod publisher;
 mod roster;
+mod rules;
 mod schedule;
 mod target;
 mod template;
 mod witnesses;
 
 use std::ffi::OsString;
+use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
@@ -55,6 +56,9 @@ use crate::error::ErrorMessage;
 use crate::go::duration;
 use crate::rpc::RpcArgs;
 use crate::{args, ui};
+
+/// Stack for the longest chain that `template/jinja.rs` allows. Only the used part takes memory.
+const STACK_BYTES: usize = 128 << 20;
 
 /// Writes the list of the selected members to a file whenever it changes, and then runs the command
 /// with the same text on its standard input. A member that has failed or left is removed only while
@@ -113,7 +117,15 @@ impl From<String> for Error {
 
 /// Runs the command. Errors go to standard error, so that standard output has only lists.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
-    match execute(words) {
+    let result = thread::scope(|scope| {
+        let builder = thread::Builder::new().stack_size(STACK_BYTES);
+        match builder.spawn_scoped(scope, || execute(words)) {
+            Ok(thread) => thread.join().unwrap_or_else(|it| resume_unwind(it)),
+            // The address space is limited, which must not stop an ordinary template.
+            Err(_) => execute(words),
+        }
+    });
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(Error::Fatal(message)) => {
             report_error(&message);
@@ -143,6 +155,8 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
         check: args.check,
         command,
         timeout,
+        checks: Default::default(),
+        commands: Default::default(),
     };
     let invalid = |error: String| format!("Error: {error}");
     target.validate(template.as_deref()).map_err(invalid)?;

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! - The result has been rendered and checked as it is, and has at least one wanted member.
+//! - The result has been rendered and checked as it is.
 //! - A member whose change is not accepted keeps its installed entry, or stays out if it has none.
 //! - Nobody is blamed unless the template and the check work. The installed list shows that by
 //!   passing. A new watcher has none, and a typo in the part for one service would look as if all of
@@ -21,8 +21,9 @@ use std::time::Duration;
 
 use villein_core::ranges::natural_order;
 
-use super::member::{Member, Name};
-use super::template::{Part, RenderError, Renderer, Rendering};
+use super::member::{Member, Name, names};
+use super::rules::Rules;
+use super::template::{Part, RenderError, Rendering};
 use crate::commands::stopwatch;
 
 /// Outputs that one search checks. One bad member among 1,000 changes takes about 20.
@@ -38,29 +39,21 @@ type Change = (Name, Option<Member>);
 pub(super) struct Rejected(pub(super) Vec<(Change, String)>);
 
 impl Rejected {
-    pub(super) fn has(&self, name: &Name) -> bool {
-        self.0.iter().any(|((it, _), _)| it == name)
-    }
-
     /// Returns the installed list with those changes that are accepted, and notes the others.
-    /// A new watcher gives up if nothing is accepted within `timeout`.
     pub(super) fn search(
         &mut self,
-        renderer: &Renderer,
-        selected: &[Member],
-        installed: Option<&[Member]>,
+        rules: &Rules<'_>,
         wanted: &[Member],
-        timeout: Duration,
         mut check: impl FnMut(&Arc<[u8]>) -> Result<(), String>,
     ) -> Option<Rendering> {
+        let (renderer, installed) = (rules.renderer, rules.installed);
         let mut list = installed.unwrap_or_default().to_vec();
         let mut groups = Some(self.changes_to_try(&list, wanted)).filter(|it| !it.is_empty())?;
         groups.extend(installed.map(|_| Vec::new()));
         let (mut accepted, mut rejected, mut may_pass_now) = (None, Vec::new(), false);
-        let (began, mut checks) = (stopwatch(), 0);
+        let (began, mut checks, mut left_out) = (stopwatch(), 0, Vec::new());
         while let Some(mut group) = groups.pop() {
-            let candidate = with_changes(&list, &group);
-            let rendering = renderer.render(&candidate, selected);
+            let mut rendering = rules.render(&with_changes(&list, &group));
             checks += usize::from(rendering.output.is_ok());
             let parts = || Some(renderer.printing_parts(&rendering.members));
             let verdict = match rendering.output.clone() {
@@ -68,25 +61,26 @@ impl Rejected {
                 Err(RenderError::Unexplained(reason, part)) => {
                     Err((reason, part.map(|it| [it].into())))
                 }
+                Err(RenderError::Mistake(reason)) if installed.is_some() => Err((reason, None)),
                 Err(RenderError::Mistake(_)) => return None,
             };
             match (verdict, group.len()) {
                 (Ok(()), _) => {
-                    (list, accepted) = (candidate, Some(rendering));
+                    left_out.append(&mut rendering.left_out);
+                    (list, accepted) = (rendering.members.clone(), Some(rendering));
                     may_pass_now = !rejected.is_empty();
                 }
                 (Err(_), 0) => return None,
                 (Err((reason, parts)), 1) => rejected.push((group.remove(0), reason, parts)),
                 (Err(_), len) => groups.extend([group.split_off(len / 2), group]),
             }
+            let has_progress = |old| list != old && !names(&list).is_disjoint(&names(wanted));
             // A first list must be complete, or it would drop members from an existing file.
             let time_max = match installed {
                 None if accepted.is_some() => None,
-                Some(installed) if list != installed || !rejected.is_empty() => {
-                    Some(PROGRESS_TIME_MAX)
-                }
+                Some(old) if !rejected.is_empty() || has_progress(old) => Some(PROGRESS_TIME_MAX),
                 Some(_) => Some(Duration::MAX),
-                None => Some(timeout),
+                None => Some(rules.timeout),
             };
             if time_max.is_some_and(|max| checks >= CHECKS_MAX || began.elapsed() > max) {
                 break;
@@ -96,7 +90,8 @@ impl Rejected {
                 groups.push(rejected.drain(..).map(|(change, ..)| change).collect());
             }
         }
-        let accepted = accepted?;
+        let mut accepted = accepted?;
+        accepted.left_out = left_out;
         let printing = renderer.printing_parts(&accepted.members);
         let works = |part: &Part| {
             let is_alike =
@@ -111,29 +106,32 @@ impl Rejected {
         {
             return None;
         }
-        let pending = changes(&list, wanted);
-        let is_new = |change: &Change| !rejected.iter().any(|(it, ..)| it == change);
-        self.0.retain(|(it, _)| pending.contains(it) && is_new(it));
-        self.0.extend(
-            rejected
-                .into_iter()
-                .map(|(change, reason, _)| (change, reason)),
-        );
-        let names = BTreeSet::from_iter(wanted.iter().map(|it| &it.name));
-        let has_somebody = accepted.members.iter().any(|it| names.contains(&it.name));
-        has_somebody.then_some(accepted)
+        let mut pending = BTreeMap::from_iter(changes(&list, wanted));
+        for ((name, _), ..) in &rejected {
+            pending.remove(name);
+        }
+        self.0.retain(|((name, _), _)| pending.contains_key(name));
+        let rejected = rejected.into_iter().map(|(change, why, _)| (change, why));
+        self.0.extend(rejected);
+        Some(accepted)
     }
 
-    /// Returns the new changes, and the one that was rejected longest ago. With all of those, each
-    /// drain would wait for their checks. New removals are a group of their own, which is
-    /// last, and so tried first.
+    /// Returns the new changes, the rejected removals, and the change that was rejected longest ago.
+    /// With all rejected ones, each drain would wait for their checks. New removals are a group of
+    /// their own, which is last, and so tried first.
     fn changes_to_try(&mut self, installed: &[Member], wanted: &[Member]) -> Vec<Vec<Change>> {
-        let mut changes = changes(installed, wanted);
-        self.0.retain(|(it, _)| changes.contains(it));
-        changes.retain(|change| !self.0.iter().any(|(it, _)| it == change));
+        let mut new = BTreeMap::from_iter(changes(installed, wanted));
+        self.0
+            .retain(|((name, it), _)| new.get(name) == Some(it) && new.remove(name).is_some());
         let (removals, mut others): (Vec<_>, Vec<_>) =
-            changes.into_iter().partition(|it| it.1.is_none());
-        others.extend(self.0.first().map(|(change, _)| change.clone()));
+            new.into_iter().partition(|it| it.1.is_none());
+        others.sort_by_cached_key(|(name, _)| natural_order(name));
+        let mut old = self.0.iter().map(|(change, _)| change.clone());
+        others.extend(
+            old.next()
+                .into_iter()
+                .chain(old.filter(|it| it.1.is_none())),
+        );
         [others, removals]
             .into_iter()
             .filter(|it| !it.is_empty())

@@ -4,52 +4,42 @@
 
 use std::collections::BTreeSet;
 
-use super::member::{Member, Name};
+use super::member::{Member, names};
 use super::notices::Notice;
 use super::{Level, folded, log};
 use crate::commands::check::tag::{CheckTag, Health};
 
 const OMITTED: &str = "Omitted";
 
-pub(super) fn is_passing(member: &Member) -> bool {
-    member.health == Some(Health::Passing)
+pub(super) fn is_failing(member: &Member) -> bool {
+    member.health == Some(Health::Failing)
 }
 
-/// Returns the members to list, and adds what the log must say about the choice. A member that
-/// `is_refused` by `-check` will not be listed.
-pub(super) fn filter(
-    tag: &CheckTag,
-    members: &[Member],
-    is_refused: impl Fn(&Name) -> bool,
-    notices: &mut Vec<Notice>,
-) -> Vec<Member> {
-    let has_passing = members
-        .iter()
-        .any(|it| is_passing(it) && !is_refused(&it.name));
-    let key = tag.key();
-    let mut listed = Vec::new();
-    for member in members {
-        if has_passing && member.health == Some(Health::Failing) {
-            notices.push((OMITTED, format!("{key} is failing"), member.name.clone()));
-            continue;
-        }
-        if !has_passing {
-            let reason = format!("no listed member has {key}=passing");
-            notices.push(("Not omitting", reason, member.name.clone()));
-        }
-        listed.push(member.clone());
+/// Returns `true` if a member of `list` is passing. Its entry there may be an old one.
+pub(super) fn has_passing(selected: &[Member], list: &[Member]) -> bool {
+    let listed = names(list);
+    let counts = |it: &Member| it.health == Some(Health::Passing) && listed.contains(&it.name);
+    selected.iter().any(counts)
+}
+
+/// Returns what the log must say about the choice of `list`.
+pub(super) fn notices(tag: &CheckTag, selected: &[Member], list: &[Member]) -> Vec<Notice> {
+    let (key, listed) = (tag.key(), names(list));
+    if !has_passing(selected, list) {
+        let reason = format!("no listed member has {key}=passing");
+        let notice = |it: &Member| ("Not omitting", reason.clone(), it.name.clone());
+        return list.iter().map(notice).collect();
     }
-    listed
+    let is_omitted = |it: &&Member| is_failing(it) && !listed.contains(&it.name);
+    let notice = |it: &Member| (OMITTED, format!("{key} is failing"), it.name.clone());
+    selected.iter().filter(is_omitted).map(notice).collect()
 }
 
-pub(super) fn has_omitted(notices: &[Notice]) -> bool {
-    notices.iter().any(|(what, ..)| *what == OMITTED)
-}
-
-/// Logs the `wanted` members that were omitted before.
-pub(super) fn log_returns(logged: &BTreeSet<Notice>, wanted: &[Member]) {
+/// Logs the members of `list` that were omitted before.
+pub(super) fn log_returns(logged: &BTreeSet<Notice>, list: &[Member]) {
+    let listed = names(list);
     let omitted = logged.iter().filter(|(what, ..)| *what == OMITTED);
-    let back = omitted.filter(|(.., name)| wanted.iter().any(|it| it.name == *name));
+    let back = omitted.filter(|(.., name)| listed.contains(name));
     let names = Vec::from_iter(back.map(|(.., name)| name.clone()));
     if !names.is_empty() {
         log(

@@ -1,23 +1,25 @@
-//! The main thread: renders each list, installs the output and runs the command.
+//! The publisher thread: renders each list, installs the output and runs the command.
 //!
 //! An output is first *wanted*, and then *installed* once it has passed the check and is written.
 //! Whatever fails leaves the installed output in place, and the `Schedule` retries the step. The
 //! command always gets the installed output, never a newer one that the check has not accepted.
 //!
 //! If the wanted list is rejected, those of its changes that are accepted are installed
-//! (`partial.rs`), and the step still counts as failed.
+//! (`rules.rs`), and the step still counts as failed.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::Time;
 
 use super::mailbox::{Mail, Mailbox};
-use super::member::{Member, Name};
+use super::member::{Member, names};
 use super::notices::{Notice, log_new};
 use super::partial::Rejected;
-use super::passing::{self, is_passing};
+use super::passing::{self, is_failing};
+use super::rules::Rules;
 use super::schedule::{Due, Schedule, Step};
 use super::target::{CheckOutput, Target};
 use super::template::{LEFT_OUT, RenderError, Renderer, Rendering};
@@ -93,7 +95,7 @@ impl Publisher {
             let has_news = mail.must_reload || mail.list.is_some();
             self.list = mail.list.or_else(|| self.list.take());
             if mail.must_reload {
-                self.reload(&mail.missing);
+                self.reload();
             }
             if has_news {
                 self.update_output();
@@ -101,12 +103,7 @@ impl Publisher {
             if let Some(Due { at, step }) = self.schedule.next()
                 && at <= self.clock.now()
             {
-                let rejected = self.rejected.0.len();
                 self.attempt(step);
-                // The only passing member may have been refused, or accepted at last.
-                if self.passing.is_some() && self.rejected.0.len() != rejected {
-                    self.update_output();
-                }
             }
         }
     }
@@ -149,7 +146,7 @@ impl Publisher {
                 return Err(interrupted());
             }
             if mail.must_reload {
-                self.reload(&mail.missing);
+                self.reload();
             }
             match mail.list {
                 Some(list) => return Ok(list),
@@ -159,41 +156,50 @@ impl Publisher {
         }
     }
 
-    fn reload(&mut self, missing: &BTreeSet<Name>) {
-        match self.new_renderer(missing).map(|it| self.renderer = it) {
+    fn reload(&mut self) {
+        match self.new_renderer().map(|it| self.renderer = it) {
             Ok(()) => log(Level::Info, "Reloaded"),
             Err(error) => log(Level::Err, format!("Keeping the old template: {error}")),
         }
     }
 
     /// Reads the template again. Fails unless it renders every live member of the installed file.
-    fn new_renderer(&self, missing: &BTreeSet<Name>) -> Result<Renderer, String> {
+    fn new_renderer(&mut self) -> Result<Renderer, String> {
         let renderer = self.renderer.reread()?;
-        let (Some(list), Some(installed)) = (&self.list, &self.installed) else {
+        let (Some(list), Some(installed)) = (&self.list, &mut self.installed) else {
             return Ok(renderer);
         };
-        // The members may have got new tags for this template.
-        let today = |old: &Member| match list.iter().find(|it| it.name == old.name) {
-            Some(_) if self.rejected.has(&old.name) => Some(old.clone()),
-            found => found.cloned(),
+        let missing = self.mailbox.missing();
+        let test = |members: &[Member]| {
+            let new =
+                renderer.require_members(&self.renderer, installed, members, list, &missing)?;
+            // A typo in the balancer's own syntax would block every change. A check that rejects the
+            // installed output too says nothing about the template.
+            if let (Ok(old), Ok(output)) = (&installed.output, &new.output)
+                && old != output
+                && let Err(error) = self.target.check(output, CheckOutput::Shown)
+                && self.target.check(old, CheckOutput::Discarded).is_ok()
+            {
+                return Err(error);
+            }
+            Ok(new.members)
         };
-        let members = Vec::from_iter(installed.members.iter().filter_map(today));
-        let output = renderer.require_members(&self.renderer, &members, list, missing)?;
-        // A typo in the balancer's own syntax would block every change. A check that rejects the
-        // installed output too says nothing about the template.
-        if let Some(old) = installed.output.as_ref().ok().filter(|&old| *old != output)
-            && let Err(error) = self.target.check(&output, CheckOutput::Shown)
-            && self.target.check(old, CheckOutput::Discarded).is_ok()
-        {
-            return Err(error);
-        }
+        // The members may have got new tags for this template, or bad ones that were rejected.
+        let listed = names(&installed.members);
+        let today = Vec::from_iter(list.iter().filter(|it| listed.contains(&it.name)).cloned());
+        installed.members = match test(&today) {
+            Err(_) if !self.rejected.0.is_empty() => test(&installed.members),
+            result => result,
+        }?;
         Ok(renderer)
     }
 
     /// Renders the newest list, and schedules its installation.
     fn update_output(&mut self) {
         let output = |it: &Self| it.wanted.as_ref()?.output.clone().ok();
-        let pending = output(self).filter(|_| self.schedule.is_install_pending());
+        // The wanted output may lack a failing member that is listed, and would not show its drain.
+        let may_wait = self.schedule.is_install_pending() && !self.listed().iter().any(is_failing);
+        let pending = output(self).filter(|_| may_wait);
         match self.render() {
             // A change that does not show in the output must not cut short the pause before a retry.
             Ok(()) if pending.is_some() && pending == output(self) => {}
@@ -205,60 +211,60 @@ impl Publisher {
         }
     }
 
+    fn rules(&self) -> Rules<'_> {
+        Rules {
+            renderer: &self.renderer,
+            selected: self.list.as_deref().unwrap_or_default(),
+            installed: self.installed.as_ref().map(|it| &it.members[..]),
+            timeout: self.target.timeout,
+        }
+    }
+
+    fn listed(&self) -> &[Member] {
+        self.rules().installed.unwrap_or_default()
+    }
+
     /// Sets `wanted` for the newest list.
     fn render(&mut self) -> Result<(), String> {
         let Some(list) = &self.list else {
             return Ok(());
         };
-        let mut wanted = self.renderer.render(list, list);
-        if let Some(tag) = &self.passing {
-            let installed = self.installed_names();
-            let is_refused = |name: &Name| self.rejected.has(name) && !installed.contains(name);
-            let healthy = passing::filter(tag, &wanted.members, is_refused, &mut wanted.left_out);
-            if healthy.len() < wanted.members.len() {
-                let left_out = wanted.left_out;
-                wanted = self.renderer.render(&healthy, list);
-                wanted.left_out.extend(left_out);
-            }
-        }
+        let wanted = self.rules().wanted();
         let error = match &wanted.output {
-            Err(RenderError::Mistake(message)) => Some(message.clone()),
+            Err(RenderError::Mistake(message)) if self.installed.is_none() => Some(message.clone()),
             _ if wanted.members.is_empty() && !list.is_empty() => {
                 Some("every member is left out".into())
             }
             _ => None,
         };
         self.wanted = Some(wanted);
-        self.log_notices();
-        self.wanted.take_if(|_| error.is_some());
+        if error.is_some() {
+            self.log_notices(None);
+            self.wanted = None;
+        }
         error.map_or(Ok(()), Err)
     }
 
-    fn log_notices(&mut self) {
-        let selected = self.list.iter().flatten();
-        let mut present =
-            BTreeSet::from_iter(selected.flat_map(|it| self.renderer.hidden_tags(it)));
-        let renderings = self.wanted.iter().chain(
-            self.installed
-                .iter()
-                .filter(|_| !self.rejected.0.is_empty()),
-        );
-        present.extend(renderings.flat_map(|it| it.left_out.clone()));
-        let installed = self.installed_names();
+    /// Logs what is new about the `accepted` list, or else about the installed one.
+    fn log_notices(&mut self, accepted: Option<&Rendering>) {
+        let selected = self.rules().selected;
+        let list = accepted.map_or_else(|| self.listed(), |it| &it.members);
+        let hidden = selected.iter().flat_map(|it| self.renderer.hidden_tags(it));
+        let renderings = self.wanted.iter().chain(accepted);
+        let left_out = renderings.flat_map(|it| it.left_out.clone());
+        let mut present = BTreeSet::from_iter(hidden.chain(left_out));
+        let listed = names(list);
         for ((name, _), reason) in &self.rejected.0 {
-            let kept = installed
+            let kept = listed
                 .contains(name)
                 .then_some("Keeping the installed entry of");
             present.insert((kept.unwrap_or(LEFT_OUT), reason.clone(), name.clone()));
         }
-        let wanted = self.wanted.as_ref().map_or(&[][..], |it| &it.members);
-        passing::log_returns(&self.logged, wanted);
+        if let Some(tag) = &self.passing {
+            present.extend(passing::notices(tag, selected, list));
+            passing::log_returns(&self.logged, list);
+        }
         log_new(&mut self.logged, present);
-    }
-
-    fn installed_names(&self) -> BTreeSet<&Name> {
-        let members = self.installed.iter().flat_map(|it| &it.members);
-        members.map(|member| &member.name).collect()
     }
 
     fn attempt(&mut self, step: Step) {
@@ -292,9 +298,15 @@ impl Publisher {
             None
         } else {
             self.next_search = self.clock.now() + FIRST_SEARCH_INTERVAL;
-            self.accepted_part(&wanted)
+            self.accepted_part(&wanted.members)
         };
+        self.log_notices(accepted.as_ref());
         if let Some(accepted) = accepted.filter(|_| !self.mailbox.must_stop()) {
+            let rules = self.rules();
+            if rules.installed.is_none() && accepted.members.len() < rules.selected.len() {
+                let existing = self.target.content().unwrap_or_default();
+                rules.require_half(&existing, &accepted, &self.mailbox.missing())?;
+            }
             let output = accepted.output.as_ref().ok();
             if let Some(output) = output.filter(|it| !self.is_installed(it)) {
                 self.target.write(output)?;
@@ -302,7 +314,6 @@ impl Publisher {
             }
             self.installed = Some(accepted);
         }
-        self.log_notices();
         result
     }
 
@@ -311,35 +322,15 @@ impl Publisher {
         installed == Some(Ok(output)) && !self.target.file_differs(output)
     }
 
-    /// Returns as much of a rejected list as can be installed.
-    fn accepted_part(&mut self, wanted: &Rendering) -> Option<Rendering> {
-        let (renderer, selected) = (&self.renderer, self.list.as_ref()?);
-        let installed = self.installed.as_ref().map(|it| &it.members[..]);
+    fn accepted_part(&mut self, wanted: &[Member]) -> Option<Rendering> {
+        let mut rejected = mem::take(&mut self.rejected);
         let check = |output: &_| match self.mailbox.must_stop() {
             true => Ok(()),
             false => self.target.check(output, CheckOutput::Discarded),
         };
-        let timeout = self.target.timeout;
-        let search = |rejected: &mut Rejected, wanted: &[Member]| {
-            rejected.search(renderer, selected, installed, wanted, timeout, check)
-        };
-        let part = search(&mut self.rejected, &wanted.members);
-        let is_listed = |name: &Name| {
-            part.iter()
-                .flat_map(|it| &it.members)
-                .any(|it| it.name == *name)
-        };
-        let is_refused =
-            |it: &Member| part.is_none() || self.rejected.has(&it.name) && !is_listed(&it.name);
-        let mut passing = wanted.members.iter().filter(|it| is_passing(it));
-        if !passing::has_omitted(&wanted.left_out) || !passing.all(is_refused) {
-            return part;
-        }
-        // Without a passing member, the failing ones are wanted after all. With an installed list,
-        // the next rendering takes care of that.
-        installed
-            .is_none()
-            .then(|| search(&mut self.rejected, selected))?
+        let part = self.rules().accepted_part(wanted, &mut rejected, check);
+        self.rejected = rejected;
+        part
     }
 
     fn run_command(&self) -> Result<(), String> {

@@ -4,7 +4,7 @@
 //! what follows an error. A file that has the right content already is not touched.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -13,11 +13,13 @@ use std::{env, fs};
 
 use villein::internal::files::durable::{replace_shared, write_like, written_file};
 use villein::internal::log::text::escape_lines;
+use villein::internal::os::bounded;
 use villein::internal::os::errors::os_error;
-use villein_daemon::subprocess;
+use villein_daemon::subprocess::{self, Runner};
 use villein_daemon::sys::{self, Access, files};
 
 use super::Level;
+use super::template::OUTPUT_BYTES_MAX;
 use crate::commands::service::{log, validate_command};
 
 /// What becomes of the output of a check.
@@ -36,6 +38,8 @@ pub(super) struct Target {
     /// A program and its arguments, or nothing.
     pub(super) command: Vec<OsString>,
     pub(super) timeout: Duration,
+    pub(super) checks: Runner,
+    pub(super) commands: Runner,
 }
 
 impl Target {
@@ -59,13 +63,13 @@ impl Target {
 
     /// Returns `true` if there is a file to write, and it lacks this content.
     pub(super) fn file_differs(&self, output: &[u8]) -> bool {
-        let Some(path) = &self.file else {
-            return false;
-        };
-        let mut content = Vec::new();
-        let read = files::open_to_read(path)
-            .and_then(|file| file.take(output.len() as u64 + 1).read_to_end(&mut content));
-        read.is_err() || content != output
+        self.file.is_some() && self.content().is_none_or(|it| it != output)
+    }
+
+    /// Reads the file, if there is one that a watcher may have written.
+    pub(super) fn content(&self) -> Option<Vec<u8>> {
+        let file = files::open_to_read(self.file.as_ref()?).ok()?;
+        bounded::read_open(&file, OUTPUT_BYTES_MAX).ok()
     }
 
     /// Runs the check on a copy of the output.
@@ -94,7 +98,8 @@ impl Target {
             CheckOutput::Shown => command.stdout(io::stderr()),
             CheckOutput::Discarded => command.stdout(Stdio::null()).stderr(Stdio::null()),
         };
-        subprocess::run(command, Arc::clone(output), self.timeout)
+        self.checks
+            .run(command, Arc::clone(output), self.timeout)
             .map_err(|failure| format!("the check has failed: {failure}"))
     }
 
@@ -119,7 +124,8 @@ impl Target {
         let mut command = Command::new(program);
         command.args(args);
         let program = program.display();
-        subprocess::run(command, Arc::clone(output), self.timeout)
+        self.commands
+            .run(command, Arc::clone(output), self.timeout)
             .map_err(|failure| format!("the command {program} has failed: {failure}"))?;
         log(Level::Info, format!("Ran {program}"));
         Ok(())

@@ -11,13 +11,12 @@ mod jinja;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::Read as _;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use villein::internal::os::bounded;
 use villein::internal::os::errors::os_error;
 use villein_daemon::member_line;
 
@@ -29,6 +28,7 @@ use super::notices::Notice;
 use crate::output::lossy;
 
 const SOURCE_BYTES_MAX: usize = 1 << 20;
+pub(super) const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// The start of the notice about a member that an output lacks.
 pub(super) const LEFT_OUT: &str = "Left out";
 
@@ -109,8 +109,9 @@ impl Renderer {
         }
     }
 
-    /// Renders those of `list` that can be rendered. It is a part of all `selected` members.
-    pub(super) fn render(&self, list: &[Member], selected: &[Member]) -> Rendering {
+    /// Renders those of `list` that can be rendered. It is a part of all `selected` members, and
+    /// `old` is the installed list.
+    pub(super) fn render(&self, list: &[Member], selected: &[Member], old: &[Member]) -> Rendering {
         let (mut members, odd): (Vec<_>, Vec<_>) =
             list.iter().cloned().partition(|it| is_plain(&it.name));
         let rule = "a name may have only ASCII letters, digits and ._-:/@+";
@@ -118,7 +119,7 @@ impl Renderer {
             Vec::from_iter(odd.into_iter().map(|it| (LEFT_OUT, rule.into(), it.name)));
         let output = if let Self::Template(_, template) = self {
             let mut search = search(template, &members, selected);
-            let output = search.render();
+            let output = search.render(old);
             for (index, (_, reason)) in search.blamed.into_iter().rev().filter(|_| output.is_ok()) {
                 left_out.push((LEFT_OUT, reason, members.remove(index).name));
             }
@@ -142,19 +143,19 @@ impl Renderer {
         template.printing_parts(search(template, list, list).variables(BTreeMap::new()).0)
     }
 
-    /// Returns the output for `list`. Fails if it loses a member that the `old` template has, apart
+    /// Renders `list`. Fails if that loses a member that the `old` template has `installed`, apart
     /// from those that are `missing`.
     pub(super) fn require_members(
         &self,
         old: &Self,
+        installed: &Rendering,
         list: &[Member],
         selected: &[Member],
         missing: &BTreeSet<Name>,
-    ) -> Result<Arc<[u8]>, String> {
-        let new = self.render(list, selected);
-        let output = new.output.map_err(RenderError::into_message)?;
-        let old_words = words(&old.render(list, selected).output.unwrap_or_default());
-        let new_words = words(&output);
+    ) -> Result<Rendering, String> {
+        let new = self.render(list, selected, &[]);
+        let new_words = words(&new.output.clone().map_err(RenderError::into_message)?);
+        let old_words = words(installed.output.as_deref().unwrap_or_default());
         for member in list.iter().filter(|it| !missing.contains(&it.name)) {
             let (name, ip) = (lossy(&member.name), member.addr.ip().to_string());
             if let Some((_, why, _)) = new.left_out.iter().find(|it| it.2 == member.name) {
@@ -162,23 +163,25 @@ impl Renderer {
             }
             // A typo in `selectattr` or in a value is no error, but the member is not printed. Words
             // are counted, because a total such as `members | length` changes with any member.
-            let prints = |renderer: &Self, with: &[String]| {
-                with.contains(&name) || with.contains(&ip) || {
-                    let others = Vec::from_iter(list.iter().filter(|it| *it != member).cloned());
-                    let without = renderer.render(&others, selected).output;
+            let prints = |renderer: &Self, list: &[Member], with: &[String]| {
+                with.binary_search(&name).is_ok() || with.binary_search(&ip).is_ok() || {
+                    let others = list.iter().filter(|it| it.name != member.name).cloned();
+                    let without = renderer
+                        .render(&Vec::from_iter(others), selected, &[])
+                        .output;
                     let naming =
                         |all: &[String]| all.iter().filter(|it| it.contains(&name)).count();
                     let without = without.map(|it| words(&it));
                     !without.is_ok_and(|it| it.len() >= with.len() && naming(&it) == naming(with))
                 }
             };
-            if !prints(self, &new_words) && prints(old, &old_words) {
+            if !prints(self, list, &new_words) && prints(old, &installed.members, &old_words) {
                 return Err(format!(
                     "it would not print {name}. Restart if that is right"
                 ));
             }
         }
-        Ok(output)
+        Ok(new)
     }
 
     /// Returns a notice for each tag of the member that the template does not find in `tags`.
@@ -192,7 +195,9 @@ impl Renderer {
 
 fn words(output: &[u8]) -> Vec<String> {
     let words = output.split(|byte| !byte.is_ascii_alphanumeric() && !b"._-".contains(byte));
-    words.filter(|it| !it.is_empty()).map(lossy).collect()
+    let mut words = Vec::from_iter(words.filter(|it| !it.is_empty()).map(lossy));
+    words.sort_unstable();
+    words
 }
 
 fn search<'a>(template: &'a Template, list: &[Member], selected: &'a [Member]) -> Search<'a> {
@@ -207,14 +212,8 @@ fn search<'a>(template: &'a Template, list: &[Member], selected: &'a [Member]) -
 /// Reads a template as editors save it. As in Jinja, the output has Unix line endings.
 fn read_source(path: &Path) -> Result<String, String> {
     let file = path.display();
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|it| it.take(SOURCE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+    let bytes = bounded::read(path, SOURCE_BYTES_MAX)
         .map_err(|error| format!("cannot read the template '{file}': {}", os_error(&error)))?;
-    if bytes.len() > SOURCE_BYTES_MAX {
-        let most = SOURCE_BYTES_MAX >> 20;
-        return Err(format!("{file}: a template can have at most {most} MiB"));
-    }
     let text = decode(&bytes)
         .map_err(|line| format!("{file}:{line}: the text is not UTF-8: save it as UTF-8"))?;
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");

@@ -1,4 +1,5 @@
 use super::*;
+use crate::commands::watch::template::Renderer;
 use crate::commands::watch::template::tests::load;
 use crate::output::lossy;
 
@@ -40,15 +41,13 @@ impl Bench {
                 Ok(())
             }
         };
-        let installed = self.installed.as_deref();
-        let part = self.rejected.search(
-            &self.renderer,
-            &wanted,
-            installed,
-            &wanted,
-            Duration::MAX,
-            check,
-        )?;
+        let rules = Rules {
+            renderer: &self.renderer,
+            selected: &wanted,
+            installed: self.installed.as_deref(),
+            timeout: Duration::MAX,
+        };
+        let part = rules.accepted_part(&wanted, &mut self.rejected, check)?;
         self.installed = Some(part.members);
         Some(lossy(&part.output.unwrap()).trim().into())
     }
@@ -170,12 +169,10 @@ fn a_new_watcher_does_not_drop_the_only_member_of_a_service_for_a_typo() {
 }
 
 #[test]
-fn a_typo_that_only_a_new_member_reaches_is_not_its_fault() {
+fn a_typo_that_only_a_new_member_reaches_blocks_no_drain() {
     let source =
         "{% for m in members %}{{ m.tags.port | int }}{{ m.nmae if m.name == 'c' }}{% endfor %}";
-    let mut bench = Bench::new(source, Some("a:1"));
-    assert_eq!(
-        (bench.want("a:1 b:x c:1"), bench.blamed()),
-        (None, String::new())
-    );
+    let mut bench = Bench::new(source, Some("a:1 d:2"));
+    assert_eq!(bench.want("a:1 b:x c:1").unwrap(), "1");
+    assert_eq!(bench.blamed(), "b c");
 }

@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //!
-//! - A member is left out only for a tag that it lacks and another selected member has.
+//! - A member is left out only for a tag that it lacks and another selected member has. A hidden
+//!   value counts as lacking only for a member that is not installed.
 //! - If that tag only decides a condition, the member is left out only if it would print nothing
 //!   anyway. Otherwise `{% if m.tags.backup %}` would leave only the backup.
 
@@ -18,7 +19,7 @@ use std::time::Duration;
 use minijinja::{Error, ErrorKind, Value};
 
 use super::RenderError;
-use super::jinja::{Template, is_wrong_call};
+use super::jinja::{Template, is_about, is_in_print, is_wrong_call};
 use super::values::{Anything, Lookups, Miss, Scope, View};
 use crate::commands::stopwatch;
 use crate::commands::watch::member::Member;
@@ -43,12 +44,12 @@ type Failure = (Error, Lookups);
 
 impl Search<'_> {
     /// Returns the output, after leaving out the members that lack a tag.
-    pub(super) fn render(&mut self) -> Result<Vec<u8>, RenderError> {
+    pub(super) fn render(&mut self, installed: &[Member]) -> Result<Vec<u8>, RenderError> {
         let began = stopwatch();
-        let mut explained = BTreeSet::new();
+        let (mut explained, mut printed) = (BTreeSet::new(), BTreeSet::new());
         loop {
             let failure = match self.attempt(BTreeMap::new()) {
-                Ok(output) => return self.check_conditions(output),
+                Ok(output) => return self.check_conditions(output, printed),
                 Err(failure) => failure,
             };
             let (error, Lookups { misses, member, .. }) = &failure;
@@ -75,28 +76,47 @@ impl Search<'_> {
             if !cause.scope.has_tags() {
                 return Err(RenderError::Mistake(message));
             }
-            if self.tag_of_another(cause).is_none() {
+            // A filter such as `map` misses the tag of many members before it fails.
+            let is_alike = |it: &&Miss| (it.scope, &it.key) == (cause.scope, &cause.key);
+            for miss in needed.iter().filter(is_alike) {
+                if self.has_bad_value(miss, &failure, installed) {
+                    return Err(RenderError::Unexplained(message, None));
+                }
+                let blame = (miss.clone(), reason(cause));
+                self.blamed.insert(miss.member, blame);
+            }
+            if tag_among(self.selected, cause).is_none() {
                 let problem = format!("no selected member has the tag {}", cause.key);
                 return Err(RenderError::Mistake(format!(
                     "{message}: {problem}. {HINT}"
                 )));
             }
-            // A filter such as `map` misses the tag of many members before it fails.
-            let reason = reason(cause);
-            for miss in needed
-                .iter()
-                .filter(|it| (it.scope, &it.key) == (cause.scope, &cause.key))
-            {
-                self.blamed
-                    .insert(miss.member, (miss.clone(), reason.clone()));
+            if is_in_print(error) && is_about(error, &cause.key) {
+                printed.insert(reason(cause));
             }
-            explained.insert(reason);
+            explained.insert(reason(cause));
         }
+    }
+
+    /// Returns `true` if the member is installed, and one of its values may have caused the failure.
+    fn has_bad_value(&self, miss: &Miss, (error, lookups): &Failure, installed: &[Member]) -> bool {
+        let new = &self.list[miss.member];
+        let Some(old) = installed.iter().find(|it| it.name == new.name) else {
+            return false;
+        };
+        let had = |it: &Miss| it.scope.tag(old, it.key.as_bytes()).is_some();
+        let is_hidden =
+            |it: &&Miss| it.member == miss.member && new.tags.contains_key(it.key.as_bytes());
+        let mut hidden = lookups.misses.iter().filter(is_hidden);
+        hidden.any(|it| it == miss || had(it)) || !is_about(error, &miss.key)
     }
 
     /// Finds mistakes with a made-up member, which gets each tag that the template asks for.
     pub(super) fn try_out(&self) -> Result<(), Error> {
-        let mut tags = BTreeMap::new();
+        // It may take none of the branches that set a variable.
+        let is_set = |it: &Miss| self.template.assigned.contains(&it.key);
+        let unset = self.unknown_variables().filter(is_set);
+        let mut tags = BTreeMap::from_iter(unset.map(|it| (it, Value::from_object(Anything))));
         while let Err(failure) = self.attempt(tags.clone()) {
             let count = tags.len();
             let misses = failure.1.misses.iter().filter(|it| it.scope.has_tags());
@@ -150,22 +170,21 @@ impl Search<'_> {
     /// that they end with the cause, or only that if it suffices. An earlier one may avoid the
     /// failure too, but only by choosing another branch.
     fn needed_misses(&self, failure: &Failure) -> Vec<Miss> {
-        let (member, scope) = (0, Scope::Variables);
-        let variables = self
-            .template
-            .unknown_variables()
-            .map(|key| Miss { member, scope, key });
+        let variables = self.unknown_variables();
         let misses = Vec::from_iter(variables.chain(failure.1.misses.iter().rev().cloned()));
-        let made_up = |miss: &Miss| match self.tag_of_another(miss) {
+        let place = |(error, lookups): &Failure| (error.range(), lookups.member);
+        // Another member's value may be bad too. Those in the list have often passed already.
+        let made_up = |miss: &Miss, donors| match tag_among(donors, miss) {
             _ if !miss.scope.has_tags() => (miss.clone(), Value::from_object(Anything)),
             value => (miss.clone(), value.unwrap_or_else(|| "1".into())),
         };
-        let place = |(error, lookups): &Failure| (error.range(), lookups.member);
         let fails_with = |given: &[Miss]| {
-            let mut substitutes = failure.1.substitutes.clone();
-            substitutes.extend(given.iter().map(made_up));
-            self.attempt(substitutes)
-                .is_err_and(|it| place(&it) == place(failure))
+            [self.selected, &self.list, &[]].into_iter().all(|donors| {
+                let mut substitutes = failure.1.substitutes.clone();
+                substitutes.extend(given.iter().map(|it| made_up(it, donors)));
+                self.attempt(substitutes)
+                    .is_err_and(|it| place(&it) == place(failure))
+            })
         };
         let last = |count: usize| &misses[..count.min(misses.len())];
         let still_fails = |&count: &usize| fails_with(last(count));
@@ -182,8 +201,11 @@ impl Search<'_> {
 
     /// Fails if a member is left out for a tag that only decides how it is printed. Two values that
     /// a condition rejects alike give the same output then. Indentation does not count as output.
-    fn check_conditions(&mut self, output: Vec<u8>) -> Result<Vec<u8>, RenderError> {
-        let mut harmless = BTreeSet::new();
+    fn check_conditions(
+        &mut self,
+        output: Vec<u8>,
+        mut harmless: BTreeSet<String>,
+    ) -> Result<Vec<u8>, RenderError> {
         for (index, (cause, reason)) in self.blamed.clone() {
             if harmless.contains(&reason) {
                 continue;
@@ -209,10 +231,16 @@ impl Search<'_> {
         Ok(output)
     }
 
-    fn tag_of_another(&self, miss: &Miss) -> Option<Value> {
-        let mut selected = self.selected.iter();
-        selected.find_map(|member| miss.scope.tag(member, miss.key.as_bytes()))
+    fn unknown_variables(&self) -> impl Iterator<Item = Miss> {
+        let (member, scope) = (0, Scope::Variables);
+        let keys = self.template.unknown_variables();
+        keys.map(move |key| Miss { member, scope, key })
     }
+}
+
+fn tag_among(members: &[Member], miss: &Miss) -> Option<Value> {
+    let value = |member| miss.scope.tag(member, miss.key.as_bytes());
+    members.iter().find_map(value)
 }
 
 fn without_spaces(text: &[u8]) -> impl Iterator<Item = &u8> {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use minijinja::machinery::{Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Kwargs, Rest, StringInput, ValueKind, ValueOrKwargs};
 use minijinja::{
@@ -13,17 +14,20 @@ use minijinja::{
     filters,
 };
 
-use super::Part;
+use super::{OUTPUT_BYTES_MAX, Part};
 
 /// Steps of one rendering. The engine also charges for data, so this bounds memory too.
 const FUEL_MAX: u64 = 5_000_000;
-const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const RECURSION_MAX: usize = 100;
+/// `elif` branches, and operators in one expression. The engine's parser recurses for each, unchecked.
+const CHAIN_MAX: usize = 25_000;
 
 /// A compiled template. Its errors start with the file and the line.
 pub(in crate::commands::watch) struct Template {
     environment: Environment<'static>,
     file: String,
+    /// The variables that a `set` assigns anywhere.
+    pub(super) assigned: BTreeSet<String>,
 }
 
 impl Template {
@@ -31,6 +35,7 @@ impl Template {
     pub(super) fn compile(file: String, source: String) -> Result<Self, String> {
         let mut template = Self {
             environment: Environment::new(),
+            assigned: scan(&file, &source)?,
             file,
         };
         configure(&mut template.environment)
@@ -102,6 +107,51 @@ impl Template {
             None => format!("{}: {problem}", self.file),
         }
     }
+}
+
+/// Returns the variables that the source sets. Fails if it exceeds [`CHAIN_MAX`].
+fn scan(file: &str, source: &str) -> Result<BTreeSet<String>, String> {
+    let (mut assigned, mut is_target, mut branches, mut operators) = (BTreeSet::new(), false, 0, 0);
+    for (token, span) in tokenize(source, false, SyntaxConfig::default()).map_while(Result::ok) {
+        match token {
+            Token::BlockEnd | Token::VariableEnd => (is_target, operators) = (false, 0),
+            Token::Ident("set") => is_target = true,
+            Token::Assign => is_target = false,
+            Token::Ident("elif") => branches += 1,
+            Token::Ident("and" | "or" | "not" | "if" | "in" | "is") => operators += 1,
+            Token::Ident(name) => assigned.extend(is_target.then(|| name.to_owned())),
+            Token::Str(_) | Token::Int(_) | Token::Comma | Token::Colon => {}
+            Token::BraceOpen | Token::BraceClose | Token::BracketClose | Token::ParenClose => {}
+            _ => operators += 1,
+        }
+        if branches + operators > CHAIN_MAX {
+            let problem = format!("more than {CHAIN_MAX} `elif` branches or operators in a row");
+            return Err(format!("{file}:{}: {problem}. Use a map", span.start_line));
+        }
+    }
+    Ok(assigned)
+}
+
+/// Returns `true` if an error may come from using the missing tag `key`, and not from a branch that
+/// its absence has chosen. Only the engine's message says which value was undefined.
+pub(super) fn is_about(error: &Error, key: &str) -> bool {
+    let detail = error.detail().unwrap_or_default();
+    match detail.split_once("` is undefined") {
+        Some((value, _)) => value.contains(key),
+        None => error.kind() == ErrorKind::UndefinedError || detail.contains("undefined"),
+    }
+}
+
+/// Returns `true` if an error is inside a `{{ }}` that has no condition.
+pub(super) fn is_in_print(error: &Error) -> bool {
+    let expression = || {
+        let (source, at) = (error.template_source()?, error.range()?.start);
+        let start = source.get(..at)?.rfind("{{")?;
+        let text = source[start..].split("}}").next();
+        text.filter(|it| start + it.len() > at)
+    };
+    let words = expression().map(|it| it.split(|c: char| !c.is_alphanumeric() && c != '_'));
+    words.is_some_and(|mut it| !it.any(|word| ["if", "and", "or"].contains(&word)))
 }
 
 /// Returns `true` for an error that no member's data can cause.

@@ -14,7 +14,7 @@ pub(in crate::commands::watch) fn load(source: impl AsRef<[u8]>) -> Result<Rende
 
 /// Returns the output, and the names that are left out.
 fn render(renderer: &Renderer, list: &[Member]) -> (Result<String, String>, String) {
-    let rendering = renderer.render(list, list);
+    let rendering = renderer.render(list, list, &[]);
     let mut names = Vec::from_iter(rendering.left_out.into_iter().map(|(.., name)| name));
     names.sort();
     let output = rendering.output.map(|it| lossy(&it));
@@ -120,7 +120,7 @@ fn a_typo_in_the_part_for_one_service_is_blamed_on_nobody() {
         ),
         ("{{ m.hots if m.tags.backup is undefined }}", "m.hots"),
     ] {
-        let output = two_services(line).render(&fleet(), &fleet()).output;
+        let output = two_services(line).render(&fleet(), &fleet(), &[]).output;
         assert!(
             matches!(&output, Err(RenderError::Mistake(it)) if it.contains(wanted)),
             "{line}: {output:?}"
@@ -134,6 +134,9 @@ fn a_missing_tag_costs_only_the_member_that_needs_it() {
         "{{ m.tags.port }}",
         "{{ m.tags.port | int // 100 + 80 }}",
         "{{ m.tags.port[:1] }}0",
+        "8{{ m.tags.port | int % 10 }}",
+        "{{ 6400 // (m.tags.port | int) }}",
+        "{{ m.tags.port | length * 40 }}",
         "{{ [m.tags.port | int, 1] | max }}",
         "{{ m.tags.weight | default('') }}{{ m.tags.port }}",
         "{% set p = m.tags.port %}{% set w = m.tags.unused | d(1) | int %}{{ p }}",
@@ -172,7 +175,7 @@ fn replicas_stay_when_one_of_them_lacks_a_tag() {
         render(&renderer, &list),
         (Ok("1 db2:1<db1 ".into()), "db3,lb".into())
     );
-    let output = renderer.render(&list[1..], &list).output;
+    let output = renderer.render(&list[1..], &list, &[]).output;
     assert!(
         matches!(output, Err(RenderError::Unexplained(..))),
         "{output:?}"
@@ -216,9 +219,11 @@ fn a_reload_keeps_members_whose_names_are_part_of_a_word() {
         ))
         .unwrap()
     });
-    let reload = |it: &Renderer| it.require_members(&old, &fleet(), &fleet(), &BTreeSet::new());
+    let installed = old.render(&fleet(), &fleet(), &[]);
+    let reload =
+        |it: &Renderer| it.require_members(&old, &installed, &fleet(), &fleet(), &BTreeSet::new());
     assert!(reload(&old).is_ok());
-    assert!(reload(&new).unwrap_err().contains("would not print web1"));
+    assert!(reload(&new).err().unwrap().contains("would not print web1"));
 }
 
 #[test]
@@ -235,7 +240,7 @@ fn a_member_that_would_print_only_indentation_is_left_out() {
 fn hundreds_of_members_may_lack_a_tag() {
     let tags: [&[_]; 2] = [&[], &[("port", "80")]];
     let list = Vec::from_iter((0..200).map(|it| web(&format!("n{it}"), tags[it % 2])));
-    let rendering = load(SERVERS).unwrap().render(&list, &list);
+    let rendering = load(SERVERS).unwrap().render(&list, &list, &[]);
     assert!(rendering.output.is_ok() && rendering.members.iter().all(|it| !it.tags.is_empty()));
     assert_eq!(rendering.members.len(), 100);
 }
@@ -285,7 +290,7 @@ fn mistakes_are_found_at_the_start_with_file_and_line() {
         (" \r\n".into(), "FILE:1: the template is empty"),
         (
             vec![b'x'; 2 << 20],
-            "FILE: a template can have at most 1 MiB",
+            "cannot read the template 'FILE': the file exceeds the limit of 1 MiB",
         ),
     ];
     for (source, wanted) in rows {
@@ -317,5 +322,19 @@ fn work_and_output_are_bounded() {
     ] {
         let error = load(source).err().expect(source);
         assert!(error.contains(wanted), "{source}: {error}");
+    }
+}
+
+#[test]
+fn a_variable_may_be_set_in_branches() {
+    let source = "{% for m in members %}{% if m.tags.dc == 'east' %}{% set weight = 10 %}\
+        {% elif m.tags.dc == 'west' %}{% set weight = 1 %}{% endif %}{{ weight }}{% endfor %}";
+    let (output, _) = render(&load(source).unwrap(), &[web("a", &[("dc", "west")])]);
+    assert_eq!(output.unwrap(), "1");
+    for typo in ["{{ wieght }}", "{{ weight }}{{ m.hots }}"] {
+        assert!(
+            load(source.replace("{{ weight }}", typo)).is_err(),
+            "{typo}"
+        );
     }
 }

@@ -74,12 +74,64 @@ fn a_hidden_tag_and_a_member_that_is_left_out_are_logged_once() {
     site.folder.write("t.j2", PORTS);
     let [web1, web2] = [1, 2].map(|number| site.web(number));
     let watcher = site.watch(LIST);
+    site.wait_for("list", "web1:8080 web2:8080 ");
     web2.ask(&["tags", "-set", "port=80,443"]);
+    watcher
+        .output
+        .wait_for("Keeping the installed entry of web2");
+    web2.ask(&["tags", "-delete", "port"]);
     site.wait_for("list", "web1:8080 ");
     web1.ask(&["tags", "-set", "port=81"]);
     site.wait_for("list", "web1:81 ");
     let log = watcher.end_by(Signal::TERM, 0);
     for line in ["Hiding a tag of web2: port is", "Left out web2: t.j2:1"] {
         assert_eq!(log.matches(line).count(), 1, "{log}");
+    }
+}
+
+#[test]
+fn a_restart_waits_with_a_template_that_loses_most_members() {
+    let site = Site::new(net!());
+    let servers = [1, 2, 3].map(|number| site.web(number));
+    site.folder.write("list", "web1 web2 web3");
+    site.folder.write("t.j2", &PORTS.replace("port", "zone"));
+    servers[0].ask(&["tags", "-set", "zone=a"]);
+    let watcher = site.watch(&format!("{LIST} -passing=a -passing=b"));
+    watcher.output.wait_for("only the last -passing counts");
+    watcher.output.wait_for("more than half of the members");
+    assert_eq!(site.read("list"), "web1 web2 web3");
+    servers[1].ask(&["tags", "-set", "zone=b"]);
+    site.wait_for("list", "web1:a web2:b ");
+}
+
+#[test]
+fn sighup_accepts_a_template_for_a_renamed_tag() {
+    let site = Site::new(net!());
+    site.folder.write("t.j2", PORTS);
+    let web1 = site.web(1);
+    let watcher = site.watch(LIST);
+    site.wait_for("list", "web1:8080 ");
+    web1.ask(&["tags", "-delete", "port", "-set", "http=81"]);
+    watcher
+        .output
+        .wait_for("Keeping the installed entry of web1");
+    site.folder.write("t.j2", &PORTS.replace("port", "http"));
+    watcher.signal(Signal::HUP);
+    site.wait_for("list", "web1:81 ");
+}
+
+#[test]
+fn a_long_chain_is_rendered_or_refused() {
+    let site = Site::new(net!());
+    let _web1 = site.web(1);
+    for (start, link, end) in [
+        ("{% if 0 %}", "{% elif 0 %}", "{% endif %}"),
+        ("{{ 1", "|e", "}}"),
+    ] {
+        for (links, code) in [(24_990, 0), (80_000, 1)] {
+            site.folder
+                .write("t.j2", &format!("{start}{}{end}", link.repeat(links)));
+            site.watch(&format!("{LIST} -once")).end_with(code);
+        }
     }
 }

@@ -1,0 +1,123 @@
+//! Decides which list is installed.
+//!
+//! An error does not say whether the template or a member is at fault, and either guess can cause an
+//! outage: one freezes drains, the other removes healthy servers. These rules bound the guesses.
+//!
+//! # Invariants
+//!
+//! 1. If the whole list renders and passes the check, it is installed.
+//! 2. Otherwise each change to the installed list that passes is made (`partial.rs`). A listed member
+//!    can be left out for a tag that it lacks, but never for a value (`template/blame.rs`).
+//! 3. If the installed list fails too, or no wanted member would remain, nothing is installed.
+//! 4. At a start, errors leave out at most half of the live members that the existing file names.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::folded;
+use super::member::{Member, Name, names};
+use super::partial::Rejected;
+use super::passing::{has_passing, is_failing};
+use super::template::{Renderer, Rendering};
+
+/// What the decision depends on.
+pub(super) struct Rules<'a> {
+    pub(super) renderer: &'a Renderer,
+    pub(super) selected: &'a [Member],
+    /// `None` until this process has installed a list.
+    pub(super) installed: Option<&'a [Member]>,
+    /// How long a search for a first list goes on while it has accepted nobody.
+    pub(super) timeout: Duration,
+}
+
+impl Rules<'_> {
+    pub(super) fn render(&self, list: &[Member]) -> Rendering {
+        let installed = self.installed.unwrap_or_default();
+        self.renderer.render(list, self.selected, installed)
+    }
+
+    /// Renders the whole list, without the members that `-passing` omits.
+    pub(super) fn wanted(&self) -> Rendering {
+        let healthy = Vec::from_iter(self.selected.iter().filter(|it| !is_failing(it)).cloned());
+        let rendering = self.render(&healthy);
+        if self.needs_failing(&rendering.members) {
+            return self.render(self.selected);
+        }
+        rendering
+    }
+
+    fn needs_failing(&self, list: &[Member]) -> bool {
+        self.selected.iter().any(is_failing) && !has_passing(self.selected, list)
+    }
+
+    /// Returns as much of a rejected list as can be installed.
+    pub(super) fn accepted_part(
+        &self,
+        wanted: &[Member],
+        rejected: &mut Rejected,
+        mut check: impl FnMut(&Arc<[u8]>) -> Result<(), String>,
+    ) -> Option<Rendering> {
+        let (mut part, mut wanted) = (rejected.search(self, wanted, &mut check), wanted);
+        let listed = part.as_ref().map(|it| &it.members[..]).or(self.installed);
+        if !wanted.iter().any(is_failing) && self.needs_failing(listed.unwrap_or_default()) {
+            (part, wanted) = (rejected.search(self, self.selected, check), self.selected);
+        }
+        part.filter(|it| !names(&it.members).is_disjoint(&names(wanted)))
+    }
+
+    /// Fails if a first list breaks rule 4. The members that are `missing` are not alive.
+    pub(super) fn require_half(
+        &self,
+        existing: &[u8],
+        new: &Rendering,
+        missing: &BTreeSet<Name>,
+    ) -> Result<(), String> {
+        let output = new.output.as_deref().unwrap_or_default();
+        let (before, after) = (mentions(existing), mentions(output));
+        // Agents may share an address, so it does not count if the file has the name of one of them.
+        let by_name = self.selected.iter().filter(|it| before(&it.name) > 0);
+        let taken = BTreeSet::from_iter(by_name.map(|it| it.addr.ip()));
+        let listed = names(&new.members);
+        let omits = has_passing(self.selected, &new.members);
+        let (mut named, mut lost) = (0, Vec::new());
+        for member in self.selected {
+            let word = match member.addr.ip() {
+                _ if missing.contains(&member.name) => continue,
+                ip if taken.contains(&ip) => member.name.clone(),
+                ip => ip.to_string().into_bytes(),
+            };
+            named += usize::from(before(&word) > 0);
+            let is_left_out = !(listed.contains(&member.name) || omits && is_failing(member));
+            // The template's own text may mention a member too, as in `bind 10.0.0.1`.
+            if is_left_out && after(&word) < before(&word) {
+                lost.push(member.name.clone());
+            }
+        }
+        if lost.len() * 2 <= named {
+            return Ok(());
+        }
+        Err(format!(
+            "errors would leave out {}, more than half of the members in the existing file. \
+             Fix the template or their tags, or delete the file",
+            folded(&lost)
+        ))
+    }
+}
+
+/// Returns a function that counts a name or address in a text: `web1` in `web1.dc`, but not in `web10`.
+fn mentions(text: &[u8]) -> impl Fn(&[u8]) -> usize {
+    const NAME_BYTES_MAX: usize = 512;
+    let starts = (0..text.len()).filter(|&at| at == 0 || !text[at - 1].is_ascii_alphanumeric());
+    let mut tails = Vec::from_iter(starts.map(|at| &text[at..text.len().min(at + NAME_BYTES_MAX)]));
+    tails.sort_unstable();
+    move |word| {
+        let first = tails.partition_point(|it| *it < word);
+        let rests = tails[first..].iter().map_while(|it| it.strip_prefix(word));
+        let is_end = |rest: &&[u8]| !rest.first().is_some_and(u8::is_ascii_alphanumeric);
+        rests.filter(is_end).count()
+    }
+}
+
+#[cfg(test)]
+mod tests;
