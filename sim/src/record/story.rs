@@ -117,6 +117,7 @@ pub(crate) struct PerformedStep {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Story {
     pub(crate) steps: Vec<PerformedStep>,
+    step_indices: BTreeMap<Series, usize>,
     pub(crate) occurrences: Vec<Occurrence>,
     /// The times at which a step that is no traffic was repeated. Each begins a *round*.
     rounds: Vec<Time>,
@@ -144,8 +145,8 @@ impl Story {
     }
 
     pub(crate) fn add_step(&mut self, at: Time, text: &str, series: Series, is_traffic: bool) {
-        let mut steps = self.steps.iter_mut();
-        match steps.rfind(|step| step.series == series) {
+        let index = *self.step_indices.entry(series).or_insert(self.steps.len());
+        match self.steps.get_mut(index) {
             Some(first) => {
                 first.times += 1;
                 first.last = at;

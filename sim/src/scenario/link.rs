@@ -166,6 +166,13 @@ impl LinkRule {
         matches(from, to) || (self.both && matches(to, from))
     }
 
+    /// Returns `true` if the rule sets all that an earlier one did, on the same links.
+    pub(crate) fn replaces(&self, earlier: &Self) -> bool {
+        let is_set = |property| self.properties().any(|it| it == property);
+        (&self.from, &self.to, self.both) == (&earlier.from, &earlier.to, earlier.both)
+            && earlier.properties().all(is_set)
+    }
+
     /// Returns `true` if the rule applies to all links between this number of hosts.
     pub(crate) fn is_general(&self, hosts: usize) -> bool {
         let is_all = |some: &Option<Vec<_>>| some.as_ref().is_none_or(|it| it.len() == hosts);

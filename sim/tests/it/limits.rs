@@ -49,6 +49,7 @@ fn repetitions_nodes_and_counts_share_one_budget() {
             100_000,
             &format!("event = {{ nodes = 'n1', name = '{}' }}", "e".repeat(9_000)),
         ),
+        format!("answers = {{ a = '{}' }}", "x".repeat(40_000)),
         "retry_join = { targets = '*' }".to_owned(),
         "[[expect]]\nconverged = true\n".repeat(1_001),
     ] {

@@ -28,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read after a refusal. Closing at once would reset the connection, and the client
 /// would not see the reason.
 const DISCARDED_BYTES_MAX: usize = 32 << 20;
+/// The request is parsed from its start after each read, so reads are large.
+const READ_BYTES_MAX: u64 = 512 << 10;
 /// How often deadlines are checked, and a failed accept is retried.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -100,19 +102,22 @@ impl Connection {
 
     /// Reads what has arrived. Any error but `WouldBlock` ends the connection.
     fn read(&mut self, token: &Token) -> io::Result<Request> {
-        let mut buffer = [0; 16 << 10];
         while self.opened.elapsed() < TIMEOUT && self.discarded < Some(DISCARDED_BYTES_MAX) {
-            match (self.stream.read(&mut buffer)?, &mut self.discarded) {
-                (0, _) => break,
-                (count, Some(discarded)) => *discarded += count,
-                (count, None) => {
-                    self.received.extend(&buffer[..count]);
-                    match Request::parse(&self.received, token) {
-                        Ok(Some(request)) => return Ok(request),
-                        Ok(None) => {}
-                        Err(refusal) => self.refuse(refusal)?,
-                    }
+            let known = self.received.len();
+            let read = (&self.stream)
+                .take(READ_BYTES_MAX)
+                .read_to_end(&mut self.received);
+            if let Some(discarded) = &mut self.discarded {
+                *discarded += std::mem::take(&mut self.received).len();
+            } else if self.received.len() > known {
+                match Request::parse(&self.received, token) {
+                    Ok(Some(request)) => return Ok(request),
+                    Ok(None) => {}
+                    Err(refusal) => self.refuse(refusal)?,
                 }
+            }
+            if read? == 0 {
+                break;
             }
         }
         Err(ErrorKind::ConnectionAborted.into())

@@ -48,6 +48,17 @@ pub(super) fn repeated(
     Ok(verb)
 }
 
+/// Pays for the settings in `[cluster]` or `[[node]]` of which this many `nodes` get a copy.
+pub(super) fn copied(table: &Value<'_>, nodes: usize) -> Parsed<()> {
+    let values = ["answers", "tags", "label", "key"].map(|key| table.value.get(key));
+    let bytes: u64 = values
+        .iter()
+        .flatten()
+        .map(|it| text_bytes(it.get_ref()))
+        .sum();
+    spend(table, bytes / BYTES_PER_UNIT * nodes as u64)
+}
+
 fn text_bytes(value: &DeValue<'_>) -> u64 {
     BYTES_PER_UNIT
         + match value {

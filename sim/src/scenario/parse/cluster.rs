@@ -68,10 +68,11 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     })?;
     let root = Table::new(source, "the scenario", root.span(), root.get_ref());
     let run = root.need("run")?.table()?.named("[run]").under(set);
-    let cluster = root.need("cluster")?.table()?.named("[cluster]").under(set);
+    let section = root.need("cluster")?;
+    let cluster = section.table()?.named("[cluster]").under(set);
     // It takes the place of the file's `lifeguard`, so the file's single settings override it.
     let preset = Preset::read(set)?;
-    let (profile, mut nodes) = nodes(&cluster, wire, preset)?;
+    let (profile, mut nodes) = nodes(&section, &cluster, wire, preset)?;
     let starts = [
         ("join", Start::Join),
         ("joined", Start::Joined),
@@ -165,6 +166,7 @@ fn logs(value: &Value<'_>) -> Parsed<Option<Level>> {
 
 /// Parses the nodes of `[cluster]`, with the settings that apply to all of them.
 fn nodes(
+    section: &Value<'_>,
     cluster: &Table<'_>,
     wire: Wire,
     preset: Option<Preset>,
@@ -226,6 +228,7 @@ fn nodes(
     if cluster.flag("encrypt", false)? {
         node.key = Some(FIRST_KEY.to_owned());
     }
+    super::budget::copied(section, names.len())?;
     let mut nodes = vec![node; names.len()];
     for (node, name) in nodes.iter_mut().zip(names) {
         node.name = name;
@@ -289,6 +292,7 @@ fn overrides(
     for (gateway, item) in (0..).zip(root.items("node")?) {
         let table = item.table()?.named("[[node]]");
         let hosts = names.list(&table.need("name")?, "[[node]]")?;
+        super::budget::copied(&item, hosts.len())?;
         let retry = table.read("retry_join", |value| retry_join(&value, names, hosts.len()))?;
         let advertise = table.read("advertise", |value| advertised(&value, names))?;
         let nat = table.read("nat", |value| nat(&value, gateway))?;

@@ -34,6 +34,8 @@ pub(crate) struct Links {
     pub(super) base: Link,
     /// Later rules override earlier ones.
     pub(super) rules: Vec<Rule>,
+    /// The indices of the rules that no later one has replaced.
+    in_force: Vec<usize>,
     pub(super) cuts: Cuts,
     /// For each host, `true` if its network interface is down.
     unplugged: Vec<bool>,
@@ -93,6 +95,7 @@ impl Links {
             hosts,
             base,
             rules: Vec::new(),
+            in_force: Vec::new(),
             cuts: Cuts::none(hosts),
             unplugged: vec![false; hosts],
             began: Time::ZERO,
@@ -119,6 +122,9 @@ impl Links {
             rule.apply(&mut self.base);
             return;
         }
+        self.in_force
+            .retain(|&index| !rule.replaces(&self.rules[index].change));
+        self.in_force.push(self.rules.len());
         self.rules.push(Rule {
             senders: HostSet::new(rule.from.as_deref(), self.hosts),
             receivers: HostSet::new(rule.to.as_deref(), self.hosts),
@@ -129,7 +135,8 @@ impl Links {
 
     /// Returns the current properties of a link.
     pub(crate) fn link(&self, route: Route) -> Link {
-        apply_rules(self.base, &self.rules, route)
+        let rules = self.in_force.iter().map(|&index| &self.rules[index]);
+        apply_rules(self.base, rules, route)
     }
 
     /// Remembers from now on when each host last sent a datagram to each other one.
@@ -363,7 +370,11 @@ impl Links {
 }
 
 /// Returns the properties that a link has after these rules.
-pub(super) fn apply_rules(base: Link, rules: &[Rule], route: Route) -> Link {
+pub(super) fn apply_rules<'a>(
+    base: Link,
+    rules: impl IntoIterator<Item = &'a Rule>,
+    route: Route,
+) -> Link {
     let mut link = base;
     for rule in rules {
         if rule.covers(route) || (rule.is_both_ways && rule.covers(route.reversed())) {
