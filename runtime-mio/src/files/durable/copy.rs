@@ -48,17 +48,16 @@ fn readers<'a>(original: &'a Path, copy: &'a Path) -> Option<(Attributes, &'a Pa
     let Some(&Attributes { uid, gid, .. }) = closed.first() else {
         return Some((file, like));
     };
-    let admits_group = |it: &Attributes| it.mode & 0o010 != 0;
-    let is_public = file.mode & 0o004 != 0;
-    let group_reads = closed.iter().all(|it| it.gid == gid && admits_group(it))
-        && if file.gid == gid {
-            file.mode & 0o040 != 0
-        } else {
-            is_public
-        };
-    // An owner is taken to be in the groups of the directories above its file or directory.
-    let may_enter = |uid| closed.iter().all(|it| it.uid == uid || admits_group(it));
-    let mut owners = [file.uid].into_iter().chain(is_public.then_some(uid));
+    // A mode cannot demand two groups. So those who were given the file, or its nearest closed
+    // directory, are taken to be in the other directories' groups, unless that is root's.
+    let admits =
+        |it: &Attributes, gid| it.mode & 0o010 != 0 && (it.gid != 0 || Some(it.gid) == gid);
+    let (is_public, is_for_group) = (file.mode & 0o004 != 0, file.mode & 0o040 != 0);
+    let directory_owner = (is_public || is_for_group && file.gid == gid).then_some(uid);
+    let gid = if is_public { gid } else { file.gid };
+    let group_reads = (is_public || is_for_group) && closed.iter().all(|it| admits(it, Some(gid)));
+    let may_enter = |uid| closed.iter().all(|it| it.uid == uid || admits(it, None));
+    let mut owners = [file.uid].into_iter().chain(directory_owner);
     let uid = owners
         .find(|&it| it != new.uid && may_enter(it))
         .unwrap_or(new.uid);

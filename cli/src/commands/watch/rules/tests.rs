@@ -117,17 +117,14 @@ fn drains_take_effect_and_no_value_removes_a_member() {
                 match selected.iter().find(|it| it.name == old.name) {
                     Some(new) if is_listed => kept += usize::from(!after.contains(new)),
                     Some(new) => {
-                        // With good values for the tags that it has, it must still be unprintable.
+                        // With good values in place of its new ones, it must still be unprintable.
                         let mut fixed = new.clone();
                         for (key, value) in &mut fixed.tags {
-                            let is_hidden = value.is_empty() || value.contains(&b',');
-                            // The installed entry works with it, so it has not caused the error.
-                            if !(is_hidden
-                                && old
-                                    .tags
-                                    .get(key)
-                                    .is_some_and(|it| it.is_empty() || it.contains(&b',')))
-                            {
+                            let is_hidden = |it: &Vec<u8>| it.is_empty() || it.contains(&b',');
+                            // The installed entry works with such a value.
+                            let is_alike =
+                                |it: &Vec<u8>| it == value || is_hidden(it) && is_hidden(value);
+                            if !old.tags.get(key).is_some_and(is_alike) {
                                 *value = "1".into();
                             }
                         }
@@ -159,6 +156,9 @@ fn a_deleted_tag_removes_its_member_only_while_another_has_it() {
     watcher.want("a/port=1 b/port=2 c/port=3");
     assert_eq!(watcher.want("a b/port=2 c/port=3").unwrap(), "b:2 c:3");
     assert_eq!(watcher.want("a b").unwrap(), "b:2");
+    let mut watcher = Watcher::new("{{ {'east': 9}[m.tags.dc] }}");
+    watcher.want("a/dc=east b/dc=east");
+    assert_eq!(watcher.want("a b/dc=east").unwrap(), "9");
 }
 
 #[test]

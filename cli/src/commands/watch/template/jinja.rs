@@ -142,7 +142,7 @@ pub(super) fn is_about(error: &Error, key: &str) -> bool {
     }
 }
 
-/// Returns `true` if an error is inside a `{{ }}` that has no condition.
+/// Returns `true` if an error is inside a `{{ }}` that has no condition or comparison.
 pub(super) fn is_in_print(error: &Error) -> bool {
     let expression = || {
         let (source, at) = (error.template_source()?, error.range()?.start);
@@ -150,8 +150,9 @@ pub(super) fn is_in_print(error: &Error) -> bool {
         let text = source[start..].split("}}").next();
         text.filter(|it| start + it.len() > at)
     };
-    let words = expression().map(|it| it.split(|c: char| !c.is_alphanumeric() && c != '_'));
-    words.is_some_and(|mut it| !it.any(|word| ["if", "and", "or"].contains(&word)))
+    let decides = |word| ["if", "and", "or", "not", "in", "is", "bool"].contains(&word);
+    let is_gap = |it: char| !it.is_alphanumeric() && it != '_';
+    expression().is_some_and(|it| !it.contains(['=', '<', '>']) && !it.split(is_gap).any(decides))
 }
 
 /// Returns `true` for an error that no member's data can cause.

@@ -188,6 +188,8 @@ fn a_missing_tag_in_a_condition_does_not_leave_only_the_backup() {
         "{{ m.name }}{% if m.tags.backup %} backup{% endif %}",
         "{{ m.name }}{{ ' backup' if m.tags.backup == 'yes' }}",
         "{{ m.name }}{{ ' backup' if m.tags.backup | length > 2 }}",
+        "{{ m.name }}{{ ' backup' * (m.tags.backup == 'yes') }}",
+        "{{ m.name }}{{ not m.tags.backup }}",
         "{{ m.name }}{{ ' backup' if 'y' in m.tags.backup }}",
         "{{ m.name }}{{ ' backup=' ~ m.tags.backup if m.tags.backup }}",
     ] {
