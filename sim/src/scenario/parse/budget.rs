@@ -22,7 +22,7 @@ pub(super) fn spend(value: &Value<'_>, cost: u64) -> Parsed<()> {
         return Ok(());
     }
     Err(value.error(format!(
-        "the scenario is too large: its repetitions times their nodes and counts exceed the limit of {BUDGET}; use fewer of them"
+        "the scenario is too large: its repetitions, counts and settings, times their nodes, exceed the limit of {BUDGET}; use fewer of them"
     )))
 }
 

@@ -45,15 +45,16 @@ impl Links {
         if self.has_cut(route) || !is_good(&self.link(route)) {
             return None;
         }
-        let mut since = self.began;
-        for past in self.past.iter().rev() {
-            let link = apply_rules(past.base, &self.rules[..past.rules], route);
-            if past.cuts.contains(route) || !is_good(&link) {
-                break;
-            }
-            since = past.began;
+        let (mut since, mut link, mut applied) = (None, self.base, 0);
+        for past in &self.past {
+            // The base changes only while there are no rules.
+            let base = if applied == 0 { past.base } else { link };
+            link = apply_rules(base, &self.rules[applied..past.rules], route);
+            applied = past.rules;
+            let was_good = !past.cuts.contains(route) && is_good(&link);
+            since = was_good.then(|| since.unwrap_or(past.began));
         }
-        Some(since)
+        since.or(Some(self.began))
     }
 }
 
