@@ -48,16 +48,17 @@ fn readers<'a>(original: &'a Path, copy: &'a Path) -> Option<(Attributes, &'a Pa
     let Some(&Attributes { uid, gid, .. }) = closed.first() else {
         return Some((file, like));
     };
-    // A mode cannot demand two groups. So those who were given the file, or its nearest closed
-    // directory, are taken to be in the other directories' groups, unless that is root's.
-    let admits =
-        |it: &Attributes, gid| it.mode & 0o010 != 0 && (it.gid != 0 || Some(it.gid) == gid);
-    let (is_public, is_for_group) = (file.mode & 0o004 != 0, file.mode & 0o040 != 0);
-    let directory_owner = (is_public || is_for_group && file.gid == gid).then_some(uid);
-    let gid = if is_public { gid } else { file.gid };
-    let group_reads = (is_public || is_for_group) && closed.iter().all(|it| admits(it, Some(gid)));
-    let may_enter = |uid| closed.iter().all(|it| it.uid == uid || admits(it, None));
-    let mut owners = [file.uid].into_iter().chain(directory_owner);
+    let admits_group = |it: &Attributes| it.mode & 0o010 != 0;
+    let is_open = file.mode & if file.gid == gid { 0o040 } else { 0o004 } != 0;
+    // A mode cannot demand two groups, and either alone would let others in.
+    let group_reads = is_open && closed.iter().all(|it| it.gid == gid && admits_group(it));
+    // An owner is taken to be in the groups of the directories above, except in root's.
+    let may_enter = |uid| {
+        closed
+            .iter()
+            .all(|it| it.uid == uid || admits_group(it) && it.gid != 0)
+    };
+    let mut owners = [file.uid].into_iter().chain(is_open.then_some(uid));
     let uid = owners
         .find(|&it| it != new.uid && may_enter(it))
         .unwrap_or(new.uid);

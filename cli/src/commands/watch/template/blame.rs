@@ -108,8 +108,9 @@ impl Search<'_> {
         let is_hidden =
             |it: &&Miss| it.member == miss.member && new.tags.contains_key(it.key.as_bytes());
         let mut hidden = lookups.misses.iter().filter(is_hidden);
-        let only_deletes = had(miss) && new.tags.iter().all(|it| old.tags.get(it.0) == Some(it.1));
-        hidden.any(|it| it == miss || had(it)) || !(only_deletes || is_about(error, &miss.key))
+        let is_old = |(key, value)| old.tags.get::<Vec<u8>>(key) == Some(value);
+        let is_deleted = had(miss) && new.tags.iter().all(is_old);
+        hidden.any(|it| it == miss || had(it)) || !(is_deleted || is_about(error, &miss.key))
     }
 
     /// Finds mistakes with a made-up member, which gets each tag that the template asks for.

@@ -152,7 +152,8 @@ pub(super) fn is_in_print(error: &Error) -> bool {
     };
     let decides = |word| ["if", "and", "or", "not", "in", "is", "bool"].contains(&word);
     let is_gap = |it: char| !it.is_alphanumeric() && it != '_';
-    expression().is_some_and(|it| !it.contains(['=', '<', '>']) && !it.split(is_gap).any(decides))
+    let compares = |text: &str| ["==", "!=", "<", ">"].iter().any(|it| text.contains(it));
+    expression().is_some_and(|it| !compares(it) && !it.split(is_gap).any(decides))
 }
 
 /// Returns `true` for an error that no member's data can cause.
