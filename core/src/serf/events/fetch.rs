@@ -91,7 +91,10 @@ pub(super) fn answer(
         // may date the contact too early. Dating it too late would be worse: the requester
         // would assume that some events from after the contact predate its process.
         let age = age.saturating_add(ctx.config.swim.stream_timeout);
-        page.contact_clock = log.past_time(|at| held_since(ctx, at) > age);
+        // In a cluster that formed before its first event, the search would read the whole log in vain.
+        if log.first_arrival().is_some_and(|at| at + age < ctx.now) {
+            page.contact_clock = log.past_time(|at| held_since(ctx, at) > age);
+        }
     }
     // When the requester gets this page, it raises its floor to one window below
     // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.

@@ -22,6 +22,7 @@
 //! - Skipping past events on purpose is not a loss. Whenever else the floor passes a hole that is a
 //!   loss (`log.rs`), the hole is reported.
 
+mod blocks;
 mod catch_up;
 mod check;
 mod coalesce;
