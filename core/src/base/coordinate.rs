@@ -401,8 +401,9 @@ impl Serialize for Peers {
 
 impl<'de> Deserialize<'de> for Peers {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut peers = Self::new();
-        for (slot, peer) in Vec::<(Slot, Peer)>::deserialize(deserializer)? {
+        let list = Vec::<(Slot, Peer)>::deserialize(deserializer)?;
+        let mut peers = Self(HashTable::with_capacity(list.len()));
+        for (slot, peer) in list {
             *peers.get_or_insert(slot) = peer;
         }
         Ok(peers)

@@ -473,8 +473,10 @@ impl Node {
                     .on_packet(ctx, serf.queries.seen().time(), from, &mut messages)
             });
         }
+        self.table
+            .prefetch(messages.iter().filter_map(|it| it.message.subject()));
         let is_direct = messages.first().is_some_and(|it| it.message == DIRECT_MARK);
-        for received in messages.drain(..).skip(is_direct.into()) {
+        for received in messages.drain(usize::from(is_direct)..) {
             let original = incoming.original(&received);
             let message = received.message;
             if let Message::Ack(ack) = &message {

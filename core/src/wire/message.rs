@@ -44,6 +44,21 @@ pub enum Message {
     Serf(SerfMessage),
 }
 
+impl Message {
+    /// Returns the member whose state it gossips.
+    pub(crate) const fn subject(&self) -> Option<&Name> {
+        match self {
+            Self::Suspect(accused) | Self::Dead(accused) => Some(&accused.node),
+            Self::Alive(alive) => Some(&alive.node),
+            Self::Ping(_)
+            | Self::IndirectPing(_)
+            | Self::Ack(_)
+            | Self::Nack(_)
+            | Self::Serf(_) => None,
+        }
+    }
+}
+
 /// Asks `node` for an ack with the same sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ping {

@@ -87,6 +87,8 @@ pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
 }
 
 /// Decodes one message of a packet like [`decode`]. All messages of a packet share the `budget`.
+// Without inlining, each layer copies the message.
+#[inline(always)]
 pub(crate) fn decode_within(bytes: &[u8], budget: &mut Budget) -> Result<Message, WireError> {
     // Each byte is copied at most once.
     budget.allocate(bytes.len())?;
@@ -149,6 +151,7 @@ fn decode_stream(bytes: &[u8]) -> Result<StreamMessage, WireError> {
 }
 
 /// Decodes a value that fills `bytes` completely.
+#[inline(always)]
 fn only<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> Result<T, WireError> {
     let value = take(&mut bytes)?;
     if bytes.is_empty() {
@@ -158,8 +161,10 @@ fn only<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> Result<T, WireError> {
     }
 }
 
+#[inline(always)]
 fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, WireError> {
-    let (value, behind) = postcard::take_from_bytes(rest).map_err(|error| {
+    let mut reader = postcard::Deserializer::from_bytes(rest);
+    let value = T::deserialize(&mut reader).map_err(|error| {
         if error == postcard::Error::DeserializeUnexpectedEnd {
             WireError::Truncated
         } else if error == postcard::Error::SerdeDeCustom {
@@ -169,7 +174,7 @@ fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, WireError> {
             WireError::Malformed
         }
     })?;
-    *rest = behind;
+    *rest = reader.finalize().map_err(|_| WireError::Malformed)?;
     Ok(value)
 }
 

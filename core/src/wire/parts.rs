@@ -10,11 +10,10 @@ pub const PART_OVERHEAD: usize = 2;
 /// # Panics
 /// Panics if there are more than [`limits::PARTS_MAX`] parts.
 pub(super) fn measure<'a>(parts: impl Iterator<Item = &'a [u8]>) -> (usize, usize) {
-    let (mut count, mut bytes) = (0_usize, 0_usize);
-    for part in parts {
-        count = count.saturating_add(1);
-        bytes = bytes.saturating_add(part.len().saturating_add(PART_OVERHEAD));
-    }
+    let (count, bytes) = parts.fold((0_usize, 0_usize), |(count, bytes), part| {
+        let len = part.len().saturating_add(PART_OVERHEAD);
+        (count.saturating_add(1), bytes.saturating_add(len))
+    });
     assert!(count <= limits::PARTS_MAX, "a packet of {count} parts");
     (count, bytes)
 }

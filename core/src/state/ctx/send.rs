@@ -215,11 +215,12 @@ impl Ctx<'_> {
             .picked
             .fit(limits::PARTS_MAX.saturating_sub(direct.len()));
         let nonce = self.nonce();
-        let bytes = self.seal(
-            to,
-            nonce,
-            direct.iter().copied().chain(self.queues.picked()),
-        );
+        let direct = direct.iter().copied();
+        let bytes = if self.queues.scratch.picked.is_empty() {
+            self.seal(to, nonce, direct)
+        } else {
+            self.seal(to, nonce, direct.chain(self.queues.picked()))
+        };
         let transmission = match piggyback {
             Piggyback::Counted => Transmission::Counted,
             Piggyback::None | Piggyback::Uncounted => Transmission::Uncounted,

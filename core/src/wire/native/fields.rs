@@ -7,20 +7,24 @@ use crate::base::types::{Meta, Name};
 use crate::wire::{WireError, bounds};
 
 /// Decodes the name of a recipient, which may be empty.
+#[inline(always)]
 pub(crate) fn addressee<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Name, D::Error> {
     checked(deserializer, bounds::addressee)
 }
 
 /// Decodes the name of a member.
+#[inline(always)]
 pub(crate) fn member<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Name, D::Error> {
     checked(deserializer, bounds::member)
 }
 
 /// Decodes metadata.
+#[inline(always)]
 pub(crate) fn meta<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Meta, D::Error> {
     checked(deserializer, bounds::meta)
 }
 
+#[inline(always)]
 fn checked<'de, D: Deserializer<'de>, T>(
     deserializer: D,
     check: impl FnOnce(&'de [u8]) -> Result<T, WireError>,

@@ -33,6 +33,8 @@ const SEALED: u8 = 1;
 const PACKET_HEADER: usize = 3;
 const STREAM_HEADER: usize = 7;
 const CRC_BYTES: usize = 4;
+/// The checksum of a packet begins with its header, which is always the same.
+const PLAIN_HEADER_CRC: u32 = 0x25cf_d4a8;
 const SEAL_BYTES: usize = NONCE_BYTES + TAG_BYTES;
 
 /// Returns the bytes that a packet needs in addition to its messages.
@@ -78,16 +80,17 @@ pub fn seal_parts<'a>(
         None => out.extend_from_slice(&[0; CRC_BYTES]),
     }
     let body_at = out.len();
-    for part in parts {
+    // The parts are a chain of five lists, which a `for` loop would walk again for each part.
+    parts.for_each(|part| {
         out.extend_from_slice(&parts::length(part));
         out.extend_from_slice(part);
-    }
+    });
     let body = out.get_mut(body_at..).unwrap_or_default();
     if let Some(cipher) = sealer {
         let tag = cipher.seal(&nonce, Aad::new(&header, envelope.label).as_bytes(), body);
         out.extend_from_slice(&tag);
     } else {
-        let crc = checksum(&header, envelope.label, body).to_be_bytes();
+        let crc = checksum(envelope.label, body).to_be_bytes();
         if let Some(place) = out.get_mut(check_at..body_at) {
             place.copy_from_slice(&crc);
         }
@@ -125,7 +128,7 @@ pub(crate) fn read_packet(
         let (crc, body) = bytes
             .split_first_chunk::<CRC_BYTES>()
             .ok_or(WireError::Truncated)?;
-        if u32::from_be_bytes(*crc) != checksum(header, envelope.label, body) {
+        if u32::from_be_bytes(*crc) != checksum(envelope.label, body) {
             return Err(WireError::Checksum);
         }
         body
@@ -349,10 +352,12 @@ const fn short_header(bytes: &[u8]) -> WireError {
     }
 }
 
-fn checksum(header: &[u8], label: &[u8], body: &[u8]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(header);
-    hasher.update(label);
+fn checksum(label: &[u8], body: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(PLAIN_HEADER_CRC);
+    debug_assert_eq!(PLAIN_HEADER_CRC, crc32fast::hash(&packet_header(false)));
+    if !label.is_empty() {
+        hasher.update(label);
+    }
     hasher.update(body);
     hasher.finalize()
 }
