@@ -123,6 +123,14 @@ impl Expectation {
         )
     }
 
+    /// Returns `true` if it depends only on member lists, and on the state of hosts and links.
+    pub(crate) const fn reads_only_lists(&self) -> bool {
+        matches!(
+            self,
+            Self::Sees(_) | Self::Addresses(_) | Self::Tags(_) | Self::Converged | Self::TagsAgree
+        )
+    }
+
     /// Returns the text that replies must contain. Returns `None` if no replies are counted.
     pub(crate) fn reply(&self) -> Option<&str> {
         match self {

@@ -82,24 +82,40 @@ impl Scene<'_> {
     /// each other must list the same members with the same statuses, and each other as alive
     /// (protocol.md 5.5).
     pub(crate) fn disagreement(&self) -> Option<Observation> {
+        self.disagreement_with(&mut Agreement::default())
+    }
+
+    /// Same as [`Self::disagreement`], without repeating the comparisons that are `known`.
+    pub(super) fn disagreement_with(&self, known: &mut Agreement) -> Option<Observation> {
         let members = self.members();
         if members.is_empty() {
             return Some(Observation::NoMember);
         }
         let first_of = self.first_of_partition(&members);
         // The first node of a partition comes before the others, which are compared with it.
-        let mut first_lists: BTreeMap<HostId, MemberList> = BTreeMap::new();
+        let Agreement {
+            first_lists,
+            agrees_with,
+        } = known;
         for &host in &members {
-            let list = self.member_list(host);
             let first = first_of[&host];
-            if host == first {
-                first_lists.insert(host, list);
+            if agrees_with.get(&host) == Some(&first) {
                 continue;
             }
-            let nodes = [host, first].map(|host| self.scenario.name(host));
-            if let Some(difference) = difference(nodes, &list, &first_lists[&first]) {
-                return Some(difference);
+            if !first_lists
+                .get(&first)
+                .is_some_and(|list| self.has_list(host, list))
+            {
+                let list = self.member_list(host);
+                let nodes = [host, first].map(|host| self.scenario.name(host));
+                if host == first {
+                    agrees_with.retain(|_, other| *other != first);
+                    first_lists.insert(first, list);
+                } else if let Some(difference) = difference(nodes, &list, &first_lists[&first]) {
+                    return Some(difference);
+                }
             }
+            agrees_with.insert(host, first);
         }
         for &host in &members {
             let first = first_of[&host];
@@ -171,6 +187,18 @@ impl Scene<'_> {
         first_of
     }
 
+    /// Returns `true` if a node of Villein has exactly this list. That saves copying and sorting its own.
+    fn has_list(&self, host: HostId, list: &MemberList) -> bool {
+        self.hosts[host].core().is_some_and(|node| {
+            node.stats().members == list.len()
+                && list.iter().all(|(name, wanted)| {
+                    node.member(name).is_some_and(|it| {
+                        (it.info.status, it.info.addr) == (wanted.status, wanted.addr)
+                    })
+                })
+        })
+    }
+
     /// Returns a node's member list. An attacker may show its invented members to some nodes only, so
     /// they are left out.
     fn member_list(&self, host: HostId) -> MemberList {
@@ -191,6 +219,22 @@ impl Scene<'_> {
                 )
             })
             .collect()
+    }
+}
+
+/// The results of earlier comparisons of member lists.
+#[derive(Default)]
+pub(super) struct Agreement {
+    /// The list of each partition's first node.
+    first_lists: BTreeMap<HostId, MemberList>,
+    /// The nodes that agree with one of those lists.
+    agrees_with: BTreeMap<HostId, HostId>,
+}
+
+impl Agreement {
+    /// Must be called whenever the list of a host may have changed.
+    pub(super) fn forget(&mut self, host: HostId) {
+        self.agrees_with.remove(&host);
     }
 }
 

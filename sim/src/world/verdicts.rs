@@ -27,6 +27,8 @@ pub(crate) struct Verdict<'w> {
     /// The names of the members that an expectation means, whichever hosts they run on.
     members: &'w [Name],
     deliveries: &'w Deliveries,
+    /// If set, all other nodes are known to meet the expectation. It is sorted.
+    only: Option<&'w [HostId]>,
 }
 
 /// How a run differs from an expectation.
@@ -50,13 +52,18 @@ impl<'w> Verdict<'w> {
             watch: &judge.watches[index],
             members: &judge.names,
             deliveries,
+            only: None,
         }
     }
 
     /// Returns `true` if what the expectation waits for is the case now.
-    pub(crate) fn has_happened(&self) -> bool {
+    pub(crate) fn has_happened(mut self, only: Option<&'w [HostId]>) -> bool {
+        self.only = only;
         match &self.expect.what {
-            Expectation::Count { min, .. } => self.wrong_counts(*min, u64::MAX).is_none(),
+            Expectation::Count { min, .. } => self
+                .counted_hosts()
+                .into_iter()
+                .all(|host| self.count(host) >= *min),
             Expectation::Shutdown(nodes) => nodes.iter().all(|&host| self.count(host) > 0),
             _ => self.difference().is_none(),
         }
@@ -172,6 +179,10 @@ impl<'w> Verdict<'w> {
         }
         checked
             .into_iter()
+            .filter(|host| {
+                self.only
+                    .is_none_or(|only| only.binary_search(host).is_ok())
+            })
             .find_map(|host| match hosts[host].node() {
                 Some(node) => check(&self.scene.watcher(host), node),
                 None => Some(Observation::NoProcess(Some(self.name(host)))),

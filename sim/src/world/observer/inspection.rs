@@ -239,7 +239,7 @@ impl Observer<'_> {
     }
 }
 
-const fn revision(state: &Host, node: &Node) -> Revision {
+pub(super) const fn revision(state: &Host, node: &Node) -> Revision {
     Revision {
         restores: state.restores(),
         table: node.revision(),

@@ -34,7 +34,7 @@ use villein_core::{Output, Stimulus, Time};
 
 pub(crate) use self::narration::{Narration, ProcessChange};
 use self::operations::{QueryFilters, query_filters};
-use self::timing::Timing;
+use self::timing::{TableState, Timing};
 use crate::check::expectations::{Judge, Unmet};
 use crate::check::keys::KeyRules;
 use crate::check::{Broken, Checkers, Revision, Violation};
@@ -50,7 +50,7 @@ use crate::world::handlers::Exit;
 use crate::world::meter::Meter;
 use crate::world::network::CHECKSUM;
 use crate::world::presence::Evictions;
-use crate::world::scene::Scene;
+use crate::world::scene::{Agreement, Scene};
 use crate::world::verdicts::Verdict;
 
 /// Largest cluster in which every member list is checked after every input.
@@ -103,6 +103,9 @@ pub(crate) struct Observer<'a> {
     /// The hosts whose processes have other names, each with the host that has this name.
     guests: BTreeMap<HostId, HostId>,
     timing: Timing,
+    /// The member table of each host when the expectations were last timed.
+    timed: Vec<TableState>,
+    agreement: Agreement,
     /// The first broken rule.
     violation: Option<Violation>,
 }
@@ -150,6 +153,8 @@ impl<'a> Observer<'a> {
             movers: scenario.movers(),
             guests: BTreeMap::new(),
             timing: Timing::Off,
+            timed: Vec::new(),
+            agreement: Agreement::default(),
             violation: None,
         }
     }
@@ -378,7 +383,7 @@ impl<'a> Observer<'a> {
     pub(crate) fn judge(&mut self, scene: Scene<'_>, expect: usize) {
         self.record_all_views(scene);
         self.scan_for_window(scene, expect);
-        self.time_expectation(scene, expect);
+        self.time_expectation(scene, expect, None);
         self.judge.watches[expect].is_judged = true;
         // Awaited events count after the verdict too, which shows how late they are.
         if !self.is_awaited(expect) {

@@ -1,11 +1,16 @@
 //! Finds the time at which each expectation comes true, also if that is too late.
 //!
 //! The world asks ten times a second. Comparing all member lists that often would take longer than
-//! the run, so it is skipped unless something has happened that can change one.
+//! the run, so it is skipped unless something has happened that can change one. Even then, an
+//! expectation about lists is tested only if a member table has changed, and one that has held so far
+//! only at the nodes whose table has.
 
 use villein_core::{Activity, Output};
 
 use super::Observer;
+use super::inspection::revision;
+use crate::check::Revision;
+use crate::scenario::{Expectation, HostId};
 use crate::world::scene::Scene;
 use crate::world::verdicts::Verdict;
 
@@ -19,6 +24,15 @@ pub(super) enum Timing {
     Stale,
 }
 
+/// Differs whenever the member list of a host may differ.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TableState {
+    Down,
+    Revised(Revision),
+    /// The number of inputs of a model of HashiCorp's agent, which counts no revisions.
+    Model(u64),
+}
+
 impl Observer<'_> {
     /// Finds these times from now on.
     pub(crate) const fn start_timing(&mut self) {
@@ -29,8 +43,9 @@ impl Observer<'_> {
         self.timing != Timing::Off
     }
 
-    /// Records that something has happened that can make an expectation true or false.
+    /// Records a change of the hosts or links, after which all expectations are tested anew.
     pub(crate) fn note_change(&mut self) {
+        self.timed.clear();
         if self.timing == Timing::UpToDate {
             self.timing = Timing::Stale;
         }
@@ -48,7 +63,7 @@ impl Observer<'_> {
             )
         };
         if self.timing == Timing::UpToDate && !outputs.iter().all(is_probe) {
-            self.note_change();
+            self.timing = Timing::Stale;
         }
     }
 
@@ -58,8 +73,31 @@ impl Observer<'_> {
             return;
         }
         self.timing = Timing::UpToDate;
-        for index in 0..self.scenario.expects.len() {
-            self.time_expectation(scene, index);
+        let tables =
+            Vec::from_iter(
+                scene
+                    .hosts
+                    .iter()
+                    .map(|host| match (host.node(), host.core()) {
+                        (_, Some(node)) => TableState::Revised(revision(host, node)),
+                        (Some(_), None) => TableState::Model(host.inputs()),
+                        (None, None) => TableState::Down,
+                    }),
+            );
+        let before = std::mem::replace(&mut self.timed, tables);
+        let has_changed = |host: &HostId| before.get(host.index()) != self.timed.get(host.index());
+        let changed = Vec::from_iter(self.scenario.hosts().filter(has_changed));
+        for &host in &changed {
+            self.agreement.forget(host);
+        }
+        for (index, expect) in self.scenario.expects.iter().enumerate() {
+            if !expect.what.reads_only_lists() {
+                self.time_expectation(scene, index, None);
+            } else if !changed.is_empty() {
+                self.time_expectation(scene, index, Some(&changed));
+            }
+            #[cfg(test)]
+            tests::compare_with_full_test(self, scene, index);
         }
     }
 
@@ -71,17 +109,71 @@ impl Observer<'_> {
     }
 
     /// Tests one expectation. Until its verdict, it can become false again. After it, the first time
-    /// counts.
-    pub(super) fn time_expectation(&mut self, scene: Scene<'_>, index: usize) {
+    /// counts. `changed` has the hosts whose lists may differ from the last test, if that is known.
+    pub(super) fn time_expectation(
+        &mut self,
+        scene: Scene<'_>,
+        index: usize,
+        changed: Option<&[HostId]>,
+    ) {
         if !self.is_awaited(index) {
             return;
         }
-        let holds = Verdict::new(scene, &self.judge, &self.deliveries, index).has_happened();
+        let holds = match (&self.scenario.expects[index].what, changed) {
+            (Expectation::Converged, Some(_)) => {
+                scene.disagreement_with(&mut self.agreement).is_none()
+            }
+            _ => {
+                let only = changed.filter(|_| self.judge.watches[index].reached.is_some());
+                Verdict::new(scene, &self.judge, &self.deliveries, index).has_happened(only)
+            }
+        };
         let reached = &mut self.judge.watches[index].reached;
         if !holds {
             *reached = None;
         } else if reached.is_none() {
             *reached = Some(scene.agenda.scenario_time());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::play::play_timed;
+    use crate::scenario::Scenario;
+
+    pub(super) fn compare_with_full_test(observer: &Observer<'_>, scene: Scene<'_>, index: usize) {
+        if observer.is_awaited(index) {
+            let verdict = Verdict::new(scene, &observer.judge, &observer.deliveries, index);
+            assert_eq!(
+                verdict.has_happened(None),
+                observer.judge.watches[index].reached.is_some()
+            );
+        }
+    }
+
+    #[test]
+    fn skipped_tests_would_have_had_the_same_result() {
+        let mut text = "[run]\nuntil = '90s'\n[cluster]\ncount = 5\n[[node]]\nname = 'n5'\nlike = 'serf-0.9'\n".to_owned();
+        for (at, action) in [
+            (5, "cut = ['n1..n2', '*']"),
+            (25, "heal = 'all'"),
+            (45, "tags = { nodes = 'n2', set = { a = 'b' } }"),
+            (50, "crash = 'n3'"),
+            (65, "restart = 'n3'"),
+            (75, "leave = { nodes = 'n1', stay = true }"),
+        ] {
+            text += &format!("[[step]]\nat = '{at}s'\n{action}\n");
+        }
+        for what in [
+            "converged = true",
+            "tags_agree = true",
+            "sees = { '*' = 'alive' }",
+        ] {
+            text += &format!("[[expect]]\n{what}\n");
+        }
+        let outcome = play_timed(&Scenario::generated(&text), 1).expect("no comparison fails");
+        assert!(outcome.reached[0].is_some() && outcome.reached[2].is_none());
     }
 }
