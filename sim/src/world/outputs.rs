@@ -67,7 +67,7 @@ impl World<'_> {
     ) {
         if self.network.links.is_unplugged(host) {
             self.network
-                .note_unsent(host, to, &bytes, &self.hosts, &self.agenda);
+                .note_unsent(host, to, activity, &bytes, &self.hosts, &self.agenda);
             let error = Inbound::other(Stimulus::SendFailed { to, activity });
             return self.agenda.arrive(host, Duration::ZERO, error);
         }
@@ -76,7 +76,7 @@ impl World<'_> {
         self.observer
             .on_datagram(&self.agenda, host, activity, &bytes, may_be_large);
         self.network
-            .send(host, to, bytes, &self.hosts, &mut self.agenda);
+            .send(host, to, activity, bytes, &self.hosts, &mut self.agenda);
     }
 
     /// Sends a datagram that no stateful filter takes for a reply. Ports are not modelled otherwise.

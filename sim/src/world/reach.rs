@@ -86,6 +86,10 @@ impl Scene<'_> {
     /// node asks at most 16 relays at once, so a larger cluster needs one such member in 16.
     fn undisturbed_through_others(&self, host: HostId, other: HostId) -> Option<Duration> {
         let links = &self.network.links;
+        // In a partition, every node asks this about half of the members.
+        if links.share_nobody(host, other) {
+            return None;
+        }
         // Cuts come first, because a lookup in each member list of a large cluster takes long.
         // Those from one host are next to each other in memory.
         let thirds = self

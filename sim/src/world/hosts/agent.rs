@@ -64,9 +64,9 @@ impl Agent {
 
     /// Returns `true` if it has the primary key of `sender`, or if neither encrypts.
     pub(crate) fn has_key_of(&self, sender: &Self) -> bool {
-        match sender.keys().next() {
+        match either!(sender, agent => agent.keys().next()) {
             Some(primary) => self.keys().any(|key| key == primary),
-            None => self.keys().next().is_none(),
+            None => either!(self, agent => agent.keys().next().is_none()),
         }
     }
 

@@ -311,6 +311,22 @@ impl Links {
         (is_unplugged && route.from != route.to) || self.has_cut(route)
     }
 
+    /// Returns `true` if the routes from one host or from the other are cut to every host.
+    pub(crate) fn share_nobody(&self, one: HostId, other: HostId) -> bool {
+        let row = |host: HostId| {
+            self.cuts
+                .bits
+                .chunks(self.cuts.row_words())
+                .nth(host.index())
+                .unwrap_or_default()
+        };
+        let words = row(one).iter().zip(row(other));
+        words
+            .map(|(one, other)| (one | other).count_ones() as usize)
+            .sum::<usize>()
+            == self.hosts
+    }
+
     /// Returns the reason why a route [`Self::is_cut`].
     pub(super) fn barrier(&self, route: Route) -> LossCause {
         if self.is_unplugged(route.from) || self.is_unplugged(route.to) {
@@ -440,7 +456,7 @@ impl Cuts {
 
     fn insert(&mut self, route: Route) {
         if self.bits.is_empty() {
-            self.bits = vec![0; (self.hosts * self.hosts).div_ceil(64)];
+            self.bits = vec![0; self.hosts * self.row_words()];
         }
         let index = self.index(route);
         self.bits[index / 64] |= 1 << (index % 64);
@@ -454,7 +470,12 @@ impl Cuts {
     }
 
     const fn index(&self, route: Route) -> usize {
-        route.from.index() * self.hosts + route.to.index()
+        route.from.index() * self.row_words() * 64 + route.to.index()
+    }
+
+    /// The routes from each host begin with a word of their own.
+    const fn row_words(&self) -> usize {
+        self.hosts.div_ceil(64)
     }
 }
 

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use villein_core::io::{Host, ResolveError};
-use villein_core::{Name, Time};
+use villein_core::{Activity, Name, Time};
 
 use self::attacker::Attacker;
 use self::capture::Capture;
@@ -125,12 +125,16 @@ impl<'a> Network<'a> {
     fn note_datagram(
         &mut self,
         route: Route,
+        activity: Activity,
         bytes: &[u8],
         fate: &Fate,
         hosts: &Hosts<'_>,
         agenda: &Agenda,
     ) {
-        if let Some(trail) = &mut self.trail {
+        // Gossip has no ping or ack, and takes long to decode.
+        if let Some(trail) = &mut self.trail
+            && activity != Activity::Gossip
+        {
             trail.note(agenda.scenario_time(), route, bytes, fate, hosts);
         }
         if let Some(capture) = self.capture() {
@@ -176,6 +180,7 @@ impl<'a> Network<'a> {
         &mut self,
         from: HostId,
         to: SocketAddr,
+        activity: Activity,
         mut bytes: Box<[u8]>,
         hosts: &Hosts<'_>,
         agenda: &mut Agenda,
@@ -202,7 +207,7 @@ impl<'a> Network<'a> {
         } else {
             self.links.packet(route, bytes.len(), now, &mut self.faults)
         };
-        self.note_datagram(route, &bytes, &fate, hosts, agenda);
+        self.note_datagram(route, activity, &bytes, &fate, hosts, agenda);
         let source = hosts[from].address();
         let packet = |bytes| WorldEvent::Packet {
             route,
@@ -229,6 +234,7 @@ impl<'a> Network<'a> {
         &mut self,
         from: HostId,
         to: SocketAddr,
+        activity: Activity,
         bytes: &[u8],
         hosts: &Hosts<'_>,
         agenda: &Agenda,
@@ -236,7 +242,7 @@ impl<'a> Network<'a> {
         self.faults.unsent += 1;
         if let Some(to) = self.scenario.host_with(to) {
             let fate = Fate::lost(LossCause::Unplugged);
-            self.note_datagram(Route { from, to }, bytes, &fate, hosts, agenda);
+            self.note_datagram(Route { from, to }, activity, bytes, &fate, hosts, agenda);
         }
     }
 
