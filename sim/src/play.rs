@@ -1,6 +1,6 @@
 //! Runs a scenario twice with the same seed, and compares the results.
 //!
-//! The two plays restore their nodes from checkpoints at different times, and must still give the
+//! The second play restores its nodes from checkpoints again and again, and must still give the
 //! same digest. If they do not, both are repeated to find the first output that differs. The
 //! functions here differ only in how much they record, which decides how long they take.
 //!
@@ -25,6 +25,7 @@ use crate::record::trace::{Digest, Trace};
 use crate::record::words::first_ten;
 use crate::scenario::{HostId, Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
+use crate::workers::both;
 use crate::world::network::Links;
 use crate::world::{Narration, Owed, Played, World};
 
@@ -138,18 +139,37 @@ impl Verdict {
 
 /// Plays `scenario` twice with `seed` and compares the results.
 ///
-/// The plays restore nodes from their own checkpoints at different times. Equal digests thus also
-/// show that a restored node behaves exactly as the original would.
-///
-/// Calls `progress` after each simulated second with the number of the play (0 or 1) and the time.
-pub fn play_twice(scenario: &Scenario, seed: u64, progress: &dyn Fn(u8, Time)) -> Outcome {
-    run(
-        scenario,
-        [seed; 2],
-        2,
-        Detail::Full(Records::default()),
-        progress,
-    )
+/// Equal digests also show that a restored node behaves exactly as the original would.
+pub fn play_twice(scenario: &Scenario, seed: u64) -> Outcome {
+    let detail = Detail::Full(Records::default());
+    run(scenario, [seed; 2], Plays::InTurn, detail, &|_| {})
+}
+
+/// How often a scenario is played, and on how many threads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Plays {
+    /// Once, which does not show that it is deterministic.
+    Once,
+    /// Twice on one thread.
+    InTurn,
+    /// Twice at the same time, which takes twice the memory.
+    SideBySide,
+}
+
+impl Plays {
+    /// A play of this many nodes takes about half a GiB.
+    const SIDE_BY_SIDE_NODES_MAX: usize = 1_000;
+
+    /// Returns what the scenario's `plays` setting demands, with this many threads at hand.
+    pub const fn of(scenario: &Scenario, threads: usize) -> Self {
+        if scenario.plays == 1 {
+            Self::Once
+        } else if threads > 1 && scenario.nodes.len() <= Self::SIDE_BY_SIDE_NODES_MAX {
+            Self::SideBySide
+        } else {
+            Self::InTurn
+        }
+    }
 }
 
 /// Destinations for records of the first play. They survive a panic of the core.
@@ -163,61 +183,38 @@ pub struct Records<'a> {
     pub tapes: Option<&'a mut Tapes>,
 }
 
-/// Plays `scenario` as often as its `plays` setting demands, and records the first play.
+/// Plays `scenario`, and records the first play. `progress` gets the share of the work that is done,
+/// as a time of the scenario.
 pub fn play_recorded(
     scenario: &Scenario,
     seed: u64,
+    plays: Plays,
     records: Records<'_>,
-    progress: &dyn Fn(u8, Time),
+    progress: &dyn Fn(Time),
 ) -> Outcome {
-    run(
-        scenario,
-        [seed; 2],
-        scenario.plays,
-        Detail::Full(records),
-        progress,
-    )
+    run(scenario, [seed; 2], plays, Detail::Full(records), progress)
 }
 
-/// Plays `scenario` once with `seed`. This takes half the time, but does not show that the scenario
-/// is deterministic.
+/// Plays `scenario` once with `seed`.
 pub fn play_once(scenario: &Scenario, seed: u64) -> Outcome {
-    run(
-        scenario,
-        [seed; 2],
-        1,
-        Detail::Full(Records::default()),
-        &|_, _| {},
-    )
-}
-
-/// Plays `scenario` once or twice, and keeps all that its snapshot or its text report needs.
-pub fn play_for_snapshot(scenario: &Scenario, seed: u64, plays: u8) -> Outcome {
-    let detail = Detail::Full(Records::default());
-    run(scenario, [seed; 2], plays, detail, &|_, _| {})
+    play_recorded(scenario, seed, Plays::Once, Records::default(), &|_| {})
 }
 
 /// Plays `scenario` once or twice. Returns `None` if the core panicked.
 pub fn play_caught(scenario: &Scenario, seed: u64, twice: bool) -> Option<Outcome> {
-    let plays = if twice { 2 } else { 1 };
+    let plays = if twice { Plays::InTurn } else { Plays::Once };
     caught(scenario, seed, plays, Detail::Verdict)
-}
-
-/// Plays `scenario` once, with few restores: without a second play, they show only whether a
-/// checkpoint can be read. Returns `None` if the core panicked.
-pub fn play_quickly(scenario: &Scenario, seed: u64) -> Option<Outcome> {
-    caught(scenario, seed, 1, Detail::Quick)
 }
 
 /// Plays `scenario` once, and finds the times at which its expectations come true. Returns `None` if
 /// the core panicked.
 pub fn play_timed(scenario: &Scenario, seed: u64) -> Option<Outcome> {
-    caught(scenario, seed, 1, Detail::Times)
+    caught(scenario, seed, Plays::Once, Detail::Times)
 }
 
 /// Plays `scenario` once, and returns only the packets that its selection has.
 pub(crate) fn play_for_packets(scenario: &Scenario, tick: &dyn Fn(Time)) -> Packets {
-    first_play(scenario, scenario.seed, Detail::Quick, tick).packets
+    first_play(scenario, scenario.seed, Detail::Verdict, tick).packets
 }
 
 /// Plays `scenario` without checks, and returns each running host's final statuses of the members.
@@ -232,8 +229,8 @@ pub(crate) fn play_for_statuses(
 
 /// Returns `None` if the core panicked. Unwinding is safe, because nothing of a failed play is used
 /// again.
-fn caught(scenario: &Scenario, seed: u64, plays: u8, detail: Detail<'_>) -> Option<Outcome> {
-    let play = || run(scenario, [seed; 2], plays, detail, &|_, _| {});
+fn caught(scenario: &Scenario, seed: u64, plays: Plays, detail: Detail<'_>) -> Option<Outcome> {
+    let play = || run(scenario, [seed; 2], plays, detail, &|_| {});
     catch_unwind(AssertUnwindSafe(play)).ok()
 }
 
@@ -247,8 +244,6 @@ pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
 
 /// The results that are wanted of a play. Each includes those before it, and takes longer.
 enum Detail<'a> {
-    /// The verdict, with few restores.
-    Quick,
     Verdict,
     /// The times at which expectations come true.
     Times,
@@ -263,11 +258,20 @@ const TIMED_NODES_MAX: usize = 200;
 fn run(
     scenario: &Scenario,
     seeds: [u64; 2],
-    plays: u8,
+    plays: Plays,
     detail: Detail<'_>,
-    progress: &dyn Fn(u8, Time),
+    progress: &dyn Fn(Time),
 ) -> Outcome {
-    let played = first_play(scenario, seeds[0], detail, &|now| progress(0, now));
+    let first = |tick: &dyn Fn(Time)| first_play(scenario, seeds[0], detail, tick);
+    let second = |tick: &dyn Fn(Time)| {
+        World::new(scenario, seeds[1], Purpose::RestoreSecond, None, None).play(None, tick)
+    };
+    let (mut played, second) = if plays == Plays::Once {
+        (first(progress), None)
+    } else {
+        let [first, second] = both(first, second, plays == Plays::SideBySide, progress);
+        (first, Some(second))
+    };
     let mut seen = played.seen;
     seen.unmet.sort_by_key(|unmet| unmet.at);
     let mut verdict = if seen.violation.is_none() && seen.unmet.is_empty() {
@@ -275,10 +279,18 @@ fn run(
     } else {
         Verdict::Failed
     };
-    if plays == 2
-        && let Some(differs) = second_play(scenario, seeds, &seen.trace, &|now| progress(1, now))
-    {
-        verdict = differs;
+    if let Some(second) = &second {
+        played.faults.restores += second.faults.restores;
+        verdict = compare(scenario, seeds, &seen.trace, &second.seen.trace).unwrap_or(verdict);
+        // A restore has failed, or has left a node inconsistent. That says more than a missing output.
+        if let (None, Some(violation), Verdict::Differs { first, .. }) =
+            (&seen.violation, &second.seen.violation, &mut verdict)
+        {
+            *first = Some((
+                "no invariant violated".to_owned(),
+                violation.broken.to_string(),
+            ));
+        }
     }
     let mut warnings = played.warnings;
     warnings.extend(scenario.missing_faults(&played.faults));
@@ -289,7 +301,7 @@ fn run(
     }
     Outcome {
         seed: seeds[0],
-        plays,
+        plays: 1 + u8::from(second.is_some()),
         digest: seen.trace.digest(),
         timeline: seen.timeline,
         narration: seen.narration,
@@ -309,12 +321,11 @@ fn run(
 
 fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(Time)) -> Played {
     let nodes = scenario.nodes.len();
-    let is_quick = matches!(detail, Detail::Quick);
     let has_report = matches!(detail, Detail::Full(_));
     let is_timed = (has_report || matches!(detail, Detail::Times)) && nodes <= TIMED_NODES_MAX;
     let records = match detail {
         Detail::Full(records) => records,
-        Detail::Quick | Detail::Verdict | Detail::Times => Records::default(),
+        Detail::Verdict | Detail::Times => Records::default(),
     };
     let mut world = World::new(scenario, seed, Purpose::RestoreFirst, None, records.history);
     world.observer.record_to(records.tapes);
@@ -327,41 +338,25 @@ fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(
     if scenario.selection.has_packets {
         world.network.keep_packets();
     }
-    if is_quick {
-        world.hosts.restore_rarely();
-    }
     if is_timed {
         world.observer.start_timing();
     }
     world.play(records.entries, tick)
 }
 
-/// Plays with the second seed. Returns the verdict if the outputs differ from those of `first`.
-fn second_play(
-    scenario: &Scenario,
-    seeds: [u64; 2],
-    first: &Trace,
-    tick: &dyn Fn(Time),
-) -> Option<Verdict> {
-    let trace = |seed, restores, window, tick: &dyn Fn(Time)| {
-        World::new(scenario, seed, restores, window, None)
-            .play(None, tick)
-            .seen
-            .trace
-    };
-    let second = trace(seeds[1], Purpose::RestoreSecond, None, tick);
+/// Returns the verdict if the outputs of the two plays differ.
+fn compare(scenario: &Scenario, seeds: [u64; 2], first: &Trace, second: &Trace) -> Option<Verdict> {
     if first.digest() == second.digest() {
         return None;
     }
-    let from = first.last_equal_second(&second);
-    let window = from..(from + SECOND).next();
-    let one = trace(
-        seeds[0],
-        Purpose::RestoreFirst,
-        Some(window.clone()),
-        &|_| {},
-    );
-    let other = trace(seeds[1], Purpose::RestoreSecond, Some(window), &|_| {});
+    let from = first.last_equal_second(second);
+    let trace = |seed, restores| {
+        let window = Some(from..(from + SECOND).next());
+        let world = World::new(scenario, seed, restores, window, None);
+        world.play(None, &|_| {}).seen.trace
+    };
+    let one = trace(seeds[0], Purpose::RestoreFirst);
+    let other = trace(seeds[1], Purpose::RestoreSecond);
     let first = one
         .first_difference(&other)
         .map(|(one, other)| (one.to_owned(), other.to_owned()));
@@ -389,11 +384,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quick_play_has_the_same_outputs_with_fewer_restores() {
+    fn only_a_second_play_restores_often() {
         let text = "[run]\nuntil = \"60s\"\n[cluster]\ncount = 4\n";
         let scenario = Scenario::parse("test.toml", text).expect("a scenario");
-        let quick = play_quickly(&scenario, 1).expect("no panic");
-        let usual = play_once(&scenario, 1);
+        let quick = play_once(&scenario, 1);
+        let usual = play_twice(&scenario, 1);
         assert_eq!(quick.digest, usual.digest);
         assert!((1..usual.faults.restores / 4).contains(&quick.faults.restores));
     }
@@ -402,7 +397,13 @@ mod tests {
     fn two_plays_that_differ_are_told_apart_and_the_first_difference_is_shown() {
         let text = "[run]\nuntil = \"9s\"\n[cluster]\nnodes = [\"a\", \"b\"]\n";
         let scenario = Scenario::parse("test.toml", text).expect("a scenario");
-        let outcome = run(&scenario, [1, 2], 2, Detail::Verdict, &|_, _| {});
+        let outcome = run(
+            &scenario,
+            [1, 2],
+            Plays::SideBySide,
+            Detail::Verdict,
+            &|_| {},
+        );
         let Verdict::Differs {
             first: Some((one, other)),
             ..

@@ -11,7 +11,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use crate::play::{Verdict, play_for_snapshot};
+use villein_core::Time;
+
+use crate::play::{Plays, Records, Verdict, play_recorded};
 use crate::report;
 use crate::scenario::Scenario;
 use crate::workers::work;
@@ -30,7 +32,7 @@ pub fn snapshot(path: impl AsRef<Path>) -> Result<String, SnapshotError> {
         report: error.to_string(),
         exit_code: 2,
     })?;
-    take(&scenario, scenario.seed, scenario.plays).map(|taken| taken.text)
+    take(&scenario, scenario.seed, Plays::of(&scenario, 2), &|_| {}).map(|taken| taken.text)
 }
 
 /// Why a scenario has no snapshot. Both `Display` and `Debug` print what `sim run` would, so that a
@@ -79,10 +81,15 @@ pub struct Taken {
 ///
 /// # Errors
 /// The run has failed.
-pub fn take(scenario: &Scenario, seed: u64, plays: u8) -> Result<Taken, SnapshotError> {
+pub fn take(
+    scenario: &Scenario,
+    seed: u64,
+    plays: Plays,
+    progress: &dyn Fn(Time),
+) -> Result<Taken, SnapshotError> {
     // Nothing of a failed play is used again.
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        play_for_snapshot(scenario, seed, plays)
+        play_recorded(scenario, seed, plays, Records::default(), progress)
     }));
     let outcome = outcome.map_err(|_| SnapshotError {
         report: report::panicked(scenario, seed),
@@ -120,7 +127,14 @@ pub fn repeat(scenario: &Scenario, taken: &Taken, threads: usize) -> Repeats {
         seeds.clone(),
         threads,
         &AtomicBool::new(false),
-        |seed| (seed, take(scenario, seed, 1).ok().map(|it| it.text)),
+        |seed| {
+            (
+                seed,
+                take(scenario, seed, Plays::Once, &|_| {})
+                    .ok()
+                    .map(|it| it.text),
+            )
+        },
         |(seed, text)| {
             if text.as_ref() != Some(&taken.text) {
                 others.insert(seed, text);
@@ -147,7 +161,7 @@ pub fn take_all(
         seeds,
         threads,
         stop,
-        |seed| (seed, take(scenario, seed, 1)),
+        |seed| (seed, take(scenario, seed, Plays::Once, &|_| {})),
         |(seed, result)| {
             results.insert(seed, result);
             each(results.len() as u64);

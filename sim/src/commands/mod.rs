@@ -27,6 +27,7 @@ pub(crate) mod speed;
 mod suite;
 pub(crate) mod sweep;
 pub(crate) mod tune;
+mod turns;
 
 /// Returns a flag that Ctrl-C sets. If the signal handler cannot be installed, Ctrl-C ends the
 /// program as usual.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein_core::Time;
-use villein_sim::play::{Outcome, Records, panic_message, play_recorded};
+use villein_sim::play::{Plays, Records, panic_message, play_recorded};
 use villein_sim::record::history::{History, NODES_MAX};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
@@ -18,6 +18,7 @@ use villein_sim::search::trials::{self, trials};
 use villein_sim::{Seconds, escaped, snapshots};
 
 use super::progress::Progress;
+use super::turns::{self, Turn};
 use super::{snapshot, suite};
 
 /// The scenario that `--example` prints.
@@ -25,6 +26,11 @@ const EXAMPLE: &str = include_str!("example.toml");
 
 /// Number of seeds with which `--against` compares, unless `--seeds` is given.
 const SEEDS: u64 = 100;
+
+/// A larger scenario starts only when those before it have ended, which bounds the memory.
+const AHEAD_NODES_MAX: usize = 128;
+/// JSON output that a scenario can collect while those before it are running.
+const AHEAD_BYTES_MAX: usize = 8 << 20;
 
 /// Run scenarios and check their expectations.
 ///
@@ -80,7 +86,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "info", ignore_case = true,
         value_parser = ["debug", "info", "warn", "err"])]
     logs: Option<String>,
-    /// Number of threads for --seeds (default: one per core).
+    /// Number of cores to plan for (default: all). With 1, only one run happens at a time.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
     /// Output format.
@@ -135,7 +141,7 @@ impl RunArgs {
         super::check_repeats("--against", &self.against)?;
         self.check_snapshot_options()?;
         // A single seed has no partial results, so Ctrl-C ends the process as usual.
-        let stop = if self.seeds.is_some() || !self.against.is_empty() {
+        let stop = if self.has_many_seeds() {
             super::interrupted()
         } else {
             Arc::default()
@@ -144,10 +150,14 @@ impl RunArgs {
             suite::warn_of_orphans(&self.files)?;
         }
         let code = match &suite::files(&self.files)?[..] {
-            [file] => self.run_file(file, &stop)?,
+            [file] => turns::run(1, 1, |turn| self.run_file(file, &stop, turn)).remove(0)?,
             files => self.run_suite(files, &stop)?,
         };
         Ok(ExitCode::from(code))
+    }
+
+    const fn has_many_seeds(&self) -> bool {
+        self.seeds.is_some() || !self.against.is_empty()
     }
 
     fn takes_snapshots(&self) -> bool {
@@ -221,33 +231,49 @@ impl RunArgs {
                 super::print(text);
             }
         };
-        let mut codes = Vec::new();
-        for file in files.iter().take_while(|_| !stop.load(Ordering::SeqCst)) {
-            codes.push(self.run_file(file, stop).unwrap_or_else(|error| {
+        // Seeds use all cores by themselves. Otherwise some threads only wait for their turn.
+        let threads = match super::threads(self.jobs) {
+            cores @ 2.. if !self.has_many_seeds() => cores.saturating_mul(2),
+            _ => 1,
+        };
+        let codes = turns::run(files.len(), threads, |turn| {
+            if stop.load(Ordering::SeqCst) {
+                return None;
+            }
+            let result = self.run_file(&files[turn.index], stop, turn);
+            turn.wait();
+            let code = result.unwrap_or_else(|error| {
                 eprintln!("{}", escaped(&error));
                 2
-            }));
+            });
             // A snapshot that passes takes only one line.
-            if self.snapshot.is_none() || codes.last() != Some(&0) || codes.len() == files.len() {
+            if self.snapshot.is_none() || code != 0 || turn.index + 1 == files.len() {
                 print("\n");
             }
-        }
+            Some(code)
+        });
+        let codes = Vec::from_iter(codes.into_iter().flatten());
         print(&suite::summary(files, &codes));
         let is_incomplete = codes.len() < files.len();
         Ok(codes.into_iter().fold(is_incomplete.into(), u8::max))
     }
 
     /// Runs one file, and returns its exit code.
-    fn run_file(&self, path: &Path, stop: &AtomicBool) -> Result<u8, String> {
+    fn run_file(&self, path: &Path, stop: &AtomicBool, turn: &Turn<'_>) -> Result<u8, String> {
         let text = Scenario::read(path).map_err(|error| error.to_string())?;
         let load = |settings: &[String]| self.load(path, &text, &effective(settings));
         let mut scenarios = vec![load(&self.set)?];
         if !self.against.is_empty() {
             scenarios.push(load(&[&self.set[..], &self.against].concat())?);
         }
+        if scenarios[0].nodes.len() > AHEAD_NODES_MAX {
+            turn.wait();
+        }
         match (&self.seeds, &scenarios[..]) {
-            (_, [scenario]) if self.takes_snapshots() => self.take_snapshot(path, scenario, stop),
-            (None, [scenario]) => self.play_one(scenario),
+            (_, [scenario]) if self.takes_snapshots() => {
+                self.take_snapshot(path, scenario, stop, turn)
+            }
+            (None, [scenario]) => self.play_one(scenario, turn),
             (seeds, _) => Ok(self.play_many(&scenarios, seeds.clone().unwrap_or(0..SEEDS), stop)),
         }
     }
@@ -298,6 +324,7 @@ impl RunArgs {
         path: &Path,
         scenario: &Scenario,
         stop: &AtomicBool,
+        turn: &Turn<'_>,
     ) -> Result<u8, String> {
         let taken = match self.seeds.clone() {
             Some(seeds) => {
@@ -309,9 +336,12 @@ impl RunArgs {
                 progress.finish();
                 taken
             }
-            None => snapshots::take(scenario, self.seed.unwrap_or(scenario.seed), scenario.plays)
-                .map(|it| vec![it]),
+            None => with_progress(scenario, turn, |tick| {
+                let seed = self.seed.unwrap_or(scenario.seed);
+                snapshots::take(scenario, seed, self.plays(scenario), tick).map(|it| vec![it])
+            }),
         };
+        turn.wait();
         if stop.load(Ordering::SeqCst) {
             eprintln!("interrupted: no snapshot was taken");
             return Ok(1);
@@ -323,6 +353,10 @@ impl RunArgs {
             snapshot::warn_of_luck(scenario, &taken[0], super::threads(self.jobs));
         }
         Ok(code)
+    }
+
+    fn plays(&self, scenario: &Scenario) -> Plays {
+        Plays::of(scenario, super::threads(self.jobs))
     }
 
     fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>, stop: &AtomicBool) -> u8 {
@@ -348,26 +382,32 @@ impl RunArgs {
         u8::from(!failed.is_empty() || played < count)
     }
 
-    fn play_one(&self, scenario: &Scenario) -> Result<u8, String> {
+    fn play_one(&self, scenario: &Scenario, turn: &Turn<'_>) -> Result<u8, String> {
         let seed = self.seed.unwrap_or(scenario.seed);
         let mut history = self.history(scenario)?;
-        let stdout = || BufWriter::new(std::io::stdout().lock());
+        let stdout = || match turn.has_come() {
+            true => BufWriter::new(turn),
+            false => BufWriter::with_capacity(AHEAD_BYTES_MAX, turn),
+        };
         let mut json =
             (self.format == Format::Json).then(|| JsonReport::begin(scenario, seed, stdout()));
         // Only the records are used after a panic.
         let played = catch_unwind(AssertUnwindSafe(|| {
             let entries = json.as_mut().map(JsonReport::sink);
             let history = history.as_mut();
-            play(
-                scenario,
-                seed,
-                Records {
-                    history,
-                    entries,
-                    tapes: None,
-                },
-            )
+            // On a terminal, the bar would appear between the lines of the JSON report.
+            let is_shown = entries.is_none() || !std::io::stdout().is_terminal();
+            let records = Records {
+                history,
+                entries,
+                tapes: None,
+            };
+            with_progress(scenario, turn, |tick| {
+                let tick = if is_shown { tick } else { &|_| {} };
+                play_recorded(scenario, seed, self.plays(scenario), records, tick)
+            })
         }));
+        turn.wait();
         let code = match &played {
             Ok(outcome) => {
                 match json {
@@ -429,17 +469,20 @@ fn unwritable(path: &Path, error: &std::io::Error) -> String {
     format!("{}: the report cannot be written: {error}", path.display())
 }
 
-fn play(scenario: &Scenario, seed: u64, records: Records<'_>) -> Outcome {
+/// Shows the progress of `play`, unless an earlier scenario is still running.
+fn with_progress<R>(
+    scenario: &Scenario,
+    turn: &Turn<'_>,
+    play: impl FnOnce(&dyn Fn(Time)) -> R,
+) -> R {
     let seconds = |time: Time| time.since(Time::ZERO).as_secs();
-    let length = seconds(scenario.until);
-    let progress = Progress::new(length * u64::from(scenario.plays), "simulated seconds");
-    // On a terminal, the bar would appear between the lines of the JSON report.
-    let is_shown = records.entries.is_none() || !std::io::stdout().is_terminal();
-    let outcome = play_recorded(scenario, seed, records, &|play, now| {
-        if is_shown {
-            progress.reach(u64::from(play) * length + seconds(now));
+    let progress = Progress::new(seconds(scenario.until), "simulated seconds");
+    let result = play(&|now| {
+        if turn.has_come() {
+            progress.reach(seconds(now));
         }
     });
+    turn.wait();
     progress.finish();
-    outcome
+    result
 }

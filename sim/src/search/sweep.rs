@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use villein_core::Time;
 
 use crate::faults::Faults;
-use crate::play::{play_caught, play_quickly};
+use crate::play::play_caught;
 use crate::scenario::Scenario;
 use crate::search::random;
 use crate::units::TimeExt;
@@ -165,12 +165,7 @@ pub fn play(seed: u64) -> Played {
         Ok(scenario) => scenario,
         Err(error) => return broken(format!("the random scenario cannot be read: {error}")),
     };
-    let outcome = if seed.is_multiple_of(TWICE_EVERY) {
-        play_caught(&scenario, seed, true)
-    } else {
-        play_quickly(&scenario, seed)
-    };
-    match outcome {
+    match play_caught(&scenario, seed, seed.is_multiple_of(TWICE_EVERY)) {
         Some(outcome) => Played {
             seed,
             failure: outcome.failure().map(|failure| failure.to_string()),

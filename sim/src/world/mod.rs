@@ -83,7 +83,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
 
 /// A busy second repeats its tick after this many events, so that the play can be cancelled.
-const EVENTS_PER_TICK: u64 = 1_024;
+const EVENTS_PER_TICK: u64 = 256;
 
 /// A run in progress.
 pub(crate) struct World<'a> {
@@ -108,6 +108,8 @@ pub(crate) struct World<'a> {
     /// Receives the progress, which is `ticked`.
     tick: &'a dyn Fn(Time),
     ticked: Time,
+    /// The number of events so far.
+    events: u64,
 }
 
 /// The result of a run. It needs much less memory than the world.
@@ -149,6 +151,7 @@ impl<'a> World<'a> {
             outputs: Vec::new(),
             tick: &|_| {},
             ticked: Time::ZERO,
+            events: 0,
         }
     }
 
@@ -163,7 +166,18 @@ impl<'a> World<'a> {
     /// Creates a world for a measurement and lets its cluster form and settle. The counters then
     /// start at zero.
     pub(crate) fn settled(scenario: &'a Scenario, seed: u64, settling: Duration) -> Self {
+        Self::settled_with(scenario, seed, settling, &|_| {})
+    }
+
+    /// Same as [`Self::settled`]. The world calls `tick` often while it works, which can cancel it.
+    pub(crate) fn settled_with(
+        scenario: &'a Scenario,
+        seed: u64,
+        settling: Duration,
+        tick: &'a dyn Fn(Time),
+    ) -> Self {
         let mut world = Self::measured(scenario, seed);
+        world.tick = tick;
         assert!(world.bring_up(), "a cluster forms on a perfect network");
         world.run_for(settling);
         world.observer.measure(Meter::default());
@@ -297,13 +311,12 @@ impl<'a> World<'a> {
 
     /// Handles all events up to a true time. After a broken rule, only the time advances.
     pub(crate) fn run_until(&mut self, end: Time) {
-        let mut events = 0_u64;
         while self.observer.violation().is_none()
             && let Some(event) = self.agenda.next(end)
         {
             self.on_event(event);
-            events += 1;
-            if events.is_multiple_of(EVENTS_PER_TICK) {
+            self.events += 1;
+            if self.events.is_multiple_of(EVENTS_PER_TICK) {
                 (self.tick)(self.ticked);
             }
         }

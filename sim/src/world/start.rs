@@ -119,6 +119,7 @@ impl World<'_> {
             }
             // The next input frees the measurements of the join, before the next node needs as many.
             self.input_now(host, Stimulus::Tick);
+            (self.tick)(Time::ZERO);
         }
     }
 }

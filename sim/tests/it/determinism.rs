@@ -6,7 +6,7 @@ use villein_sim::play::{Verdict, play_twice};
 fn one_seed_gives_one_digest_and_another_seed_another() {
     let scenario = super::load("crash-restart");
     let [one, other] = [1, 2].map(|seed| {
-        let outcome = play_twice(&scenario, seed, &|_, _| {});
+        let outcome = play_twice(&scenario, seed);
         assert!(
             outcome.faults.restores > 0,
             "no node was replaced by its checkpoint"
@@ -59,4 +59,19 @@ fn every_node_is_replaced_by_its_checkpoint_even_in_a_short_run() {
     );
     super::met(&outcome);
     assert!(outcome.faults.restores >= 40, "{}", outcome.faults.restores);
+}
+
+#[test]
+fn the_output_of_several_files_does_not_depend_on_the_threads() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, count) in [("a", 20), ("b", 2), ("c", 0), ("d", 3)] {
+        let text = format!("[run]\nuntil = '20s'\n[cluster]\ncount = {count}\n");
+        crate::write(&dir, &format!("{name}.toml"), &text);
+    }
+    for option in ["--format=text", "--format=json", "--snapshot=check"] {
+        let [one, many] =
+            [1, 4].map(|jobs| crate::incident::sim(&dir, &format!("run . {option} --jobs={jobs}")));
+        assert!(one.1.contains("d.toml"), "{}", one.1);
+        assert_eq!(one, many);
+    }
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use villein_sim::play::{Records, Verdict, play_once, play_recorded};
+use villein_sim::play::{Plays, Records, Verdict, play_once, play_recorded};
 use villein_sim::record::tapes::Tapes;
 use villein_sim::replay::incident::Incident;
 use villein_sim::replay::{End, Plan, replay};
@@ -40,8 +40,9 @@ pub(crate) fn record(steps: &[(&str, &str)], recorded: &str, mut tapes: Tapes) -
     super::met(&play_recorded(
         &scenario,
         scenario.seed,
+        Plays::of(&scenario, 1),
         records,
-        &|_, _| {},
+        &|_| {},
     ));
     let dir = tempfile::tempdir().expect("a directory");
     for (number, (host, bytes)) in tapes.segments.iter().enumerate() {

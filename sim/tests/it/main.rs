@@ -73,7 +73,7 @@ fn run(text: &str, flags: &str) -> (i32, String) {
 /// Plays a scenario from text, with its own seed.
 fn play(text: &str) -> Outcome {
     let scenario = Scenario::parse("test.toml", text).unwrap_or_else(|error| panic!("{error}"));
-    play_twice(&scenario, scenario.seed, &|_, _| {})
+    play_twice(&scenario, scenario.seed)
 }
 
 /// Plays a scenario from text once, with settings as `--set` takes them.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use villein_sim::Seconds;
-use villein_sim::play::{Outcome, Records, Verdict, play_for_snapshot, play_once, play_recorded};
+use villein_sim::play::{Outcome, Plays, Records, Verdict, play_once, play_recorded};
 use villein_sim::report::{self, JsonReport};
 use villein_sim::scenario::Scenario;
 
@@ -73,7 +73,7 @@ fn play_all(directory: &str, snapshot: &str, check: fn(&str, &Outcome, &str)) {
         .filter(|name| !LARGE.iter().any(|(large, _)| large == name))
     {
         let scenario = super::load(&format!("{directory}{name}"));
-        let outcome = play_for_snapshot(&scenario, scenario.seed, 1);
+        let outcome = play_once(&scenario, scenario.seed);
         let text = report::text(&scenario, &outcome);
         assert_eq!(outcome.verdict, Verdict::AsExpected, "{text}");
         let mut tables = BTreeSet::new();
@@ -158,7 +158,13 @@ fn every_line_of_the_json_report_has_a_time_and_a_kind() {
         entries: Some(report.sink()),
         ..Records::default()
     };
-    let outcome = play_recorded(&scenario, scenario.seed, records, &|_, _| {});
+    let outcome = play_recorded(
+        &scenario,
+        scenario.seed,
+        Plays::of(&scenario, 2),
+        records,
+        &|_| {},
+    );
     report.end(&outcome);
     let text = String::from_utf8(text).expect("UTF-8");
     let lines: Vec<serde_json::Value> = text

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use villein_sim::play::play_quickly;
+use villein_sim::play::play_caught;
 use villein_sim::scenario::Scenario;
 use villein_sim::search::sweep::{Plan, Shard, sweep};
 
@@ -58,7 +58,7 @@ fn slow_seeds_that_once_failed_stay_green() {
     assert!(!files.is_empty());
     for file in files {
         let scenario = Scenario::load(&file.expect("an entry").path()).expect("a scenario");
-        let outcome = play_quickly(&scenario, scenario.seed).expect("no panic");
+        let outcome = play_caught(&scenario, scenario.seed, false).expect("no panic");
         let failure = outcome.failure().map(|it| it.to_string());
         assert_eq!(failure, None, "{}", scenario.file);
     }

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::event::{MemberEventKind, Status};
 use villein_core::scale::push_pull_interval;
 use villein_core::time::scaled;
 
-use super::{Detection, Findings, Plan};
+use super::{Detection, Findings};
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{HostId, Scenario};
 use crate::units::{SECOND, millis};
@@ -19,7 +20,7 @@ use crate::world::{Invocation, Meter, World};
 /// Time between the forming of the cluster and the measurement.
 const QUIET: Duration = Duration::from_secs(10);
 /// Crashes in each cluster. Smaller clusters have one for every three members, and at least one.
-const CRASHES: u32 = 8;
+const CRASHES: usize = 8;
 /// Maximum time for the detection of a crash.
 const NOTICED_BY: Duration = Duration::from_secs(600);
 /// Time for which an idle cluster is observed.
@@ -37,32 +38,45 @@ const SENDING: Duration = Duration::from_secs(10);
 /// Maximum event rate that is tried, per second.
 pub(super) const RATE_MAX: u64 = 4_096;
 
-/// A measurement on a cluster with the given seed.
-pub(super) type Measure = fn(&Plan, &Scenario, u64) -> Findings;
+/// The cluster of a measurement.
+pub(super) struct Cluster<'a> {
+    pub(super) scenario: &'a Scenario,
+    pub(super) seed: u64,
+    /// Cancels the measurement after Ctrl-C.
+    pub(super) tick: &'a dyn Fn(Time),
+}
+
+impl Cluster<'_> {
+    fn settled(&self) -> World<'_> {
+        World::settled_with(self.scenario, self.seed, QUIET, self.tick)
+    }
+}
+
+pub(super) type Measure = fn(&Cluster<'_>) -> Findings;
 
 /// All measurements.
 pub(super) const ALL: [Measure; 6] = [kills, losses, quiet, spread, capacity, partition];
 
-fn kills(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
+fn kills(cluster: &Cluster<'_>) -> Findings {
     Findings {
-        killed: crashes(plan, scenario, seed, Down::Process),
+        killed: crashes(cluster, Down::Process),
         ..Findings::default()
     }
 }
 
-fn losses(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
+fn losses(cluster: &Cluster<'_>) -> Findings {
     Findings {
-        lost: crashes(plan, scenario, seed, Down::Power),
+        lost: crashes(cluster, Down::Power),
         ..Findings::default()
     }
 }
 
 /// Measures detection times: members crash one after the other.
-fn crashes(plan: &Plan, scenario: &Scenario, seed: u64, down: Down) -> Detection {
-    let mut world = World::settled(scenario, seed, QUIET);
-    let mut draw = Draw::new(seed, Purpose::RandomScenario);
+fn crashes(cluster: &Cluster<'_>, down: Down) -> Detection {
+    let mut world = cluster.settled();
+    let mut draw = Draw::new(cluster.seed, Purpose::RandomScenario);
     let mut found = Detection::default();
-    for _ in 0..(plan.nodes / 3).clamp(1, CRASHES) {
+    for _ in 0..(cluster.scenario.nodes.len() / 3).clamp(1, CRASHES) {
         let running = world.hosts.started();
         let victim = draw.one_of(&running);
         let begun = world.now();
@@ -99,13 +113,13 @@ fn crashes(plan: &Plan, scenario: &Scenario, seed: u64, down: Down) -> Detection
 }
 
 /// Measures false failures and traffic in an idle cluster.
-fn quiet(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
-    let mut world = World::settled(scenario, seed, QUIET);
+fn quiet(cluster: &Cluster<'_>) -> Findings {
+    let mut world = cluster.settled();
     let packets = world.network.faults().packets;
     world.run_for(WATCHED);
     let meter = world.observer.meter();
     Findings {
-        node_seconds: WATCHED.as_secs() * u64::from(plan.nodes),
+        node_seconds: WATCHED.as_secs() * cluster.scenario.nodes.len() as u64,
         false_failures: meter.reports(MemberEventKind::Failed).count() as u64,
         packets: world.network.faults().packets - packets + meter.frames,
         bytes: meter.bytes,
@@ -114,8 +128,8 @@ fn quiet(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
 }
 
 /// Measures the spread of single events.
-fn spread(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
-    let mut world = World::settled(scenario, seed, QUIET);
+fn spread(cluster: &Cluster<'_>) -> Findings {
+    let mut world = cluster.settled();
     let mut found = Findings::default();
     for number in 0..SINGLE {
         let begun = world.now();
@@ -133,7 +147,7 @@ fn spread(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
             .filter(|delivery| own.is_some_and(|own| own.ltime == delivery.ltime))
             .map(|delivery| millis(delivery.at.since(begun)))
             .collect();
-        if times.len() == scenario.nodes.len() {
+        if times.len() == cluster.scenario.nodes.len() {
             found.spread_ms.extend(times.iter().max());
         } else {
             found.late += 1;
@@ -142,20 +156,23 @@ fn spread(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
     found
 }
 
-/// Finds the highest rate at which one node's events all reach every node: doubles the rate until
-/// one is lost, then bisects.
-fn capacity(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
-    let mut good = 0;
+/// Finds the highest rate at which one node's events all reach every node. Most configurations
+/// sustain the maximum. Otherwise it doubles the rate until an event is lost, and then bisects.
+fn capacity(cluster: &Cluster<'_>) -> Findings {
+    let mut good = if sustains(cluster, RATE_MAX) {
+        RATE_MAX
+    } else {
+        0
+    };
     let mut bad = None;
     let mut rate = 4;
-    loop {
-        if sustains(scenario, seed, rate) {
+    while good < RATE_MAX {
+        if rate < RATE_MAX && sustains(cluster, rate) {
             good = rate;
         } else {
             bad = Some(rate);
         }
         rate = match bad {
-            None if good >= RATE_MAX => break,
             None => (good * 2).min(RATE_MAX),
             // Stops when the limits are within 10 percent.
             Some(bad) if bad - good <= good / 10 + 1 => break,
@@ -169,8 +186,8 @@ fn capacity(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
 }
 
 /// Returns `true` if all events of one node at this rate reach every node.
-fn sustains(scenario: &Scenario, seed: u64, rate: u64) -> bool {
-    let mut world = World::settled(scenario, seed, QUIET);
+fn sustains(cluster: &Cluster<'_>, rate: u64) -> bool {
+    let mut world = cluster.settled();
     let begun = world.now();
     let count = rate * SENDING.as_secs();
     for number in 0..count {
@@ -178,17 +195,21 @@ fn sustains(scenario: &Scenario, seed: u64, rate: u64) -> bool {
         send_event(&mut world, HostId(0), number);
     }
     // Events that gossip has missed arrive with the next push/pull (protocol.md 5.3).
-    let swim = &scenario.nodes[0].swim;
-    let exchange = push_pull_interval(swim.push_pull_interval, scenario.nodes.len() as u64);
-    world.run_until(begun + SENDING + 2 * exchange);
-    let wanted = count * scenario.nodes.len() as u64;
-    world.observer.meter().deliveries.len() as u64 == wanted
+    let swim = &cluster.scenario.nodes[0].swim;
+    let exchange = push_pull_interval(swim.push_pull_interval, cluster.scenario.nodes.len() as u64);
+    let end = begun + SENDING + 2 * exchange;
+    let wanted = count * cluster.scenario.nodes.len() as u64;
+    let has_all = |world: &World<'_>| world.observer.meter().deliveries.len() as u64 == wanted;
+    while world.now() < end && !has_all(&world) {
+        world.run_until(end.min(world.now() + SECOND));
+    }
+    has_all(&world)
 }
 
 /// Measures how long the cluster takes to heal after a partition into halves.
-fn partition(_plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
-    let mut world = World::settled(scenario, seed, QUIET);
-    let hosts: Vec<HostId> = scenario.hosts().collect();
+fn partition(cluster: &Cluster<'_>) -> Findings {
+    let mut world = cluster.settled();
+    let hosts: Vec<HostId> = cluster.scenario.hosts().collect();
     let (one, other) = hosts.split_at(hosts.len() / 2);
     world.partition(&[one.to_vec(), other.to_vec()], false);
     world.run_for(PARTED);
@@ -222,7 +243,8 @@ fn send_event(world: &mut World<'_>, host: HostId, number: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::measure::tune::read;
+    use crate::measure::tune::{Plan, read};
+    use crate::workers::{cancel, unless_cancelled};
 
     fn crashes_with(nodes: u32, config: &str, down: Down) -> Detection {
         let settings = read("a.json", config.as_bytes()).expect("an agent's file");
@@ -233,7 +255,45 @@ mod tests {
             settings,
             seeds: 1,
         };
-        crashes(&plan, &plan.scenario().expect("a scenario"), 1, down)
+        let scenario = &plan.scenario().expect("a scenario");
+        crashes(
+            &Cluster {
+                scenario,
+                seed: 1,
+                tick: &|_| {},
+            },
+            down,
+        )
+    }
+
+    #[test]
+    fn every_measurement_can_be_cancelled_after_its_cluster_has_formed() {
+        let scenario =
+            &Scenario::generated("[run]\nuntil = '1h'\n[cluster]\ncount = 9\nstart = 'joined'");
+        let ticks = std::cell::Cell::new(0);
+        let tick = &|_| ticks.set(ticks.get() + 1);
+        Cluster {
+            scenario,
+            seed: 1,
+            tick,
+        }
+        .settled();
+        for measure in ALL {
+            let left = ticks.clone();
+            let tick = &|_| {
+                if left.replace(left.get() - 1) == 0 {
+                    cancel()
+                }
+            };
+            assert_eq!(
+                unless_cancelled(|| measure(&Cluster {
+                    scenario,
+                    seed: 1,
+                    tick
+                })),
+                None
+            );
+        }
     }
 
     #[test]

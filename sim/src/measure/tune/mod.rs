@@ -2,7 +2,7 @@
 //! false failures, traffic, event rate and healing time.
 
 use std::ops::RangeInclusive;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 mod config;
 mod measures;
@@ -13,7 +13,7 @@ pub use table::{json, text};
 
 use crate::scenario::{Scenario, ScenarioError};
 use crate::units::{Chance, Delay};
-use crate::workers::work;
+use crate::workers::{cancel, unless_cancelled, work};
 
 /// The sizes of clusters that can be measured.
 pub const NODES: RangeInclusive<u32> = 2..=2000;
@@ -181,7 +181,12 @@ pub fn tune(
     stop: &AtomicBool,
     each: &(dyn Fn(u64) + Sync),
 ) -> Result<Findings, ScenarioError> {
-    let scenario = plan.scenario()?;
+    let scenario = &plan.scenario()?;
+    let tick = &|_| {
+        if stop.load(Ordering::Relaxed) {
+            cancel()
+        }
+    };
     let jobs = (1..=plan.seeds).flat_map(|seed| measures::ALL.map(|measure| (seed, measure)));
     let mut findings = Findings::default();
     let mut done = 0;
@@ -189,9 +194,17 @@ pub fn tune(
         jobs,
         threads,
         stop,
-        |(seed, measure)| measure(plan, &scenario, seed),
+        |(seed, measure)| {
+            unless_cancelled(|| {
+                measure(&measures::Cluster {
+                    scenario,
+                    seed,
+                    tick,
+                })
+            })
+        },
         |found| {
-            findings.add(found);
+            findings.add(found.unwrap_or_default());
             done += 1;
             each(done);
         },

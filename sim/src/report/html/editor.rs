@@ -3,7 +3,7 @@
 //! All play the scenario from its start, which is possible because a run depends only on its text.
 //! Each reports its progress, and stops if a newer edit has made it useless.
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -12,12 +12,13 @@ use villein_core::{Status, Time};
 
 use super::{Ending, content};
 use crate::play::{
-    Outcome, Records, panic_message, play_for_packets, play_for_statuses, play_recorded,
+    Outcome, Plays, Records, panic_message, play_for_packets, play_for_statuses, play_recorded,
 };
 use crate::record::history::History;
 use crate::record::packet::Packet;
 use crate::scenario::{Block, HostId, LinkRule, Scenario, Verb};
 use crate::units::{SECOND, TimeExt};
+use crate::workers::{Cancelled, cancel};
 
 /// Maximum number of packets in a window. Each takes about 200 bytes.
 const PACKETS_MAX: usize = 50_000;
@@ -26,9 +27,6 @@ const SETTLING: Duration = Duration::from_secs(30);
 
 /// Gets the percentage that is done after each simulated second. Returns `false` to stop the play.
 pub type Progress<'a> = &'a dyn Fn(u64) -> bool;
-
-/// What a play that was stopped unwinds with.
-struct Stopped;
 
 /// Calls `play` with a tick that reports to `progress`. Returns `None` if that has stopped it, and
 /// the message if the core has panicked.
@@ -40,12 +38,12 @@ fn stoppable<T>(
     let tick = |now: Time| {
         if !progress(now.whole_millis() * 100 / until.whole_millis().max(1)) {
             // Unlike a panic, this prints nothing.
-            resume_unwind(Box::new(Stopped));
+            cancel();
         }
     };
     match catch_unwind(AssertUnwindSafe(|| play(&tick))) {
         Ok(result) => Some(Ok(result)),
-        Err(panic) if panic.is::<Stopped>() => None,
+        Err(panic) if panic.is::<Cancelled>() => None,
         Err(panic) => Some(Err(panic_message(panic.as_ref()).to_owned())),
     }
 }
@@ -60,7 +58,7 @@ pub fn run(mut scenario: Scenario, progress: Progress<'_>) -> Option<Value> {
             history: Some(&mut history),
             ..Records::default()
         };
-        play_recorded(&scenario, scenario.seed, records, &|_, now| tick(now))
+        play_recorded(&scenario, scenario.seed, Plays::Once, records, tick)
     })?;
     let ending = match &played {
         Ok(outcome) => Ending::Played(outcome),

@@ -276,7 +276,7 @@ pub(crate) struct Hosts<'a> {
     restores: Draw,
     /// Number of restores that have come due.
     restores_due: u64,
-    /// Only every n-th of them happens. This is 1 until [`Self::restore_rarely`].
+    /// Only every n-th of them happens.
     restore_every: u64,
     faults: Faults,
 }
@@ -319,7 +319,11 @@ impl<'a> Hosts<'a> {
             schedule: Draw::new(seed, Purpose::Schedule),
             restores: Draw::new(seed, restores),
             restores_due: 0,
-            restore_every: 1,
+            restore_every: if matches!(restores, Purpose::RestoreSecond) {
+                1
+            } else {
+                restore::RARELY
+            },
             faults: Faults::default(),
         }
     }

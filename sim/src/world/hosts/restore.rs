@@ -10,8 +10,9 @@ use crate::check::Broken;
 use crate::scenario::HostId;
 use crate::units::TimeExt;
 
-/// One of this many restores happens after [`Hosts::restore_rarely`].
-const RARELY: u64 = 8;
+/// One of this many restores happens, unless the play is compared with an earlier one. Without a
+/// comparison, a restore shows only that a checkpoint can be read.
+pub(super) const RARELY: u64 = 8;
 
 impl Host {
     /// Returns the number of restores on this host.
@@ -21,12 +22,6 @@ impl Host {
 }
 
 impl Hosts<'_> {
-    /// Skips most restores from now on. The others keep their times, so a play with all of them
-    /// repeats their failures.
-    pub(crate) const fn restore_rarely(&mut self) {
-        self.restore_every = RARELY;
-    }
-
     /// Replaces a node with a copy restored from its own checkpoint, at random intervals.
     pub(crate) fn restore_if_due(&mut self, host: HostId, now: Time) -> Result<(), Broken> {
         if now < self.list[host.index()].restore_at {
@@ -63,6 +58,6 @@ impl Hosts<'_> {
     /// Returns the mean time between two restores. It grows with the cluster, because the cost of a
     /// checkpoint does.
     const fn restore_mean(&self) -> Duration {
-        Duration::from_secs(5 * (1 + self.list.len() as u64 / 32))
+        Duration::from_secs(5 * (1 + self.list.len() as u64 / 17))
     }
 }
