@@ -1,6 +1,7 @@
 //! The user events that agents have accepted. They are the reference for every delivery and every
 //! report, whether or not any process has handled them.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -51,6 +52,8 @@ pub(super) struct Acceptance {
     pub(super) coalesce: bool,
     /// Set if the sender is the model of HashiCorp's agent.
     pub(super) is_from_serf: bool,
+    /// The number of hosts that the last audit has found to have handled it, which they cannot undo.
+    pub(super) handled_by: Cell<usize>,
 }
 
 /// A user event whose command has no reply yet, so that it has no Lamport time.
@@ -132,6 +135,7 @@ impl Accepted {
                 payload,
             };
             let acceptance = Acceptance {
+                handled_by: Cell::new(0),
                 at: scene.agenda.now(),
                 sender,
                 coalesce,

@@ -3,6 +3,7 @@
 //! Every exemption is a limit that the manual states. A sweep counts them, so that a rule that
 //! excuses too much is noticed.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -114,31 +115,58 @@ pub(crate) struct Audit {
     pub(crate) first_missed: Option<Observation>,
 }
 
+/// What an audit needs for many events or hosts. It runs ten times a second, so each is found once.
+struct Facts {
+    kept_since: u64,
+    /// For each host, whether it [`is_member`].
+    members: Vec<bool>,
+    /// For each host and each other one, whether they list each other.
+    in_touch: Vec<OnceCell<Vec<bool>>>,
+    /// The holders of the current event.
+    holders: OnceCell<Vec<HostId>>,
+}
+
 impl Deliveries {
     /// Compares each accepted event with what each host has handled.
     pub(crate) fn audit(&self, scene: Scene<'_>) -> Audit {
         let events = &self.accepted.events;
         // Ids sort in Lamport order, so the last one of each name stays.
         let newest = BTreeMap::from_iter(events.keys().map(|id| (&id.name, id.ltime)));
-        let kept_since = self.accepted.kept_since(scene.agenda.now());
+        let mut facts = Facts {
+            kept_since: self.accepted.kept_since(scene.agenda.now()),
+            members: scene
+                .scenario
+                .hosts()
+                .map(|host| is_member(scene, host))
+                .collect(),
+            in_touch: vec![OnceCell::new(); scene.hosts.len()],
+            holders: OnceCell::new(),
+        };
         let mut owed = Owed::default();
         let mut first_missed = None;
         for (id, acceptance) in events {
+            if acceptance.handled_by.get() == self.receivers.len() {
+                owed.count += self.receivers.len() as u64;
+                continue;
+            }
+            acceptance.handled_by.set(0);
+            facts.holders.take();
+            let is_in_flight = self.is_in_flight(scene, id, acceptance);
             let is_replaced = acceptance.coalesce && newest[&id.name] > id.ltime;
             let mut hosts = Vec::new();
             for (&host, receiver) in &self.receivers {
                 if receiver.handled.contains_key(id) {
+                    acceptance.handled_by.update(|count| count + 1);
                     owed.count += 1;
                     continue;
                 }
                 let coalesces = scene.scenario.nodes[host.index()].serf.coalesce.is_some();
-                if self.is_in_flight(scene, id, acceptance) {
+                if is_in_flight {
                     continue;
                 }
                 owed.count += 1;
                 let coalesced = (is_replaced && coalesces).then_some(Exemption::Coalesced);
-                match coalesced.or_else(|| self.exemption(scene, host, id, acceptance, kept_since))
-                {
+                match coalesced.or_else(|| self.exemption(scene, host, id, acceptance, &facts)) {
                     Some(exemption) => {
                         *owed.excused.entry(exemption.name().to_owned()).or_default() += 1
                     }
@@ -172,9 +200,9 @@ impl Deliveries {
         host: HostId,
         id: &EventId,
         acceptance: &Acceptance,
-        kept_since: u64,
+        facts: &Facts,
     ) -> Option<Exemption> {
-        let receiver = &self.receivers[&host];
+        let (receiver, kept_since) = (&self.receivers[&host], facts.kept_since);
         if self.has_keyed_attacker {
             return Some(Exemption::Attacker);
         }
@@ -186,13 +214,15 @@ impl Deliveries {
             Some(Skipped::LooksOlder) => return Some(Exemption::JoinedMeanwhile),
             None => {}
         }
-        if !is_member(scene, host) {
+        if !facts.members[host.index()] {
             return Some(Exemption::Unreachable);
         }
         if id.ltime < kept_since && receiver.has_reported(id.ltime) {
             return Some(Exemption::ForgottenReported);
         }
-        let holders = self.holders(scene, id);
+        let holders = facts
+            .holders
+            .get_or_init(|| self.holders(&facts.members, id));
         if holders.is_empty() && acceptance.is_from_serf {
             return Some(Exemption::OlderAgent);
         }
@@ -223,9 +253,11 @@ impl Deliveries {
         {
             return Some(Exemption::ForgottenSharedGap);
         }
-        let mut in_touch = holders;
-        in_touch.retain(|&holder| scene.lists(host, holder) && scene.lists(holder, host));
-        if in_touch.is_empty() {
+        let is_mutual = |other| scene.lists(host, other) && scene.lists(other, host);
+        let peers = facts.in_touch[host.index()]
+            .get_or_init(|| scene.scenario.hosts().map(is_mutual).collect());
+        let mut in_touch = holders.iter().filter(|it| peers[it.index()]).peekable();
+        if in_touch.peek().is_none() {
             return Some(Exemption::Unreachable);
         }
         // A holder that skips the event as a past one leaves it out of its summaries and fetches.
@@ -234,17 +266,17 @@ impl Deliveries {
                 .skips(scene, id.ltime, acceptance.at)
                 .is_some()
         };
-        if in_touch.iter().all(skips_it) {
+        if in_touch.all(skips_it) {
             return Some(Exemption::Past);
         }
         None
     }
 
     /// Returns the members whose current process can pass an event on.
-    fn holders(&self, scene: Scene<'_>, id: &EventId) -> Vec<HostId> {
+    fn holders(&self, members: &[bool], id: &EventId) -> Vec<HostId> {
         let mut holders = Vec::new();
         for (&host, receiver) in &self.receivers {
-            if is_member(scene, host) && receiver.process.held.contains(id) {
+            if members[host.index()] && receiver.process.held.contains(id) {
                 holders.push(host);
             }
         }
