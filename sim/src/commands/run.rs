@@ -86,7 +86,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "info", ignore_case = true,
         value_parser = ["debug", "info", "warn", "err"])]
     logs: Option<String>,
-    /// Number of cores to plan for (default: all). With 1, only one run happens at a time.
+    /// Seeds or files to run at a time (default: one per core). With 1, a second run also waits for the first.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
     /// Output format.
@@ -231,10 +231,11 @@ impl RunArgs {
                 super::print(text);
             }
         };
-        // Seeds use all cores by themselves. Otherwise some threads only wait for their turn.
-        let threads = match super::threads(self.jobs) {
-            cores @ 2.. if !self.has_many_seeds() => cores.saturating_mul(2),
-            _ => 1,
+        // Seeds use all cores by themselves.
+        let threads = if self.has_many_seeds() {
+            1
+        } else {
+            super::threads(self.jobs)
         };
         let codes = turns::run(files.len(), threads, |turn| {
             if stop.load(Ordering::SeqCst) {

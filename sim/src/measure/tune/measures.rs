@@ -159,7 +159,9 @@ fn spread(cluster: &Cluster<'_>) -> Findings {
 /// Finds the highest rate at which one node's events all reach every node. Most configurations
 /// sustain the maximum. Otherwise it doubles the rate until an event is lost, and then bisects.
 fn capacity(cluster: &Cluster<'_>) -> Findings {
-    let mut good = if sustains(cluster, RATE_MAX) {
+    // HashiCorp's agents carry far less, and the trial would take longer than the search.
+    let tries_max = !cluster.scenario.has_model();
+    let mut good = if tries_max && sustains(cluster, RATE_MAX) {
         RATE_MAX
     } else {
         0
@@ -167,7 +169,7 @@ fn capacity(cluster: &Cluster<'_>) -> Findings {
     let mut bad = None;
     let mut rate = 4;
     while good < RATE_MAX {
-        if rate < RATE_MAX && sustains(cluster, rate) {
+        if (rate < RATE_MAX || !tries_max) && sustains(cluster, rate) {
             good = rate;
         } else {
             bad = Some(rate);

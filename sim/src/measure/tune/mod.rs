@@ -204,7 +204,8 @@ pub fn tune(
             })
         },
         |found| {
-            findings.add(found.unwrap_or_default());
+            let Some(found) = found else { return };
+            findings.add(found);
             done += 1;
             each(done);
         },

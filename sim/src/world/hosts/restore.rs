@@ -32,7 +32,7 @@ impl Hosts<'_> {
         let state = &mut self.list[host.index()];
         state.restore_at = now + next;
         self.restores_due += 1;
-        if !self.restores_due.is_multiple_of(self.restore_every) {
+        if !(self.restores_due - 1).is_multiple_of(self.restore_every) {
             return Ok(());
         }
         self.faults.restores += 1;
@@ -58,6 +58,6 @@ impl Hosts<'_> {
     /// Returns the mean time between two restores. It grows with the cluster, because the cost of a
     /// checkpoint does.
     const fn restore_mean(&self) -> Duration {
-        Duration::from_secs(5 * (1 + self.list.len() as u64 / 17))
+        Duration::from_secs(5 * (1 + self.list.len() as u64 / 32 * 2))
     }
 }
