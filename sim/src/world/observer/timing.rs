@@ -11,6 +11,7 @@ use super::Observer;
 use super::inspection::revision;
 use crate::check::Revision;
 use crate::scenario::{Expectation, HostId};
+use crate::world::hosts::Host;
 use crate::world::scene::Scene;
 use crate::world::verdicts::Verdict;
 
@@ -31,6 +32,16 @@ pub(super) enum TableState {
     Revised(Revision),
     /// The number of inputs of a model of HashiCorp's agent, which counts no revisions.
     Model(u64),
+}
+
+impl TableState {
+    fn of(host: &Host) -> Self {
+        match (host.node(), host.core()) {
+            (_, Some(node)) => Self::Revised(revision(host, node)),
+            (Some(_), None) => Self::Model(host.inputs()),
+            (None, None) => Self::Down,
+        }
+    }
 }
 
 impl Observer<'_> {
@@ -73,17 +84,7 @@ impl Observer<'_> {
             return;
         }
         self.timing = Timing::UpToDate;
-        let tables =
-            Vec::from_iter(
-                scene
-                    .hosts
-                    .iter()
-                    .map(|host| match (host.node(), host.core()) {
-                        (_, Some(node)) => TableState::Revised(revision(host, node)),
-                        (Some(_), None) => TableState::Model(host.inputs()),
-                        (None, None) => TableState::Down,
-                    }),
-            );
+        let tables = scene.hosts.iter().map(TableState::of).collect();
         let before = std::mem::replace(&mut self.timed, tables);
         let has_changed = |host: &HostId| before.get(host.index()) != self.timed.get(host.index());
         let changed = Vec::from_iter(self.scenario.hosts().filter(has_changed));

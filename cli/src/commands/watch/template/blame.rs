@@ -203,6 +203,7 @@ impl Search<'_> {
 
     /// Fails if a member is left out for a tag that only decides how it is printed. Two values that
     /// a condition rejects alike give the same output then. Indentation does not count as output.
+    /// The `harmless` reasons need no test.
     fn check_conditions(
         &mut self,
         output: Vec<u8>,
