@@ -2,7 +2,7 @@
 //! work early.
 
 use std::cell::Cell;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, mpsc};
 
@@ -59,13 +59,14 @@ pub(crate) struct Cancelled;
 
 /// Ends a play from within its `tick`, without the message of a panic.
 pub(crate) fn cancel() -> ! {
-    resume_unwind(Box::new(Cancelled))
+    panic::resume_unwind(Box::new(Cancelled))
 }
 
 /// Returns `None` if `job` was cancelled. Nothing of it is used again then.
+#[cfg(any(feature = "cli", test))]
 pub(crate) fn unless_cancelled<R>(job: impl FnOnce() -> R) -> Option<R> {
-    match catch_unwind(AssertUnwindSafe(job)) {
-        Err(panic) if !panic.is::<Cancelled>() => resume_unwind(panic),
+    match panic::catch_unwind(panic::AssertUnwindSafe(job)) {
+        Err(panic) if !panic.is::<Cancelled>() => panic::resume_unwind(panic),
         result => result.ok(),
     }
 }
@@ -105,7 +106,10 @@ pub(crate) fn both<R: Send>(
         });
         ticks.iter().for_each(|now| tick(1, now));
         match thread {
-            Some(Ok(thread)) => [one, thread.join().unwrap_or_else(|it| resume_unwind(it))],
+            Some(Ok(thread)) => [
+                one,
+                thread.join().unwrap_or_else(|it| panic::resume_unwind(it)),
+            ],
             Some(Err(_)) | None => [one, second(&|now| tick(1, now))],
         }
     })
