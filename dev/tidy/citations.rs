@@ -1,4 +1,4 @@
-//! Checks that every citation of the documents in `docs/internals/` can be opened.
+//! Checks that every citation of the internal documents can be opened.
 //!
 //! A citation is the name of a document, with or without sections: `protocol.md`, `protocol.md
 //! 2.8`, `protocol.md 2.7, 2.8` or `cli.md 3.5 to 3.7`. An id such as `U-05` or `D-12` is a row of
@@ -11,7 +11,8 @@ use std::process::Command;
 
 /// Extensions of files that are searched.
 const TEXTS: [&str; 8] = ["rs", "md", "toml", "py", "patch", "sh", "js", "html"];
-const DOCUMENTS: &str = "docs/internals";
+/// The documents that may be cited without their folder.
+const DOCUMENTS: [&str; 3] = ["dev/serf", "docs/internals", "docs/reference/rpc.md"];
 
 /// The sections of each document by its file name, and the ids of the deviations.
 struct Library {
@@ -48,7 +49,7 @@ impl Library {
             (BTreeMap::<String, BTreeSet<String>>::new(), BTreeSet::new());
         for file in files
             .iter()
-            .filter(|file| file.starts_with(DOCUMENTS) && extension(file) == "md")
+            .filter(|file| DOCUMENTS.iter().any(|it| file.starts_with(it)))
         {
             let text = fs::read_to_string(root.join(file)).expect("a document");
             let name = file_name(file);
@@ -66,7 +67,7 @@ impl Library {
                 .or_default()
                 .extend(numbers.map(|number| number.trim_end_matches('.').to_owned()));
         }
-        assert!(!ids.is_empty(), "{DOCUMENTS} has no deviations.md with ids");
+        assert!(!ids.is_empty(), "there is no deviations.md with ids");
         Self { sections, ids }
     }
 

@@ -8,7 +8,7 @@
 //!
 //! In the comments of this crate, "the driver" is the code in `villein` that runs this loop, and
 //! "upstream" is HashiCorp's Serf. `cli.md`, `rpc.md` and ids such as U-69 refer
-//! to the documents in `docs/internals/serf/`. A *run* is one `serf run`.
+//! to the documents in `dev/serf/`. A *run* is one `serf run`.
 //!
 //! | Module | Job |
 //! |---|---|

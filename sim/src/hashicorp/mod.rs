@@ -4,7 +4,7 @@
 //! encoding and a few formulas with the core, and none of its rules. So a scenario that goes wrong
 //! with the model and well with the core shows a difference between the two programs.
 //!
-//! docs/internals/serf/protocol.md has the rules, and deviations.md the defects (U-01 and so on).
+//! dev/serf/protocol.md has the rules, and deviations.md the defects (U-01 and so on).
 //! scenarios/calibration/ compares the model with real agents. Keep it free of improvements.
 //!
 //! A scenario selects it with `like = "serf-0.9"`, and `world/hosts/agent.rs` hides which of the two
