@@ -1,5 +1,5 @@
 //! A scenario: the cluster, its network, the steps and the expectations. `parse/` reads it from
-//! TOML, in the format that `scenarios/README.md` documents.
+//! TOML, in the format that `sim/SCENARIOS.md` documents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

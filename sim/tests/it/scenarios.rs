@@ -105,7 +105,7 @@ fn all_nodes_of_an_empty_cluster_are_an_error_with_its_line() {
 
 #[test]
 fn every_key_of_a_scenario_is_documented() {
-    let page = std::fs::read_to_string(super::shipped().join("README.md")).expect("the page");
+    let page = include_str!("../../SCENARIOS.md");
     for wrong in [
         "[link]\nx = 1",
         "[[node]]\nname = \"a\"\nx = 1",
@@ -118,7 +118,7 @@ fn every_key_of_a_scenario_is_documented() {
         for key in known.split(", ") {
             assert!(
                 page.contains(&format!("`{key}`")),
-                "{key} is not in scenarios/README.md"
+                "{key} is not in sim/SCENARIOS.md"
             );
         }
     }

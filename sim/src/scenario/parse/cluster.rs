@@ -1,5 +1,5 @@
 //! Parses a scenario file. This file has the entry point and the sections `[run]`, `[cluster]` and
-//! `[[node]]`. `scenarios/README.md` documents the format.
+//! `[[node]]`. `sim/SCENARIOS.md` documents the format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

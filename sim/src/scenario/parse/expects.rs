@@ -1,5 +1,5 @@
 //! Parses the `[[expect]]` sections of a scenario file: a window of time, the nodes to check, and a
-//! condition. `scenarios/README.md` documents the format.
+//! condition. `sim/SCENARIOS.md` documents the format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

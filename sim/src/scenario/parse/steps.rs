@@ -1,5 +1,5 @@
 //! Parses the `[[step]]` sections of a scenario file. Each has a time and one *verb*, the key that
-//! names its action, as in `crash = ["a"]`. `scenarios/README.md` documents the format.
+//! names its action, as in `crash = ["a"]`. `sim/SCENARIOS.md` documents the format.
 
 use std::net::IpAddr;
 use std::time::Duration;
