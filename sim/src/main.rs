@@ -27,7 +27,7 @@ enum Command {
     Experiment(commands::experiment::Experiment),
     Speed(commands::speed::Speed),
     /// Print the reference of scenario files.
-    #[command(override_help = commands::scenario::reference())]
+    #[command(override_help = commands::scenario::REFERENCE)]
     Scenario,
 }
 

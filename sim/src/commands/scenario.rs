@@ -2,27 +2,32 @@
 
 use std::process::ExitCode;
 
-use villein_core::Profile;
-use villein_core::settings::Tunable;
-
-/// Returns sim/SCENARIOS.md, followed by the keys of `config`. A link puts that file into this
-/// package.
-pub(crate) fn reference() -> String {
-    let row = |tunable: &Tunable| {
-        let defaults = Profile::ALL.map(|profile| tunable.default(profile).to_string());
-        format!(
-            "| `{}` | {} | {} |\n",
-            tunable.name,
-            defaults.join(" | "),
-            tunable.help
-        )
-    };
-    let head = "\n## The keys of `config`\n\n| Key | lan | wan | local | Description |\n|---|---|---|---|---|\n";
-    let rows: String = Tunable::all().map(row).collect();
-    [include_str!("../../SCENARIOS.md"), head, &rows].concat()
-}
+pub(crate) const REFERENCE: &str = include_str!("../../SCENARIOS.md");
 
 pub(crate) fn execute() -> ExitCode {
-    super::print(&reference());
+    super::print(REFERENCE);
     ExitCode::SUCCESS
+}
+
+#[cfg(test)]
+mod tests {
+    use villein_core::Profile;
+    use villein_core::settings::Tunable;
+
+    #[test]
+    fn the_reference_ends_with_every_key_of_config() {
+        const HEADING: &str = "## The keys of `config`\n\n";
+        let (written, _) = super::REFERENCE.split_once(HEADING).unwrap();
+        let mut page = format!(
+            "{written}{HEADING}| Key | lan | wan | local | Description | Range |\n|---|---|---|---|---|---|\n"
+        );
+        for tunable in Tunable::all() {
+            let Tunable {
+                name, help, range, ..
+            } = tunable;
+            let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
+            page += &format!("| `{name}` | {lan} | {wan} | {local} | {help} | {range} |\n");
+        }
+        villein_testing::assert_generated_page("sim/SCENARIOS.md", &page);
+    }
 }

@@ -36,12 +36,20 @@ fn every_file_runs_and_the_worst_result_is_the_exit_code() {
 #[test]
 fn the_scenarios_in_the_manual_pass() {
     let dir = tempfile::tempdir().expect("a directory");
-    for page in ["README", "regression-tests"] {
+    for page in ["README", "snapshot-tests"] {
         let path = shipped().join(format!("../docs/simulator/{page}.md"));
         let text = std::fs::read_to_string(path).expect("the page");
         let blocks = text.split("```").filter_map(|it| it.strip_prefix("toml"));
-        for (number, block) in blocks.enumerate() {
-            write(&dir, &format!("{page}-{number}.toml"), block);
+        let mut scenarios = Vec::new();
+        for block in blocks {
+            if block.contains("[run]") {
+                scenarios.push(block.to_owned());
+            } else if block.contains("[[expect]]") {
+                scenarios[0] += block;
+            }
+        }
+        for (number, scenario) in scenarios.iter().enumerate() {
+            write(&dir, &format!("{page}-{number}.toml"), scenario);
         }
     }
     let (code, text) = sim(&dir, "run . --seeds 0..10");

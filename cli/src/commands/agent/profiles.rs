@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use villein_core::config::{Profile, SwimConfig};
 use villein_core::scale::{push_pull_interval, suspicion_min};
-use villein_core::settings::{Range, Tunable, Value};
+use villein_core::settings::{Tunable, Value};
 use villein_daemon::config::Setting;
 
 const HEAD: &str = "\
 # Profiles and settings of the protocol
 
 `-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
-All agents of a cluster should have the same profile. To override one value, set its agent key in a configuration file. Keys that
-start with `disable_` are inverted: `true` turns the feature off. In the simulator, set the scenario key in `config = { … }` (sim/SCENARIOS.md).
+All agents of a cluster should have the same profile. To override one value, set its key in a configuration file. Keys that
+start with `disable_` are inverted: `true` turns the feature off. The simulator takes the same keys, and [some more](../../sim/SCENARIOS.md#the-keys-of-config).
 
-`probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10 unless a scenario sets `confirmations_needed`. A time of zero is shown as
+`probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10. A time of zero is shown as
 `off`. In an agent's files, 0 keeps the default, and a negative time sets zero (1 s for `reconnect_interval` and `broadcast_timeout`).
 
-| | Agent key | Scenario key | Range | lan | wan | local |
-|---|---|---|---|---|---|---|
+| | Key | Range | lan | wan | local |
+|---|---|---|---|---|---|
 ";
 
 const SIZES: &str = "
@@ -49,20 +49,11 @@ fn reference() -> String {
                 .tunable()
                 .is_some_and(|set| set.name == tunable.name)
         };
-        let key = Setting::all()
-            .find(sets_it)
-            .map(|setting| format!("`{}`", setting.path()));
-        let range = match tunable.range {
-            Range::Any => String::new(),
-            Range::Positive => "above 0".to_owned(),
-            Range::Within(min, max) => format!("{min} to {max}"),
+        let Some(setting) = Setting::all().find(sets_it) else {
+            continue;
         };
         let help = tunable.help.trim_end_matches('.');
-        let head = format!(
-            "{help} | {} | `{}` | {range}",
-            key.unwrap_or_default(),
-            tunable.name
-        );
+        let head = format!("{help} | `{}` | {}", setting.path(), tunable.range);
         page.push_str(&row(&head, |profile| tunable.default(profile).to_string()));
     }
     page.push_str(SIZES);

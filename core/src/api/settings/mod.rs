@@ -70,6 +70,17 @@ pub enum Range {
     Within(usize, usize),
 }
 
+/// Writes the range for a reference page, and nothing for [`Range::Any`].
+impl fmt::Display for Range {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Any => Ok(()),
+            Self::Positive => f.write_str("above 0"),
+            Self::Within(min, max) => write!(f, "{min} to {max}"),
+        }
+    }
+}
+
 impl Range {
     /// Checks a value. `what` is the name of its setting.
     pub(crate) fn check(self, what: &'static str, value: Value) -> Result<(), ConfigError> {

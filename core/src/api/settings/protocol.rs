@@ -3,7 +3,7 @@
 //! A row has the form `name: Type = [default], range, in gossip;`. There is one default, or
 //! `[lan, wan, local]`. The first line of its comment is the help text. From the row come the field,
 //! its range check, the key in `config = { … }` of scenarios and in `--set`, and a line of
-//! docs/reference/profiles.md. Fields under `other` get none of this.
+//! sim/SCENARIOS.md. Fields under `other` get none of this.
 //!
 //! A row ends with `only villein` if HashiCorp's programs have no such setting.
 //!
@@ -99,7 +99,7 @@ tunables! {
         refused_grace: Duration = [millis(900), millis(4_500), millis(1_500)], Any, only villein;
         /// Maximum duration of an exchange over TCP.
         stream_timeout: Duration = [secs(10), secs(30), secs(1)], Positive;
-        /// Whether a ping over TCP is sent in parallel with those of the helpers.
+        /// Whether a ping over TCP is sent in parallel with the indirect probes.
         stream_ping: bool = [true], Any;
         /// Time during which the last incarnation of a forgotten member is remembered.
         /// See U-05.
