@@ -34,6 +34,11 @@ fn a_node_asks_its_driver_to_connect() -> Result<(), Box<dyn std::error::Error>>
     let stimulus = Stimulus::Command { id: RequestId(1), command };
     let outputs = node.handle(Input { at: Time::ZERO, stimulus });
 
+    // Notes, such as reports of missed events, last only until the next input.
+    for note in node.notes() {
+        println!("{note:?}");
+    }
+
     // The node opens no socket. It asks its driver to.
     assert!(outputs.iter().any(|it| matches!(it, Output::Stream { action: StreamAction::Connect(_), .. })));
     Ok(())

@@ -88,8 +88,8 @@ pub(crate) struct WatchArgs {
     /// Shell command that must accept the new file, $SERF_FILE, before it is installed
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// How long a member that leaves stays listed, one that loses the tag for -passing keeps its
-    /// result, and witnesses must answer at the start and after an outage
+    /// Delay before removing a member that leaves or loses its tag for -passing, and before removals
+    /// resume after a start or an outage
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     grace: i64,
     /// Time limit for the check, for the command, and with -once for a witness to answer

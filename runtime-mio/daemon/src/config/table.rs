@@ -125,7 +125,7 @@ settings! {
     broadcast_timeout: Duration, "-broadcast-timeout=duration" [AtLeastASecond] => broadcast_timeout;
     /// Maximum running time of an event handler (default no limit)
     event_handler_timeout: Duration [Reloaded, Own] as Option<Duration>: timeout;
-    /// Maximum time from a signal to the exit, at least 8s. With 40s, a leave has its full 30s for unconfirmed events
+    /// Maximum time from a signal to the exit, at least 8s. Use 40s to let pending events drain
     stop_timeout: Duration = "8s", "-stop-timeout=duration" [Own] as Duration: at_least(limits::STOP_TIMEOUT);
     /// A killed process is reported after this time plus one probe interval; negative: after the suspicion timeout
     refused_grace: Duration [Own] => refused_grace;

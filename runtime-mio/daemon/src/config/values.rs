@@ -158,7 +158,7 @@ impl Slot<'_> {
     /// Returns the form of the value in a file, for documents.
     pub const fn form(&self) -> &'static str {
         match self {
-            Self::Text(_) | Self::Bytes(_) | Self::File(_) => "text",
+            Self::Text(_) | Self::Bytes(_) | Self::File(_) => "string",
             Self::Toggle(_) | Self::Switch(_) => "true or false",
             Self::Integer(_) | Self::Positive(_) => "number",
             Self::Duration(_) => "duration",
