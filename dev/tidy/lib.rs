@@ -4,6 +4,7 @@
 
 mod citations;
 mod layers;
+mod links;
 mod mutants;
 mod open_enums;
 mod systems;

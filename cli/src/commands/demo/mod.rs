@@ -108,7 +108,9 @@ fn run_steps(keep: bool) -> Result<(), Stop> {
     cluster.step("n3 leaves (serf leave). The others do not report that as a failure.");
     cluster.leave(N3)?;
     cluster.until(&[sees(N1, N3, Leave), sees(N2, N3, Leave)])?;
-    cluster.step("The demo stops n1 and n2. With -keep, all three keep running for your own commands.");
+    cluster.step(
+        "The demo stops n1 and n2. With -keep, all three keep running for your own commands.",
+    );
     Ok(())
 }
 
