@@ -59,7 +59,7 @@ fn the_demo_shows_a_failure_a_return_and_a_leave() {
         "n1 sees n3 join",
         "n3 leaves",
         "n2 sees n3 leave",
-        "The demo ends n1 and n2.",
+        "The demo stops n1 and n2.",
     ] {
         rest = rest
             .split_once(wanted)
