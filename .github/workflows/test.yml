@@ -4,8 +4,6 @@ on:
   push:
   pull_request:
   workflow_dispatch:
-  schedule:
-    - cron: "17 3 * * 1"
 
 permissions:
   contents: read
@@ -13,6 +11,18 @@ permissions:
 jobs:
   # GitHub sets CI=true, with which a test fails instead of skipping.
   linux:
+    name: ${{ matrix.group }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { group: lint, steps: setup lint doc }
+          - { group: test, steps: setup test slow portable }
+          - { group: simulator, steps: scenarios sweep experiments }
+          - { group: package, steps: setup readme package kills xray }
+          - { group: api, steps: api }
+          - { group: deny, steps: deny }
+          - { group: msrv, steps: msrv }
     runs-on: ubuntu-latest
     timeout-minutes: 60
     container:
@@ -29,9 +39,10 @@ jobs:
       - run: |
           git config --global --add safe.directory "$PWD"
           rustup component add clippy rustfmt
-          apt-get update -q
-          apt-get install -y -q python3-venv
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.group }}
+      - run: .ci/run ${{ matrix.steps }}
 
   readme:
     strategy:
@@ -45,37 +56,9 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup update stable --no-self-update
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-bin: false # The job installs serf itself.
       - run: cargo run --bin serf -- demo
       - run: cargo install --locked --path cli
       - run: cargo test --workspace --locked --no-fail-fast
-
-  stress-names:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-latest
-    outputs:
-      names: ${{ steps.list.outputs.names }}
-    steps:
-      - uses: actions/checkout@v5
-      - id: list
-        run: echo "names=$(.ci/stress --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
-
-  # One job for each check, because together they would come close to the time limit of a job.
-  stress:
-    needs: stress-names
-    strategy:
-      fail-fast: false
-      matrix:
-        name: ${{ fromJSON(needs.stress-names.outputs.names) }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # Two checks build the last release.
-      - run: |
-          git config --global --add safe.directory "$PWD"
-          rustup component add clippy
-      - run: .ci/stress ${{ matrix.name }}

@@ -186,7 +186,9 @@ pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
         {
             let path = folder.join(entry.file_name());
             if entry.path().is_dir() {
-                let skipped = path.ends_with("target") || file_name(&path).starts_with('.');
+                let skipped = path.ends_with("target")
+                    || path.ends_with("node_modules")
+                    || file_name(&path).starts_with('.');
                 folders.extend((!skipped).then_some(path));
             } else {
                 // The checks compare names with slashes, as git prints them on all systems.
