@@ -7,6 +7,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `commands/` | One module for each command. Its header says how to write one |
+//! | `client/` | What commands share: their trait, errors and the selection of members |
 //! | `pages.rs` | Manual pages, shell completions and the reference of commands |
 //! | `help.rs` | Usage and help texts, from the clap definitions |
 //! | `mistakes/` | Warnings and hints about a command line |
@@ -20,6 +21,7 @@
 //! The agent itself is in the crate `villein-daemon`.
 
 mod args;
+mod client;
 mod commands;
 mod error;
 mod go;

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein_daemon::rpc::protocol::Request;
+use villein_daemon::rpc_protocol::Request;
 
-use super::explain::explain_unknown_names;
-use super::{ClientCommand, Failure};
+use crate::client::explain::explain_unknown_names;
+use crate::client::{ClientCommand, Failure};
 use crate::rpc::{Client, RpcArgs};
 
 /// Changes a failed member to "left", so that the other members rarely try to reconnect to it.

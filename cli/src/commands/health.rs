@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 use villein::internal::log::text::escape_line;
 use villein_core::{Cause, Contact, faults};
 use villein_daemon::EVENTS_WAITING_MAX;
-use villein_daemon::rpc::protocol::{Member, Request, Stats};
+use villein_daemon::rpc_protocol::{Member, Request, Stats};
 
-use super::explain::contact;
+use crate::client::explain::contact;
 use crate::error::ErrorMessage;
 use crate::output::{self, Form, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, statistic};

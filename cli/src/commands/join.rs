@@ -4,11 +4,11 @@ use std::ffi::OsString;
 
 use clap::Parser;
 use villein_core::command::JoinErrors;
+use villein_daemon::config::target_problem;
 
-use super::{ClientCommand, Failure};
+use crate::client::{ClientCommand, Failure};
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
-use villein_daemon::config::target_problem;
 
 /// Makes the agent join a cluster through one or more of its members. It succeeds if any of them
 /// responds.

@@ -10,9 +10,9 @@
 use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser};
-use villein_daemon::rpc::protocol::{Member, Request};
+use villein_daemon::rpc_protocol::{Member, Request};
 
-use super::{ClientCommand, Failure};
+use crate::client::{ClientCommand, Failure};
 use crate::mistakes::meant_flag;
 use crate::output::shown;
 use crate::rpc::{Client, RpcArgs, statistic};

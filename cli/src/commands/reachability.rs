@@ -8,10 +8,11 @@ use clap::Parser;
 use serde_json::{Value, json};
 use villein::internal::log::text::escape_line;
 use villein_core::Status;
-use villein_daemon::rpc::protocol as rpc;
+use villein_daemon::rpc_protocol as rpc;
 use villein_daemon::sys::Signal;
 
-use super::{ClientCommand, Failure, stopwatch, why};
+use super::why;
+use crate::client::{ClientCommand, Failure, stopwatch};
 use crate::mistakes::Operands;
 use crate::output::{self, Form, Output, OutputArgs, lossy};
 use crate::rpc::{Client, QueryRecord, RpcArgs};
@@ -101,7 +102,7 @@ impl ClientCommand for Reachability {
 
 /// Installs a handler that prints a message and exits when the command is interrupted.
 fn exit_when_interrupted() -> Result<(), String> {
-    super::on_signal(&[Signal::Interrupt], || {
+    crate::client::on_signal(&[Signal::Interrupt], || {
         ui::print("Test interrupted");
         std::process::exit(1);
     })

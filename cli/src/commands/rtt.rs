@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use villein::internal::log::text::escape_line;
 use villein_core::coordinate::{AXES, Coordinate};
 
-use super::{ClientCommand, Failure};
+use crate::client::{ClientCommand, Failure};
 use crate::error::ErrorMessage;
 use crate::go;
 use crate::output::{self, Output, OutputArgs, lossy};

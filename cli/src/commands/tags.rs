@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein_daemon::rpc::protocol::Request;
+use villein_daemon::rpc_protocol::Request;
 
-use super::{ClientCommand, Failure, tag_map};
+use crate::client::{ClientCommand, Failure, tag_map};
 use crate::mistakes::Operands;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;

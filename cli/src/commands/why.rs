@@ -12,15 +12,15 @@ use clap::Parser;
 use serde_json::{Value, json};
 use villein_core::phrases::{Guess, LinkCell};
 use villein_core::{Cause, Contact, faults};
-use villein_daemon::rpc::protocol::{WhyFinding, WhyReport};
+use villein_daemon::config::nearest;
+use villein_daemon::rpc_protocol::{WhyFinding, WhyReport};
 
-use super::explain::{contact, warn_about_contact};
-use super::{ClientCommand, Failure};
+use crate::client::explain::{contact, warn_about_contact};
+use crate::client::{ClientCommand, Failure};
 use crate::error::ErrorMessage;
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
 use crate::rpc::{Client, RpcArgs};
 use crate::{table, ui};
-use villein_daemon::config::nearest;
 
 /// Has all members test their links for 5 to 12 seconds. For each fault, prints what was observed,
 /// the likely causes, and what to check. With a member's name or IP address, prints only its faults,

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use villein_daemon::rpc::protocol::texts::KnownError;
+use villein_daemon::rpc_protocol::texts::KnownError;
 
 use super::{RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX, TIMEOUT};
 use crate::error::{ErrorMessage, Hint};

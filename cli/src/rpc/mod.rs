@@ -5,7 +5,7 @@
 //! also arrive while the client waits for another reply. Those are queued, up to a limit.
 //!
 //! `args.rs` has the flags that name the agent, `dial.rs` opens the socket, and `error.rs` has the
-//! errors with their hints. The encoding is in [`villein_daemon::rpc::protocol`].
+//! errors with their hints. The encoding is in [`villein_daemon::rpc_protocol`].
 
 mod args;
 mod dial;
@@ -16,7 +16,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::time::Duration;
 
 use villein_core::msgpack::Value;
-use villein_daemon::rpc::protocol::{
+use villein_daemon::rpc_protocol::{
     self as rpc, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
     RunSelection, Stats, WhyReport,
 };

@@ -4,7 +4,7 @@ use villein_core::Node;
 use villein_core::record::Reader;
 use villein_core::snapshot::{NoticeKind, parse};
 use villein_daemon::config::json_file::JsonFile;
-use villein_daemon::config::{Settings, config_file, kept};
+use villein_daemon::config::{Settings, config_file, state_files};
 use villein_sim::scenario::Scenario;
 
 /// Parses a snapshot, writes the result and checks that it parses the same.
@@ -34,18 +34,19 @@ pub(crate) fn snapshot(bytes: &[u8]) {
 }
 
 pub(crate) fn tags(bytes: &[u8]) {
-    let tags = kept::read_tags(bytes, "tags.json");
+    let tags = state_files::read_tags(bytes, "tags.json");
     if let Ok(tags) = tags {
-        let again = kept::encode_tags(&tags).and_then(|text| kept::read_tags(&text, "tags.json"));
+        let again = state_files::encode_tags(&tags)
+            .and_then(|text| state_files::read_tags(&text, "tags.json"));
         assert_eq!(again.as_ref(), Ok(&tags));
     }
 }
 
 pub(crate) fn keyring(bytes: &[u8]) {
-    let read_keys = |text: &[u8]| kept::read_keys(text, "keys.json").map(|(keys, _)| keys);
+    let read_keys = |text: &[u8]| state_files::read_keys(text, "keys.json").map(|(keys, _)| keys);
     let keys = read_keys(bytes);
     if let Ok(keys) = keys {
-        let again = kept::encode_keys(&keys).and_then(|text| read_keys(&text));
+        let again = state_files::encode_keys(&keys).and_then(|text| read_keys(&text));
         assert_eq!(again.as_ref(), Ok(&keys));
     }
 }

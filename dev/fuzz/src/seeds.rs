@@ -7,7 +7,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use serde_json::Value;
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming, native};
-use villein_daemon::rpc::protocol::Client;
+use villein_daemon::rpc_protocol::Client;
 
 use crate::corpus::unhex;
 
@@ -174,32 +174,32 @@ fn messages() -> Vec<Vec<u8>> {
 fn rpc(side: &str) -> Vec<Vec<u8>> {
     let files = [
         include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/auth_wrong_then_right.json"
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/auth_wrong_then_right.json"
         ),
-        include_str!("../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_query.json"),
+        include_str!("../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/cli_query.json"),
         include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_keys_list.json"
-        ),
-        include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_members.json"
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/cli_keys_list.json"
         ),
         include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_monitor.json"
-        ),
-        include_str!("../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_rtt.json"),
-        include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/members_filtered_tag_and_status.json"
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/cli_members.json"
         ),
         include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/stream_query_and_respond.json"
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/cli_monitor.json"
+        ),
+        include_str!("../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/cli_rtt.json"),
+        include_str!(
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/members_filtered_tag_and_status.json"
         ),
         include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/tags_set_and_delete.json"
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/stream_query_and_respond.json"
         ),
         include_str!(
-            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/pipelined_three.json"
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/tags_set_and_delete.json"
         ),
-        include_str!("../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/stats.json"),
+        include_str!(
+            "../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/pipelined_three.json"
+        ),
+        include_str!("../../../runtime-mio/daemon/src/rpc_protocol/tests/captures/stats.json"),
     ];
     files
         .iter()

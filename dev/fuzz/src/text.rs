@@ -3,7 +3,7 @@
 use villein_core::go_regex::GoRegex;
 use villein_core::limits;
 use villein_daemon::http_request;
-use villein_daemon::rpc::protocol::StreamFilter;
+use villein_daemon::rpc_protocol::StreamFilter;
 
 use crate::measure::within;
 use crate::pick::Pick;

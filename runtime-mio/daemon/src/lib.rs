@@ -15,8 +15,8 @@
 //! | `config/` | Turns the command line and the files into [`Options`] |
 //! | `start.rs`, `options.rs` | Starts a [`Daemon`], and defines its options |
 //! | `parts.rs`, `source.rs`, `deadline.rs` | Connects the parts with the loop |
-//! | `rpc/` | Serves RPC clients. `rpc/protocol/` is also what `serf`'s commands speak |
-//! | `handlers/`, `scripts/` | Selects, queues and runs event handlers, and connects them with the node |
+//! | `rpc/` | Serves RPC clients. `rpc_protocol/` is also what `serf`'s commands speak |
+//! | `handlers/`, `dispatch/` | Selects, queues and runs event handlers, and connects them with the node |
 //! | `http/`, `pages.rs` | The monitoring server and its pages |
 //! | `measure.rs`, `metrics/` | The metrics, with Serf's names, and their destinations |
 //! | `discovery.rs`, `mdns/` | Finds and joins agents on the same network |
@@ -33,22 +33,19 @@
 
 pub mod config;
 mod deadline;
-mod discovery;
+mod dispatch;
 pub mod go;
 mod handlers;
 mod http;
 mod limits;
 mod log;
 mod mdns;
-mod measure;
 mod metrics;
-mod options;
-mod pages;
 mod parts;
 mod ready;
 mod reload;
-pub mod rpc;
-mod scripts;
+mod rpc;
+pub mod rpc_protocol;
 mod signals;
 mod source;
 mod start;
@@ -56,6 +53,7 @@ pub mod subprocess;
 pub mod sys;
 
 pub use crate::config::CheckedSettings;
+pub use crate::config::options::{DaemonOptions, Options, Reload, Reloader};
 pub use crate::handlers::event_script::{EventKind, EventScript};
 pub use crate::handlers::invocation::member_line;
 pub use crate::handlers::received::Received;
@@ -64,7 +62,6 @@ pub use crate::limits::EVENTS_WAITING_MAX;
 pub use crate::log::LogFormat;
 pub use crate::log::syslog::{Syslog, SyslogError};
 pub use crate::mdns::reread_mdns;
-pub use crate::options::{DaemonOptions, Options, Reload, Reloader};
 pub use crate::ready::notify_ready;
 pub use crate::rpc::views::member_json;
 pub use crate::signals::SignalSender;

@@ -13,32 +13,32 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use villein_core::command::{Command, JoinErrors, Reply};
-use villein_core::event::{Event, MemberEventKind};
-use villein_core::io::PersistId;
-use villein_core::{LamportTime, Loss, Node, Note, Output, Request, Time};
-
-use crate::deadline::earliest;
-use crate::discovery::Joiner;
-use crate::handlers::succession::Succession;
-use crate::http::HttpServer;
-use crate::mdns::MdnsOptions;
-use crate::measure::Metrics;
-use crate::options::DaemonOptions;
-use crate::ready::{Readiness, Supervisor};
-use crate::reload::Configuration;
-use crate::rpc::clients::{Clients, Pending, stats};
-use crate::scripts::{Response, Scripts};
-use crate::signals::{SignalSender, SignalSource};
-use crate::source::Source;
-use crate::start::StartError;
-use crate::{pages, reload, signals};
 use villein::internal::driver::End;
 use villein::internal::driver::context::{self, Asker};
 use villein::internal::driver::parts::{Answer, Parts, Polled, Startup};
 use villein::internal::gossip::Arrival;
 use villein::internal::log::text::{Breaks, LogText};
 use villein::internal::os::clock::Clock;
+use villein_core::command::{Command, JoinErrors, Reply};
+use villein_core::event::{Event, MemberEventKind};
+use villein_core::io::PersistId;
+use villein_core::{LamportTime, Loss, Node, Note, Output, Request, Time};
+
+use crate::config::options::DaemonOptions;
+use crate::deadline::earliest;
+use crate::dispatch::{Dispatcher, Response};
+use crate::handlers::succession::Succession;
+use crate::http::{HttpServer, pages};
+use crate::mdns::MdnsOptions;
+use crate::mdns::join::Joiner;
+use crate::metrics::collect::Metrics;
+use crate::ready::{Readiness, Supervisor};
+use crate::reload::Configuration;
+use crate::rpc::clients::{Clients, Pending, stats};
+use crate::signals::{SignalSender, SignalSource};
+use crate::source::Source;
+use crate::start::StartError;
+use crate::{reload, signals};
 
 /// What a part may use while the loop calls it.
 pub(crate) type Context<'a> = context::Context<'a, Ticket>;
@@ -49,7 +49,7 @@ pub(crate) struct DaemonParts {
     joiner: Option<Joiner>,
     signals: SignalSource,
     pub(super) configuration: Configuration,
-    scripts: Scripts,
+    dispatcher: Dispatcher,
     pub(super) clients: Clients,
     http: Option<HttpServer>,
     readiness: Readiness,
@@ -145,7 +145,7 @@ impl DaemonParts {
             readiness: Readiness::new(joiner.is_some()),
             joiner,
             signals: SignalSource::new(options.signals, Arc::clone(waker)),
-            scripts: Scripts::new(
+            dispatcher: Dispatcher::new(
                 waker,
                 Succession::open(snapshot, journal),
                 node.config().serf.rejoins_after_leave() && settings.replay_on_join,
@@ -197,7 +197,7 @@ impl DaemonParts {
     /// Tells the core about the queries that no handler will respond to any more. A client with a
     /// stream of queries may still respond.
     fn decline_queries(&mut self, context: &mut Context<'_>) {
-        let finished = self.scripts.take_finished();
+        let finished = self.dispatcher.take_finished();
         if !finished.is_empty() && !self.clients.streams_queries() {
             for query in finished {
                 context.request(Asker::Nobody, Request::Decline(query));
@@ -207,14 +207,14 @@ impl DaemonParts {
 
     /// Tells the core which user events have been handled or dropped.
     fn report_events(&mut self, context: &mut Context<'_>) {
-        let handled = self.scripts.take_handled();
+        let handled = self.dispatcher.take_handled();
         if !handled.is_empty() && context.node.config().serf.snapshot.is_some() {
             context.request(Asker::Nobody, Request::EventsHandled(handled));
         }
         for ltime in mem::take(&mut self.dropped_by_streams) {
             context.request(Asker::Nobody, Request::EventDropped(ltime, Loss::RpcStream));
         }
-        for ltime in self.scripts.take_dropped() {
+        for ltime in self.dispatcher.take_dropped() {
             context.request(
                 Asker::Nobody,
                 Request::EventDropped(ltime, Loss::HandlerQueue),
@@ -229,11 +229,11 @@ impl DaemonParts {
         for signal in self.signals.take() {
             self.on_signal(context, signal);
         }
-        self.configuration.poll(context, &mut self.scripts);
+        self.configuration.poll(context, &mut self.dispatcher);
     }
 
     fn poll_handlers(&mut self, context: &mut Context<'_>) {
-        self.scripts
+        self.dispatcher
             .poll(context, self.configuration.settings(), &mut self.metrics);
         self.decline_queries(context);
         self.report_events(context);
@@ -243,7 +243,7 @@ impl DaemonParts {
         let node = context.node;
         let now = context.now;
         let handlers = &self.configuration.settings().event_handlers;
-        let stats = || stats::sections(node, handlers, &self.scripts.load(now));
+        let stats = || stats::sections(node, handlers, &self.dispatcher.load(now));
         let awaits_reply = self.clients.poll(context, &mut self.metrics, &stats);
         if awaits_reply {
             Polled::AwaitsReply
@@ -271,9 +271,9 @@ impl Parts for DaemonParts {
     type Ticket = Ticket;
 
     fn begin(&mut self, context: &mut Context<'_>) {
-        self.scripts
+        self.dispatcher
             .warn(context, self.configuration.settings(), &[]);
-        self.scripts.report_runs(context);
+        self.dispatcher.report_runs(context);
         context
             .journal
             .print(format_args!("==> Serf agent running!\n{}", self.banner));
@@ -298,7 +298,7 @@ impl Parts for DaemonParts {
             }
             (Source::HttpListener, Some(http)) => http.listener_ready(),
             (Source::HttpClient(client), Some(http)) => http.client_ready(client),
-            (Source::Script(pipe), _) => self.scripts.on_ready(pipe),
+            (Source::Script(pipe), _) => self.dispatcher.on_ready(pipe),
             // Signals are read in every turn anyway.
             (Source::Signals, _) | (Source::HttpListener | Source::HttpClient(_), None) => {}
         }
@@ -310,7 +310,7 @@ impl Parts for DaemonParts {
         if is_dropped && let Event::User(event) = event {
             self.dropped_by_streams.push(event.ltime);
         }
-        self.scripts
+        self.dispatcher
             .on_event(context, self.configuration.settings(), event);
     }
 
@@ -326,7 +326,7 @@ impl Parts for DaemonParts {
                 }
             }
             (Ticket::Handler(response), Answer::Reply(reply)) => {
-                self.scripts.on_reply(context, response, &reply)
+                self.dispatcher.on_reply(context, response, &reply)
             }
             // Only clients make requests that a note answers.
             (_, Answer::Note(_)) => {}
@@ -348,12 +348,12 @@ impl Parts for DaemonParts {
             self.clients
                 .publish(context, &Event::Members { kind, members });
         }
-        self.scripts
+        self.dispatcher
             .on_note(context, self.configuration.settings(), note);
     }
 
     fn on_tags(&mut self, context: &mut Context<'_>) {
-        self.scripts
+        self.dispatcher
             .warn_of_tags(context, self.configuration.settings());
     }
 
@@ -391,7 +391,7 @@ impl Parts for DaemonParts {
             self.joiner
                 .as_ref()
                 .and_then(|joiner| joiner.deadline(context)),
-            self.scripts.handlers().deadline(now),
+            self.dispatcher.handlers().deadline(now),
             self.clients.deadline(now),
             self.http.as_ref().and_then(|http| http.deadline(now)),
             self.supervisor.as_ref().and_then(Supervisor::deadline),
@@ -400,11 +400,11 @@ impl Parts for DaemonParts {
     }
 
     fn is_busy(&self) -> bool {
-        self.scripts.handlers().is_busy()
+        self.dispatcher.handlers().is_busy()
     }
 
     fn log_undone(&mut self, context: &mut Context<'_>) {
-        self.scripts.handlers().log_unhandled(context.journal);
+        self.dispatcher.handlers().log_unhandled(context.journal);
         // No event may arrive after the last report.
         context.request(Asker::Nobody, Request::PauseEvents);
         self.report_events(context);
@@ -416,7 +416,7 @@ impl Parts for DaemonParts {
         };
         context.request(Asker::Nobody, record);
         self.clients.log_missed(context.journal);
-        self.scripts.hand_over(context);
+        self.dispatcher.hand_over(context);
     }
 
     fn flush(&mut self, context: &mut Context<'_>) -> bool {
@@ -424,7 +424,7 @@ impl Parts for DaemonParts {
     }
 
     fn finish(&mut self, timeout: Duration) {
-        self.scripts.handlers().finish(timeout);
+        self.dispatcher.handlers().finish(timeout);
         self.metrics.finish(timeout);
     }
 

@@ -10,18 +10,17 @@ use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mio::Waker;
-use villein_core::command::{Command, Reply};
-use villein_core::keyring;
-
-use crate::config::CheckedSettings;
-use crate::options::{Reload, Reloader};
-use crate::parts::Context;
-use crate::parts::Ticket;
-use crate::scripts::Scripts;
 use villein::internal::driver::Stage;
 use villein::internal::log::Journal;
 use villein::internal::os::background::Background;
 use villein::internal::os::errors::os_error;
+use villein_core::command::{Command, Reply};
+use villein_core::keyring;
+
+use crate::config::CheckedSettings;
+use crate::config::options::{Reload, Reloader};
+use crate::dispatch::Dispatcher;
+use crate::parts::{Context, Ticket};
 
 /// A configuration that was read, or the problems with it, line by line.
 type ReadResult = Result<Reload, Vec<String>>;
@@ -70,7 +69,7 @@ impl Configuration {
     }
 
     /// Applies a configuration that was read.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>, scripts: &mut Scripts) {
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, dispatcher: &mut Dispatcher) {
         let read = match self.reading.take() {
             Ok(read) => read,
             Err(TryRecvError::Empty) => return,
@@ -82,7 +81,7 @@ impl Configuration {
             return;
         }
         match read {
-            Ok(reload) => self.apply(reload, context, scripts),
+            Ok(reload) => self.apply(reload, context, dispatcher),
             Err(problems) => print_failure(&problems, context.journal),
         }
         if mem::take(&mut self.is_stale) {
@@ -90,7 +89,7 @@ impl Configuration {
         }
     }
 
-    fn apply(&mut self, reload: Reload, context: &mut Context<'_>, scripts: &mut Scripts) {
+    fn apply(&mut self, reload: Reload, context: &mut Context<'_>, dispatcher: &mut Dispatcher) {
         for warning in reload.warnings {
             context.journal.print(format_args!("==> {warning}"));
         }
@@ -108,7 +107,7 @@ impl Configuration {
         }
         let known = mem::take(&mut self.settings.event_handlers);
         self.settings.reload(reload.settings);
-        scripts.warn(context, &self.settings, &known);
+        dispatcher.warn(context, &self.settings, &known);
         if let Some(tags) = reload.tags {
             context.command(Ticket::Reload, Command::ReplaceTags(tags));
         }

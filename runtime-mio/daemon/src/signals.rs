@@ -5,7 +5,7 @@
 //! | SIGINT | Leaves the cluster and stops, or only stops with `skip_leave_on_interrupt` |
 //! | SIGTERM | Stops, or leaves first with `leave_on_terminate` |
 //! | SIGHUP | Reloads the configuration (`reload.rs`) |
-//! | SIGUSR1 | Dumps the metrics (`measure.rs`) |
+//! | SIGUSR1 | Dumps the metrics (`metrics/collect.rs`) |
 //!
 //! Until the start-up has ended, the first three keep their default action and kill the process.
 //! While the agent leaves or waits for its last handlers, any of them stops it at once.
@@ -14,19 +14,18 @@ use std::mem;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein_core::MemberEventKind;
-use villein_core::command::Reply;
-
-use crate::handlers::event_script::EventKind;
-use crate::parts::Context;
-use crate::parts::{DaemonParts, Ticket};
-use crate::source::Source;
-use crate::sys::Signal;
-use crate::sys::signals::Signals;
 use villein::internal::driver::context::Asker;
 use villein::internal::driver::{End, Stage};
 use villein::internal::log::Journal;
 use villein::internal::os::threads::Watched;
+use villein_core::MemberEventKind;
+use villein_core::command::Reply;
+
+use crate::handlers::event_script::EventKind;
+use crate::parts::{Context, DaemonParts, Ticket};
+use crate::source::Source;
+use crate::sys::Signal;
+use crate::sys::signals::Signals;
 
 /// The signals of this process.
 pub(super) struct SignalSource {

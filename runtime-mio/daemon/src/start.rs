@@ -12,9 +12,9 @@ use villein::internal::driver::parts::{Setup, Startup};
 use villein::internal::log::Journal;
 use villein::internal::os::local_time::Zone;
 
+use crate::config::options::{DaemonOptions, Options};
 use crate::log::OutputFormat;
 use crate::log::syslog::SyslogQueue;
-use crate::options::{DaemonOptions, Options};
 use crate::parts::DaemonParts;
 use crate::signals::SignalSender;
 

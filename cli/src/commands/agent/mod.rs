@@ -12,7 +12,9 @@ use std::process::ExitCode;
 use villein::internal::driver::options::Exit;
 use villein_core::log::Level;
 use villein_daemon::Daemon;
-use villein_daemon::config::{self, AgentConfig, CommandLine, Kept, Origin, Refusal, StartPlan};
+use villein_daemon::config::{
+    self, AgentConfig, CommandLine, Origin, Refusal, StartPlan, StateFiles,
+};
 use villein_daemon::sys::{self, die_of_broken_pipe, first_process, raise_descriptor_limit};
 
 pub(crate) use self::flags::command;
@@ -47,7 +49,7 @@ fn load_and_run(words: &[OsString]) -> ExitCode {
     if check == Some(Check::Reload) {
         return check_reload(&config);
     }
-    let (plan, kept) = match prepare(&mut config) {
+    let (plan, stored) = match prepare(&mut config) {
         Ok(prepared) => prepared,
         Err(refusal) => {
             show_notes(&config.notes);
@@ -55,9 +57,9 @@ fn load_and_run(words: &[OsString]) -> ExitCode {
         }
     };
     if check == Some(Check::Start) {
-        check_start(config, &plan, kept)
+        check_start(config, &plan, stored)
     } else {
-        run(config, plan, kept, command_line)
+        run(config, plan, stored, command_line)
     }
 }
 
@@ -79,37 +81,38 @@ fn refuse_flags(error: &FlagError) -> ExitCode {
 }
 
 /// Checks the settings and reads the files with tags and keys. The tags become those of `config`.
-fn prepare(config: &mut AgentConfig) -> Result<(StartPlan, Kept), Refusal> {
+fn prepare(config: &mut AgentConfig) -> Result<(StartPlan, StateFiles), Refusal> {
     let plan = config::plan(config)?;
     for notice in &plan.notices {
         ui::print(format!("==> {notice}"));
     }
     // HashiCorp's agent finds the remaining errors after it has printed this line. Without an error,
     // the daemon prints it.
-    let kept =
+    let stored =
         config::check_serf(config).inspect_err(|_| ui::print("==> Starting Serf agent..."))?;
-    Ok((plan, kept))
+    Ok((plan, stored))
 }
 
 /// Runs an agent until it stops.
 fn run(
     config: AgentConfig,
     plan: StartPlan,
-    mut kept: Kept,
+    mut stored: StateFiles,
     command_line: CommandLine,
 ) -> ExitCode {
     let (settings, origins) = (&config.settings, config.origins.clone());
     let mut notes = config.notes.clone();
-    notes.extend(config::check_kept_files(settings));
+    notes.extend(config::check_state_files(settings));
     // The log appears only after the start-up join, and not at all if that fails.
     if !settings.start_join.is_empty() {
         show_notes(&notes);
     }
-    kept.lines
+    stored
+        .lines
         .extend(notes.iter().map(|note| (Level::Warn, note.clone())));
     raise_descriptor_limit();
     let public = config::without_secrets(settings);
-    let options = config::start_options(config, plan, kept, command_line);
+    let options = config::start_options(config, plan, stored, command_line);
     let daemon = match Daemon::start(options) {
         Ok(daemon) => daemon,
         Err(error) => {
@@ -140,7 +143,7 @@ fn check_reload(config: &AgentConfig) -> ExitCode {
 
 /// Prints the settings with their origins, what will fail on this host, and what would prevent a
 /// start. Fails only for the latter.
-fn check_start(config: AgentConfig, plan: &StartPlan, kept: Kept) -> ExitCode {
+fn check_start(config: AgentConfig, plan: &StartPlan, stored: StateFiles) -> ExitCode {
     let node = config::check_node(&config, plan);
     let warnings = config::check_warnings(&config);
     let AgentConfig {
@@ -150,13 +153,13 @@ fn check_start(config: AgentConfig, plan: &StartPlan, kept: Kept) -> ExitCode {
         mut origins,
         ..
     } = config;
-    for (level, line) in kept.lines {
+    for (level, line) in stored.lines {
         if level == Level::Warn {
             notes.push(line);
         }
     }
     show_notes(&notes);
-    if kept.tags.is_some() {
+    if stored.tags.is_some() {
         let source = settings.tags_file.to_string_lossy().into_owned();
         origins.insert("tags", Origin { source, line: None });
     }

@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use villein_core::Level;
-use villein_daemon::rpc::protocol::Request;
+use villein_daemon::rpc_protocol::Request;
 
 use super::tag::Health;
-use crate::commands::service::{Link, log};
+use crate::client::service::{Link, log};
 use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, statistic};
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);

@@ -21,9 +21,9 @@ use villein_daemon::sys::Signal;
 use villein_daemon::{notify_ready, sys};
 
 use self::tag::{CheckTag, Health};
-use super::service::{Link, log, positive, require_separator, validate_command};
-use super::{report_error, stopwatch};
 use crate::args;
+use crate::client::service::{Link, log, positive, require_separator, validate_command};
+use crate::client::{report_error, stopwatch};
 use crate::error::ErrorMessage;
 use crate::go::duration;
 use crate::mistakes::{Operands, point_out};

@@ -10,12 +10,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use villein_daemon::sys::Signal;
-use villein_daemon::sys::{detach, on_signal, shell_variable};
+use villein_daemon::sys::{Signal, detach, on_signal, shell_variable};
 
 use super::AGENT;
 use super::news::{Expected, N1, News, name};
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 use crate::ui;
 
 /// Maximum time for the agents to see what a step waits for. They need about 5 s for a failure.

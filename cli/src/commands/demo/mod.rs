@@ -17,7 +17,8 @@ use villein_daemon::sys::shell_assignment;
 
 use self::cluster::{Cluster, Stop};
 use self::news::{N1, N2, N3, sees};
-use super::{ClientCommand, Failure, agent, run_client};
+use super::agent;
+use crate::client::{ClientCommand, Failure, run_client};
 use crate::ui;
 
 /// Starts three agents on this computer, and prints what each one sees while one of them is killed,

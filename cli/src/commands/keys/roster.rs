@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use villein_core::Status;
-use villein_daemon::rpc::protocol::Member;
+use villein_daemon::rpc_protocol::Member;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {

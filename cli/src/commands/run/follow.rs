@@ -18,14 +18,14 @@ use std::time::{Duration, Instant};
 
 use villein_core::go_text::GoDuration;
 use villein_core::{Name, RunResult, RunStatus};
-use villein_daemon::rpc::protocol::{Request, RunRecord};
+use villein_daemon::rpc_protocol::{Request, RunRecord};
 use villein_daemon::sys;
 use villein_daemon::sys::Signal;
 
 use super::own_restart::{News, OwnRestart, Stop};
 use super::printer::Printer;
 use super::report::Report;
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 use crate::rpc::Client;
 
 /// Interval at which the command looks for signals and updates its progress.

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use serde_json::{Map, Value, json};
 use villein_core::keyring::encode_base64;
 use villein_core::{Run, RunResult};
-use villein_daemon::rpc::protocol::RunSelection;
+use villein_daemon::rpc_protocol::RunSelection;
 
 use super::report::Report;
 use super::results::{Details, Results};

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use villein_core::limits::HANDLER_KILL_DELAY;
 use villein_core::{ProcessAnswer, Restart, Run, RunResult, Status, Time};
-use villein_daemon::rpc::protocol::RunSelection;
-use villein_daemon::rpc::protocol::texts::KnownError;
+use villein_daemon::rpc_protocol::RunSelection;
+use villein_daemon::rpc_protocol::texts::KnownError;
 
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 use crate::rpc::{Client, RpcArgs, RpcError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

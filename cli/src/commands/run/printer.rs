@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use villein::internal::os::errors::os_error;
 use villein_core::go_text::GoDuration;
 use villein_core::{Run, RunResult, RunStatus, ranges};
-use villein_daemon::rpc::protocol::RunSelection;
+use villein_daemon::rpc_protocol::RunSelection;
 use villein_daemon::sys;
 
 use super::json;
 use super::report::{Report, left_line};
 use super::stdout::{BUFFER_BYTES, Stdout};
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 use crate::output::shown;
 use crate::ui;
 

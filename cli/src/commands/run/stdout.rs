@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use villein_daemon::sys;
 
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 
 /// The usual size of a pipe. A smaller report is written before `head` can close it.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;

@@ -269,7 +269,7 @@ pub(super) fn ips(view: &View) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
-    use villein_daemon::rpc::protocol::{Details, Member};
+    use villein_daemon::rpc_protocol::{Details, Member};
 
     use super::*;
 

@@ -11,12 +11,12 @@ use std::time::{Duration, SystemTime};
 use villein_core::limits::RELEASES_ASKED_MAX;
 use villein_core::ranges::natural_order;
 use villein_core::{Contact, Encoding, Release, Status};
-use villein_daemon::rpc::protocol::texts::read_runtime_version;
-use villein_daemon::rpc::protocol::{Member, Request, Stats};
+use villein_daemon::rpc_protocol::texts::read_runtime_version;
+use villein_daemon::rpc_protocol::{Member, Request, Stats};
 
-use crate::commands::explain::contact;
-use crate::commands::selection::Selection;
-use crate::commands::stopwatch;
+use crate::client::explain::contact;
+use crate::client::selection::Selection;
+use crate::client::stopwatch;
 use crate::error::ErrorMessage;
 use crate::output::lossy;
 use crate::rpc::{Client, statistic};

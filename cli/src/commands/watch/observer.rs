@@ -18,17 +18,17 @@ use std::time::Duration;
 
 use villein_core::msgpack::Value;
 use villein_core::{Status, Time};
-use villein_daemon::rpc::protocol::texts::{KnownError, read_status};
-use villein_daemon::rpc::protocol::{self as rpc, Request};
+use villein_daemon::rpc_protocol::texts::{KnownError, read_status};
+use villein_daemon::rpc_protocol::{self as rpc, Request};
 
 use super::mailbox::Mailbox;
 use super::member::{Member, Name};
 use super::roster::{Change, Roster, Sighting};
 use super::schedule::BATCH_TIME;
 use super::{Clock, Level, folded};
+use crate::client::selection::Selection;
+use crate::client::service::{Link, log};
 use crate::commands::check::tag::CheckTag;
-use crate::commands::selection::Selection;
-use crate::commands::service::{Link, log};
 use crate::error::ErrorMessage;
 use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, bytes_field};
 

@@ -24,7 +24,7 @@ use villein_core::ranges::natural_order;
 use super::member::{Member, Name, names};
 use super::rules::Rules;
 use super::template::{Part, RenderError, Rendering};
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 
 /// Outputs that one search checks. One bad member among 1,000 changes takes about 20.
 const CHECKS_MAX: usize = 48;

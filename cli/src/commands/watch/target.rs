@@ -20,7 +20,7 @@ use villein_daemon::sys::{self, Access, files};
 
 use super::Level;
 use super::template::OUTPUT_BYTES_MAX;
-use crate::commands::service::{log, validate_command};
+use crate::client::service::{log, validate_command};
 
 /// What becomes of the output of a check.
 #[derive(Clone, Copy)]

@@ -31,7 +31,7 @@ use super::ask::random;
 use super::picture::{Finding, Kind, Observer, Picture};
 use super::progress::Progress;
 use super::walk::{Member, Survey};
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 use crate::go;
 
 /// Time between two requests to one member. More would take its gossip away from the cluster.

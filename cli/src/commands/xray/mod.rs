@@ -47,10 +47,9 @@ use clap::Parser;
 use villein::internal::os::address::TargetNames;
 use villein_core::JoinTarget;
 
-use super::{ClientCommand, Failure, run_client, stopwatch};
-use crate::go;
+use crate::client::{ClientCommand, Failure, run_client, stopwatch};
 use crate::output::{self, Form, OutputArgs, shown};
-use crate::ui;
+use crate::{go, ui};
 use ask::Asker;
 use page::History;
 use picture::{Kind, Picture};

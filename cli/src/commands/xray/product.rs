@@ -6,9 +6,9 @@ use villein::internal::limits::SMALL_FILE_BYTES_MAX;
 use villein::internal::os::bounded;
 use villein_core::keyring::Key;
 use villein_core::limits::LABEL_BYTES_MAX;
+use villein_daemon::config::state_files::read_keys;
 
 use crate::go;
-use villein_daemon::config::kept::read_keys;
 
 /// The flags that describe the cluster.
 #[derive(Debug, clap::Args)]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 use crate::ui;
 
 /// Time after which a terminal shows the progress.

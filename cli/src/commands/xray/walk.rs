@@ -21,7 +21,7 @@ use super::ask::{Asker, Reply, Silence, random};
 use super::progress::Progress;
 use super::servers::{Server, server};
 use super::shared::{self, Shared};
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 
 /// Maximum number of names and of addresses. Further ones are ignored.
 const NAMES_MAX: usize = 100_000;

@@ -17,7 +17,7 @@ use super::picture::{Finding, Key, Picture, usual_belief, word};
 use super::shared::unix_millis;
 use super::walk::{Member, Survey};
 use super::{Style, json, text};
-use crate::commands::{Failure, stopwatch};
+use crate::client::{Failure, stopwatch};
 use crate::go::json::escape;
 use crate::output::Form;
 use crate::ui;
@@ -63,7 +63,7 @@ pub(super) fn watch(
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
     let signals = [Signal::Interrupt, Signal::Terminate];
-    crate::commands::on_signal(&signals, move || flag.store(true, Ordering::Relaxed))?;
+    crate::client::on_signal(&signals, move || flag.store(true, Ordering::Relaxed))?;
     let must_stop = || stop.load(Ordering::Relaxed);
 
     let picture = super::confirmed(&mut survey);

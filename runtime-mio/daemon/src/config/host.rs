@@ -128,13 +128,13 @@ pub fn check_warnings(config: &AgentConfig) -> Vec<String> {
     let invalid = tag.filter(|value| forget_after::parse(value).is_none());
     obstacles
         .map(|obstacle| format!("'event_handlers': {obstacle}"))
-        .chain(check_kept_files(&config.settings))
+        .chain(check_state_files(&config.settings))
         .chain(invalid.map(|value| format!("'tags': {}", forget_after::Invalid(value))))
         .collect()
 }
 
 /// Returns why changed tags or keys could not be stored.
-pub fn check_kept_files(settings: &Settings) -> Vec<String> {
+pub fn check_state_files(settings: &Settings) -> Vec<String> {
     let mut problems = Vec::new();
     for (key, path) in [
         ("tags_file", &settings.tags_file),

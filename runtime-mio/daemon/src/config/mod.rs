@@ -8,8 +8,8 @@
 //! | Merging all sources into [`Settings`] | `load.rs`, `merge.rs` |
 //! | Parsing each value into [`CheckedSettings`] | `parse.rs`, `checked.rs` |
 //! | Checking them against the host | `plan.rs`, `interfaces.rs`, `token.rs` |
-//! | The files with tags and keys | `kept.rs` |
-//! | The options of the start, and those of each reload | `start.rs`, `banner.rs`, `reloader.rs` |
+//! | The files with tags and keys | `state_files.rs` |
+//! | The options of the start, and those of each reload | `options.rs`, `start.rs`, `banner.rs`, `reloader.rs` |
 //! | What `serf agent -check` adds | `host.rs` |
 //! | Errors, how to fix them, and "did you mean" | `refusal.rs`, `remedies.rs`, `nearest.rs` |
 //!
@@ -34,16 +34,17 @@ mod host;
 mod ignored;
 mod interfaces;
 pub mod json_file;
-pub mod kept;
 mod load;
 mod merge;
 mod nearest;
+pub(crate) mod options;
 mod parse;
 mod plan;
 mod refusal;
 mod reloader;
 mod remedies;
 mod start;
+pub mod state_files;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -52,9 +53,8 @@ mod values;
 
 pub use checked::CheckedSettings;
 pub use command_line::{CommandLine, Flags};
-pub use host::{check_host, check_kept_files, check_node, check_warnings};
+pub use host::{check_host, check_node, check_state_files, check_warnings};
 pub use ignored::IgnoredArguments;
-pub use kept::Kept;
 pub use load::AgentConfig;
 pub use merge::{Origin, Origins};
 pub use nearest::nearest;
@@ -64,6 +64,7 @@ pub use refusal::{Refusal, port_in_use};
 pub use reloader::without_secrets;
 pub use remedies::target_problem;
 pub use start::start_options;
+pub use state_files::StateFiles;
 pub use table::{Mark, OBJECTS, Setting};
 pub use token::TokenFile;
 pub use values::{Settings, Slot, tag_pair};

@@ -9,9 +9,9 @@ use villein_core::limits::META_BYTES_MAX;
 use villein_core::wire::tags;
 
 use super::interfaces::interface_addr;
-use super::kept::{Kept, tags_twice};
 use super::parse::serf_failure;
 use super::refusal::Refusal;
+use super::state_files::{StateFiles, tags_twice};
 use super::token::TokenFile;
 use super::{AgentConfig, Settings, distinct_files, remedies};
 use crate::log::syslog::{SYSLOG_PATHS, Syslog, SyslogError};
@@ -149,10 +149,10 @@ fn rpc_token(settings: &Settings, notices: &mut Vec<String>) -> Result<Vec<u8>, 
 
 /// Performs the checks that upstream makes after `Starting Serf agent...`, while it creates
 /// its Serf instance. Reads the files with tags and keys, and makes those tags the ones of `config`.
-pub fn check_serf(config: &mut AgentConfig) -> Result<Kept, Refusal> {
+pub fn check_serf(config: &mut AgentConfig) -> Result<StateFiles, Refusal> {
     let settings = &mut config.settings;
-    let kept = Kept::read(settings)?;
-    if let Some(tags) = &kept.tags {
+    let stored = StateFiles::read(settings)?;
+    if let Some(tags) = &stored.tags {
         settings.tags.clone_from(tags);
         config.checked.tags.clone_from(tags);
     }
@@ -170,7 +170,7 @@ pub fn check_serf(config: &mut AgentConfig) -> Result<Kept, Refusal> {
     if matches!(address::split(&settings.advertise), Ok(("", _))) {
         return Err(serf_failure(NOTHING_TO_ADVERTISE).into());
     }
-    Ok(kept)
+    Ok(stored)
 }
 
 /// Checks the settings that a running agent would refuse at a reload.

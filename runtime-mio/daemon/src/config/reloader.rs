@@ -10,13 +10,13 @@ use villein_core::keyring;
 
 use super::command_line::CommandLine;
 use super::host::{check_host, check_node};
-use super::kept::TAGS_TWICE;
 use super::load::AgentConfig;
 use super::plan::{check_serf, check_tags, plan};
 use super::refusal::Refusal;
+use super::state_files::TAGS_TWICE;
 use super::{Mark, Setting, Settings, Slot};
+use crate::config::options::{Reload, Reloader};
 use crate::limits::START_CHECK_MAX;
-use crate::options::{Reload, Reloader};
 use crate::start::StartError;
 
 /// Returns a copy of the settings that may stay in memory, because it has no keys and tokens.

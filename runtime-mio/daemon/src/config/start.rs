@@ -12,23 +12,23 @@ use villein_core::types::{GossipAddr, Name, Versions};
 
 use super::banner::banner;
 use super::command_line::CommandLine;
-use super::kept::{Kept, encode_keys, encode_tags};
 use super::plan::StartPlan;
 use super::reloader::reloader;
+use super::state_files::{StateFiles, encode_keys, encode_tags};
 use super::{AgentConfig, CheckedSettings};
-use crate::options::{DaemonOptions, Options};
+use crate::config::options::{DaemonOptions, Options};
 use crate::sys;
 
 /// Returns the options with which the daemon starts. Each reload merges `command_line` again.
 pub fn start_options(
     config: AgentConfig,
     plan: StartPlan,
-    kept: Kept,
+    stored: StateFiles,
     command_line: CommandLine,
 ) -> Options {
     let mut node = node_config(&config, &plan);
-    node.keys = kept.keys;
-    let reload = reloader(command_line, &config.settings, kept.tags.is_some());
+    node.keys = stored.keys;
+    let reload = reloader(command_line, &config.settings, stored.tags.is_some());
     let mut settings = config.checked;
     let banner = banner(&settings, &plan);
     let mut options = villein_core::Options::default();
@@ -55,7 +55,7 @@ pub fn start_options(
         rpc_auth: plan.rpc_auth,
         log_to_journal: sys::is_output_to_journal(),
         time_zone: std::env::var("TZ").ok(),
-        first_log_lines: kept.lines,
+        first_log_lines: stored.lines,
         banner,
         signals: true,
         reload: Some(reload),

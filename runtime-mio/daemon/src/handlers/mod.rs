@@ -12,7 +12,7 @@
 //! A running handler is not killed when its agent stops. The next agent process *adopts* it: it
 //! counts the handler against the same limits, and tells its core which runs it has inherited.
 //!
-//! Nothing here knows the node. [`Handlers`] collects what the core must learn, and `../scripts/`
+//! Nothing here knows the node. [`Handlers`] collects what the core must learn, and `../dispatch/`
 //! takes it from there and passes it on.
 //!
 //! | File | Job |
@@ -56,6 +56,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use mio::Waker;
+use villein::internal::log::Journal;
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
 use villein_core::{EventId, LamportTime, Request, RunId, RunOffer, RunStatus};
@@ -69,7 +70,6 @@ use crate::handlers::run::{ActiveRun, decline};
 use crate::handlers::state_file::Handler;
 use crate::handlers::succession::Succession;
 use crate::limits::HANDLER_CONCURRENCY_MAX;
-use villein::internal::log::Journal;
 
 /// The queue of events and the events whose scripts are running.
 pub(crate) struct Handlers {

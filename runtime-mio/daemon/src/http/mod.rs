@@ -1,4 +1,4 @@
-//! The HTTP server for monitoring systems and load balancers. Its pages are in `../pages.rs`, and
+//! The HTTP server for monitoring systems and load balancers. Its pages are in `pages.rs`, and
 //! `request.rs` parses a request.
 //!
 //! It runs in the poll loop, because the small server libraries need threads. Anybody who reaches
@@ -7,6 +7,7 @@
 //!
 //! A connection serves one request, and goes through each [`Step`] once.
 
+pub(crate) mod pages;
 pub mod request;
 
 use std::collections::BTreeMap;
@@ -18,15 +19,15 @@ use std::time::Duration;
 
 use mio::Registry;
 use mio::net::{TcpListener, TcpStream};
+use villein::internal::os::errors::{attempt, os_error};
+use villein::internal::os::listener::{Listener, accept_tcp};
+use villein::internal::os::sockets;
 use villein_core::Time;
 
 use crate::deadline::earliest;
 use crate::http::request::Request;
 use crate::limits::{HTTP_BODY_BYTES_MAX, HTTP_CLIENTS_MAX, HTTP_TIMEOUT};
 use crate::source::Source;
-use villein::internal::os::errors::{attempt, os_error};
-use villein::internal::os::listener::{Listener, accept_tcp};
-use villein::internal::os::sockets;
 
 /// Methods that get a page. Load balancers check with each of them.
 const METHODS: [&str; 3] = ["GET", "HEAD", "OPTIONS"];

@@ -14,11 +14,11 @@
 //! | `links.rs` | Its sockets, two for each network interface and IP version |
 //! | `discovery.rs` | The loop's side: starts the thread, and chooses which addresses to join |
 //! | `candidates.rs` | A limited set of addresses that is fair to all announcing hosts |
-//!
-//! The part that sends the joins to the core is `../discovery.rs`.
+//! | `join.rs` | The part that sends the joins to the core |
 
 mod candidates;
 mod discovery;
+pub(crate) mod join;
 mod links;
 
 use std::io;
@@ -30,9 +30,8 @@ use std::time::Duration;
 
 use mio::net::UdpSocket;
 use mio::{Events, Poll, Token, Waker};
-use villein_core::Time;
-use villein_core::limits;
 use villein_core::types::Name;
+use villein_core::{Time, limits};
 
 use self::candidates::Candidates;
 pub(crate) use self::discovery::{Discovery, concerns};

@@ -1,4 +1,4 @@
-//! Aggregates the agent's metrics and delivers them (cli.md 3.11). `measure.rs` decides what is
+//! Aggregates the agent's metrics and delivers them (cli.md 3.11). `collect.rs` decides what is
 //! measured, under upstream's names.
 //!
 //! Each value goes to up to three destinations:
@@ -22,6 +22,7 @@
 //! | `process.rs` | Memory, threads and start time of this process |
 
 mod aggregate;
+pub(crate) mod collect;
 pub(crate) mod exposition;
 mod interval;
 mod process;
@@ -33,6 +34,7 @@ use std::fmt::Write as _;
 use std::mem;
 use std::time::Duration;
 
+use villein::internal::os::clock::Clock;
 use villein_core::keyring::SEALED_MAX;
 use villein_core::text::prefix;
 use villein_core::{Contact, Node, Stats, Time};
@@ -44,7 +46,6 @@ use crate::config::CheckedSettings;
 use crate::limits::{
     METRIC_INTERVALS_MAX, METRIC_NAME_BYTES_MAX, METRIC_NAMES_MAX, METRIC_PENDING_BYTES_MAX,
 };
-use villein::internal::os::clock::Clock;
 
 /// Prefix of every metric name.
 const PREFIX: &str = "serf-agent";

@@ -9,13 +9,13 @@
 //! [`RpcServer::limit_backlog`] updates the share of the one client that has got output. The total
 //! can therefore include bytes that have been written since, and is counted again before any drop.
 
+use villein::internal::log::Journal;
+use villein::internal::log::pace::Pace;
 use villein_core::log::Level;
 
 use super::{Eviction, RpcServer};
 use crate::limits::{CLIENT_BEHIND_BYTES, CLIENTS_BACKLOG_BYTES_MAX};
 use crate::rpc::socket::Peer;
-use villein::internal::log::Journal;
-use villein::internal::log::pace::Pace;
 
 impl RpcServer {
     /// Updates the size of the data queued for a client. If the total exceeds the limit, the client
@@ -92,7 +92,7 @@ mod tests {
     use super::super::tests::{HANDSHAKE, Server, perform};
     use super::*;
     use crate::rpc::connection::{Input, Unsent};
-    use crate::rpc::protocol::{QueryRecord, Request, StreamEvent};
+    use crate::rpc_protocol::{QueryRecord, Request, StreamEvent};
     use std::io::Write as _;
     use villein_testing::settle;
 

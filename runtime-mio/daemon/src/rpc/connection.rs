@@ -26,9 +26,9 @@ use crate::limits::{
     CLIENT_CLOSE_MAX, CLIENT_GREETING_BYTES_MAX, CLIENT_GREETING_MAX, CLIENT_READ_BYTES,
     CLIENT_STALL_MAX,
 };
-use crate::rpc::protocol::Session;
 use crate::rpc::search::Work;
 use crate::rpc::socket::{Connection, Peer};
+use crate::rpc_protocol::Session;
 
 /// A connected client.
 pub(crate) struct Client {

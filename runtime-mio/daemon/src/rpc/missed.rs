@@ -109,7 +109,7 @@ impl RpcServer {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{HANDSHAKE, Server, perform};
-    use crate::rpc::protocol::{self as rpc, Request, StreamEvent};
+    use crate::rpc_protocol::{self as rpc, Request, StreamEvent};
 
     #[test]
     fn slow_clients_are_told_in_turn_and_each_is_told_all_that_it_missed() {

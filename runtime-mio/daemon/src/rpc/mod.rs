@@ -3,7 +3,7 @@
 //! All clients are served in the poll loop, beside the probes. So no client may block it, take much
 //! of a turn, or make the agent hold unlimited memory. There are three layers:
 //!
-//! - `protocol/` has the messages, their encoding, and a `Session` for each connection. It has no
+//! - `../rpc_protocol/` has the messages, their encoding, and a `Session` for each connection. It has no
 //!   sockets and no clock.
 //! - `RpcServer`, in the files of this folder, has the connections and their limits. It does not
 //!   know the node.
@@ -30,7 +30,6 @@ pub(crate) mod clients;
 mod connection;
 pub(crate) mod filter;
 mod missed;
-pub mod protocol;
 pub(crate) mod search;
 pub(crate) mod socket;
 mod subscriptions;
@@ -53,9 +52,9 @@ use crate::limits::SEARCHES_MAX;
 use crate::rpc::budget::PatternBudget;
 use crate::rpc::connection::{Client, Input};
 use crate::rpc::missed::MissedEvents;
-use crate::rpc::protocol::QueryRecord;
 use crate::rpc::search::Work;
 use crate::rpc::socket::RpcListener;
+use crate::rpc_protocol::QueryRecord;
 use crate::source::Source;
 
 /// The RPC listener and its clients.

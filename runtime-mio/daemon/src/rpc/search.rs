@@ -7,13 +7,13 @@
 use std::time::Duration;
 use std::vec;
 
-use crate::rpc::protocol::{self as rpc, Body, Request};
 use villein_core::Time;
 use villein_core::node::MemberView;
 
 use crate::limits::{SEARCH_MAX, SEARCH_PER_TURN};
 use crate::rpc::filter::Filter;
 use crate::rpc::views::{self, Extras};
+use crate::rpc_protocol::{self as rpc, Body, Request};
 
 /// Work for a client, which can be postponed to a later turn.
 pub(crate) enum Work {

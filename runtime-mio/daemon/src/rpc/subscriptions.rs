@@ -13,7 +13,7 @@ use villein_core::event::QueryKey;
 use villein_core::limits::QUERIES_OPEN_MAX;
 
 use super::{Client, RpcServer};
-use crate::rpc::protocol::StreamEvent;
+use crate::rpc_protocol::StreamEvent;
 
 impl RpcServer {
     /// Returns `true` if any client has an open stream or monitor.

@@ -1,11 +1,5 @@
 use std::io::{self, Read as _, Write as _};
 
-use super::*;
-use crate::limits::{
-    CLIENT_CLOSE_MAX, CLIENT_GREETING_BYTES_MAX, CLIENT_GREETING_MAX, CLIENT_STALL_MAX,
-    PROGRAM_BYTES_PER_TURN,
-};
-use crate::rpc::protocol::{self as rpc, Request, SessionAction, StreamEvent};
 use mio::{Events, Poll};
 use villein::internal::limits::LOG_LINES_MAX;
 use villein_core::event::QueryKey;
@@ -13,6 +7,13 @@ use villein_core::lamport::LamportTime;
 use villein_core::limits;
 use villein_core::log::Level;
 use villein_core::types::QueryId;
+
+use super::*;
+use crate::limits::{
+    CLIENT_CLOSE_MAX, CLIENT_GREETING_BYTES_MAX, CLIENT_GREETING_MAX, CLIENT_STALL_MAX,
+    PROGRAM_BYTES_PER_TURN,
+};
+use crate::rpc_protocol::{self as rpc, Request, SessionAction, StreamEvent};
 
 pub(super) struct Server {
     poll: Poll,

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use crate::rpc::protocol::{self as rpc, KeyOperation, StreamEvent};
 use serde_json::{Value, json};
+use villein::internal::os::clock::Clock;
+use villein::internal::os::local_time::rfc3339;
 use villein_core::command::KeyOutcome;
 use villein_core::coordinate::Coordinate;
 use villein_core::event::{Event, MemberInfo};
@@ -16,8 +17,7 @@ use villein_core::time::nanos;
 use villein_core::wire::Encoding;
 use villein_core::{Diagnosis, Finding, Name, Node, Status, SwimState};
 
-use villein::internal::os::clock::Clock;
-use villein::internal::os::local_time::rfc3339;
+use crate::rpc_protocol::{self as rpc, KeyOperation, StreamEvent};
 
 /// The optional fields that a client wants in a member list.
 #[derive(Clone, Copy, Debug, Default)]

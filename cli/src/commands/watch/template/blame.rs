@@ -21,7 +21,7 @@ use minijinja::{Error, ErrorKind, Value};
 use super::RenderError;
 use super::jinja::{Template, is_about, is_in_print, is_wrong_call};
 use super::values::{Anything, Lookups, Miss, Scope, View};
-use crate::commands::stopwatch;
+use crate::client::stopwatch;
 use crate::commands::watch::member::Member;
 use crate::output::lossy;
 

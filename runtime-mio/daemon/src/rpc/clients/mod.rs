@@ -34,12 +34,12 @@ use villein_core::{Cause, RequestId, Time};
 
 use crate::deadline::earliest;
 use crate::limits::CLIENT_ACTIONS_PER_TURN;
-use crate::measure::Metrics;
+use crate::metrics::collect::Metrics;
 use crate::parts::Context;
-use crate::rpc::protocol::{CloseReason, Request, SessionAction, Stats};
 use crate::rpc::search::Work;
 use crate::rpc::socket::RpcListener;
 use crate::rpc::{Input, RpcServer};
+use crate::rpc_protocol::{CloseReason, Request, SessionAction, Stats};
 use crate::source::Source;
 use crate::start::StartError;
 

@@ -24,7 +24,7 @@ use villein_core::Time;
 use super::{Clients, Pending};
 use crate::deadline::earliest;
 use crate::parts::{Context, Ticket};
-use crate::rpc::protocol::Request;
+use crate::rpc_protocol::Request;
 
 impl Clients {
     /// Pauses the queries and runs of clients that are behind or silent, and resumes all others.

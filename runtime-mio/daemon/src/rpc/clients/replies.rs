@@ -5,9 +5,9 @@
 //! run then sends *records* under the number of its request, until the last one says `done`. The
 //! client may have disconnected meanwhile, and then nothing is sent.
 
-use crate::rpc::protocol::{
-    self as rpc, Body, QueryRecord, Request, RunRecord, RunSelection, texts,
-};
+use villein::internal::driver::End;
+use villein::internal::driver::parts::Answer;
+use villein::internal::log::Journal;
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::go_text::GoQuoted;
@@ -16,9 +16,9 @@ use villein_core::{Loss, Missed, Name, Note, RunUpdate};
 use crate::parts::Context;
 use crate::rpc::clients::{Clients, Pending};
 use crate::rpc::views;
-use villein::internal::driver::End;
-use villein::internal::driver::parts::Answer;
-use villein::internal::log::Journal;
+use crate::rpc_protocol::{
+    self as rpc, Body, QueryRecord, Request, RunRecord, RunSelection, texts,
+};
 
 impl Clients {
     /// Passes the core's answer to a client's request on.

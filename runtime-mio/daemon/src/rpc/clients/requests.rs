@@ -20,10 +20,10 @@ use villein_core::{limits, wire};
 use super::{Clients, Pending};
 use crate::parts::{Context, Ticket};
 use crate::rpc::filter::{Compiled, Filter};
-use crate::rpc::protocol::{self as rpc, Body, KeyOperation, Request, Stats};
 use crate::rpc::search::{Progress, Search, Slice, Work};
 use crate::rpc::views::Extras;
 use crate::rpc::{Client, views};
+use crate::rpc_protocol::{self as rpc, Body, KeyOperation, Request, Stats};
 
 impl Clients {
     /// Executes a request, or passes it to the core.

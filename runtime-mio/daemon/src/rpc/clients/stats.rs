@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use crate::rpc::protocol::{Pairs, Stats};
 use villein_core::keyring::SEALED_MAX;
 use villein_core::time::About;
 use villein_core::{Node, Reach, Trouble};
 
+use crate::dispatch::Load;
 use crate::handlers::event_script::EventScript;
-use crate::scripts::Load;
+use crate::rpc_protocol::{Pairs, Stats};
 
 /// Maximum number of members or addresses that are listed for one reason. The rest are counted.
 const SHOWN_MAX: usize = 5;
@@ -188,7 +188,7 @@ fn runtime() -> Pairs {
     pairs([
         ("os", go_name(std::env::consts::OS)),
         ("arch", go_name(std::env::consts::ARCH)),
-        ("version", crate::rpc::protocol::texts::RUNTIME_VERSION),
+        ("version", crate::rpc_protocol::texts::RUNTIME_VERSION),
         ("max_procs", "1"),
         ("goroutines", "1"),
         ("cpu_count", &processors.to_string()),

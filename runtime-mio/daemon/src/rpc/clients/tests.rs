@@ -3,16 +3,16 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::rpc::protocol::{self as rpc, Incoming, QueryRecord};
+use villein::internal::driver::parts::Polled;
+use villein::internal::limits::CLIENT_GOODBYE_MAX;
 use villein_core::limits;
+use villein_testing::settle;
 
 use super::*;
 use crate::limits::SEARCHES_MAX;
 use crate::rpc::search::tests::among;
+use crate::rpc_protocol::{self as rpc, Incoming, QueryRecord};
 use crate::start::tests::{TestAgent, agent, wake};
-use villein::internal::driver::parts::Polled;
-use villein::internal::limits::CLIENT_GOODBYE_MAX;
-use villein_testing::settle;
 
 /// Lets the clients have their turn.
 pub(crate) fn serve(agent: &mut TestAgent) {

@@ -1,12 +1,13 @@
 //! Session rules: input may arrive in any pieces, and few records of ended subscriptions stay
 //! queued.
 
+use villein_core::Level;
+
 use super::vectors::*;
-use crate::rpc::protocol::{
+use crate::rpc_protocol::{
     Client, CloseReason, RECORDS_MAX, REQUEST_BYTES_MAX, Refusal, Reply, Request, Session,
     SessionAction, texts,
 };
-use villein_core::Level;
 
 /// The actions and the outputs of a session, each in order.
 #[derive(Debug, Default, PartialEq)]

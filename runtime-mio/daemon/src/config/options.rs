@@ -2,12 +2,12 @@
 
 use std::io;
 
+use villein::internal::log::outlet::Sink;
 use villein_core::log::Level;
 use villein_core::types::Tags;
 
 use crate::config::CheckedSettings;
 use crate::log::syslog::Syslog;
-use villein::internal::log::outlet::Sink;
 
 /// Start options of a daemon.
 pub struct Options {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use villein_core::go_regex::GoRegex;
 use villein_core::{Contact, ranges};
-use villein_daemon::rpc::protocol::{Member, Stats};
+use villein_daemon::rpc_protocol::{Member, Stats};
 
 use super::node_set;
 use crate::output::shown;
@@ -19,7 +19,7 @@ const UNKNOWN_LISTED_MAX: usize = 3;
 
 /// Names an invalid regular expression on stderr, because agents do not: they close the connection,
 /// or no member matches.
-pub(super) fn explain_pattern(flag: &str, pattern: &[u8]) {
+pub(crate) fn explain_pattern(flag: &str, pattern: &[u8]) {
     if let Err(error) = GoRegex::new(pattern) {
         ui::complain(shown(
             format!("Invalid regular expression in {flag}: {error}").as_bytes(),
@@ -28,7 +28,7 @@ pub(super) fn explain_pattern(flag: &str, pattern: &[u8]) {
 }
 
 /// Names the invalid regular expressions of the flag `-tag`.
-pub(super) fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
+pub(crate) fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
     for (key, pattern) in tags {
         explain_pattern(&format!("-tag {}", String::from_utf8_lossy(key)), pattern);
     }
@@ -36,7 +36,7 @@ pub(super) fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
 
 /// Returns whether the agent is in contact with its cluster. HashiCorp's agents and Villein 0.2.1
 /// do not report that.
-pub(super) fn contact(stats: &Stats) -> Option<Contact> {
+pub(crate) fn contact(stats: &Stats) -> Option<Contact> {
     let name = statistic(stats, "gossip", "contact")?;
     let mut all = Contact::ALL.iter().copied();
     all.find(|contact| contact.name().as_bytes() == name)
@@ -44,7 +44,7 @@ pub(super) fn contact(stats: &Stats) -> Option<Contact> {
 
 /// Warns on stderr if the agent's member list cannot be trusted. If the agent refuses to send its
 /// statistics, that is ignored here: the command's own request follows and reports the error.
-pub(super) fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
+pub(crate) fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
     let contact = match client.try_stats() {
         Err(RpcError::Refused(_)) => None,
         stats => contact(&stats?),
@@ -54,7 +54,7 @@ pub(super) fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> 
 }
 
 /// Warns on stderr if an agent with this contact may have a wrong member list.
-pub(super) fn warn_about_contact(contact: Option<Contact>) {
+pub(crate) fn warn_about_contact(contact: Option<Contact>) {
     if contact == Some(Contact::Joining) {
         ui::warn(
             "the agent is still joining, and has reached no other member. Members may be missing",
@@ -67,7 +67,7 @@ pub(super) fn warn_about_contact(contact: Option<Contact>) {
 }
 
 /// Prints on stderr which of the names belong to no member.
-pub(super) fn explain_unknown_names(members: &[Member], names: &[Vec<u8>]) {
+pub(crate) fn explain_unknown_names(members: &[Member], names: &[Vec<u8>]) {
     let known = node_set::known(members);
     let names = names.iter().map(Vec::as_slice);
     let unknown = Vec::from_iter(names.filter(|name| !known.contains(name)));

@@ -18,7 +18,7 @@ use villein_core::{Cause, Request, Time};
 use crate::handlers::event_script::{EventKind, EventScript};
 use crate::handlers::{Counts, Handlers};
 use crate::limits::EVENTS_WAITING_MAX;
-use crate::measure::Metrics;
+use crate::metrics::collect::Metrics;
 use crate::parts::Context;
 
 /// Time after which the core is told again that a handler is stuck.

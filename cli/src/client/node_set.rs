@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use villein_core::ranges::{self, BYTES_MAX, RangeError};
-use villein_daemon::rpc::protocol::Member;
+use villein_daemon::rpc_protocol::Member;
 
 use crate::output::lossy;
 
@@ -18,7 +18,7 @@ const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// A flag whose values are sets.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum SetFlag {
+pub(crate) enum SetFlag {
     Node,
     Exclude,
 }
@@ -33,19 +33,19 @@ impl fmt::Display for SetFlag {
 }
 
 /// The names of the members. Such a name is never read as a range or a list.
-pub(super) type Known<'a> = BTreeSet<&'a [u8]>;
+pub(crate) type Known<'a> = BTreeSet<&'a [u8]>;
 
-pub(super) fn known(members: &[Member]) -> Known<'_> {
+pub(crate) fn known(members: &[Member]) -> Known<'_> {
     members.iter().map(|member| &member.name[..]).collect()
 }
 
 /// Returns `true` if the meaning of a set can depend on the names of the members.
-pub(super) fn is_ambiguous(set: &[u8]) -> bool {
+pub(crate) fn is_ambiguous(set: &[u8]) -> bool {
     set.iter().any(|byte| b"[],".contains(byte)) || set.windows(2).any(|pair| pair == b"..")
 }
 
 /// Returns the names in the values of a flag.
-pub(super) fn expand<'a>(
+pub(crate) fn expand<'a>(
     flag: SetFlag,
     sets: impl Iterator<Item = &'a [u8]>,
     known: &Known<'_>,

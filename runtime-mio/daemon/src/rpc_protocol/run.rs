@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use super::codec::{blob, header};
-use super::{Inherited, RunRequest};
 use villein_core::msgpack::{Value, WrittenBy};
 use villein_core::time::nanos;
 use villein_core::types::Name;
 use villein_core::{Amount, InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
+
+use super::codec::{blob, header};
+use super::{Inherited, RunRequest};
 
 impl From<&villein_core::Run> for RunRequest {
     fn from(run: &villein_core::Run) -> Self {

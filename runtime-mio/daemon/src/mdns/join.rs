@@ -1,32 +1,31 @@
 //! Joins the agents found by multicast DNS.
 //!
-//! `mdns/` finds agents and chooses which to join next. This part turns its choices into requests
+//! `discovery.rs` finds agents and chooses which to join next. This part turns its choices into requests
 //! for the core, and reports each result back, so that failed addresses are tried again.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mio::Waker;
+use villein::internal::driver::context::Asker;
+use villein::internal::log::Journal;
+use villein::internal::log::text::Breaks;
 use villein_core::command::Reply;
 use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_core::{Node, Request, Time};
 
 use crate::mdns::{Discovery, Found, MdnsOptions, concerns};
-use crate::parts::Context;
-use crate::parts::{Ticket, join_failure};
+use crate::parts::{Context, Ticket, join_failure};
 use crate::start::StartError;
-use villein::internal::driver::context::Asker;
-use villein::internal::log::Journal;
-use villein::internal::log::text::Breaks;
 
 /// Joins the agents that the mDNS thread finds.
-pub(super) struct Joiner {
+pub(crate) struct Joiner {
     discovery: Discovery,
 }
 
 impl Joiner {
-    pub(super) fn start(
+    pub(crate) fn start(
         options: MdnsOptions,
         node: &Node,
         waker: &Arc<Waker>,
@@ -44,7 +43,7 @@ impl Joiner {
     }
 
     /// Receives the agents that were found and joins them, a few at a time.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         while let Ok(found) = self.discovery.found.try_recv() {
             match found {
                 Found::Problem(problem) => {
@@ -69,13 +68,13 @@ impl Joiner {
     }
 
     /// Announces the agent's new address.
-    pub(super) fn on_moved(&mut self, context: &Context<'_>) {
+    pub(crate) fn on_moved(&mut self, context: &Context<'_>) {
         let addr = context.node.config().advertise.socket_addr();
         self.discovery.move_to(addr);
     }
 
     /// Returns the current time if there are agents to join.
-    pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Time> {
+    pub(crate) fn deadline(&self, context: &Context<'_>) -> Option<Time> {
         if context.has_requested_leave() || !self.discovery.has_next_join() {
             return None;
         }
@@ -83,7 +82,7 @@ impl Joiner {
     }
 
     /// Records the result of a join.
-    pub(super) fn on_joined(
+    pub(crate) fn on_joined(
         &mut self,
         context: &mut Context<'_>,
         hosts: &[SocketAddr],

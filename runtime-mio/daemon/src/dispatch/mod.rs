@@ -1,4 +1,4 @@
-//! Connects the event handlers with the node. [`Scripts`] is the part that the loop calls.
+//! Connects the event handlers with the node. [`Dispatcher`] is the part that the loop calls.
 //!
 //! `../handlers/` queues events and runs scripts, but knows neither the node nor the configuration.
 //! This part gives it the core's events and runs, with the settings that apply at that moment, and
@@ -33,14 +33,14 @@ use crate::handlers::left_open::LateOutput;
 use crate::handlers::run::decline;
 use crate::handlers::running::{Finished, ScriptSettings};
 use crate::handlers::succession::Succession;
-use crate::measure::Metrics;
+use crate::metrics::collect::Metrics;
 use crate::parts::Context;
 use villein::internal::driver::Stage;
 use villein::internal::driver::context::Asker;
 use villein::internal::os::errors::os_error;
 
 /// Runs the event handlers, and warns about risky ones.
-pub(super) struct Scripts {
+pub(super) struct Dispatcher {
     handlers: Handlers,
     health: Health,
     check: HandlerCheck,
@@ -50,7 +50,7 @@ pub(super) struct Scripts {
     catches_up: bool,
 }
 
-impl Scripts {
+impl Dispatcher {
     pub(super) fn new(waker: &Arc<Waker>, succession: Succession, catches_up: bool) -> Self {
         Self {
             handlers: Handlers::new(Arc::clone(waker), succession),

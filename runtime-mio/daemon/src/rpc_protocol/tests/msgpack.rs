@@ -1,8 +1,9 @@
 //! Properties of the MessagePack reader for arbitrary bytes: captured values, every first byte,
 //! truncated and damaged input.
 
-use super::vectors::*;
 use villein_core::msgpack::{ReadError, Reader, Scan, Value};
+
+use super::vectors::*;
 
 /// Returns the length of the first value. Checks that the four ways to read or skip a value agree.
 fn end(bytes: &[u8]) -> Result<usize, ReadError> {

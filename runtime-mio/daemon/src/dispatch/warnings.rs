@@ -4,17 +4,17 @@
 //! - A program that is missing or cannot be executed.
 //! - Tags whose names give the same environment variable, so that handlers see only one of them.
 
+use villein::internal::log::Journal;
 use villein_core::go_text::GoQuoted;
 use villein_core::types::Tags;
 
 use crate::config::CheckedSettings;
+use crate::dispatch::Dispatcher;
 use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation;
 use crate::parts::Context;
-use crate::scripts::Scripts;
-use villein::internal::log::Journal;
 
-impl Scripts {
+impl Dispatcher {
     /// Warns about risky event handlers, except for those in `known`, which were checked before.
     pub(crate) fn warn(
         &mut self,

@@ -1,7 +1,7 @@
 //! Decides what is measured, and under which of Serf's names (cli.md 3.6 and 3.11).
 //!
 //! The loop shows this part each arrival from the network, each output and event of the core, and
-//! the core's own measurements. It turns them into counters, samples and gauges, which `metrics/`
+//! the core's own measurements. It turns them into counters, samples and gauges, which `mod.rs`
 //! aggregates and delivers. It also writes the dump after SIGUSR1, and the page for Prometheus.
 
 use std::borrow::Cow;
@@ -10,6 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::Waker;
+use villein::internal::gossip::Arrival;
+use villein::internal::log::Journal;
+use villein::internal::log::outlet::{Outlet, Sink};
+use villein::internal::os::clock::Clock;
 use villein_core::event::{Event, MemberEventKind, Status};
 use villein_core::io::{Persist, PersistId, StreamAction, StreamEvent};
 use villein_core::node::MemberView;
@@ -18,13 +22,9 @@ use villein_core::{Measurement, Node, Output, Time};
 use crate::config::CheckedSettings;
 use crate::metrics::{Telemetry, to_float};
 use crate::parts::Context;
-use villein::internal::gossip::Arrival;
-use villein::internal::log::Journal;
-use villein::internal::log::outlet::{Outlet, Sink};
-use villein::internal::os::clock::Clock;
 
 /// Counts what happens, for monitoring.
-pub(super) struct Metrics {
+pub(crate) struct Metrics {
     telemetry: Telemetry,
     dump: Outlet,
     /// Records of the snapshot that wait for the disk, oldest first.
@@ -47,7 +47,7 @@ enum Metric {
 }
 
 impl Metrics {
-    pub(super) fn new(settings: &CheckedSettings, dump: Sink, waker: &Arc<Waker>) -> Self {
+    pub(crate) fn new(settings: &CheckedSettings, dump: Sink, waker: &Arc<Waker>) -> Self {
         let mut dump = Outlet::new(dump);
         dump.set_waker(Arc::clone(waker));
         Self {
@@ -58,17 +58,17 @@ impl Metrics {
     }
 
     /// Adds to a counter.
-    pub(super) fn count(&mut self, now: Time, name: impl Into<Cow<'static, str>>, n: u64) {
+    pub(crate) fn count(&mut self, now: Time, name: impl Into<Cow<'static, str>>, n: u64) {
         self.telemetry.count(now, name, n);
     }
 
     /// Sets a gauge.
-    pub(super) fn gauge(&mut self, now: Time, name: &'static str, value: usize) {
+    pub(crate) fn gauge(&mut self, now: Time, name: &'static str, value: usize) {
         self.telemetry.gauge(now, name, to_float(value as u64));
     }
 
     /// Records what the core measured while it handled the last input.
-    pub(super) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
+    pub(crate) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
         use Metric::{Counter, Sample};
 
         let bytes = |bytes: usize| to_float(bytes as u64);
@@ -109,7 +109,7 @@ impl Metrics {
     }
 
     /// Counts an output of the core. Remembers when a record of the snapshot goes to the disk.
-    pub(super) fn on_output(&mut self, output: &Output, now: Time) {
+    pub(crate) fn on_output(&mut self, output: &Output, now: Time) {
         match output {
             Output::Datagram { bytes, .. } => self.telemetry.udp_sent(now, bytes.len()),
             Output::Stream { action, .. } => match action {
@@ -138,7 +138,7 @@ impl Metrics {
     }
 
     /// Counts an arrival from the network.
-    pub(super) fn on_arrival(&mut self, arrival: &Arrival, now: Time) {
+    pub(crate) fn on_arrival(&mut self, arrival: &Arrival, now: Time) {
         match arrival {
             Arrival::Datagram(_, len) => self.telemetry.udp_received(now, *len),
             Arrival::Stream(_, StreamEvent::Accepted { .. }) => {
@@ -149,7 +149,7 @@ impl Metrics {
     }
 
     /// Counts a cluster event.
-    pub(super) fn on_event(&mut self, event: &Event, now: Time) {
+    pub(crate) fn on_event(&mut self, event: &Event, now: Time) {
         match event {
             Event::User(event) => self.count_named("serf.events", &event.name, now),
             Event::Query(query) => self.count_named("serf.queries", &query.name, now),
@@ -161,7 +161,7 @@ impl Metrics {
     /// Records how long a record of the snapshot waited for the disk. `id` is the record that has
     /// just been written. Earlier records that are still listed here were never written, and get no
     /// sample.
-    pub(super) fn on_persisted(&mut self, id: PersistId, now: Time) {
+    pub(crate) fn on_persisted(&mut self, id: PersistId, now: Time) {
         while let Some(&write) = self.snapshot_writes.front()
             && write.id <= id
         {
@@ -174,7 +174,7 @@ impl Metrics {
     }
 
     /// Records the run time of a script.
-    pub(super) fn on_script(&mut self, line: &str, took: Duration, now: Time) {
+    pub(crate) fn on_script(&mut self, line: &str, took: Duration, now: Time) {
         self.telemetry
             .sample(now, format!("agent.invoke.{line}"), millis(took));
     }
@@ -187,16 +187,16 @@ impl Metrics {
     }
 
     /// Returns `true` if [`Self::poll`] has something to do although nothing has happened.
-    pub(super) fn is_due(&self, now: Time) -> bool {
+    pub(crate) fn is_due(&self, now: Time) -> bool {
         self.telemetry.is_due(now)
     }
 
-    pub(super) fn deadline(&self) -> Option<Time> {
+    pub(crate) fn deadline(&self) -> Option<Time> {
         self.telemetry.deadline()
     }
 
     /// Reads periodic values, feeds the sinks, and logs why a dump could not be written.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         if let Some(error) = self.dump.failure() {
             context.journal.warn(format_args!(
                 "agent: measurements cannot be written: {error}"
@@ -206,7 +206,7 @@ impl Metrics {
     }
 
     /// Writes the current measurements. A failure is only logged.
-    pub(super) fn dump(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn dump(&mut self, context: &mut Context<'_>) {
         self.telemetry.prepare_dump(context.now, context.node);
         let text = self.telemetry.dump(context.now);
         self.put(&text, context.journal);
@@ -221,12 +221,12 @@ impl Metrics {
     }
 
     /// Waits until the dumps are written, for `timeout` at most.
-    pub(super) fn finish(&mut self, timeout: Duration) {
+    pub(crate) fn finish(&mut self, timeout: Duration) {
         self.dump.finish(timeout);
     }
 
     /// Returns all values since the start, for Prometheus.
-    pub(super) fn page(&mut self, context: &Context<'_>) -> String {
+    pub(crate) fn page(&mut self, context: &Context<'_>) -> String {
         let (mut page, stats) = self.telemetry.exposition(context.now, context.node);
         for (queue, length) in [
             ("intent", stats.intent_queue),

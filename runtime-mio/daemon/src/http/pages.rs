@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::http::Page;
-use crate::measure::Metrics;
+use crate::metrics::collect::Metrics;
 use crate::parts::Context;
 use crate::ready::{Readiness, Status};
 use crate::rpc::views::{member_json, members};
@@ -19,7 +19,7 @@ const PLAIN: &str = "text/plain";
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Returns the page of a path, or `None` if there is none.
-pub(super) fn page(
+pub(crate) fn page(
     path: &str,
     context: &Context<'_>,
     readiness: &mut Readiness,

@@ -1,13 +1,14 @@
 //! Session behaviour that the captured connections do not cover.
 
+use villein_core::Level;
+use villein_core::msgpack::{Dialect, ReadError, Reader, Value, Writer};
+
 use super::vectors::*;
-use crate::rpc::protocol::{
+use crate::rpc_protocol::{
     Body, Client, CloseReason, Dropped, FILTER_BYTES_MAX, Incoming, KeyOperation, KeyReport,
     QUERY_RECORD_BYTES_MAX, QueryRecord, RECORDS_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply,
     Request, SUBSCRIPTIONS_MAX, Session, SessionAction, StreamEvent, USER_RECORD_BYTES_MAX, texts,
 };
-use villein_core::Level;
-use villein_core::msgpack::{Dialect, ReadError, Reader, Value, Writer};
 
 /// Returns a session with an open stream of all events, and its client. The stream has number 2.
 fn streaming() -> (Session, Client) {

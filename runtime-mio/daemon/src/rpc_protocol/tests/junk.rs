@@ -1,7 +1,7 @@
 //! Sessions and clients with truncated or corrupted input.
 
 use super::vectors::*;
-use crate::rpc::protocol::{Client, CloseReason, Reply, Request, Session, SessionAction};
+use crate::rpc_protocol::{Client, CloseReason, Reply, Request, Session, SessionAction};
 
 /// Passes in `bytes` and answers each request with an error. Returns the reason if the session
 /// closes.

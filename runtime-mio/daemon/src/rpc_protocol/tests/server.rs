@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use serde_json::Value as Json;
-
-use super::vectors::*;
-use crate::rpc::protocol::{
-    CloseReason, QueryRecord, Reply, Request, Session, SessionAction, StreamEvent,
-};
 use villein_core::Level;
 use villein_core::msgpack::{Reader, Value};
+
+use super::vectors::*;
+use crate::rpc_protocol::{
+    CloseReason, QueryRecord, Reply, Request, Session, SessionAction, StreamEvent,
+};
 
 /// A captured reply or record: its header and an optional body.
 #[derive(Clone, Debug)]

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::Value as Json;
+use villein_core::msgpack::{Limits, Value};
 
-use crate::rpc::protocol::{
+use crate::rpc_protocol::{
     Coordinate, KeyOperation, KeyReport, Member, Pairs, Query, Request, Session, Stats, StreamEvent,
 };
-use villein_core::msgpack::{Limits, Value};
 
 /// One captured connection.
 pub(super) struct Vector {
@@ -19,7 +19,7 @@ pub(super) struct Vector {
 impl Vector {
     /// Returns all captures, sorted by name.
     pub(super) fn all() -> Vec<Self> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/rpc/protocol/tests/captures");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/rpc_protocol/tests/captures");
         let mut vectors: Vec<_> = fs::read_dir(folder)
             .expect("the vectors are there")
             .map(|entry| entry.expect("an entry").path())

@@ -17,7 +17,7 @@
 use villein_core::log::Level;
 
 use super::{Session, Stream};
-use crate::rpc::protocol::{
+use crate::rpc_protocol::{
     Body, GapReason, QUERY_RECORD_BYTES_MAX, QueryRecord, RECORD_BYTES_MAX, RECORDS_MAX, RunRecord,
     StreamEvent, USER_RECORD_BYTES_MAX, codec,
 };

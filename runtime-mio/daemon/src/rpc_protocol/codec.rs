@@ -1,9 +1,10 @@
 //! Encodes and decodes headers and records, and the values of fields (rpc.md 2 and 3).
 
-use super::{Body, QueryRecord, REQUEST_BYTES_MAX, Request, Rings, StreamEvent};
 use villein_core::msgpack::{
     Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, read_fields,
 };
+
+use super::{Body, QueryRecord, REQUEST_BYTES_MAX, Request, Rings, StreamEvent};
 
 /// Limits for decoding requests.
 pub(super) const LIMITS: Limits = Limits {

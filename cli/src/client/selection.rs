@@ -9,17 +9,17 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use villein_core::go_regex::GoRegex;
-use villein_daemon::rpc::protocol::Member;
+use villein_daemon::config::tag_pair;
+use villein_daemon::rpc_protocol::Member;
 
 use super::node_set::{self, SetFlag};
 use crate::output::lossy;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
-use villein_daemon::config::tag_pair;
 
 /// The flags that select members.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct SelectionArgs {
+pub(crate) struct SelectionArgs {
     #[arg(long, value_name = "SET")]
     #[arg(help = "Select only these members: names or ranges, such as web[01-30],db1 or web1..3")]
     node: Vec<OsString>,
@@ -28,19 +28,19 @@ pub(super) struct SelectionArgs {
     exclude: Vec<OsString>,
     /// Select only members with a tag whose whole value matches
     #[arg(long, value_name = "KEY=REGEXP")]
-    pub(super) tag: Vec<OsString>,
+    pub(crate) tag: Vec<OsString>,
 }
 
 /// The names that `-node` and `-exclude` stand for.
-pub(super) struct Names {
+pub(crate) struct Names {
     /// Empty for all names.
-    pub(super) nodes: Vec<Vec<u8>>,
-    pub(super) excluded: Vec<Vec<u8>>,
+    pub(crate) nodes: Vec<Vec<u8>>,
+    pub(crate) excluded: Vec<Vec<u8>>,
 }
 
 impl SelectionArgs {
     /// Returns `true` if [`Self::names`] can depend on the members.
-    pub(super) fn is_ambiguous(&self) -> bool {
+    pub(crate) fn is_ambiguous(&self) -> bool {
         let mut sets = self.node.iter().chain(&self.exclude);
         sets.any(|set| node_set::is_ambiguous(set.as_encoded_bytes()))
     }
@@ -48,7 +48,7 @@ impl SelectionArgs {
     /// Fetches the member list if a set does not parse, because a text such as `web[1` may be a
     /// member's literal name. Returns an empty list if the agent is unreachable, so that the user
     /// sees the error about the set.
-    pub(super) fn members_if_malformed(&self, rpc: &RpcArgs) -> Vec<Member> {
+    pub(crate) fn members_if_malformed(&self, rpc: &RpcArgs) -> Vec<Member> {
         if !self.is_ambiguous() || self.names(&[]).is_ok() {
             return Vec::new();
         }
@@ -59,7 +59,7 @@ impl SelectionArgs {
     }
 
     /// Expands the sets. The name of one of the `members` is taken literally.
-    pub(super) fn names(&self, members: &[Member]) -> Result<Names, String> {
+    pub(crate) fn names(&self, members: &[Member]) -> Result<Names, String> {
         let known = node_set::known(members);
         let expand = |flag, sets: &[OsString]| {
             node_set::expand(flag, sets.iter().map(|set| set.as_encoded_bytes()), &known)
@@ -72,7 +72,7 @@ impl SelectionArgs {
 }
 
 /// The conditions that a member must all meet. Unlike in `serf run`, a name need not exist.
-pub(super) struct Selection {
+pub(crate) struct Selection {
     args: SelectionArgs,
     nodes: BTreeSet<Vec<u8>>,
     excluded: BTreeSet<Vec<u8>>,
@@ -89,7 +89,7 @@ struct TagFilter {
 }
 
 impl Selection {
-    pub(super) fn new(args: SelectionArgs, rpc: &RpcArgs) -> Result<Self, String> {
+    pub(crate) fn new(args: SelectionArgs, rpc: &RpcArgs) -> Result<Self, String> {
         let members = args.members_if_malformed(rpc);
         Self::among(args, &members)
     }
@@ -107,7 +107,7 @@ impl Selection {
 
     /// Expands the sets again if the members with range-like names have changed. A member that is
     /// named `n1..2` takes precedence over the range.
-    pub(super) fn update(&mut self, members: &[Member]) {
+    pub(crate) fn update(&mut self, members: &[Member]) {
         let names = members.iter().map(|member| &member.name);
         let ambiguous = Vec::from_iter(names.filter(|it| node_set::is_ambiguous(it)).cloned());
         if ambiguous != self.ambiguous
@@ -120,7 +120,7 @@ impl Selection {
     }
 
     /// Returns `true` if the member is selected. A missing tag counts as empty.
-    pub(super) fn includes(&self, member: &Member) -> bool {
+    pub(crate) fn includes(&self, member: &Member) -> bool {
         let has_tag = |tag: &TagFilter| tag.pattern.is_match(tag_of(member, &tag.key));
         (self.nodes.is_empty() || self.nodes.contains(&member.name))
             && !self.excluded.contains(&member.name)
@@ -128,7 +128,7 @@ impl Selection {
     }
 
     /// Returns the names of `-node` that none of the members has.
-    pub(super) fn unknown(&self, members: &[Member]) -> Vec<&[u8]> {
+    pub(crate) fn unknown(&self, members: &[Member]) -> Vec<&[u8]> {
         let known = node_set::known(members);
         let names = self.nodes.iter().map(Vec::as_slice);
         names.filter(|name| !known.contains(name)).collect()
@@ -136,7 +136,7 @@ impl Selection {
 
     /// Returns the keys of `-tag` that none of the members has. A pattern that matches the empty
     /// string is exempt, because it selects members without the tag.
-    pub(super) fn unknown_keys(&self, members: &[Member]) -> Vec<Vec<u8>> {
+    pub(crate) fn unknown_keys(&self, members: &[Member]) -> Vec<Vec<u8>> {
         let is_unknown = |TagFilter { key, pattern }: &&TagFilter| {
             !pattern.is_match(b"") && members.iter().all(|it| tag_of(it, key).is_empty())
         };
@@ -146,7 +146,7 @@ impl Selection {
 }
 
 /// Returns the value of a member's tag, which is empty if the tag is missing.
-pub(super) fn tag_of<'a>(member: &'a Member, key: &[u8]) -> &'a [u8] {
+pub(crate) fn tag_of<'a>(member: &'a Member, key: &[u8]) -> &'a [u8] {
     let tag = member.tags.iter().find(|(name, _)| name == key);
     tag.map_or(&[], |(_, value)| value)
 }
@@ -160,7 +160,7 @@ fn whole_match(pattern: &[u8]) -> Result<GoRegex, String> {
 }
 
 /// Warns if one of the `values` that Serf's rules have selected is not matched as a whole.
-pub(super) fn warn_of_partial_match<'a>(
+pub(crate) fn warn_of_partial_match<'a>(
     flag: &str,
     pattern: &[u8],
     mut values: impl Iterator<Item = &'a [u8]>,

@@ -20,20 +20,20 @@ use crate::ui;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Writes a line to standard error.
-pub(super) fn log(level: Level, text: impl Display) {
+pub(crate) fn log(level: Level, text: impl Display) {
     let line = format!("{} [{level}] {text}", rfc3339_now());
     ui::complain(escape_line(line.as_bytes()));
 }
 
 /// Converts the value of a flag for a duration.
-pub(super) fn positive(flag: &str, nanos: i64) -> Result<Duration, String> {
+pub(crate) fn positive(flag: &str, nanos: i64) -> Result<Duration, String> {
     let nanos = u64::try_from(nanos).ok().filter(|&nanos| nanos > 0);
     let duration = nanos.map(Duration::from_nanos);
     duration.ok_or_else(|| format!("-{flag} must be positive"))
 }
 
 /// Fails unless `--` precedes the `command`, which is the end of the `words`.
-pub(super) fn require_separator(words: &[OsString], command: &[OsString]) -> Result<(), String> {
+pub(crate) fn require_separator(words: &[OsString], command: &[OsString]) -> Result<(), String> {
     let flags = &words[..words.len() - command.len()];
     match command.first() {
         Some(word) if flags.last().is_none_or(|last| last != "--") => Err(format!(
@@ -45,7 +45,7 @@ pub(super) fn require_separator(words: &[OsString], command: &[OsString]) -> Res
 }
 
 /// Finds the mistakes in a command that would otherwise show only when it runs.
-pub(super) fn validate_command(command: &[OsString]) -> Result<(), String> {
+pub(crate) fn validate_command(command: &[OsString]) -> Result<(), String> {
     // This is no error, because the command may pass the words to a shell on another host.
     let is_operator = |word: &OsString| ["&&", "||", "|"].iter().any(|it| word == it);
     if command.iter().any(is_operator) {
@@ -83,7 +83,7 @@ fn find_program(program: &OsStr) -> Result<(), String> {
 
 /// The state of the connection to the agent.
 #[derive(Default)]
-pub(super) struct Link {
+pub(crate) struct Link {
     was_accepted: bool,
     is_connected: bool,
     /// The error that was logged last, while it lasts.
@@ -92,7 +92,7 @@ pub(super) struct Link {
 
 impl Link {
     /// Logs a new connection, and returns the agent's name.
-    pub(super) fn greet(&mut self, client: &mut Client) -> Result<Vec<u8>, RpcError> {
+    pub(crate) fn greet(&mut self, client: &mut Client) -> Result<Vec<u8>, RpcError> {
         let stats = client.try_stats()?;
         let name = statistic(&stats, "agent", "name").ok_or(RpcError::Closed)?;
         (self.was_accepted, self.is_connected, self.logged_error) = (true, true, None);
@@ -104,7 +104,7 @@ impl Link {
     }
 
     /// Logs why the connection has failed, and pauses. Returns the error if waiting does not fix it.
-    pub(super) fn wait_after(&mut self, error: ConnectError) -> Result<(), ErrorMessage> {
+    pub(crate) fn wait_after(&mut self, error: ConnectError) -> Result<(), ErrorMessage> {
         let error = match (error, mem::take(&mut self.is_connected)) {
             (ConnectError::Rpc(error), true) => error.context("Lost the agent"),
             // A refusal, such as a wrong token, is fatal only at the start. Later it may just mean

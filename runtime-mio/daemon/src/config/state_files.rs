@@ -20,7 +20,7 @@ use crate::go;
 
 /// Content of the tags and keyring files.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct StateFiles {
     /// `None` if no tags file is configured.
     pub tags: Option<Tags>,
     /// Keys from the keyring file, primary key first.
@@ -29,19 +29,19 @@ pub struct Kept {
     pub lines: Vec<(Level, String)>,
 }
 
-impl Kept {
+impl StateFiles {
     /// Reads the configured files. The error has upstream's message, with the path and
     /// position added.
     pub fn read(settings: &Settings) -> Result<Self, Refusal> {
         let failed = |refusal: Refusal| refusal.after("Failed to setup the Serf agent: ");
-        let mut kept = Self::default();
+        let mut stored = Self::default();
         if !settings.tags_file.is_empty() {
-            kept.read_tags_file(settings).map_err(failed)?;
+            stored.read_tags_file(settings).map_err(failed)?;
         }
         if !settings.keyring_file.is_empty() {
-            kept.read_keyring_file(settings).map_err(failed)?;
+            stored.read_keyring_file(settings).map_err(failed)?;
         }
-        Ok(kept)
+        Ok(stored)
     }
 
     fn read_tags_file(&mut self, settings: &Settings) -> Result<(), Refusal> {

@@ -12,7 +12,7 @@ use villein::internal::log::text::Breaks;
 use villein_core::command::{Command, CommandError, Reply};
 use villein_core::log::Level;
 
-use super::Scripts;
+use super::Dispatcher;
 use crate::handlers::invocation::Invocation;
 use crate::handlers::pipes::Tail;
 use crate::handlers::process::Ended;
@@ -27,7 +27,7 @@ pub(crate) struct Response {
     shorter: Option<Tail>,
 }
 
-impl Scripts {
+impl Dispatcher {
     /// Handles the core's reply to a response. If that was too long, sends the shorter one. Logs any
     /// other failure.
     pub(crate) fn on_reply(

@@ -1,10 +1,10 @@
 //! The client side, compared with captured connections between Serf's command line and its agent.
 
 use serde_json::Value as Json;
+use villein_core::msgpack::{Reader, Value};
 
 use super::vectors::*;
-use crate::rpc::protocol::{Client, Incoming, Request};
-use villein_core::msgpack::{Reader, Value};
+use crate::rpc_protocol::{Client, Incoming, Request};
 
 #[test]
 fn requests_are_written_as_serfs_own_command_line_writes_them() {

@@ -1,10 +1,10 @@
 //! The client side with the replies of all captured agents, including their bodies.
 
 use serde_json::Value as Json;
+use villein_core::msgpack::{Dialect, Reader, Writer};
 
 use super::vectors::*;
-use crate::rpc::protocol::{Body, Client, Incoming, Request};
-use villein_core::msgpack::{Dialect, Reader, Writer};
+use crate::rpc_protocol::{Body, Client, Incoming, Request};
 
 /// Captures with requests that [`Client`] cannot send as a plain sequence.
 const NOT_A_CLIENTS: [&str; 6] = [
@@ -163,7 +163,7 @@ pub(super) fn shown_body(request: &Request, body: Option<&Json>) -> Body {
 fn assert_same_body(got: Body, want: Body, name: &str) {
     if let (Body::Coordinate(Some(got)), Body::Coordinate(Some(want))) = (&got, &want) {
         assert_eq!(got.vec.len(), want.vec.len(), "{name}");
-        let floats = |of: &crate::rpc::protocol::Coordinate| {
+        let floats = |of: &crate::rpc_protocol::Coordinate| {
             [&[of.adjustment, of.error, of.height], &of.vec[..]].concat()
         };
         for (got, want) in floats(got).into_iter().zip(floats(want)) {
