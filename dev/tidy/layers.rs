@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The packages with layers.
-const PACKAGES: [&str; 3] = ["core", "sim", "runtime-mio"];
+const PACKAGES: [&str; 4] = ["core", "sim", "runtime-mio", "runtime-mio/daemon"];
 
 #[test]
 fn imports_only_point_down() {
@@ -122,13 +122,9 @@ fn modules(text: &str) -> Vec<String> {
 /// Returns the names below the root of the package that a file uses, which is `depth` modules
 /// below it.
 fn used_modules(text: &str, depth: usize) -> BTreeSet<String> {
-    let text = text
-        .split("\n#[cfg(test)]\nmod tests")
-        .flat_map(|text| text.split("\n#[cfg(test)]\n#[cfg(unix)]\nmod tests"))
-        .next()
-        .unwrap_or_default();
     let code: String = text
         .lines()
+        .take_while(|line| !line.ends_with("mod tests {"))
         .map(|line| line.split("//").next().unwrap_or_default().to_owned() + "\n")
         .collect();
     let climbing = "super::".repeat(depth);
@@ -181,7 +177,7 @@ fn name(path: &str) -> Option<String> {
 #[test]
 fn every_way_to_import_is_seen() {
     let text = "use crate::wire::{Ack, Ping};\nuse crate::{node::Node, time};\nuse super::super::swim::Swim;\nuse super::Meta;\n\
-                // crate::comment\nfn f() { crate::limits::X; villein_core::other() }\n#[cfg(test)]\nmod tests { use crate::tests; }\n";
+                // crate::comment\nfn f() { crate::limits::X; villein_core::other() }\n#[cfg(test)]\nmod tests {\nuse crate::tests; }\n";
     assert_eq!(
         used_modules(text, 2).into_iter().collect::<Vec<_>>(),
         ["limits", "node", "swim", "time", "wire"]

@@ -7,53 +7,85 @@
 //! is one iteration of the loop.
 //!
 //! In the comments of this crate, "the driver" is the code in `villein` that runs this loop, and
-//! "upstream" is HashiCorp's Serf. `cli.md`, `rpc.md` and ids such as U-69 refer
-//! to the documents in `dev/serf/`. A *run* is one `serf run`.
-//!
-//! | Module | Job |
-//! |---|---|
-//! | `config/` | Turns the command line and the files into [`Options`] |
-//! | `start.rs`, `options.rs` | Starts a [`Daemon`], and defines its options |
-//! | `parts.rs`, `source.rs`, `deadline.rs` | Connects the parts with the loop |
-//! | `rpc/` | Serves RPC clients. `rpc_protocol/` is also what `serf`'s commands speak |
-//! | `handlers/`, `dispatch/` | Selects, queues and runs event handlers, and connects them with the node |
-//! | `http/`, `pages.rs` | The monitoring server and its pages |
-//! | `measure.rs`, `metrics/` | The metrics, with Serf's names, and their destinations |
-//! | `discovery.rs`, `mdns/` | Finds and joins agents on the same network |
-//! | `signals.rs`, `reload.rs` | Stops the agent, or reads its configuration again |
-//! | `ready.rs` | Decides whether the agent is ready, and tells systemd |
-//! | `log/` | JSON logs and the syslog |
-//! | `subprocess.rs`, `go/` | Helpers that `serf`'s commands use too |
-//! | `sys/` | All code that differs between operating systems |
-//! | `limits.rs` | The limits of all parts |
+//! "upstream" is HashiCorp's Serf. `cli.md` and ids such as U-69 refer
+//! to the documents in `dev/serf/`, and `rpc.md` is in `docs/reference/`. A *run* is one `serf run`.
 
 #![deny(clippy::print_stdout)]
 // Tests may wait for files and threads.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-pub mod config;
-mod deadline;
-mod dispatch;
-pub mod go;
-mod handlers;
-mod http;
-mod limits;
-mod log;
-mod mdns;
-mod metrics;
-mod parts;
-mod ready;
-mod reload;
-mod rpc;
-pub mod rpc_protocol;
-mod signals;
-mod source;
+// The modules stand in layers: each imports only from those that follow it. A test checks that.
+//
+// start         Starts a `Daemon`.
+// parts         Connects the parts with the loop.
+// signals       Decides what a signal does.
+// reload        Reads the configuration again.
+// http          The monitoring server and its pages.
+// ready         Decides whether the agent is ready, and tells systemd.
+// rpc           Serves RPC clients.
+// dispatch      Passes the node's events to the handlers, and their results back.
+// metrics       The metrics, with Serf's names, and their destinations.
+// config        Turns the command line and the files into `Options`.
+// mdns          Finds and joins agents on the same network.
+// context       What a part gets from the loop, and the tickets of its commands.
+// subprocess    Runs a process to its end, for `serf`'s commands.
+// handlers      Selects, queues and runs event handlers.
+// log           JSON logs and the syslog.
+// error         The errors of a start.
+// rpc_protocol  The messages of RPC, which `serf`'s commands use too.
+// go            Reads and writes JSON as Go does.
+// source        Numbers sockets and pipes for the loop.
+// deadline      Combines the deadlines of parts.
+// sys           All code that differs between operating systems.
+// limits        The limits of all parts.
+
 mod start;
+
+mod parts;
+
+mod signals;
+
+mod reload;
+
+mod http;
+
+mod ready;
+
+mod rpc;
+
+mod dispatch;
+
+mod metrics;
+
+pub mod config;
+
+mod mdns;
+
+mod context;
+
 pub mod subprocess;
+
+mod handlers;
+
+mod log;
+
+mod error;
+
+pub mod rpc_protocol;
+
+pub mod go;
+
+mod source;
+
+mod deadline;
+
 pub mod sys;
+
+mod limits;
 
 pub use crate::config::CheckedSettings;
 pub use crate::config::options::{DaemonOptions, Options, Reload, Reloader};
+pub use crate::error::StartError;
 pub use crate::handlers::event_script::{EventKind, EventScript};
 pub use crate::handlers::invocation::member_line;
 pub use crate::handlers::received::Received;
@@ -65,4 +97,4 @@ pub use crate::mdns::reread_mdns;
 pub use crate::ready::notify_ready;
 pub use crate::rpc::views::member_json;
 pub use crate::signals::SignalSender;
-pub use crate::start::{Daemon, StartError};
+pub use crate::start::Daemon;

@@ -3,10 +3,6 @@
 //! Each part is a type with its own fields. [`DaemonParts`] implements the loop's trait `Parts` by
 //! passing each call on to the parts that it concerns, with what they need of the others. In every
 //! turn of the loop, the parts work in the order of [`Step::ORDER`].
-//!
-//! A part only reads the node, and never changes it directly. It lists commands in its [`Context`],
-//! and the loop carries them out after the call. Each reply comes back with a [`Ticket`], which
-//! says who waits for it.
 
 use std::mem;
 use std::net::SocketAddr;
@@ -14,34 +10,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use villein::internal::driver::End;
-use villein::internal::driver::context::{self, Asker};
+use villein::internal::driver::context::Asker;
 use villein::internal::driver::parts::{Answer, Parts, Polled, Startup};
 use villein::internal::gossip::Arrival;
 use villein::internal::log::text::{Breaks, LogText};
 use villein::internal::os::clock::Clock;
-use villein_core::command::{Command, JoinErrors, Reply};
+use villein_core::command::{Command, Reply};
 use villein_core::event::{Event, MemberEventKind};
 use villein_core::io::PersistId;
 use villein_core::{LamportTime, Loss, Node, Note, Output, Request, Time};
 
 use crate::config::options::DaemonOptions;
+use crate::context::{Context, Ticket, join_failure};
 use crate::deadline::earliest;
-use crate::dispatch::{Dispatcher, Response};
+use crate::dispatch::Dispatcher;
+use crate::error::StartError;
 use crate::handlers::succession::Succession;
 use crate::http::{HttpServer, pages};
-use crate::mdns::MdnsOptions;
 use crate::mdns::join::Joiner;
 use crate::metrics::collect::Metrics;
 use crate::ready::{Readiness, Supervisor};
 use crate::reload::Configuration;
-use crate::rpc::clients::{Clients, Pending, stats};
+use crate::rpc::clients::{Clients, stats};
 use crate::signals::{SignalSender, SignalSource};
 use crate::source::Source;
-use crate::start::StartError;
+use crate::sys::Signal;
 use crate::{reload, signals};
-
-/// What a part may use while the loop calls it.
-pub(crate) type Context<'a> = context::Context<'a, Ticket>;
 
 /// All parts of the daemon.
 pub(crate) struct DaemonParts {
@@ -59,23 +53,6 @@ pub(crate) struct DaemonParts {
     /// User events for which an RPC stream had no room. The core is told later, because a request
     /// in the middle of its outputs could make it deliver newer events before the rest of them.
     dropped_by_streams: Vec<LamportTime>,
-}
-
-/// The purpose of a command, which decides who gets the reply.
-#[derive(Debug)]
-pub(crate) enum Ticket {
-    /// The start-up join.
-    Start,
-    /// A signal that requested a leave.
-    Signal,
-    /// A configuration reload that sets the tags.
-    Reload,
-    /// An event handler that responds to a query.
-    Handler(Response),
-    /// The mDNS discovery, which joins these agents.
-    Discovery(Vec<SocketAddr>),
-    /// An RPC client.
-    Client(Box<Pending>),
 }
 
 /// The work of the parts in one turn of the loop. The loop carries out the commands of each step
@@ -125,7 +102,7 @@ impl DaemonParts {
             journal,
         } = startup;
         let settings = options.settings;
-        let joiner = match MdnsOptions::of(&settings) {
+        let joiner = match settings.mdns() {
             Some(mdns) => Some(Joiner::start(mdns, node, waker, journal)?),
             None => None,
         };
@@ -230,6 +207,10 @@ impl DaemonParts {
             self.on_signal(context, signal);
         }
         self.configuration.poll(context, &mut self.dispatcher);
+    }
+
+    pub(crate) fn on_signal(&mut self, context: &mut Context<'_>, signal: Signal) {
+        signals::on_signal(context, signal, &mut self.configuration, &mut self.metrics);
     }
 
     fn poll_handlers(&mut self, context: &mut Context<'_>) {
@@ -442,17 +423,5 @@ impl Parts for DaemonParts {
 
     fn measure_persisted(&mut self, id: PersistId, now: Time) {
         self.metrics.on_persisted(id, now);
-    }
-}
-
-/// Returns the reason if a join has reached nobody.
-pub(super) fn join_failure(reply: &Reply) -> Option<String> {
-    match reply {
-        Reply::Joined {
-            contacted: 0,
-            errors,
-        } => Some(JoinErrors(errors).to_string()),
-        Reply::Failed(error) => Some(error.to_string()),
-        _ => None,
     }
 }

@@ -20,12 +20,12 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use villein::internal::driver::Stage;
 use villein_core::Time;
 
+use crate::context::Context;
 use crate::deadline::earliest;
-use crate::parts::Context;
 use crate::sys::socket_file::Notifier;
-use villein::internal::driver::Stage;
 
 /// Time after which an agent is ready although it has not found the cluster. It may be the first
 /// member.

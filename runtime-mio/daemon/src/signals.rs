@@ -21,8 +21,10 @@ use villein::internal::os::threads::Watched;
 use villein_core::MemberEventKind;
 use villein_core::command::Reply;
 
+use crate::context::{Context, Ticket};
 use crate::handlers::event_script::EventKind;
-use crate::parts::{Context, DaemonParts, Ticket};
+use crate::metrics::collect::Metrics;
+use crate::reload::Configuration;
 use crate::source::Source;
 use crate::sys::Signal;
 use crate::sys::signals::Signals;
@@ -100,42 +102,45 @@ impl SignalSource {
     }
 }
 
-impl DaemonParts {
-    /// Handles a signal. During start-up and shutdown, only [`Signal::Measurements`] has an effect.
-    pub(crate) fn on_signal(&mut self, context: &mut Context<'_>, signal: Signal) {
-        if signal == Signal::Measurements {
-            return self.metrics.dump(context);
-        }
-        match context.stage() {
-            Stage::Running => {}
-            Stage::Leaving(_) => return context.stop(End::ABRUPT),
-            Stage::Finishing { end, .. } => return context.stop(end),
-            Stage::Starting | Stage::Stopping(_) => return,
-        }
-        context
-            .journal
-            .print(format_args!("==> Caught signal: {signal}"));
-        let settings = self.configuration.settings();
-        let leaves = match signal {
-            Signal::Hangup => return self.configuration.reload(context.journal),
-            Signal::Measurements => return,
-            Signal::Interrupt => !settings.skip_leave_on_interrupt,
-            Signal::Terminate => settings.leave_on_terminate,
-        };
-        let on_leave = EventKind::Members(MemberEventKind::Leave);
-        let has_leave_handlers = settings
-            .event_handlers
-            .iter()
-            .any(|it| it.is_for(on_leave, b""));
-        context.limit_stop(settings.stop_timeout, has_leave_handlers);
-        if !leaves {
-            return context.stop(End::ABRUPT);
-        }
-        context
-            .journal
-            .print(format_args!("==> Gracefully shutting down agent..."));
-        context.leave_and_stop(Asker::Part(Ticket::Signal));
+/// Handles a signal. During start-up and shutdown, only [`Signal::Measurements`] has an effect.
+pub(super) fn on_signal(
+    context: &mut Context<'_>,
+    signal: Signal,
+    configuration: &mut Configuration,
+    metrics: &mut Metrics,
+) {
+    if signal == Signal::Measurements {
+        return metrics.dump(context);
     }
+    match context.stage() {
+        Stage::Running => {}
+        Stage::Leaving(_) => return context.stop(End::ABRUPT),
+        Stage::Finishing { end, .. } => return context.stop(end),
+        Stage::Starting | Stage::Stopping(_) => return,
+    }
+    context
+        .journal
+        .print(format_args!("==> Caught signal: {signal}"));
+    let settings = configuration.settings();
+    let leaves = match signal {
+        Signal::Hangup => return configuration.reload(context.journal),
+        Signal::Measurements => return,
+        Signal::Interrupt => !settings.skip_leave_on_interrupt,
+        Signal::Terminate => settings.leave_on_terminate,
+    };
+    let on_leave = EventKind::Members(MemberEventKind::Leave);
+    let has_leave_handlers = settings
+        .event_handlers
+        .iter()
+        .any(|it| it.is_for(on_leave, b""));
+    context.limit_stop(settings.stop_timeout, has_leave_handlers);
+    if !leaves {
+        return context.stop(End::ABRUPT);
+    }
+    context
+        .journal
+        .print(format_args!("==> Gracefully shutting down agent..."));
+    context.leave_and_stop(Asker::Part(Ticket::Signal));
 }
 
 /// Handles the result of a leave requested by a signal.

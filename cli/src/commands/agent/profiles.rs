@@ -12,7 +12,7 @@ const HEAD: &str = "\
 
 `-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
 All agents of a cluster should have the same profile. To override one value, set its key in a configuration file. Keys that
-start with `disable_` are inverted: `true` turns the feature off. The simulator takes the same keys, and [some more](../../sim/SCENARIOS.md#the-keys-of-config).
+start with `disable_` are inverted: `true` turns the feature off. The simulator takes the same keys, and those at the end of `sim help scenario`.
 
 `probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10. A time of zero is shown as
 `off`. In an agent's files, 0 keeps the default, and a negative time sets zero (1 s for `reconnect_interval` and `broadcast_timeout`).

@@ -22,9 +22,9 @@ use super::plan::StartPlan;
 use super::remedies::FOREIGN_SNAPSHOT;
 use super::start::node_config;
 use super::{AgentConfig, Settings};
+use crate::error::StartError;
 use crate::handlers::event_script::EventScript;
 use crate::mdns;
-use crate::start::StartError;
 use crate::sys::{Access, files, socket_file};
 
 /// Checks that the core accepts the configuration. Returns the address that the agent would

@@ -8,6 +8,7 @@ use villein_core::types::Tags;
 
 use crate::config::CheckedSettings;
 use crate::log::syslog::Syslog;
+use crate::mdns::MdnsOptions;
 
 /// Start options of a daemon.
 pub struct Options {
@@ -58,6 +59,19 @@ impl DaemonOptions {
             dump: Box::new(io::stderr()),
             syslog: None,
         }
+    }
+}
+
+impl CheckedSettings {
+    /// Returns `None` if discovery is off.
+    pub(crate) fn mdns(&self) -> Option<MdnsOptions> {
+        let mut interfaces = [&self.mdns_interface, &self.interface].into_iter();
+        (!self.discover.is_empty()).then(|| MdnsOptions {
+            cluster: self.discover.clone(),
+            interface: interfaces.find(|name| !name.is_empty()).cloned(),
+            ipv4: !self.mdns_disable_ipv4,
+            ipv6: !self.mdns_disable_ipv6,
+        })
     }
 }
 

@@ -15,7 +15,7 @@ use villein_core::{ConfigError, NameError};
 use super::merge::Origins;
 use super::remedies::{self, line};
 use super::{Setting, Settings};
-use crate::start::StartError;
+use crate::error::StartError;
 
 /// The reason why the agent does not start. `Display` writes its message.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,8 +16,8 @@ use super::refusal::Refusal;
 use super::state_files::TAGS_TWICE;
 use super::{Mark, Setting, Settings, Slot};
 use crate::config::options::{Reload, Reloader};
+use crate::error::StartError;
 use crate::limits::START_CHECK_MAX;
-use crate::start::StartError;
 
 /// Returns a copy of the settings that may stay in memory, because it has no keys and tokens.
 pub fn without_secrets(settings: &Settings) -> Settings {

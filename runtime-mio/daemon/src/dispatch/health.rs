@@ -15,11 +15,11 @@ use villein_core::faults::BLOCKED_MAX;
 use villein_core::time::About;
 use villein_core::{Cause, Request, Time};
 
+use crate::context::Context;
 use crate::handlers::event_script::{EventKind, EventScript};
 use crate::handlers::{Counts, Handlers};
 use crate::limits::EVENTS_WAITING_MAX;
 use crate::metrics::collect::Metrics;
-use crate::parts::Context;
 
 /// Time after which the core is told again that a handler is stuck.
 const CONGESTION_REPEATED: Duration = Duration::from_secs(2);

@@ -25,8 +25,8 @@ use villein_core::{EventId, LamportTime, Note, RunStatus, Time};
 
 use self::health::Health;
 pub(crate) use self::health::Load;
-pub(crate) use self::output::Response;
 use crate::config::CheckedSettings;
+use crate::context::Context;
 use crate::handlers::Handlers;
 use crate::handlers::check::HandlerCheck;
 use crate::handlers::left_open::LateOutput;
@@ -34,7 +34,6 @@ use crate::handlers::run::decline;
 use crate::handlers::running::{Finished, ScriptSettings};
 use crate::handlers::succession::Succession;
 use crate::metrics::collect::Metrics;
-use crate::parts::Context;
 use villein::internal::driver::Stage;
 use villein::internal::driver::context::Asker;
 use villein::internal::os::errors::os_error;

@@ -13,19 +13,11 @@ use villein_core::command::{Command, CommandError, Reply};
 use villein_core::log::Level;
 
 use super::Dispatcher;
+use crate::context::{Context, Response, Ticket};
 use crate::handlers::invocation::Invocation;
 use crate::handlers::pipes::Tail;
 use crate::handlers::process::Ended;
 use crate::limits::SCRIPT_OUTPUT_BYTES_MAX;
-use crate::parts::{Context, Ticket};
-
-/// A response to a query, while it waits for the core's reply.
-#[derive(Debug)]
-pub(crate) struct Response {
-    invocation: Invocation,
-    /// What to send instead if the response is too long.
-    shorter: Option<Tail>,
-}
 
 impl Dispatcher {
     /// Handles the core's reply to a response. If that was too long, sends the shorter one. Logs any

@@ -9,10 +9,10 @@ use villein_core::go_text::GoQuoted;
 use villein_core::types::Tags;
 
 use crate::config::CheckedSettings;
+use crate::context::Context;
 use crate::dispatch::Dispatcher;
 use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation;
-use crate::parts::Context;
 
 impl Dispatcher {
     /// Warns about risky event handlers, except for those in `known`, which were checked before.

@@ -3,9 +3,9 @@
 
 use serde_json::Value;
 
+use crate::context::Context;
 use crate::http::Page;
 use crate::metrics::collect::Metrics;
-use crate::parts::Context;
 use crate::ready::{Readiness, Status};
 use crate::rpc::views::{member_json, members};
 

@@ -15,9 +15,9 @@ use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_core::{Node, Request, Time};
 
+use crate::context::{Context, Ticket, join_failure};
+use crate::error::StartError;
 use crate::mdns::{Discovery, Found, MdnsOptions, concerns};
-use crate::parts::{Context, Ticket, join_failure};
-use crate::start::StartError;
 
 /// Joins the agents that the mDNS thread finds.
 pub(crate) struct Joiner {

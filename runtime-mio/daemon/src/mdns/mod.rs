@@ -36,7 +36,6 @@ use villein_core::{Time, limits};
 use self::candidates::Candidates;
 pub(crate) use self::discovery::{Discovery, concerns};
 use self::links::Sockets;
-use crate::config::CheckedSettings;
 use crate::limits::{MDNS_ANSWERS_PER_SECOND, MDNS_MESSAGE_BYTES_MAX, MDNS_MESSAGES_PER_TURN};
 use villein::internal::os::clock::Clock;
 use villein::internal::os::dns::{Data, DomainName, Message, Record};
@@ -66,19 +65,6 @@ pub(crate) struct MdnsOptions {
     pub(crate) ipv4: bool,
     /// `true` to use IPv6.
     pub(crate) ipv6: bool,
-}
-
-impl MdnsOptions {
-    /// Returns `None` if discovery is off.
-    pub(crate) fn of(settings: &CheckedSettings) -> Option<Self> {
-        let mut interfaces = [&settings.mdns_interface, &settings.interface].into_iter();
-        (!settings.discover.is_empty()).then(|| Self {
-            cluster: settings.discover.clone(),
-            interface: interfaces.find(|name| !name.is_empty()).cloned(),
-            ipv4: !settings.mdns_disable_ipv4,
-            ipv6: !settings.mdns_disable_ipv6,
-        })
-    }
 }
 
 /// Message from the thread to the poll loop.

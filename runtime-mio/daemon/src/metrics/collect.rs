@@ -20,8 +20,8 @@ use villein_core::node::MemberView;
 use villein_core::{Measurement, Node, Output, Time};
 
 use crate::config::CheckedSettings;
+use crate::context::Context;
 use crate::metrics::{Telemetry, to_float};
-use crate::parts::Context;
 
 /// Counts what happens, for monitoring.
 pub(crate) struct Metrics {

@@ -32,16 +32,16 @@ use villein::internal::driver::context::Asker;
 use villein::internal::log::Journal;
 use villein_core::{Cause, RequestId, Time};
 
+use crate::context::{Context, Pending};
 use crate::deadline::earliest;
+use crate::error::StartError;
 use crate::limits::CLIENT_ACTIONS_PER_TURN;
 use crate::metrics::collect::Metrics;
-use crate::parts::Context;
 use crate::rpc::search::Work;
 use crate::rpc::socket::RpcListener;
 use crate::rpc::{Input, RpcServer};
-use crate::rpc_protocol::{CloseReason, Request, SessionAction, Stats};
+use crate::rpc_protocol::{CloseReason, SessionAction, Stats};
 use crate::source::Source;
-use crate::start::StartError;
 
 /// Serves the RPC clients.
 pub(crate) struct Clients {
@@ -56,15 +56,6 @@ pub(crate) struct Clients {
     paused: BTreeSet<RequestId>,
     /// The earliest time at which the client of a run misses its heartbeat.
     heartbeat_due: Option<Time>,
-}
-
-/// A client's request that waits for the core.
-#[derive(Debug)]
-pub(crate) struct Pending {
-    client: u64,
-    /// The request's sequence number, which query records carry.
-    seq: u64,
-    request: Request,
 }
 
 impl Clients {

@@ -21,9 +21,9 @@ use std::time::Duration;
 use villein::internal::driver::context::Asker;
 use villein_core::Time;
 
-use super::{Clients, Pending};
+use super::Clients;
+use crate::context::{Context, Pending, Ticket};
 use crate::deadline::earliest;
-use crate::parts::{Context, Ticket};
 use crate::rpc_protocol::Request;
 
 impl Clients {

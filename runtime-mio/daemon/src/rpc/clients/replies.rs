@@ -13,8 +13,8 @@ use villein_core::event::Event;
 use villein_core::go_text::GoQuoted;
 use villein_core::{Loss, Missed, Name, Note, RunUpdate};
 
-use crate::parts::Context;
-use crate::rpc::clients::{Clients, Pending};
+use crate::context::{Context, Pending};
+use crate::rpc::clients::Clients;
 use crate::rpc::views;
 use crate::rpc_protocol::{
     self as rpc, Body, QueryRecord, Request, RunRecord, RunSelection, texts,

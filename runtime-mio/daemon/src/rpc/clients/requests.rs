@@ -17,8 +17,8 @@ use villein_core::keyring::decode_base64;
 use villein_core::types::{JoinTarget, Name};
 use villein_core::{limits, wire};
 
-use super::{Clients, Pending};
-use crate::parts::{Context, Ticket};
+use super::Clients;
+use crate::context::{Context, Pending, Ticket};
 use crate::rpc::filter::{Compiled, Filter};
 use crate::rpc::search::{Progress, Search, Slice, Work};
 use crate::rpc::views::Extras;
