@@ -10,11 +10,11 @@ use std::fmt;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
-
-use crate::go;
-use crate::go::number::parse_bool;
-use crate::output::shown;
+use villein_core::go::number::parse_bool;
+use villein_core::go::quoted::GoQuoted;
 use villein_daemon::sys::os_string;
+
+use crate::output::shown;
 
 /// The value placeholder of every boolean flag. clap's errors contain it, which lets `in_go_words`
 /// recognise an error about a boolean flag.
@@ -44,7 +44,7 @@ impl fmt::Display for FlagError {
 
 impl FlagError {
     fn value(flag: &str, value: &str, reason: &str) -> Self {
-        let value = go::quote(value.as_bytes());
+        let value = GoQuoted(value.as_bytes());
         Self::Invalid(format!("invalid value {value} for flag -{flag}: {reason}"))
     }
 
@@ -246,7 +246,7 @@ fn in_go_words(error: &clap::Error) -> FlagError {
     if !arg.ends_with(&format!("<{BOOLEAN}>")) {
         return FlagError::value(flag, &value, &reason);
     }
-    let value = go::quote(value.as_bytes());
+    let value = GoQuoted(value.as_bytes());
     FlagError::Invalid(format!(
         "invalid boolean value {value} for -{flag}: {reason}"
     ))
@@ -262,7 +262,7 @@ mod tests {
     struct Probe {
         #[arg(long, default_value_t = true)]
         coalesce: bool,
-        #[arg(long, value_parser = go::number::parse_int, default_value_t = 0)]
+        #[arg(long, value_parser = villein_core::go::number::parse_int, default_value_t = 0)]
         number: i64,
         #[arg(long)]
         tag: Vec<OsString>,

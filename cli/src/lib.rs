@@ -16,7 +16,6 @@
 //! | `error.rs` | An error message with its hint |
 //! | `output.rs`, `table.rs` | Results as text or JSON, and columns |
 //! | `ui.rs` | Writes to the console, and escapes text from peers |
-//! | `go/` | Go's quoting, literals and network errors |
 //!
 //! The agent itself is in the crate `villein-daemon`.
 
@@ -24,7 +23,6 @@ mod args;
 mod client;
 mod commands;
 mod error;
-mod go;
 mod help;
 mod mistakes;
 mod output;

@@ -1,9 +1,11 @@
 //! Output formats of commands: text and JSON.
 
 use serde_json::Value;
-use villein::internal::log::text::escape_line;
+use villein::internal::os::console::escape_line;
+use villein_core::go::quoted::GoQuoted;
+use villein_daemon::json;
 
-use crate::{go, ui};
+use crate::ui;
 
 /// The result of a command in both formats.
 pub(crate) trait Output {
@@ -51,7 +53,7 @@ impl OutputArgs {
             "json" => Ok(Form::Json),
             other => Err(format!(
                 "Encoding error: Invalid output format {}",
-                go::quote(other.as_bytes())
+                GoQuoted(other.as_bytes())
             )),
         }
     }
@@ -68,7 +70,7 @@ pub(crate) fn show(output: &impl Output, form: Form) -> Result<(), String> {
 
 /// Prints a JSON document. The error is a complete message.
 pub(crate) fn show_json(value: &Value) -> Result<(), String> {
-    let text = go::json::render(value).map_err(|error| format!("Encoding error: {error}"))?;
+    let text = json::render(value).map_err(|error| format!("Encoding error: {error}"))?;
     ui::print_exact(text);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Formats tables: columns are padded with blanks and two blanks apart.
 
-use villein::internal::log::text::escape_line;
+use villein::internal::os::console::escape_line;
 
 /// Formats rows as columns. Cells are trimmed and their control characters escaped. The last column
 /// of a row is not padded, and the whole text is trimmed.

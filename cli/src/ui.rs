@@ -3,7 +3,7 @@
 
 use std::io::{self, IsTerminal as _, Write};
 
-use villein::internal::log::text::{escape_line, escape_lines};
+use villein::internal::os::console::{escape_line, escape_lines};
 use villein_daemon::sys::die_of_broken_pipe;
 
 /// Prints text and a newline on stdout. Control characters other than line breaks and tabs are

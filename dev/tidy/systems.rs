@@ -1,10 +1,14 @@
-//! Checks that only the folders `sys/` of the library and the daemon know operating systems.
+//! Checks that only the modules named `sys` know operating systems.
 
 use std::fs;
 
 use crate::citations::{files, repository};
 
-const SEAMS: [&str; 2] = ["runtime-mio/src/os/sys/", "runtime-mio/daemon/src/sys/"];
+const SEAMS: [&str; 3] = [
+    "runtime-mio/src/os/sys/",
+    "runtime-mio/daemon/src/sys/",
+    "sim/src/sys.rs",
+];
 const PRODUCTS: [&str; 5] = [
     "core/src/",
     "runtime-mio/src/",

@@ -190,7 +190,6 @@
 // files    Snapshots, tags, keys and recordings.
 // log      The log, its rate limits and its output.
 // os       Clocks, threads, sockets and addresses.
-// go       Go's syntax of durations and numbers.
 // limits   The limits of the library. The daemon has its own.
 
 #[cfg(feature = "testing")]
@@ -208,8 +207,6 @@ mod log;
 
 mod os;
 
-mod go;
-
 mod limits;
 
 pub use agent::{
@@ -224,7 +221,6 @@ pub use villein_core::{Amount, Contact, RunStatus};
 /// They share one name here, because `use villein::*` must not bring a `log` into a program's scope.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::agent::setting::{agent_key, apply as apply_setting};
 
     pub mod driver {
         pub use crate::driver::*;
@@ -240,9 +236,6 @@ pub mod internal {
     }
     pub mod os {
         pub use crate::os::*;
-    }
-    pub mod go {
-        pub use crate::go::*;
     }
     pub mod limits {
         pub use crate::limits::*;

@@ -3,7 +3,7 @@
 //!
 //! [`snapshot`] turns a scenario into a snapshot test. **Only it and [`SnapshotError`] are stable.**
 //! The rest of this library exists for the `sim` binary and its tests, and any release may change it.
-//! With `default-features = false`, the dependencies of that binary are not built.
+//! With `default-features = false`, only what `snapshot` needs is built, without the agent or mio.
 //!
 //! A run is a [`Scenario`](scenario::Scenario) and a seed. [`play_twice`](play::play_twice) returns
 //! its [`Outcome`](play::Outcome), which is the same on every machine. The nodes run the code of
@@ -20,13 +20,18 @@
 //! Maps are ordered.
 
 #![deny(clippy::float_arithmetic, clippy::print_stdout)]
+// The lower layers have functions that only the top three use. The default build finds unused code.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
 
 use std::time::Duration;
 
+#[cfg(feature = "cli")]
 pub mod search;
 
+#[cfg(feature = "cli")]
 pub mod measure;
 
+#[cfg(feature = "cli")]
 pub mod replay;
 
 pub mod snapshots;
@@ -52,6 +57,8 @@ mod units;
 mod draw;
 
 mod workers;
+
+mod sys;
 
 pub use check::expectations::Unmet;
 pub use record::trace::Digest;

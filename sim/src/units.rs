@@ -68,7 +68,7 @@ pub(crate) fn time(text: &str) -> Result<Time, String> {
 
 /// Parses a duration that may begin with `+` or `-`. Returns nanoseconds.
 pub(crate) fn signed_nanos(text: &str) -> Result<i64, String> {
-    villein::internal::go::duration::parse(text).map_err(|_| invalid_time(text))
+    villein_core::go::duration::parse(text).map_err(|_| invalid_time(text))
 }
 
 fn invalid_time(text: &str) -> String {

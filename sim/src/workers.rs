@@ -63,7 +63,6 @@ pub(crate) fn cancel() -> ! {
 }
 
 /// Returns `None` if `job` was cancelled. Nothing of it is used again then.
-#[cfg(any(feature = "cli", test))]
 pub(crate) fn unless_cancelled<R>(job: impl FnOnce() -> R) -> Option<R> {
     match panic::catch_unwind(panic::AssertUnwindSafe(job)) {
         Err(panic) if !panic.is::<Cancelled>() => panic::resume_unwind(panic),

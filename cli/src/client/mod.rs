@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use villein::internal::log::text::escape_line;
+use villein::internal::os::console::escape_line;
 use villein_daemon::config::tag_pair;
 use villein_daemon::sys::{self, Signal};
 

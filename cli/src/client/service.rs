@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, mem, thread};
 
-use villein::internal::log::text::escape_line;
+use villein::internal::os::console::escape_line;
 use villein::internal::os::local_time::rfc3339_now;
 use villein_core::Level;
 use villein_daemon::sys::{self, Access, files};

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use serde_json::{Value, json};
-use villein::internal::log::text::escape_line;
-use villein_core::{Cause, Contact, faults};
+use villein::internal::os::console::escape_line;
+use villein_core::{Cause, Contact, faults, go};
 use villein_daemon::EVENTS_WAITING_MAX;
 use villein_daemon::rpc_protocol::{Member, Request, Stats};
 
@@ -21,7 +21,7 @@ use crate::client::explain::contact;
 use crate::error::ErrorMessage;
 use crate::output::{self, Form, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, statistic};
-use crate::{args, go, help, ui};
+use crate::{args, help, ui};
 
 /// Checks the agent and its cluster, for monitoring systems. Prints one line. The exit code is 0 if
 /// all is well, 1 for a warning, 2 if the agent does not work, and 3 if the check itself failed.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::{Value, json};
-use villein::internal::log::text::escape_line;
+use villein::internal::os::console::escape_line;
 use villein_core::Status;
 use villein_daemon::rpc_protocol as rpc;
 use villein_daemon::sys::Signal;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::{Value, json};
-use villein::internal::log::text::escape_line;
+use villein::internal::os::console::escape_line;
 use villein_core::coordinate::{AXES, Coordinate};
+use villein_core::go::quoted::GoQuoted;
 
 use crate::client::{ClientCommand, Failure};
 use crate::error::ErrorMessage;
-use crate::go;
 use crate::output::{self, Output, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, statistic};
 
@@ -53,7 +53,7 @@ impl ClientCommand for Rtt {
 
 /// Returns the coordinate of a member. Fails if it is unknown or has the wrong number of axes.
 fn coordinate(client: &mut Client, name: &[u8]) -> Result<Coordinate, ErrorMessage> {
-    let shown = go::quote(name);
+    let shown = GoQuoted(name);
     let reply = client
         .coordinate(name.to_vec())
         .map_err(|error| error.context("Error getting coordinates"))?

@@ -7,13 +7,13 @@ use std::any::TypeId;
 use std::ffi::OsString;
 
 use clap::Command;
+use villein_core::go::duration;
+use villein_core::go::number::{parse_bool, parse_int};
 use villein_core::keyring::Key;
 use villein_daemon::config::{log_level, nearest, tag_pair};
 
 use super::meant_boolean;
 use crate::args::{Flag, is_boolean, names};
-use crate::go::duration;
-use crate::go::number::{parse_bool, parse_int};
 use crate::output::TEXT_OR_JSON;
 
 /// Returns the hint for a command line that does not start with one of the commands.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use socket2::Socket;
+use villein::internal::os::errors::os_error;
 use villein::internal::os::sockets::keep_alive;
 use villein_daemon::sys::{socket_file, wait_readable};
 
 use super::TIMEOUT;
-use crate::go;
-use crate::go::net::DialError;
+use crate::rpc::net::{self, DialError};
 
 /// A connection to an agent. Tests replace the socket.
 pub(super) trait Stream: Read + Write {
@@ -58,10 +58,10 @@ fn dial_unix(path: &str) -> Result<Socket, DialError> {
 }
 
 fn dial_tcp(address: &str) -> Result<Socket, DialError> {
-    let agent = go::net::dial_tcp(address, TIMEOUT)?;
+    let agent = net::dial_tcp(address, TIMEOUT)?;
     // Otherwise `serf monitor` would not notice that the agent's host has vanished.
     keep_alive(&agent);
-    let failed = |error| DialError::caused_by(&error, go::os_error(&error));
+    let failed = |error| DialError::caused_by(&error, os_error(&error));
     agent.set_write_timeout(Some(TIMEOUT)).map_err(failed)?;
     agent.set_nodelay(true).map_err(failed)?;
     Ok(Socket::from(agent))
@@ -77,6 +77,6 @@ pub(super) fn socket_error(error: &io::Error) -> String {
     if is_timeout(error) {
         "i/o timeout".into()
     } else {
-        go::os_error(error)
+        os_error(error)
     }
 }

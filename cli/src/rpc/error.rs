@@ -9,7 +9,7 @@ use villein_daemon::rpc_protocol::texts::KnownError;
 
 use super::{RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX, TIMEOUT};
 use crate::error::{ErrorMessage, Hint};
-use crate::go::net::DialError;
+use crate::rpc::net::DialError;
 
 /// Reason of a failed request.
 #[derive(Clone, Debug, PartialEq, Eq)]

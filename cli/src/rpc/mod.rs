@@ -10,6 +10,7 @@
 mod args;
 mod dial;
 mod error;
+mod net;
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read as _, Write as _};

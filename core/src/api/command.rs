@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamError};
 use crate::api::why::Diagnosis;
-use crate::base::go_text::GoQuoted;
+use crate::base::go::quoted::GoQuoted;
 use crate::base::types::{JoinTarget, Name, Tags};
 use crate::wire::tags::TagCosts;
 use crate::wire::{Filter, says_no_key};

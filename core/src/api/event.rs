@@ -8,7 +8,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::go_text::GoQuoted;
+use crate::base::go::quoted::GoQuoted;
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, Meta, Name, QueryId, Tags, Versions};
 pub use crate::wire::UserEvent;

@@ -10,8 +10,8 @@
 use core::fmt;
 use core::time::Duration;
 
-use crate::base::go_duration;
-use crate::base::go_text::GoQuoted;
+use crate::base::go::duration;
+use crate::base::go::quoted::GoQuoted;
 use crate::base::types::Tags;
 
 /// The key of the tag.
@@ -22,7 +22,7 @@ const MIN: Duration = Duration::from_secs(10);
 
 /// Returns the limit that a value of the tag stands for, or `None` if it is invalid.
 pub fn parse(value: &[u8]) -> Option<Duration> {
-    let nanos = go_duration::parse(str::from_utf8(value).ok()?.trim()).ok()?;
+    let nanos = duration::parse(str::from_utf8(value).ok()?.trim()).ok()?;
     Some(Duration::from_nanos(nanos.try_into().ok()?).max(MIN))
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::{JoinError, JoinErrors};
 use crate::api::event::{MemberEventKind, QueryKey};
-use crate::base::go_text::GoDuration;
+use crate::base::go::duration::GoDuration;
 pub use crate::base::level::Level;
 use crate::base::types::{GoList, GossipAddr, JoinTarget, Name, NameError, socket_addr};
 use crate::formats::snapshot::Notice;

@@ -14,7 +14,7 @@ use core::time::Duration;
 use hashbrown::HashTable;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::base::go_text::GoDuration;
+use crate::base::go::duration::GoDuration;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::nanos;
 use crate::base::types::Slot;

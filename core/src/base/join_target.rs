@@ -7,7 +7,7 @@ use core::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::go_text::GoQuoted;
+use crate::base::go::quoted::GoQuoted;
 
 /// A join target in the operator's notation: `[name/]host[:port]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

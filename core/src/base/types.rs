@@ -10,7 +10,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::base::go_text::GoQuoted;
+use crate::base::go::quoted::GoQuoted;
 
 pub use super::join_target::JoinTarget;
 pub(crate) use super::join_target::TargetAddr;

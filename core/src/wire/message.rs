@@ -13,7 +13,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::coordinate::Coordinate;
-use crate::base::go_text::GoQuoted;
+use crate::base::go::quoted::GoQuoted;
 use crate::base::identity::Identity;
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, Incarnation, Meta, Name, QueryId, SeqNo, Versions};

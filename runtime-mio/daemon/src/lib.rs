@@ -33,7 +33,7 @@
 // log           JSON logs and the syslog.
 // error         The errors of a start.
 // rpc_protocol  The messages of RPC, which `serf`'s commands use too.
-// go            Reads and writes JSON as Go does.
+// json          Reads and writes JSON as Go does.
 // source        Numbers sockets and pipes for the loop.
 // deadline      Combines the deadlines of parts.
 // sys           All code that differs between operating systems.
@@ -73,7 +73,7 @@ mod error;
 
 pub mod rpc_protocol;
 
-pub mod go;
+pub mod json;
 
 mod source;
 

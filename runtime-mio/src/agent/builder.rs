@@ -16,12 +16,13 @@ use std::time::Duration;
 use villein_core::config::{Profile as CoreProfile, RetryJoin, SnapshotConfig};
 use villein_core::keyring::Key;
 use villein_core::log::Level;
+use villein_core::settings::agent_keys;
 use villein_core::types::JoinTarget;
 use villein_core::{Config, Options as NodeOptions};
 
 use crate::agent::log::{LogLevel, LogLines, OnLog, Queued};
 use crate::agent::readers::{EndFeeds, Readers};
-use crate::agent::{Agent, Error, Running, setting};
+use crate::agent::{Agent, Error, Running};
 use crate::driver::Driver;
 use crate::driver::controls::{Control, Controls};
 use crate::driver::options::{Exit, Options, StartError};
@@ -216,7 +217,7 @@ impl Builder {
         let name = name.into();
         let value = value.to_string();
         self.settings.push(Arc::new(move |config, options| {
-            setting::apply(&name, &value, config, options)
+            agent_keys::apply(&name, &value, config, options)
         }));
         self
     }

@@ -20,7 +20,6 @@ mod query;
 pub(crate) mod readers;
 mod request;
 mod run;
-pub(crate) mod setting;
 mod stats;
 
 use std::fmt;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mio::Events;
 use villein_core::command::Command;
-use villein_core::go_text::GoDuration;
+use villein_core::go::duration::GoDuration;
 use villein_core::{Request, Time};
 
 use crate::driver::Driver;

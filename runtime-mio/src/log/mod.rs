@@ -3,7 +3,7 @@
 //! Peers choose much of what is logged and how often, and the reader of the output may be slow or
 //! gone. Neither must stall the loop or exhaust memory. So a line passes these steps:
 //!
-//! 1. `text.rs` escapes its control characters.
+//! 1. [`LogText`] escapes its control characters.
 //! 2. `pace.rs` applies its rate limit, and may hold it back until [`Journal::release`].
 //! 3. `recent.rs` keeps it in memory for `serf monitor`, whatever its level.
 //! 4. From the minimum level up, it goes to the [`Mirror`], and in a [`Format`] (`format.rs`) to the
@@ -20,8 +20,6 @@ pub mod format;
 pub mod outlet;
 pub mod pace;
 mod recent;
-pub mod shell;
-pub mod text;
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -29,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::Waker;
+use villein_core::escape::{Breaks, LogText};
 use villein_core::log::{Level, Log, WithReason};
 
 use crate::limits::{LOG_GATED_BYTES_MAX, OUTPUT_END_MAX};
@@ -36,7 +35,6 @@ use crate::log::format::{Entry, Format, Mirror, Plain};
 use crate::log::outlet::{Outlet, Sink};
 use crate::log::pace::{Limiter, Pace, RateLimit};
 use crate::log::recent::RecentLines;
-use crate::log::text::{Breaks, LogText};
 use crate::os::clock::Clock;
 use crate::os::local_time::Zone;
 

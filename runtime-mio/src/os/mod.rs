@@ -9,6 +9,7 @@
 //! | `address.rs`, `names.rs`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
 //! | `default_address.rs`, `paths.rs` | The choice of the address to advertise |
 //! | `bounded.rs` | Reading a file up to a limit |
+//! | `console.rs` | Escaping for the terminal, and quoting for the shell |
 //! | `errors.rs` | System errors in Go's words, which Serf's messages contain |
 //! | `sys/` | All code that differs between operating systems |
 
@@ -16,6 +17,7 @@ pub mod address;
 pub mod background;
 pub mod bounded;
 pub mod clock;
+pub mod console;
 pub mod default_address;
 pub mod dns;
 pub mod errors;

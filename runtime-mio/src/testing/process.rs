@@ -9,6 +9,7 @@ use std::fmt;
 use std::mem;
 use std::path::PathBuf;
 
+use villein_core::escape::{Breaks, LogText};
 use villein_core::log::WithReason;
 use villein_core::{
     Command, Event, Input, Level, Log, Node, Note, Output, Persist, Reply, Request, RequestId,
@@ -23,7 +24,6 @@ use crate::driver::outputs::failure_reason;
 use crate::driver::program::{Action, Program};
 use crate::driver::stage::{LeaveDeadline, STARTING, STOPPED, STOPS_WITHOUT_LEAVE};
 use crate::limits::INPUTS_PER_TURN;
-use crate::log::text::{Breaks, LogText};
 use crate::testing::hosts::HostId;
 use crate::testing::network::{Arrival, Network};
 use crate::testing::timeline::Timeline;

@@ -8,5 +8,4 @@ pub mod experiment;
 pub mod speed;
 #[cfg(test)]
 mod theory;
-#[cfg(feature = "cli")]
 pub mod tune;

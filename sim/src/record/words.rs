@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein::internal::log::text::{Breaks, LogText};
 use villein_core::command::{Command, KeyOutcome, Reply};
+use villein_core::escape::{Breaks, LogText};
 use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
 use villein_core::{Filter, Finding, Run, ranges};

@@ -176,7 +176,7 @@ fn quoted(word: &str) -> String {
     if word.bytes().all(is_plain) && escaped(word) == word {
         word.to_owned()
     } else {
-        villein::internal::log::shell::quote(word.as_bytes())
+        villein_core::shell::quote(word.as_bytes(), crate::sys::HAS_POSIX_SHELL)
     }
 }
 

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use villein::internal::os::bounded;
 use villein_core::Time;
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
 use villein_core::log::Level;
 use villein_core::types::{Name, Tags};
 
+use crate::sys::read_bounded;
 use crate::units::{Delay, TimeExt};
 
 mod addresses;
@@ -313,7 +313,7 @@ impl Scenario {
             problem: problem.into(),
             settings: Box::default(),
         };
-        let bytes = bounded::read(path, bytes_max)
+        let bytes = read_bounded(path, bytes_max)
             .map_err(|error| wrong(0, format!("cannot be read: {error}")))?;
         let text = utf8(&bytes).map_err(|(line, problem)| wrong(line, problem.to_owned()))?;
         Ok(text.to_owned())

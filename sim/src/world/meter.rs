@@ -41,7 +41,6 @@ pub(crate) struct MemberReport {
 
 /// A node delivers a user event.
 #[derive(Debug)]
-#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "for `sim tune`"))]
 pub(crate) struct Delivery {
     pub(crate) at: Time,
     pub(crate) host: HostId,

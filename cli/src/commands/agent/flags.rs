@@ -5,11 +5,12 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use villein_core::go::number::{parse_bool, parse_int};
+use villein_daemon::config::{
+    CommandLine, Flags, IgnoredArguments, Setting, Settings, Slot, nearest,
+};
 
 use crate::args::{self, FlagError, flag_named, names};
-use crate::go::number::{parse_bool, parse_int};
-use villein_daemon::config::nearest;
-use villein_daemon::config::{CommandLine, Flags, IgnoredArguments, Setting, Settings, Slot};
 
 const ABOUT: &str = "\
 Starts a Serf agent and runs until it receives SIGINT or SIGTERM. An agent is one node of a cluster. It gossips with \

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 use villein_core::Level;
+use villein_core::go::duration;
 use villein_daemon::subprocess::{Failure, Runner};
 use villein_daemon::sys::Signal;
 use villein_daemon::{notify_ready, sys};
@@ -25,7 +26,6 @@ use crate::args;
 use crate::client::service::{Link, log, positive, require_separator, validate_command};
 use crate::client::{report_error, stopwatch};
 use crate::error::ErrorMessage;
-use crate::go::duration;
 use crate::mistakes::{Operands, point_out};
 use crate::output::lossy;
 use crate::rpc::RpcArgs;

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use villein::internal::log::shell::quote;
+use villein::internal::os::console::quote;
 use villein_core::MemberEventKind::{Failed, Join, Leave};
 use villein_daemon::sys::shell_assignment;
 

@@ -9,11 +9,11 @@ use std::io::{self, Write};
 use serde_json::{Map, Value, json};
 use villein_core::keyring::encode_base64;
 use villein_core::{Run, RunResult};
+use villein_daemon::json::escape;
 use villein_daemon::rpc_protocol::RunSelection;
 
 use super::report::Report;
 use super::results::{Details, Results};
-use crate::go::json::escape;
 use crate::output::lossy;
 
 /// Writes the document one member at a time. Members with equal outputs share one copy in memory,

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
+use villein_core::go::duration;
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
 use villein_core::phrases::NotAlive;
 use villein_core::time::nanos;
@@ -49,7 +50,6 @@ use crate::client::explain::warn_without_contact;
 use crate::client::selection::SelectionArgs;
 use crate::client::{report_error, stopwatch};
 use crate::error::ErrorMessage;
-use crate::go::duration;
 use crate::rpc::{AcceptedRun, Client, RpcArgs, RpcError};
 use crate::{args, mistakes, ui};
 

@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::time::{Duration, Instant};
 
 use villein::internal::os::errors::os_error;
-use villein_core::go_text::GoDuration;
+use villein_core::go::duration::GoDuration;
 use villein_core::{Run, RunResult, RunStatus, ranges};
 use villein_daemon::rpc_protocol::RunSelection;
 use villein_daemon::sys;

@@ -3,11 +3,11 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use console::Term;
+use villein_daemon::json::escape;
 
 use super::Format;
 use super::print::{self, Printer, Size};
 use super::view::View;
-use crate::go::json::escape;
 use crate::output::shown;
 use crate::table::wrap;
 use crate::ui;

@@ -38,6 +38,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use villein_core::go::duration;
 use villein_core::{Level, Time};
 use villein_daemon::sys::Signal;
 use villein_daemon::{notify_ready, sys};
@@ -53,7 +54,6 @@ use crate::client::selection::{Selection, SelectionArgs};
 use crate::client::service::{log, positive, require_separator};
 use crate::client::{report_error, stopwatch};
 use crate::error::ErrorMessage;
-use crate::go::duration;
 use crate::rpc::RpcArgs;
 use crate::{args, ui};
 

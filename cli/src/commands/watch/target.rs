@@ -12,8 +12,8 @@ use std::time::Duration;
 use std::{env, fs};
 
 use villein::internal::files::durable::{replace_shared, write_like, written_file};
-use villein::internal::log::text::escape_lines;
 use villein::internal::os::bounded;
+use villein::internal::os::console::escape_lines;
 use villein::internal::os::errors::os_error;
 use villein_daemon::subprocess::{self, Runner};
 use villein_daemon::sys::{self, Access, files};

@@ -18,6 +18,7 @@ use std::io::{
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
+use villein::internal::os::errors::os_error;
 use villein_core::faults::group_links;
 use villein_core::types::SeqNo;
 use villein_core::wire::memberlist::PacketForm;
@@ -32,7 +33,6 @@ use super::picture::{Finding, Kind, Observer, Picture};
 use super::progress::Progress;
 use super::walk::{Member, Survey};
 use crate::client::stopwatch;
-use crate::go;
 
 /// Time between two requests to one member. More would take its gossip away from the cluster.
 const ROUND: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ pub(super) fn test(survey: &Survey<'_>, picture: &mut Picture) -> Result<Links, 
     let Some(first) = observers.first() else {
         return Ok(Links::new());
     };
-    let failed = |error: io::Error| format!("Error testing the links: {}", go::os_error(&error));
+    let failed = |error: io::Error| format!("Error testing the links: {}", os_error(&error));
     let new_prober = |index| Prober::new(survey, &observers, index);
     let mut probers = Vec::from_iter((0..observers.len()).map(new_prober));
     let mut socket = Socket::new(survey, first).map_err(failed)?;

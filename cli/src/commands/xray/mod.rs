@@ -45,11 +45,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use villein::internal::os::address::TargetNames;
-use villein_core::JoinTarget;
+use villein_core::{JoinTarget, go};
 
 use crate::client::{ClientCommand, Failure, run_client, stopwatch};
 use crate::output::{self, Form, OutputArgs, shown};
-use crate::{go, ui};
+use crate::ui;
 use ask::Asker;
 use page::History;
 use picture::{Kind, Picture};

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use villein::internal::limits::SMALL_FILE_BYTES_MAX;
 use villein::internal::os::bounded;
+use villein::internal::os::errors::os_error;
 use villein_core::keyring::Key;
 use villein_core::limits::LABEL_BYTES_MAX;
 use villein_daemon::config::state_files::read_keys;
-
-use crate::go;
 
 /// The flags that describe the cluster.
 #[derive(Debug, clap::Args)]
@@ -104,7 +103,7 @@ impl ProductArgs {
     pub(super) fn keys(&self, product: &Product) -> Result<Vec<Key>, String> {
         let read = |path: &Path| {
             bounded::read(path, SMALL_FILE_BYTES_MAX)
-                .map_err(|error| format!("{}: {}", path.display(), go::os_error(&error)))
+                .map_err(|error| format!("{}: {}", path.display(), os_error(&error)))
         };
         let listed = |path: &Path| keys_in(&read(path)?, &path.to_string_lossy());
         let usual = product.keyring.map(Path::new).filter(|path| path.exists());

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use villein_daemon::json::escape;
 use villein_daemon::sys::Signal;
 use villein_page::Belief;
 
@@ -18,7 +19,6 @@ use super::shared::unix_millis;
 use super::walk::{Member, Survey};
 use super::{Style, json, text};
 use crate::client::{Failure, stopwatch};
-use crate::go::json::escape;
 use crate::output::Form;
 use crate::ui;
 

@@ -6,9 +6,10 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::api::config::{ConfigError, Profile};
-use crate::base::go_text::GoDuration;
+use crate::base::go::duration::GoDuration;
 use crate::base::limits;
 
+pub mod agent_keys;
 mod protocol;
 
 pub use protocol::{Lifeguard, SerfConfig, SwimConfig};

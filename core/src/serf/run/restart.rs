@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::event::QueryKey;
 use crate::api::phrases::{Killed, Signal};
 use crate::api::run::{InheritedHandlers, InheritedRun, Run, RunId, RunResult, RunStatus};
-use crate::base::go_text::GoDuration;
+use crate::base::go::duration::GoDuration;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;

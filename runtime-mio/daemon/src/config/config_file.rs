@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Number, Value};
 use villein::internal::limits::CONFIG_FILE_BYTES_MAX;
 use villein::internal::os::bounded;
+use villein_core::go;
 
-use super::hints;
 use super::json_file::JsonFile;
 use super::refusal::Refusal;
 use super::values::{Settings, Slot, duration, replace};
-use super::{Mark, OBJECTS, Setting};
-use crate::go;
+use super::{Mark, OBJECTS, Setting, hints};
 use crate::sys::files;
 
 /// The kinds of files that may be read.

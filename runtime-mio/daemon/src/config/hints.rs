@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use villein_core::go::number::parse_bool;
 
 use super::json_file::{Entry, JsonFile};
 use super::nearest::nearest;
 use super::values::{Settings, Slot, duration};
 use super::{Mark, OBJECTS, Setting};
-use crate::go::number::parse_bool;
 
 /// Entries of one object that get hints. Each costs a search, and a file with more is no configuration.
 const ENTRIES_MAX: usize = 200;

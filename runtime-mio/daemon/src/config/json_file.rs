@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::go::json_text::{BYTE_ORDER_MARK, readable};
+use crate::json::repair::{BYTE_ORDER_MARK, readable};
 
 /// The text of a JSON file, without its byte-order mark.
 pub struct JsonFile<'a> {

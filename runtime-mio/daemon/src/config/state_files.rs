@@ -16,7 +16,7 @@ use super::refusal::Refusal;
 use super::remedies;
 use crate::config::Settings;
 use crate::config::json_file::JsonFile;
-use crate::go;
+use crate::json;
 
 /// Content of the tags and keyring files.
 #[derive(Debug, Default)]
@@ -129,7 +129,7 @@ pub fn encode_keys(keys: &[Key]) -> Result<Vec<u8>, String> {
 
 #[expect(clippy::expect_used, reason = "text and lists of text are JSON")]
 fn encode<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    go::json::render(value).expect("text can be written")
+    json::render(value).expect("text can be written")
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> Refusal {

@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use super::refusal::Refusal;
-use crate::go::json_text::BYTE_ORDER_MARK;
+use crate::json::repair::BYTE_ORDER_MARK;
 
 /// A token read from a file.
 #[derive(Debug)]

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
 use serde_json::Value;
-use villein_core::Config;
+use villein_core::go::number::{parse_bool, parse_int};
 use villein_core::settings::{self, Tunable};
+use villein_core::{Config, go};
 
 use crate::config::table::{Setting, with_agent_settings};
-use crate::go;
-use crate::go::number::{parse_bool, parse_int};
 
 /// Declares the struct `Settings` with a field for each row of the table.
 macro_rules! declare {

@@ -8,8 +8,8 @@
 //! A script that fails, or writes nothing, does not respond.
 
 use villein::internal::log::Journal;
-use villein::internal::log::text::Breaks;
 use villein_core::command::{Command, CommandError, Reply};
+use villein_core::escape::Breaks;
 use villein_core::log::Level;
 
 use super::Dispatcher;

@@ -5,7 +5,7 @@
 //! - Tags whose names give the same environment variable, so that handlers see only one of them.
 
 use villein::internal::log::Journal;
-use villein_core::go_text::GoQuoted;
+use villein_core::go::quoted::GoQuoted;
 use villein_core::types::Tags;
 
 use crate::config::CheckedSettings;

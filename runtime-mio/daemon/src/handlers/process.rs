@@ -16,8 +16,10 @@ use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::Duration;
 
 use mio::{Registry, Waker};
+use villein::internal::os::errors::os_error;
+use villein::internal::os::threads::{self, Watched};
 use villein_core::Time;
-use villein_core::go_text::GoDuration;
+use villein_core::go::duration::GoDuration;
 use villein_core::limits::HANDLER_KILL_DELAY;
 
 use crate::deadline::earliest;
@@ -28,8 +30,6 @@ use crate::handlers::pipes::{Capture, InputPipe, OutputPipe, Tail};
 use crate::handlers::script_file;
 use crate::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
 use crate::sys::process::{self, Killer, SHELL, status_text};
-use villein::internal::os::errors::os_error;
-use villein::internal::os::threads::{self, Watched};
 
 /// Stack size of the thread that starts and waits for the process.
 const STACK_BYTES: usize = 128 << 10;

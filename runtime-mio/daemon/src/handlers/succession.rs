@@ -16,15 +16,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use villein_core::go_text::GoDuration;
+use villein::internal::log::Journal;
+use villein::internal::os::sys::time_with_sleep;
+use villein_core::go::duration::GoDuration;
 use villein_core::limits::HANDLER_KILL_DELAY;
 use villein_core::{InheritedHandlers, InheritedRun, Request, RunId, RunResult, RunStatus, Time};
 
 use crate::handlers::identity::boot_id;
 use crate::handlers::state_file::{Handler, Limit, State, StateFile};
 use crate::limits::{ADOPTED_WAIT_MAX, RUNS_RECORDED_MAX};
-use villein::internal::log::Journal;
-use villein::internal::os::sys::time_with_sleep;
 
 /// Interval of the checks on adopted handlers.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

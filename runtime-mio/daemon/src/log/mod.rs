@@ -75,7 +75,7 @@ mod tests {
     use std::net::SocketAddr;
 
     use villein::internal::log::Journal;
-    use villein::internal::log::text::Breaks;
+    use villein_core::escape::Breaks;
     use villein_core::log::Log;
     use villein_core::types::GossipAddr;
     use villein_testing::{Output, PATIENCE};

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use villein_core::escape::{Breaks, LogText};
+
 use super::PREFIX;
-use villein::internal::log::text::{Breaks, LogText};
 
 /// Metrics whose names in Serf differ only in their last part.
 struct Family {

@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
-use villein::internal::log::text::{Breaks, LogText};
 use villein_core::Time;
+use villein_core::escape::{Breaks, LogText};
 
 use crate::scenario::{Doubt, Warning};
 use crate::units;

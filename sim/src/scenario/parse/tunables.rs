@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use villein::internal::agent_key;
 use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
+use villein_core::settings::agent_keys::agent_key;
 use villein_core::settings::{self, Range, Tunable};
 use villein_core::time::nanos;
 

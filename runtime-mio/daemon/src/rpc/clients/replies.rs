@@ -10,7 +10,7 @@ use villein::internal::driver::parts::Answer;
 use villein::internal::log::Journal;
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
-use villein_core::go_text::GoQuoted;
+use villein_core::go::quoted::GoQuoted;
 use villein_core::{Loss, Missed, Name, Note, RunUpdate};
 
 use crate::context::{Context, Pending};

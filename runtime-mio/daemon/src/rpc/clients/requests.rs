@@ -12,7 +12,7 @@ use std::time::Duration;
 use villein::internal::driver::context::Asker;
 use villein::internal::log::Journal;
 use villein_core::command::{Command, KeyRequest, Question};
-use villein_core::go_text::GoQuoted;
+use villein_core::go::quoted::GoQuoted;
 use villein_core::keyring::decode_base64;
 use villein_core::types::{JoinTarget, Name};
 use villein_core::{limits, wire};

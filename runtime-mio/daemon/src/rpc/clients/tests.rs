@@ -11,7 +11,7 @@ use villein_testing::settle;
 use super::*;
 use crate::limits::SEARCHES_MAX;
 use crate::rpc::search::tests::among;
-use crate::rpc_protocol::{self as rpc, Incoming, QueryRecord};
+use crate::rpc_protocol::{self as rpc, Incoming, QueryRecord, Request};
 use crate::start::tests::{TestAgent, agent, wake};
 
 /// Lets the clients have their turn.

@@ -1,7 +1,10 @@
 //! Escapes control characters in text that peers choose, so that it cannot forge lines or command a
 //! terminal.
 
-use std::fmt::{self, Write as _};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt::{self, Write as _};
 
 /// The line breaks that are kept in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,19 +33,9 @@ impl Breaks {
     }
 }
 
-/// Returns one line that is safe to print on a terminal. Control characters appear as `\n` or
-/// `\x1b`, bidirectional controls as `\u202e`. Bytes that are not UTF-8 are passed through, except
-/// that 0x80 to 0x9f are escaped. On Windows, all such bytes are escaped.
-pub fn escape_line(text: &[u8]) -> Vec<u8> {
-    escape(text, Breaks::None)
-}
-
-/// Escapes like [`escape_line`], but keeps line breaks and tabs.
-pub fn escape_lines(text: &[u8]) -> Vec<u8> {
-    escape(text, Breaks::All)
-}
-
-fn escape(text: &[u8], breaks: Breaks) -> Vec<u8> {
+/// Escapes like [`LogText`]. Bytes that are not UTF-8 are escaped too, unless the terminal
+/// `prints_any_bytes` and they are above 0x9f.
+pub fn escape_bytes(text: &[u8], breaks: Breaks, prints_any_bytes: bool) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(text.len());
     for chunk in text.utf8_chunks() {
         escaped.extend(
@@ -52,7 +45,7 @@ fn escape(text: &[u8], breaks: Breaks) -> Vec<u8> {
         );
         for &byte in chunk.invalid() {
             // Terminals that are not set to UTF-8 treat 0x80 to 0x9f as control characters.
-            if byte > 0x9f && crate::os::sys::PRINTS_ANY_BYTES {
+            if byte > 0x9f && prints_any_bytes {
                 escaped.push(byte);
             } else {
                 escaped.extend(format!("\\x{byte:02x}").into_bytes());
@@ -117,7 +110,8 @@ pub fn is_hidden(character: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use villein_core::command::{ExchangeError, JoinError, JoinErrors};
+    use crate::api::command::{ExchangeError, JoinError, JoinErrors};
+    use alloc::borrow::ToOwned;
 
     fn shown(text: &str, breaks: Breaks) -> String {
         LogText(format_args!("{text}"), breaks).to_string()
@@ -140,19 +134,6 @@ mod tests {
             assert_eq!(shown(text, Breaks::None), wanted);
         }
         assert_eq!(shown("a\n\tb\r\x1b\n", Breaks::All), "a\n\tb\\r\\x1b\n");
-    }
-
-    #[test]
-    fn bytes_that_are_not_utf8_stay_unless_a_terminal_could_obey_them() {
-        let letter: &[u8] = if cfg!(windows) { br"\xf6" } else { b"\xf6" };
-        assert_eq!(
-            escape_line(b"k\xf6nig\x9b2J\x1b\n"),
-            [b"k", letter, br"nig\x9b2J\x1b\n"].concat()
-        );
-        assert_eq!(
-            escape_lines("k\u{f6}nig\n\t\x1b".as_bytes()),
-            "k\u{f6}nig\n\t\\x1b".as_bytes()
-        );
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Parses and formats numbers and booleans like Go's `strconv`, `flag` and `fmt` packages.
 
-use std::fmt;
+use alloc::format;
+use alloc::string::{String, ToString};
+use core::fmt;
 
 /// Error for an invalid flag value. `Display` is the end of Go's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +22,7 @@ impl fmt::Display for ValueError {
     }
 }
 
-impl std::error::Error for ValueError {}
+impl core::error::Error for ValueError {}
 
 /// Parses a boolean. Accepts exactly the twelve spellings of `strconv.ParseBool`.
 pub fn parse_bool(text: &str) -> Result<bool, ValueError> {

@@ -1,7 +1,10 @@
-//! Parses durations in Go's syntax: `300ms`, `1.5h`, `2h45m`.
+//! Reads and writes durations in Go's syntax: `300ms`, `1.5h`, `2h45m`.
 
 use alloc::string::String;
 use core::fmt::{self, Write};
+use core::time::Duration;
+
+use super::number::ValueError;
 
 /// Names of the units and their length in nanoseconds. Both Unicode characters for micro are
 /// accepted.
@@ -136,6 +139,48 @@ fn scaled(whole: &str, fraction: &str, nanos: u64) -> Option<u64> {
     whole.checked_mul(nanos)?.checked_add(part)
 }
 
+/// Parses the value of a duration flag. Like Go's `flag` package, reports no details about an
+/// error.
+pub fn parse_flag(text: &str) -> Result<i64, ValueError> {
+    parse(text).map_err(|_| ValueError::Syntax)
+}
+
+/// Displays a duration in Go's notation: `2s`, `1m30s`, `300ms`.
+pub struct GoDuration(pub Duration);
+
+impl fmt::Display for GoDuration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nanos = self.0.as_nanos();
+        let fraction = |f: &mut fmt::Formatter<'_>, value: u128, unit: u128, suffix: &str| {
+            let (whole, rest) = (value / unit, value % unit);
+            write!(f, "{whole}")?;
+            if rest > 0 {
+                let width = unit.ilog10() as usize;
+                let digits = alloc::format!("{rest:0width$}");
+                write!(f, ".{}", digits.trim_end_matches('0'))?;
+            }
+            f.write_str(suffix)
+        };
+        match nanos {
+            0 => f.write_str("0s"),
+            1..1_000 => write!(f, "{nanos}ns"),
+            1_000..1_000_000 => fraction(f, nanos, 1_000, "µs"),
+            1_000_000..1_000_000_000 => fraction(f, nanos, 1_000_000, "ms"),
+            _ => {
+                const MINUTE: u128 = 60_000_000_000;
+                let (hours, minutes) = (nanos / MINUTE / 60, nanos / MINUTE % 60);
+                if hours > 0 {
+                    write!(f, "{hours}h")?;
+                }
+                if hours > 0 || minutes > 0 {
+                    write!(f, "{minutes}m")?;
+                }
+                fraction(f, nanos % MINUTE, 1_000_000_000, "s")
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use alloc::string::ToString;
@@ -180,6 +225,20 @@ mod tests {
                 Err(complaint.to_string()),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn durations_read_as_in_go() {
+        for (nanos, want) in [
+            (0, "0s"),
+            (1_500_000, "1.5ms"),
+            (2_000_000_000, "2s"),
+            (90_000_000_000, "1m30s"),
+            (3_600_000_000_000, "1h0m0s"),
+            (1_100_000_000, "1.1s"),
+        ] {
+            assert_eq!(GoDuration(Duration::from_nanos(nanos)).to_string(), want);
         }
     }
 }

@@ -1,13 +1,15 @@
 //! The `serf monitor` command.
 
+mod literal;
+
 use std::ffi::OsString;
 
 use clap::Parser;
 use villein_core::msgpack::Value;
 use villein_daemon::rpc_protocol::Request;
 
+use self::literal::literal;
 use crate::client::{ClientCommand, Failure, exit_on_interrupt};
-use crate::go::literal::literal;
 use crate::mistakes::Operands;
 use crate::rpc::{Client, Record, RpcArgs};
 use crate::ui;

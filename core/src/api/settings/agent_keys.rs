@@ -1,13 +1,16 @@
-//! `Builder::setting`, which takes the names of the daemon's configuration keys. The daemon corrects
-//! or ignores some values, because HashiCorp's Serf starts with them. Programs have no such history,
-//! so here these values are errors.
+//! The protocol's settings by the names of an agent's configuration keys, for `Builder::setting` and
+//! for scenarios. The daemon corrects or ignores some values, because HashiCorp's Serf starts with
+//! them. Programs have no such history, so here these values are errors.
 
-use std::time::Duration;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
 
-use villein_core::settings::{Range, Tunable, Value};
-use villein_core::{Config, Options};
-
-use crate::go::{duration, number};
+use super::{Range, Tunable, Value};
+use crate::api::config::Config;
+use crate::api::open::Options;
+use crate::base::go::{duration, number};
 
 /// What a setting changes.
 #[derive(Clone, Copy)]

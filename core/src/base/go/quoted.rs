@@ -1,7 +1,6 @@
-//! Quoted strings and durations in Go's notation.
+//! Quoted strings in Go's notation.
 
 use core::fmt::{self, Write};
-use core::time::Duration;
 
 /// Displays bytes in double quotes with Go's escapes. Invalid UTF-8 is written as `\x..`.
 pub struct GoQuoted<'a>(pub &'a [u8]);
@@ -51,42 +50,6 @@ fn write_escaped(out: &mut impl Write, c: char, delimiter: char) -> fmt::Result 
     }
 }
 
-/// Displays a duration in Go's notation: `2s`, `1m30s`, `300ms`.
-pub struct GoDuration(pub Duration);
-
-impl fmt::Display for GoDuration {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nanos = self.0.as_nanos();
-        let fraction = |f: &mut fmt::Formatter<'_>, value: u128, unit: u128, suffix: &str| {
-            let (whole, rest) = (value / unit, value % unit);
-            write!(f, "{whole}")?;
-            if rest > 0 {
-                let width = unit.ilog10() as usize;
-                let digits = alloc::format!("{rest:0width$}");
-                write!(f, ".{}", digits.trim_end_matches('0'))?;
-            }
-            f.write_str(suffix)
-        };
-        match nanos {
-            0 => f.write_str("0s"),
-            1..1_000 => write!(f, "{nanos}ns"),
-            1_000..1_000_000 => fraction(f, nanos, 1_000, "µs"),
-            1_000_000..1_000_000_000 => fraction(f, nanos, 1_000_000, "ms"),
-            _ => {
-                const MINUTE: u128 = 60_000_000_000;
-                let (hours, minutes) = (nanos / MINUTE / 60, nanos / MINUTE % 60);
-                if hours > 0 {
-                    write!(f, "{hours}h")?;
-                }
-                if hours > 0 || minutes > 0 {
-                    write!(f, "{minutes}m")?;
-                }
-                fraction(f, nanos % MINUTE, 1_000_000_000, "s")
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,19 +65,5 @@ mod tests {
             GoQuoted("é\u{a0}\u{7f}".as_bytes()).to_string(),
             "\"é\\u00a0\\x7f\""
         );
-    }
-
-    #[test]
-    fn durations_read_as_in_go() {
-        for (nanos, want) in [
-            (0, "0s"),
-            (1_500_000, "1.5ms"),
-            (2_000_000_000, "2s"),
-            (90_000_000_000, "1m30s"),
-            (3_600_000_000_000, "1h0m0s"),
-            (1_100_000_000, "1.1s"),
-        ] {
-            assert_eq!(GoDuration(Duration::from_nanos(nanos)).to_string(), want);
-        }
     }
 }

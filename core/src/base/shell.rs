@@ -1,12 +1,15 @@
 //! Quotes words for a shell, so that a command that `serf` or `sim` suggests can be pasted as it is.
 
-use crate::log::text::is_hidden;
-use crate::os::sys::HAS_POSIX_SHELL;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
-/// Returns a word as it must be typed in this system's shell.
-pub fn quote(word: &[u8]) -> String {
+use super::escape::is_hidden;
+
+/// Returns a word as it must be typed in a POSIX shell, or else in `cmd`.
+pub fn quote(word: &[u8], is_posix: bool) -> String {
     match str::from_utf8(word) {
-        Ok(text) if !HAS_POSIX_SHELL && !text.contains(is_hidden) => for_cmd(text),
+        Ok(text) if !is_posix && !text.contains(is_hidden) => for_cmd(text),
         _ => for_posix(word),
     }
 }
@@ -56,8 +59,6 @@ fn for_posix(word: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
-
     use super::*;
 
     #[test]
@@ -66,27 +67,5 @@ mod tests {
         assert_eq!(for_cmd("web[1,3]"), r#""web[1,3]""#);
         assert_eq!(for_cmd(r"C:\a b\"), r#""C:\a b\\""#);
         assert_eq!(for_cmd(r#"a"&%b%"#), r#"^"a\^"^&^%b^%^""#);
-    }
-
-    #[cfg_attr(windows, ignore = "bash may be the launcher of WSL")]
-    #[test]
-    #[expect(clippy::disallowed_methods, reason = "a test may wait")]
-    fn a_shell_reads_the_same_bytes() {
-        let Some(bash) = villein_testing::installed("bash") else {
-            return;
-        };
-        for word in [
-            &b"v42"[..],
-            b"",
-            b"a b",
-            b"it's $HOME `id` *!",
-            b"\x1b\n\xffa'\\",
-            "é\u{202e}".as_bytes(),
-        ] {
-            let line = format!("printf '%s.' {}", for_posix(word));
-            let output = Command::new(&bash).args(["-c", &line]).output().unwrap();
-            assert_eq!(output.stdout, [word, b"."].concat(), "{line}");
-            assert!(!line.contains(is_hidden), "{line}");
-        }
     }
 }

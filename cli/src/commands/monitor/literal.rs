@@ -1,8 +1,8 @@
 //! Formats RPC values in Go's literal syntax, like `%#v`. `serf monitor` prints events that way.
 
+use villein_core::go::number::show_float;
+use villein_core::go::quoted::GoQuoted;
 use villein_core::msgpack::Value;
-
-use super::quote;
 
 /// Maximum number of bytes that are shown of a byte slice. IPv6 addresses fit.
 const BYTES_SHOWN: usize = 32;
@@ -24,8 +24,8 @@ fn inner(value: &Value) -> String {
         Value::Bool(value) => value.to_string(),
         Value::Int(value) => value.to_string(),
         Value::Uint(value) => format!("{value:#x}"),
-        Value::Float(value) => super::number::show_float(*value),
-        Value::Text(text) => quote(text),
+        Value::Float(value) => show_float(*value),
+        Value::Text(text) => GoQuoted(text).to_string(),
         Value::Blob(bytes) => byte_slice("[]uint8", bytes),
         Value::Array(values) => composite("[]interface {}", values.iter().map(inner)),
         Value::Map(entries) => {

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 /// The mark that Windows writes before UTF-8.
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Replaces invalid UTF-8 and escaped lone surrogates by U+FFFD, as Go does. Positions before the
 /// first invalid byte do not change, so error positions stay correct.
-pub fn readable(text: &[u8]) -> Cow<'_, str> {
+pub(crate) fn readable(text: &[u8]) -> Cow<'_, str> {
     let mut text = String::from_utf8_lossy(text);
     for at in lone_surrogates(text.as_bytes()) {
         text.to_mut().replace_range(at..at + ESCAPE.len(), ESCAPE);
