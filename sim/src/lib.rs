@@ -14,7 +14,7 @@
 //! [`play`] runs one scenario in a `world`. `commands/` belongs to the binary and uses all of them.
 //!
 //! Instants are the core's [`Time`](villein_core::Time), and spans are [`Duration`]s. The header of
-//! `world/agenda.rs` describes the clocks that a `Time` can belong to.
+//! `world/schedule.rs` describes the clocks that a `Time` can belong to.
 //!
 //! All random numbers come from the seed, as integers, with one ChaCha stream for each purpose.
 //! Maps are ordered.
@@ -46,7 +46,9 @@ mod hashicorp;
 
 pub mod check;
 
-pub mod record;
+pub mod results;
+
+pub mod describe;
 
 pub mod scenario;
 
@@ -61,8 +63,8 @@ mod workers;
 mod sys;
 
 pub use check::expectations::Unmet;
-pub use record::trace::Digest;
-pub use record::words::{escaped, escaped_lines, printable};
+pub use describe::words::{escaped, escaped_lines, printable};
+pub use results::digest::Digest;
 pub use snapshots::{SnapshotError, snapshot};
 pub use units::{Chance, Delay, Seconds};
 pub use world::Owed;

@@ -14,8 +14,8 @@ use villein_core::types::Name;
 use villein_core::{Command, Reply, RequestId, Time};
 
 use super::Observation;
-use crate::record::reply::ReplyLine;
-use crate::record::words::printable;
+use crate::describe::reply::ReplyLine;
+use crate::describe::words::printable;
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
 
 /// An expectation that is not met.

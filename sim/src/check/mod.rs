@@ -18,7 +18,7 @@ pub(crate) mod expectations;
 mod healthy;
 pub(crate) mod keys;
 mod members;
-pub(crate) mod observation;
+pub(crate) mod mismatch;
 mod own;
 mod replies;
 pub(crate) mod runs;
@@ -41,7 +41,7 @@ use crate::scenario::HostId;
 
 pub use self::healthy::{PRESENT_PROBES, Reach, UNDISTURBED_PROBES};
 pub(crate) use self::members::Revision;
-pub(crate) use self::observation::{Observation, Watcher};
+pub(crate) use self::mismatch::{Observation, Watcher};
 pub use self::own::Remembered;
 
 /// The rules that the world checks, too.

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein_core::Time;
 use villein_sim::play::{Plays, Records, panic_message, play_recorded};
-use villein_sim::record::history::{History, NODES_MAX};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
+use villein_sim::results::history::{History, NODES_MAX};
 use villein_sim::scenario::{Flag, Scenario, effective};
 use villein_sim::search::trials::{self, trials};
 use villein_sim::{Seconds, escaped, snapshots};

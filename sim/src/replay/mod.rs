@@ -1,7 +1,7 @@
 //! Replays recordings of production agents (`serf agent -record`) and compares the hashes of their
 //! outputs. It can also show what another configuration would have changed.
 //!
-//! While an agent runs again, `notes.rs` notes what it sent, read and believed. `incident/` joins the
+//! While an agent runs again, `observations.rs` notes what it sent, read and believed. `incident/` joins the
 //! notes of several agents, finds their faults, and writes the page and the scenario.
 
 use std::fmt;
@@ -15,14 +15,14 @@ use villein_core::event::Event;
 use villein_core::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader};
 use villein_core::{Config, Input, Node, Output, Request, RequestId, Stimulus, Time};
 
-use crate::record::trace::Digest;
+use crate::results::digest::Digest;
 
 pub mod incident;
 pub mod listing;
-mod notes;
+mod observations;
 mod words;
 
-use notes::Notes;
+use observations::Notes;
 
 /// Options of a replay.
 #[derive(Clone, Debug, Default)]

@@ -6,7 +6,7 @@ use villein_core::event::Event;
 use villein_core::io::{Persist, StreamAction, StreamEvent};
 use villein_core::{Activity, Output, Request, Stimulus};
 
-use crate::record::words::{answer, printable, shutdown, tags};
+use crate::describe::words::{answer, printable, shutdown, tags};
 use crate::units::join;
 
 /// Describes a stimulus without its bytes.

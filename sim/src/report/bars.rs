@@ -11,7 +11,7 @@ use villein_core::command::Command;
 use villein_core::{Activity, Time};
 use villein_page::Bar;
 
-use crate::record::words;
+use crate::describe::words;
 use crate::scenario::{
     HostFault, HostId, Lasting, Link, LinkProperty, LinkRule, Route, Scenario, Verb, across,
     one_way,

@@ -9,10 +9,10 @@ use villein_core::escape::{is_hidden, json_escaped};
 
 use super::{late, repeat, start, verdict};
 use crate::check::Violation;
+use crate::describe::words::shutdown_code;
 use crate::play::{Outcome, Verdict};
-use crate::record::packet::Packet;
-use crate::record::timeline::{Entry, EntrySink};
-use crate::record::words::shutdown_code;
+use crate::results::packet::Packet;
+use crate::results::timeline::{Entry, EntrySink};
 use crate::scenario::{HostId, Scenario};
 
 /// Writer for the JSON report of one run.

@@ -8,19 +8,19 @@ use villein_core::Time;
 use self::story::Style;
 use crate::check::Violation;
 use crate::check::expectations::Unmet;
+use crate::describe::words::{counted, escaped, escaped_lines};
 use crate::play::{Failure, Outcome, Verdict};
-use crate::record::packet::Packets;
-use crate::record::words::{counted, escaped, escaped_lines};
+use crate::results::packet::Packets;
 use crate::scenario::{Like, Scenario, Start, Warning};
 use crate::units::{Clock, SECOND, Seconds, join};
 
 mod bars;
-mod cause;
 pub mod html;
 mod json;
 mod outages;
 mod sending;
 mod story;
+mod unmet;
 
 pub use json::JsonReport;
 pub(crate) use json::entry_json;
@@ -45,7 +45,7 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
         first.filter(|it| scenario.selection.has(it.at)),
     ));
     lines.extend(final_views(scenario, outcome));
-    lines.extend(cause::lines(scenario, outcome));
+    lines.extend(unmet::lines(scenario, outcome));
     lines.push(String::new());
     lines.push(format!("faults    {}", outcome.faults.line()));
     lines.extend(outcome.warnings.iter().map(Warning::to_string));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use villein_core::Time;
 
 use super::bars::Fault;
-use crate::record::words;
+use crate::describe::words;
 use crate::scenario::{HostId, Scenario, Step, Verb};
 use crate::world::ProcessChange;
 

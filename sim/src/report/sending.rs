@@ -5,7 +5,7 @@ use villein_core::{Command, Time};
 
 use crate::check::Observation;
 use crate::check::expectations::Unmet;
-use crate::record::words;
+use crate::describe::words;
 use crate::scenario::{Counted, Expectation, Scenario, Step, Verb};
 
 /// Returns those steps in the order of their times. There are several if a count is too low.

@@ -19,9 +19,9 @@ mod expect;
 mod link;
 mod node;
 mod parse;
-pub(crate) mod script;
 mod step;
 mod warning;
+pub(crate) mod writer;
 
 pub(crate) use addresses::{Address, addr, host_at, mapped, mapped_host};
 pub use expect::{Counted, Expect, Expectation, Standing};

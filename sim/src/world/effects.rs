@@ -9,13 +9,13 @@ use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::Status;
 use villein_core::types::JoinTarget;
 
-use crate::record::words;
+use crate::describe::words;
 use crate::scenario::{
     Block, DiskFault, HostId, NoEffectReason, Step, StepProblem, Verb, Warning, across, one_way,
 };
 use crate::units::Delay;
 use crate::world::hosts::Host;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// Returns `true` if a reply says that its command has changed nothing.
 pub(super) fn is_refusal(reply: &Reply) -> bool {

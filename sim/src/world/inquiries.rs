@@ -11,11 +11,11 @@ use villein_core::limits::PING_NODES_MAX;
 use villein_core::ranges::natural_order;
 use villein_core::{Name, Release, Request, RequestId};
 
-use crate::record::reply::ReplyLine;
+use crate::describe::reply::ReplyLine;
 use crate::scenario::{HostId, Inquiry, NoEffectReason, Series};
 use crate::world::World;
-use crate::world::agenda::ProcessEvent;
 use crate::world::hosts::Inbound;
+use crate::world::schedule::ProcessEvent;
 
 /// Time between two requests for releases.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,5 +1,5 @@
 //! What a measurement (`measure/`) collects in place of the checks. Times are *true times*, which
-//! count from the creation of the world (`agenda.rs`).
+//! count from the creation of the world (`schedule.rs`).
 
 use villein_core::event::MemberEventKind;
 use villein_core::io::Activity;

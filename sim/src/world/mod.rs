@@ -15,7 +15,7 @@
 //! have. `start.rs` forms the cluster, `steps.rs` performs the steps of the scenario, and
 //! `outputs.rs` the outputs of the nodes.
 
-mod agenda;
+mod convergence;
 mod deliveries;
 mod effects;
 mod handlers;
@@ -26,14 +26,15 @@ mod moves;
 pub(crate) mod network;
 mod observer;
 mod outputs;
+mod pending_commands;
 mod presence;
 mod queue;
 mod reach;
 mod rolling;
 mod runs;
-mod scene;
-mod script;
+mod schedule;
 mod start;
+mod state;
 mod steps;
 mod verdicts;
 mod views;
@@ -46,29 +47,29 @@ use villein_core::{LamportTime, Note, Output, Request, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
-use crate::record::history::History;
-use crate::record::packet::Packets;
-use crate::record::tapes::Given;
-use crate::record::timeline::EntrySink;
+use crate::results::history::History;
+use crate::results::packet::Packets;
+use crate::results::recordings::Given;
+use crate::results::timeline::EntrySink;
 use crate::scenario::{HostId, Scenario, Verb, Warning};
 use crate::units::SECOND;
-use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Host, Hosts, Inbound};
 use crate::world::inquiries::Inquiries;
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
+use crate::world::pending_commands::Script;
 use crate::world::rolling::Progress;
 use crate::world::runs::Runs;
-use crate::world::scene::Scene;
-use crate::world::script::Script;
+use crate::world::schedule::{Agenda, ProcessEvent, WorldEvent};
+use crate::world::state::Scene;
 
 pub use self::deliveries::Owed;
 #[cfg(test)]
 pub(crate) use self::meter::MemberReport;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::observer::{Narration, ProcessChange};
-pub(crate) use self::script::Invocation;
+pub(crate) use self::pending_commands::Invocation;
 
 /// Duration of one turn of a process that reads its backlog: 64 packets at 30 µs each (protocol.md
 /// 4.6).

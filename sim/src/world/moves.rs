@@ -6,10 +6,10 @@
 
 use villein_core::Status;
 
-use crate::record::reply::ReplyLine;
+use crate::describe::reply::ReplyLine;
 use crate::scenario::HostId;
-use crate::world::agenda::ProcessEvent;
 use crate::world::hosts::Down;
+use crate::world::schedule::ProcessEvent;
 use crate::world::{POLL_INTERVAL, World};
 
 impl World<'_> {

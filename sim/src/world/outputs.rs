@@ -14,10 +14,10 @@ use villein_core::{
 };
 
 use crate::scenario::{HostId, Scenario};
-use crate::world::agenda::ProcessEvent;
 use crate::world::effects::is_refusal;
 use crate::world::hosts::{Agent, Host, Inbound};
 use crate::world::network::CHECKSUM;
+use crate::world::schedule::ProcessEvent;
 use crate::world::{Invocation, World};
 
 /// A name lookup takes this time, and up to the next constant more.

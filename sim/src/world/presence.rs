@@ -14,7 +14,7 @@ use crate::check::{Broken, PRESENT_PROBES};
 use crate::scenario::{HostId, NodeSpec, Scenario};
 use crate::units::TimeExt;
 use crate::world::reach::{ALL_PASSES, longest_suspicion};
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// Largest cluster in which all member lists are searched for missing members each second. In a
 /// larger one, the lists take turns.

@@ -23,7 +23,7 @@ use crate::scenario::{Block, HostId, Link, NodeSpec, Route, Scenario};
 use crate::world::hosts::Host;
 use crate::world::network::CHECKSUM;
 use crate::world::presence::quiet_within;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// Number of probe intervals without a fault after which two nodes count as in touch with each
 /// other.

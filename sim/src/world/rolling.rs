@@ -10,8 +10,8 @@ use villein_core::event::Status;
 use crate::scenario::{
     HostId, RestartProgress, Rolling, Scenario, StepProblem, Turn, Verb, Warning,
 };
-use crate::world::agenda::WorldEvent;
-use crate::world::scene::Scene;
+use crate::world::schedule::WorldEvent;
+use crate::world::state::Scene;
 use crate::world::{POLL_INTERVAL, World};
 
 /// The state of a rolling restart.

@@ -15,13 +15,13 @@ use villein_core::{
 
 use crate::check::Broken;
 use crate::check::runs::{ONE_RESULT, RunRules};
-use crate::record::reply::ReplyLine;
-use crate::record::words;
+use crate::describe::reply::ReplyLine;
+use crate::describe::words;
 use crate::scenario::{DiskFault, HandlerAnswer, HostId, Scenario, Series};
-use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 use crate::world::handlers::{Exit, Handler, State};
 use crate::world::hosts::{Hosts, Inbound};
 use crate::world::network::Arrival;
+use crate::world::schedule::{Agenda, ProcessEvent, WorldEvent};
 
 /// The runs that steps have started.
 pub(super) struct Runs<'a> {

@@ -16,10 +16,10 @@ use crate::faults::Faults;
 use crate::scenario::{HostId, Scenario, Start};
 use crate::units::SECOND;
 use crate::world::World;
-use crate::world::agenda::WorldEvent;
 use crate::world::hosts::{Agent, Hosts};
 use crate::world::observer::Observer;
 use crate::world::reach::memory;
+use crate::world::schedule::WorldEvent;
 
 /// Time limit for the members to agree about a new cluster, in seconds.
 const FORMING_SECONDS_MAX: u64 = 120;

@@ -6,13 +6,13 @@ use villein_core::io::Activity;
 use villein_core::types::{JoinTarget, Name};
 use villein_core::{Status, Stimulus};
 
-use crate::record::reply::{QueryTally, ReplyLine};
-use crate::record::words;
+use crate::describe::reply::{QueryTally, ReplyLine};
+use crate::describe::words;
 use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, across, one_way};
-use crate::world::agenda::ProcessEvent;
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
 use crate::world::reach::memory;
+use crate::world::schedule::ProcessEvent;
 use crate::world::{Invocation, World};
 
 impl World<'_> {

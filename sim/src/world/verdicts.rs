@@ -12,11 +12,11 @@ use villein_core::types::{Name, Tags};
 
 use crate::check::expectations::{ClosestReply, Judge, Unmet, Watch};
 use crate::check::{Observation, Watcher};
-use crate::record::expected::{LISTED_MAX, expected};
+use crate::describe::expected::{LISTED_MAX, expected};
 use crate::scenario::{Counted, Expect, Expectation, HostId, KeyOperation, Standing, Verb};
 use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// One expectation, with all that its verdict depends on.
 pub(crate) struct Verdict<'w> {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use villein_core::ranges::natural_order;
 use villein_core::{MemberInfo, Name, Status};
 
-use crate::record::expected::shown;
-use crate::record::words::nodes;
+use crate::describe::expected::shown;
+use crate::describe::words::nodes;
 use crate::scenario::HostId;
 use crate::world::hosts::Agent;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 impl Scene<'_> {
     /// Returns each running host, with the status that it lists for each name of the scenario.

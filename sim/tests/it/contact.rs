@@ -3,7 +3,7 @@
 
 use villein_core::MemberEventKind;
 use villein_sim::play::{Outcome, play_once};
-use villein_sim::record::timeline::Entry;
+use villein_sim::results::timeline::Entry;
 use villein_sim::scenario::Scenario;
 
 use crate::{expects, joined, met, play, steps};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
 
-use villein_sim::record::expected::expected;
+use villein_sim::describe::expected::expected;
 use villein_sim::scenario::{Scenario, Verb};
 use villein_sim::search::trials::{Score, trials};
 

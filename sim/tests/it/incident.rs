@@ -6,9 +6,9 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 use villein_sim::play::{Plays, Records, Verdict, play_once, play_recorded};
-use villein_sim::record::tapes::Tapes;
 use villein_sim::replay::incident::Incident;
 use villein_sim::replay::{End, Plan, replay};
+use villein_sim::results::recordings::Tapes;
 use villein_sim::scenario::{HostId, Scenario};
 
 /// A freeze, a lossy link and a kill.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
-use villein_sim::record::tapes::Tapes;
+use villein_sim::results::recordings::Tapes;
 
 use crate::browser::{self, has_chromium};
 use crate::incident;

@@ -1,7 +1,7 @@
 //! Firewalls, gateways, volumes, slow processors, rolling restarts and suspects in scenarios.
 
 use villein_sim::play::Outcome;
-use villein_sim::record::timeline::Entry;
+use villein_sim::results::timeline::Entry;
 
 use super::{expects, joined, met, play, play_with, steps};
 

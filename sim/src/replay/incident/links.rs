@@ -19,7 +19,7 @@ use villein_core::time::nanos;
 
 use super::fault::{Fault, FaultKind, OPEN, Outages};
 use super::merge::{Arrival, Merged, Packet, median, within};
-use crate::replay::notes::{Dial, PAUSE_MIN, PacketKind};
+use crate::replay::observations::{Dial, PAUSE_MIN, PacketKind};
 use crate::scenario::{HostId, Route};
 use crate::units::SECOND;
 

@@ -4,7 +4,7 @@
 //! again in its receiver's recording by the hash of its bytes. Such pairs show how far the clocks
 //! are apart, and a packet without a pair was lost. Times are in Unix time.
 //!
-//! A *run* is the life of one agent process, and its *notes* are what `replay/notes.rs` has
+//! A *run* is the life of one agent process, and its *notes* are what `replay/observations.rs` has
 //! collected while replaying it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use villein_core::{Name, Time};
 
-use crate::record::words;
-use crate::replay::notes::{Connection, Dial, Note, PacketKind};
+use crate::describe::words;
+use crate::replay::observations::{Connection, Dial, Note, PacketKind};
 use crate::replay::{InputSpan, Replayed};
 use crate::scenario::{HostId, Route};
 use crate::units::{SECOND, TimeExt};

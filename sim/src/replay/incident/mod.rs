@@ -28,11 +28,11 @@ pub use day::Moment;
 pub use rehearsal::Rehearsal;
 
 use super::Replayed;
-use super::notes::{Note, PacketKind};
-use crate::record::clue::Clue;
-use crate::record::timeline::{Entry, Timeline};
-use crate::record::words::{self, counted};
+use super::observations::{Note, PacketKind};
+use crate::describe::words::{self, counted};
 use crate::report::entry_json;
+use crate::results::cause::Clue;
+use crate::results::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Route};
 use crate::units::{Clock, SECOND, TimeExt, join};
 use fault::{Fault, FaultKind, OPEN, Outages};

@@ -10,10 +10,10 @@ use villein_page::{Bar, NODES_MAX, Page, Process, Source};
 use super::fault::FaultKind;
 use super::merge::within;
 use super::{Incident, LostPacket};
-use crate::record::history::History;
-use crate::record::words::counted;
-use crate::replay::notes::Note;
+use crate::describe::words::counted;
+use crate::replay::observations::Note;
 use crate::report::html::with_history;
+use crate::results::history::History;
 use crate::scenario::HostId;
 use crate::units::TimeExt;
 

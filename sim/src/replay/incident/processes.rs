@@ -14,7 +14,7 @@ use villein_page::Belief;
 
 use super::fault::{Fault, FaultKind, OPEN};
 use super::merge::{MARGIN, Merged, Packet, within};
-use crate::replay::notes::{Dial, Note, PAUSE_MIN, PacketKind};
+use crate::replay::observations::{Dial, Note, PAUSE_MIN, PacketKind};
 use crate::scenario::{HostId, Route};
 use crate::units::TimeExt;
 

@@ -14,7 +14,7 @@ use super::fault::{Fault, FaultKind};
 use super::merge::{median, within};
 use super::{Incident, Report, day};
 use crate::play::{Verdict, play_caught};
-use crate::replay::notes::Note;
+use crate::replay::observations::Note;
 use crate::scenario::{HostId, Scenario};
 use crate::units::{Length, MILLISECOND, SECOND, Seconds, TimeExt, join};
 

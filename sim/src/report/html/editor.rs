@@ -14,8 +14,8 @@ use super::{Ending, content};
 use crate::play::{
     Outcome, Plays, Records, panic_message, play_for_packets, play_for_statuses, play_recorded,
 };
-use crate::record::history::History;
-use crate::record::packet::Packet;
+use crate::results::history::History;
+use crate::results::packet::Packet;
 use crate::scenario::{Block, HostId, LinkRule, Scenario, Verb};
 use crate::units::{SECOND, TimeExt};
 use crate::workers::{Cancelled, cancel};

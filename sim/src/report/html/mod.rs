@@ -8,13 +8,14 @@ use villein_core::Time;
 use villein_core::time::nanos;
 use villein_page::Page;
 
+use crate::describe::words;
 use crate::play::{Outcome, Verdict};
-use crate::record::history::{Explanation, History};
-use crate::record::story::Kind;
-use crate::record::timeline::{Entry, What};
-use crate::record::words;
+use crate::report;
 use crate::report::story::{self, Line, Style};
-use crate::report::{self, bars, cause, sending};
+use crate::report::{bars, sending, unmet};
+use crate::results::history::{Explanation, History};
+use crate::results::story::Kind;
+use crate::results::timeline::{Entry, What};
 use crate::scenario::{HostId, Scenario, Warning};
 use crate::units::{MILLISECOND, Seconds, TimeExt};
 
@@ -45,7 +46,7 @@ fn content<'a>(
     let mut page = header(scenario, seed, history.end, ending);
     let mut divide = None;
     if let Ending::Played(outcome) = ending {
-        page.explanation = cause::lines(scenario, outcome).join("\n");
+        page.explanation = unmet::lines(scenario, outcome).join("\n");
         divide = outcome.unmet.first().map(|unmet| unmet.divide());
     }
     let lines = story::lines(scenario, &history.story, Style::Timeline, divide);

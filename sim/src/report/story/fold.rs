@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use villein_core::Time;
 
 use super::Style;
-use crate::record::story::{Kind, Occurrence, Story, Topic};
+use crate::results::story::{Kind, Occurrence, Story, Topic};
 use crate::scenario::HostId;
 
 /// Fewer members that all see each other are easier to read with a line each.

@@ -17,7 +17,7 @@ use villein_core::ranges::natural_order;
 use villein_core::{MemberEventKind, Time};
 
 use self::fold::{Group, fold, summarize};
-use crate::record::story::{Kind, Occurrence, PerformedStep, Story};
+use crate::results::story::{Kind, Occurrence, PerformedStep, Story};
 use crate::scenario::{HostId, Scenario};
 use crate::units::Seconds;
 

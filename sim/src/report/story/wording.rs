@@ -8,8 +8,8 @@ use villein_core::ranges::{natural_order, runs};
 
 use super::Style;
 use super::fold::{Coverage, Group};
-use crate::record::story::Kind;
-use crate::record::words::{all_names, counted, first_two, member_change, nodes, one_line};
+use crate::describe::words::{all_names, counted, first_two, member_change, nodes, one_line};
+use crate::results::story::Kind;
 use crate::scenario::Scenario;
 use crate::units::{Seconds, join};
 

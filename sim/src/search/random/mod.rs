@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::draw::{Draw, Purpose};
-use crate::scenario::script::Script;
+use crate::scenario::writer::Script;
 
 mod calm;
 mod faults;

@@ -6,7 +6,7 @@
 
 use super::others;
 use crate::draw::{Draw, Purpose};
-use crate::scenario::script::Script;
+use crate::scenario::writer::Script;
 
 /// Time of the first event, in milliseconds.
 const BEGIN: u64 = 5_000;

@@ -6,7 +6,7 @@
 
 use super::traffic;
 use crate::draw::{Draw, Purpose};
-use crate::scenario::script::Script;
+use crate::scenario::writer::Script;
 
 /// Time of the first run, in milliseconds.
 const BEGIN: u64 = 2_000;

@@ -3,7 +3,7 @@
 
 use super::{RandomScenario, load};
 use crate::draw::{Draw, Purpose};
-use crate::scenario::script::Script;
+use crate::scenario::writer::Script;
 
 /// The address of the load balancer.
 pub(super) const BALANCER: &str = "10.9.9.9";

@@ -7,12 +7,11 @@
 use std::fmt;
 
 use toml_edit::{Array, Decor, DocumentMut, Item, Key, RawString, TableLike, Value};
-
-use crate::record::words::escaped;
-use crate::units::join;
 use villein_core::Time;
 
+use crate::describe::words::escaped;
 use crate::units;
+use crate::units::join;
 
 /// The start of the comment that a result begins with.
 const HEADER: &str = "# Shrunk by `sim shrink` from ";

@@ -12,7 +12,7 @@ use villein_core::{Status, Time};
 
 use crate::check::Observation;
 use crate::check::expectations::Unmet;
-use crate::check::observation::EventLabel;
+use crate::check::mismatch::EventLabel;
 use crate::play::{self, play_caught};
 use crate::scenario::Scenario;
 

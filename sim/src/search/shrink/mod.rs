@@ -22,11 +22,11 @@
 //! forbidden that did.
 
 mod baseline;
+mod constraints;
 mod document;
 mod failure;
 mod nodes;
 mod settings;
-mod story;
 mod witness;
 
 use std::collections::BTreeSet;
@@ -39,10 +39,10 @@ use villein_core::time::nanos;
 use crate::scenario::{Counted, Expectation, Scenario, ScenarioError};
 use crate::units::{SECOND, TimeExt};
 use baseline::Baseline;
+use constraints::Story;
 use document::Document;
 use failure::{Failure, Plays};
 use nodes::Removal;
-use story::Story;
 use witness::Witness;
 
 /// The reason why a scenario cannot be shrunk.

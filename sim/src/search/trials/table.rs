@@ -10,8 +10,8 @@ use serde_json::{Value, json as object};
 use villein_core::{Command, Time};
 
 use super::{CommonWarning, Trial, median};
-use crate::record::expected::expected;
-use crate::record::words;
+use crate::describe::expected::expected;
+use crate::describe::words;
 use crate::report::{options, repeat};
 use crate::scenario::{Counted, Expectation, KeyOperation, Step, Verb};
 use crate::units::{Span, join};

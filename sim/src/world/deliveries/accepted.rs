@@ -12,10 +12,10 @@ use villein_core::limits::{
 };
 use villein_core::{Command, Output, Reply, RequestId, Time, UserEvent};
 
-use crate::check::observation::EventLabel;
+use crate::check::mismatch::EventLabel;
 use crate::scenario::{HostId, Scenario, Verb};
 use crate::units::TimeExt;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// The identity of a user event. Ids sort in Lamport order.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]

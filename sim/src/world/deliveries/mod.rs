@@ -18,17 +18,16 @@ use villein_core::{
     snapshot,
 };
 
+use self::accepted::{Accepted, EventId};
+pub use self::owed::Owed;
+use self::queries::Queries;
+use self::receiver::{Direction, Handled, Receiver};
 use crate::check::Observation;
 use crate::scenario::{Expectation, HostId, Scenario, Verb};
 use crate::units::TimeExt;
 use crate::world::handlers::Exit;
 use crate::world::hosts::Agent;
-use crate::world::scene::Scene;
-
-use self::accepted::{Accepted, EventId};
-pub use self::owed::Owed;
-use self::queries::Queries;
-use self::receiver::{Direction, Handled, Receiver};
+use crate::world::state::Scene;
 
 /// A crash may repeat the events of this last stretch of time.
 const REPEATED_AFTER_CRASH: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use crate::units::join;
 use crate::world::deliveries::Deliveries;
 use crate::world::deliveries::accepted::{Acceptance, EventId};
 use crate::world::deliveries::receiver::{Receiver, Skipped};
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// For this long an event may still be in flight or in a coalescing window.
 const IN_FLIGHT: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Time, Wi
 
 use crate::check::Observation;
 use crate::scenario::HostId;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// Room in a datagram for all but the name and the payload of a query or a response.
 const OVERHEAD_BYTES: usize = 200;

@@ -12,9 +12,9 @@ use villein_core::config::RetryJoin;
 use villein_core::limits::SEEN_TIMES;
 use villein_core::{Command, Log, Loss, Missed, Node, RequestId, Time, UserEvent};
 
-use crate::check::observation::{WrongDelivery, WrongReport};
+use crate::check::mismatch::{WrongDelivery, WrongReport};
 use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// One host. A `Time` is a true time, and a plain number a Lamport time.
 #[derive(Default)]

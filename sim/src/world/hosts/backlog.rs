@@ -13,9 +13,9 @@ use villein_core::io::{Activity, StreamEvent, StreamId};
 use villein_core::{Node, Output, Request, RequestId, Stimulus, Time};
 
 use super::{Host, Hosts};
-use crate::record::tapes::Given;
+use crate::results::recordings::Given;
 use crate::scenario::HostId;
-use crate::world::agenda::{Agenda, ProcessEvent};
+use crate::world::schedule::{Agenda, ProcessEvent};
 
 /// Socket buffer of a frozen process, and the overhead per datagram in it, both in bytes.
 const BUFFER_BYTES: usize = 2 << 20;

@@ -5,7 +5,7 @@ use villein_core::Time;
 use super::{Host, Hosts};
 use crate::scenario::HostId;
 use crate::units::Delay;
-use crate::world::agenda::{Agenda, ProcessEvent};
+use crate::world::schedule::{Agenda, ProcessEvent};
 
 /// A processor that is slow.
 #[derive(Clone, Copy)]

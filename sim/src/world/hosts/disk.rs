@@ -14,7 +14,7 @@ use villein_core::{Config, Saved, Time};
 use super::{Down, Host, Hosts};
 use crate::draw::Draw;
 use crate::scenario::{DiskFault, HostId};
-use crate::world::agenda::{Agenda, ProcessEvent};
+use crate::world::schedule::{Agenda, ProcessEvent};
 
 /// A write takes this time, and up to the next constant more.
 const WRITE_MIN: Duration = Duration::from_millis(1);

@@ -39,7 +39,7 @@ use self::disk::Disk;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
 use crate::scenario::{Address, HostId, Like, Scenario};
-use crate::world::agenda::Agenda;
+use crate::world::schedule::Agenda;
 
 pub(crate) use self::agent::Agent;
 pub(crate) use self::backlog::{Gate, Inbound};

@@ -9,9 +9,9 @@ use villein_core::{Input, Node, Output, Time};
 
 use super::{Agent, Down, Gate, Host, Hosts};
 use crate::hashicorp::Model;
-use crate::record::tapes::Given;
+use crate::results::recordings::Given;
 use crate::scenario::{HostId, Like, Start, config, gossip_addr, model_draw, seed};
-use crate::world::agenda::{Agenda, WorldEvent};
+use crate::world::schedule::{Agenda, WorldEvent};
 
 impl Host {
     /// Passes an input to the node. Returns the node's next deadline.

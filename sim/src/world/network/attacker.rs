@@ -24,8 +24,8 @@ use super::Network;
 use crate::check::invented_name;
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{FORGED_NAME, HostId, Scenario, addr};
-use crate::world::agenda::Agenda;
 use crate::world::hosts::{Hosts, Inbound};
+use crate::world::schedule::Agenda;
 
 /// Number of members that the attacker invents. Half of them are enough to outvote a small cluster.
 const INVENTED_MAX: u64 = 16;

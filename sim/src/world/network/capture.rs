@@ -17,7 +17,7 @@ use villein_core::{Activity, Time, WireError};
 use super::links::{Fate, Links};
 use super::streams::Endpoint;
 use super::trail::LossCause;
-use crate::record::packet::{self, Packet, PacketFate, Packets, Transport};
+use crate::results::packet::{self, Packet, PacketFate, Packets, Transport};
 use crate::scenario::{HostId, Route, Scenario, mapped_host};
 use crate::world::hosts::{Agent, Host, Hosts};
 

@@ -8,7 +8,7 @@
 //! A datagram that is lost stays lost. A stream segment is sent again, so loss only delays it.
 //!
 //! Times here are *true time*, which counts from the creation of the world. The times in a scenario
-//! count from the later moment at which the cluster is ready (`world/agenda.rs`). `faults` is the
+//! count from the later moment at which the cluster is ready (`world/schedule.rs`). `faults` is the
 //! set of counters for the report.
 
 use std::collections::{BTreeMap, VecDeque};

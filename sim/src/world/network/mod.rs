@@ -27,11 +27,11 @@ use self::links::Fate;
 use self::streams::Streams;
 use self::trail::{LossCause, Trail};
 use crate::faults::Faults;
-use crate::record::clue::Clue;
-use crate::record::packet::Packets;
+use crate::results::cause::Clue;
+use crate::results::packet::Packets;
 use crate::scenario::{Address, Answer, HostId, Link, LinkProperty, Route, Scenario};
-use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Hosts, Inbound};
+use crate::world::schedule::{Agenda, WorldEvent};
 
 pub(crate) use self::links::Links;
 pub(crate) use self::streams::{ConnectionId, Endpoint};

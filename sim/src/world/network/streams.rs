@@ -23,8 +23,8 @@ use super::capture::Refusal;
 use super::trail::LossCause;
 use super::{Arrival, Network};
 use crate::scenario::{Address, HostId, LinkProperty, Route, addr};
-use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Down, Hosts, Inbound};
+use crate::world::schedule::{Agenda, WorldEvent};
 
 /// Time until a segment is sent again for the first time.
 const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);

@@ -15,8 +15,8 @@ use villein_core::{Activity, Time};
 
 use super::capture;
 use super::links::Fate;
-use crate::record::clue::{Clue, Probe, Sniffer};
-use crate::record::words;
+use crate::describe::words;
+use crate::results::cause::{Clue, Probe, Sniffer};
 use crate::scenario::{HostId, LinkProperty, Route, Scenario, Step, Verb};
 use crate::units::{Chance, TimeExt};
 use crate::world::hosts::{Agent, Host, Hosts};

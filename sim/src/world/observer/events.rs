@@ -12,14 +12,14 @@ use villein_core::types::Name;
 
 use super::Observer;
 use crate::check::{Broken, INVARIANTS_HOLD};
-use crate::record::history::SpreadId;
-use crate::record::reply::ReplyLine;
-use crate::record::timeline::{Entry, Place};
-use crate::record::words;
+use crate::describe::reply::ReplyLine;
+use crate::describe::words;
+use crate::results::history::SpreadId;
+use crate::results::timeline::{Entry, Place};
 use crate::scenario::HostId;
-use crate::world::agenda::Agenda;
 use crate::world::meter::{Delivery, MemberReport};
-use crate::world::scene::Scene;
+use crate::world::schedule::Agenda;
+use crate::world::state::Scene;
 
 impl Observer<'_> {
     /// Records a log record of a node.

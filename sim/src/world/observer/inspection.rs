@@ -15,7 +15,7 @@ use super::Observer;
 use crate::check::{Broken, Remembered, Revision};
 use crate::scenario::{Expectation, HostId};
 use crate::world::hosts::Host;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 impl Observer<'_> {
     /// Notes the member that a log record is about, if its entry has changed.

@@ -39,18 +39,19 @@ use crate::check::expectations::{Judge, Unmet};
 use crate::check::keys::KeyRules;
 use crate::check::{Broken, Checkers, Revision, Violation};
 use crate::draw::{Draw, Purpose};
-use crate::record::history::History;
-use crate::record::tapes::{Given, Tapes};
-use crate::record::timeline::{EntrySink, Timeline};
-use crate::record::trace::Trace;
+use crate::results::digest::Trace;
+use crate::results::history::History;
+use crate::results::recordings::{Given, Tapes};
+use crate::results::timeline::{EntrySink, Timeline};
 use crate::scenario::{Expectation, HostId, Scenario};
-use crate::world::agenda::Agenda;
+use crate::world::convergence::Agreement;
 use crate::world::deliveries::{Deliveries, Owed};
 use crate::world::handlers::Exit;
 use crate::world::meter::Meter;
 use crate::world::network::CHECKSUM;
 use crate::world::presence::Evictions;
-use crate::world::scene::{Agreement, Scene};
+use crate::world::schedule::Agenda;
+use crate::world::state::Scene;
 use crate::world::verdicts::Verdict;
 
 /// Largest cluster in which every member list is checked after every input.

@@ -11,13 +11,13 @@ use villein_core::log::Accusation;
 use villein_core::{Incarnation, JoinError, Level, Log, MemberEventKind, Name, Time};
 
 use super::Observer;
-use crate::record::reply::ReplyLine;
-use crate::record::story::{Kind, Story, Topic};
-use crate::record::timeline::{Entry, Timeline};
-use crate::record::words;
+use crate::describe::reply::ReplyLine;
+use crate::describe::words;
+use crate::results::story::{Kind, Story, Topic};
+use crate::results::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario, Series, Verb, addr};
-use crate::world::agenda::Agenda;
-use crate::world::scene::Scene;
+use crate::world::schedule::Agenda;
+use crate::world::state::Scene;
 
 /// The records that only a run with a report needs.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use crate::check::keys::{Counted, IN_FLIGHT};
 use crate::hashicorp::is_selected;
 use crate::scenario::{FORGED_NAME, HostId, Link, LinkRule, Scenario, Verb};
 use crate::world::hosts::Host;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// The filters of the scenario's queries, by their name and payload.
 pub(super) type QueryFilters<'a> = BTreeMap<(&'a [u8], &'a [u8]), Vec<&'a [Filter]>>;

@@ -12,7 +12,7 @@ use super::inspection::revision;
 use crate::check::Revision;
 use crate::scenario::{Expectation, HostId};
 use crate::world::hosts::Host;
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 use crate::world::verdicts::Verdict;
 
 /// Whether the expectations have to be tested again.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use villein_core::{Cause, Name};
 
 use crate::draw::{Draw, Purpose};
-use crate::scenario::script::Script;
+use crate::scenario::writer::Script;
 use crate::scenario::{HostId, addr};
 use crate::units::{SECOND, millis};
 

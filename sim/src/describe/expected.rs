@@ -2,7 +2,7 @@
 
 use villein_core::types::Tags;
 
-use super::words;
+use crate::describe::words;
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
 use crate::units::{Seconds, join};
 

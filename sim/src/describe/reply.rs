@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use villein_core::{Finding, JoinError, Reply};
 
-use crate::record::words::{answer, counted, name_list, sorted_names};
+use crate::describe::words::{answer, counted, name_list, sorted_names};
 use crate::scenario::Series;
 use crate::units::{Seconds, join};
 

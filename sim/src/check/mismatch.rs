@@ -11,8 +11,8 @@ use villein_core::event::{MemberEventKind, Status};
 use villein_core::types::{GossipAddr, Name, Tags};
 use villein_core::{LamportTime, Time};
 
-use crate::record::expected::shown;
-use crate::record::words;
+use crate::describe::expected::shown;
+use crate::describe::words;
 use crate::scenario::Standing;
 use crate::units::{Seconds, join};
 

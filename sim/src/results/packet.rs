@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use villein_core::Time;
 use villein_core::wire::{Message, SerfMessage, StreamMessage, memberlist};
 
-use crate::record::words::counted;
+use crate::describe::words::counted;
 
 /// The packets of a run, in the order in which they were sent.
 #[derive(Clone, Debug, Default)]

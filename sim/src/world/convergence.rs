@@ -1,5 +1,4 @@
-//! A view of the hosts and their network at one moment, and whether the running nodes agree about
-//! the members.
+//! Decides whether the running nodes agree about the members.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +7,9 @@ use villein_core::node::MemberView;
 use villein_core::types::{GossipAddr, Name};
 
 use crate::check::{Observation, Watcher, is_invented};
-use crate::record::clue::Clue;
-use crate::scenario::{HostId, Route, Scenario};
-use crate::world::agenda::Agenda;
-use crate::world::hosts::{Agent, Hosts};
-use crate::world::network::Network;
-
-/// All that a check may look at.
-#[derive(Clone, Copy)]
-pub(crate) struct Scene<'w> {
-    pub(crate) scenario: &'w Scenario,
-    pub(crate) hosts: &'w Hosts<'w>,
-    pub(crate) network: &'w Network<'w>,
-    pub(crate) agenda: &'w Agenda,
-}
+use crate::scenario::{HostId, Route};
+use crate::world::hosts::Agent;
+use crate::world::state::Scene;
 
 impl Scene<'_> {
     /// Returns `true` if a process runs and has not left. A node that left with `stay` still runs
@@ -38,36 +26,11 @@ impl Scene<'_> {
         hosts.filter(|host| self.is_member(*host)).collect()
     }
 
-    /// Returns a host's process as the observer in a failed expectation.
-    pub(super) fn watcher(&self, host: HostId) -> Watcher {
-        let (name, host) = (
-            self.hosts[host].name().to_string(),
-            self.scenario.name(host),
-        );
-        let host = (name != host).then(|| host.to_owned());
-        Watcher { name, host }
-    }
-
     /// Returns `true` if packets pass in both directions between two hosts of one cluster.
     fn can_talk(&self, one: HostId, other: HostId) -> bool {
         self.scenario.is_one_cluster(one, other)
             && !self.network.links.is_cut(Route::new(one, other))
             && !self.network.links.is_cut(Route::new(other, one))
-    }
-
-    /// Returns the packet and the fault behind a host's suspicion or report of a member.
-    pub(crate) fn explain(&self, host: HostId, member: &Name) -> Option<Clue> {
-        self.network
-            .explain(self.agenda.scenario_time(), self.hosts, host, member)
-    }
-
-    /// Returns the first other host of the same cluster that runs a process.
-    pub(crate) fn first_other(&self, host: HostId) -> Option<HostId> {
-        self.scenario.hosts().find(|&other| {
-            other != host
-                && self.hosts[other].node().is_some()
-                && self.scenario.is_one_cluster(host, other)
-        })
     }
 
     /// Returns `true` if every running node lists exactly as many members as there are running

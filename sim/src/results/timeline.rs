@@ -10,8 +10,8 @@ use villein_core::Time;
 use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::Name;
 
-use crate::record::clue::Clue;
-use crate::record::words::{all_names, first_two, member_change, one_line, shutdown};
+use crate::describe::words::{all_names, first_two, member_change, one_line, shutdown};
+use crate::results::cause::Clue;
 use crate::scenario::{HostId, Scenario};
 use crate::units::{Clock, TimeExt};
 

@@ -20,9 +20,9 @@ use villein_core::wire::SwimState;
 pub use villein_page::NODES_MAX;
 use villein_page::{Belief, CHANGES_MAX, Change, Process, Traffic};
 
-use crate::record::clue::Clue;
-use crate::record::story::Story;
-use crate::record::timeline::{Entry, Timeline};
+use crate::results::cause::Clue;
+use crate::results::story::Story;
+use crate::results::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario};
 use crate::units::TimeExt;
 

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use villein_core::{MemberEventKind, Time};
 
-use crate::record::timeline::Entry;
-use crate::record::words::shutdown;
+use crate::describe::words::shutdown;
+use crate::results::timeline::Entry;
 use crate::scenario::{HostId, Series};
 
 /// The kind of a [`Topic`], which says what its text is.

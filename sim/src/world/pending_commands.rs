@@ -14,13 +14,13 @@ use villein_core::time::scaled;
 use villein_core::{MemberView, Question, Status, Time};
 
 use crate::check::{Broken, ONE_REPLY};
+use crate::describe::reply::{QueryTally, ReplyLine};
+use crate::describe::words;
 use crate::hashicorp::is_selected;
-use crate::record::reply::{QueryTally, ReplyLine};
-use crate::record::words;
 use crate::scenario::{HostId, Scenario, Step};
 use crate::units::SECOND;
 use crate::world::hosts::{Agent, Hosts};
-use crate::world::scene::Scene;
+use crate::world::state::Scene;
 
 /// A command as an operator or a handler gives it.
 #[derive(Clone)]

@@ -19,9 +19,9 @@ use villein_core::{
 };
 use villein_page::Belief;
 
-use crate::record::clue::{Probe, Sniffer};
-use crate::record::history::{MemberState, SpreadId};
-use crate::record::words;
+use crate::describe::words;
+use crate::results::cause::{Probe, Sniffer};
+use crate::results::history::{MemberState, SpreadId};
 
 /// Shortest delay of a timer that counts as a pause of the process.
 pub(super) const PAUSE_MIN: Duration = villein_core::faults::PAUSE_MIN;
