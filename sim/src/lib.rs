@@ -5,13 +5,16 @@
 //! The rest of this library exists for the `sim` binary and its tests, and any release may change it.
 //! With `default-features = false`, only what `snapshot` needs is built, without the agent or mio.
 //!
-//! A run is a [`Scenario`](scenario::Scenario) and a seed. [`play_twice`](play::play_twice) returns
+//! A run is a [`Scenario`](scenario::Scenario) and a seed. [`play::play_collecting`] returns
 //! its [`Outcome`](play::Outcome), which is the same on every machine. The nodes run the code of
 //! production. The simulator uses what any driver of the core uses, and the getters.
 //!
 //! The modules below are layers: each imports only from those that follow it, which a test checks.
 //! [`search`], [`measure`] and [`replay`] decide what to run, [`report`] formats an outcome, and
 //! [`play`] runs one scenario in a `world`. `commands/` belongs to the binary and uses all of them.
+//!
+//! Below that, `hashicorp` models Serf's agent, [`check`] has the invariants and expectations, [`results`]
+//! what a run collects, and [`describe`] the words for it.
 //!
 //! Instants are the core's [`Time`](villein_core::Time), and spans are [`Duration`]s. The header of
 //! `world/schedule.rs` describes the clocks that a `Time` can belong to.

@@ -2,7 +2,7 @@
 //!
 //! The second play restores its nodes from checkpoints again and again, and must still give the
 //! same digest. If they do not, both are repeated to find the first output that differs. The
-//! functions here differ only in how much they record, which decides how long they take.
+//! functions here differ only in how much they collect, which decides how long they take.
 //!
 //! A *play* is one execution of the scenario, and the *digest* is a hash over every output of every
 //! node.
@@ -18,10 +18,10 @@ use crate::check::expectations::Unmet;
 use crate::describe::words::first_ten;
 use crate::draw::Purpose;
 use crate::faults::Faults;
-use crate::results::digest::{Digest, Trace};
+use crate::results::digest::{Digest, RunHasher};
 use crate::results::history::{History, NODES_MAX};
 use crate::results::packet::Packets;
-use crate::results::recordings::Tapes;
+use crate::results::recordings::Recordings;
 use crate::results::timeline::{EntrySink, Timeline};
 use crate::scenario::{HostId, Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
@@ -141,7 +141,7 @@ impl Verdict {
 ///
 /// Equal digests also show that a restored node behaves exactly as the original would.
 pub fn play_twice(scenario: &Scenario, seed: u64) -> Outcome {
-    let detail = Detail::Full(Records::default());
+    let detail = Detail::Full(Collectors::default());
     run(scenario, [seed; 2], Plays::InTurn, detail, &|_| {})
 }
 
@@ -172,32 +172,38 @@ impl Plays {
     }
 }
 
-/// Destinations for records of the first play. They survive a panic of the core.
+/// Destinations for further results of the first play. They survive a panic of the core.
 #[derive(Default)]
-pub struct Records<'a> {
+pub struct Collectors<'a> {
     /// Data for the page of `--report`.
     pub history: Option<&'a mut History>,
     /// Receives every timeline entry, including those that the outcome's timeline does not keep.
     pub entries: Option<EntrySink<'a>>,
     /// Receives a recording of each process.
-    pub tapes: Option<&'a mut Tapes>,
+    pub recordings: Option<&'a mut Recordings>,
 }
 
-/// Plays `scenario`, and records the first play. `progress` gets the share of the work that is done,
+/// Plays `scenario`, and collects the results of the first play. `progress` gets the share of the work that is done,
 /// as a time of the scenario.
-pub fn play_recorded(
+pub fn play_collecting(
     scenario: &Scenario,
     seed: u64,
     plays: Plays,
-    records: Records<'_>,
+    collectors: Collectors<'_>,
     progress: &dyn Fn(Time),
 ) -> Outcome {
-    run(scenario, [seed; 2], plays, Detail::Full(records), progress)
+    run(
+        scenario,
+        [seed; 2],
+        plays,
+        Detail::Full(collectors),
+        progress,
+    )
 }
 
 /// Plays `scenario` once with `seed`.
 pub fn play_once(scenario: &Scenario, seed: u64) -> Outcome {
-    play_recorded(scenario, seed, Plays::Once, Records::default(), &|_| {})
+    play_collecting(scenario, seed, Plays::Once, Collectors::default(), &|_| {})
 }
 
 /// Plays `scenario` once or twice. Returns `None` if the core panicked.
@@ -223,7 +229,7 @@ pub(crate) fn play_for_statuses(
     tick: &dyn Fn(Time),
 ) -> Vec<(HostId, Vec<Status>)> {
     World::measured(scenario, scenario.seed)
-        .final_scene(tick)
+        .final_state(tick)
         .statuses()
 }
 
@@ -247,8 +253,8 @@ enum Detail<'a> {
     Verdict,
     /// The times at which expectations come true.
     Times,
-    /// The causes of reports, the story, the final member lists, and these records.
-    Full(Records<'a>),
+    /// The causes of reports, the story, the final member lists, and what these collect.
+    Full(Collectors<'a>),
 }
 
 /// Largest cluster in which the times of expectations are looked for, ten times a second.
@@ -281,7 +287,7 @@ fn run(
     };
     if let Some(second) = &second {
         played.faults.restores += second.faults.restores;
-        verdict = compare(scenario, seeds, &seen.trace, &second.seen.trace).unwrap_or(verdict);
+        verdict = compare(scenario, seeds, &seen.hasher, &second.seen.hasher).unwrap_or(verdict);
         // A restore has failed, or has left a node inconsistent. That says more than a missing output.
         if let (None, Some(violation), Verdict::Differs { first, .. }) =
             (&seen.violation, &second.seen.violation, &mut verdict)
@@ -302,7 +308,7 @@ fn run(
     Outcome {
         seed: seeds[0],
         plays: 1 + u8::from(second.is_some()),
-        digest: seen.trace.digest(),
+        digest: seen.hasher.digest(),
         timeline: seen.timeline,
         narration: seen.narration,
         packets: played.packets,
@@ -323,12 +329,18 @@ fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(
     let nodes = scenario.nodes.len();
     let has_report = matches!(detail, Detail::Full(_));
     let is_timed = (has_report || matches!(detail, Detail::Times)) && nodes <= TIMED_NODES_MAX;
-    let records = match detail {
-        Detail::Full(records) => records,
-        Detail::Verdict | Detail::Times => Records::default(),
+    let collectors = match detail {
+        Detail::Full(collectors) => collectors,
+        Detail::Verdict | Detail::Times => Collectors::default(),
     };
-    let mut world = World::new(scenario, seed, Purpose::RestoreFirst, None, records.history);
-    world.observer.record_to(records.tapes);
+    let mut world = World::new(
+        scenario,
+        seed,
+        Purpose::RestoreFirst,
+        None,
+        collectors.history,
+    );
+    world.observer.record_to(collectors.recordings);
     if has_report {
         world.observer.narrate();
     }
@@ -341,22 +353,27 @@ fn first_play(scenario: &Scenario, seed: u64, detail: Detail<'_>, tick: &dyn Fn(
     if is_timed {
         world.observer.start_timing();
     }
-    world.play(records.entries, tick)
+    world.play(collectors.entries, tick)
 }
 
 /// Returns the verdict if the outputs of the two plays differ.
-fn compare(scenario: &Scenario, seeds: [u64; 2], first: &Trace, second: &Trace) -> Option<Verdict> {
+fn compare(
+    scenario: &Scenario,
+    seeds: [u64; 2],
+    first: &RunHasher,
+    second: &RunHasher,
+) -> Option<Verdict> {
     if first.digest() == second.digest() {
         return None;
     }
     let from = first.last_equal_second(second);
-    let trace = |seed, restores| {
+    let hasher = |seed, restores| {
         let window = Some(from..(from + SECOND).next());
         let world = World::new(scenario, seed, restores, window, None);
-        world.play(None, &|_| {}).seen.trace
+        world.play(None, &|_| {}).seen.hasher
     };
-    let one = trace(seeds[0], Purpose::RestoreFirst);
-    let other = trace(seeds[1], Purpose::RestoreSecond);
+    let one = hasher(seeds[0], Purpose::RestoreFirst);
+    let other = hasher(seeds[1], Purpose::RestoreSecond);
     let first = one
         .first_difference(&other)
         .map(|(one, other)| (one.to_owned(), other.to_owned()));

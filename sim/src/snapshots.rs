@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 
 use villein_core::Time;
 
-use crate::play::{Plays, Records, Verdict, play_recorded};
+use crate::play::{Collectors, Plays, Verdict, play_collecting};
 use crate::report;
 use crate::scenario::Scenario;
 use crate::workers::work;
@@ -89,7 +89,7 @@ pub fn take(
 ) -> Result<Taken, SnapshotError> {
     // Nothing of a failed play is used again.
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        play_recorded(scenario, seed, plays, Records::default(), progress)
+        play_collecting(scenario, seed, plays, Collectors::default(), progress)
     }));
     let outcome = outcome.map_err(|_| SnapshotError {
         report: report::panicked(scenario, seed),

@@ -98,8 +98,9 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
         form = health.output.form()?;
         health.check()
     });
-    let report = checked.unwrap_or_else(|problem| Report::unanswered(State::Unknown, problem));
-    let Verdict { state, line } = &report.verdict;
+    let report =
+        checked.unwrap_or_else(|problem| HealthReport::unanswered(State::Unknown, problem));
+    let Assessment { state, line } = &report.verdict;
     let name = state.name().to_uppercase();
     if form == Form::Text {
         ui::print(escape_line(format!("{name}: {line}").as_bytes()));
@@ -123,22 +124,22 @@ fn parse(words: &[OsString]) -> Result<Health, String> {
 }
 
 /// A state with its reason.
-struct Verdict {
+struct Assessment {
     state: State,
     line: String,
 }
 
 /// The result of the check, and the answer that it is based on.
-struct Report {
-    verdict: Verdict,
+struct HealthReport {
+    verdict: Assessment,
     /// `None` if the agent has not answered.
     answer: Option<Answer>,
 }
 
-impl Report {
+impl HealthReport {
     const fn unanswered(state: State, line: String) -> Self {
         Self {
-            verdict: Verdict { state, line },
+            verdict: Assessment { state, line },
             answer: None,
         }
     }
@@ -200,7 +201,7 @@ impl Answer {
 
 impl Health {
     /// Asks the agent and judges its answer. Returns an error if the check itself fails.
-    fn check(self) -> Result<Report, String> {
+    fn check(self) -> Result<HealthReport, String> {
         let text = self.timeout;
         let timeout = match go::duration::parse(&text).map(u64::try_from) {
             Ok(Ok(nanos)) if nanos > 0 => Duration::from_nanos(nanos),
@@ -224,7 +225,7 @@ impl Health {
         asked.map_err(|error| error.to_string())?;
         let problem = match answer.recv_timeout(timeout) {
             Ok(Ok(answer)) => {
-                return Ok(Report {
+                return Ok(HealthReport {
                     verdict: judge(&answer, checks),
                     answer: Some(answer),
                 });
@@ -233,7 +234,7 @@ impl Health {
             Err(RecvTimeoutError::Timeout) => format!("no answer from the agent in {timeout:?}"),
             Err(RecvTimeoutError::Disconnected) => return Err("the check has failed".to_owned()),
         };
-        Ok(Report::unanswered(State::Critical, problem))
+        Ok(HealthReport::unanswered(State::Critical, problem))
     }
 }
 
@@ -339,16 +340,16 @@ fn troubles(stats: &Stats, checks: Checks) -> Vec<String> {
     sentences
 }
 
-fn judge(answer: &Answer, checks: Checks) -> Verdict {
+fn judge(answer: &Answer, checks: Checks) -> Assessment {
     if let Some(line) = critical_problem(answer, checks.min_alive) {
-        return Verdict {
+        return Assessment {
             state: State::Critical,
             line,
         };
     }
     let problems = warnings(answer, checks);
     if !problems.is_empty() {
-        return Verdict {
+        return Assessment {
             state: State::Warning,
             line: problems.join("; "),
         };
@@ -357,7 +358,7 @@ fn judge(answer: &Answer, checks: Checks) -> Verdict {
     // report failed handlers either.
     if checks.handlers && contact(&answer.stats).is_none() {
         let line = "-check-handlers needs an agent of Villein 0.2.2 or later".to_owned();
-        return Verdict {
+        return Assessment {
             state: State::Unknown,
             line,
         };
@@ -365,7 +366,7 @@ fn judge(answer: &Answer, checks: Checks) -> Verdict {
     let members = answer.members();
     let failed = answer.failed_count();
     let score = answer.number("health_score");
-    Verdict {
+    Assessment {
         state: State::Ok,
         line: format!("{members} members, {failed} failed, health score {score}"),
     }
@@ -490,7 +491,7 @@ mod tests {
             details: None,
         };
         let stats = vec![(b"serf".to_vec(), numbers.map(pair).into())];
-        let Verdict { state, line } = judge(
+        let Assessment { state, line } = judge(
             &Answer {
                 stats,
                 failed: failed.iter().map(member).collect(),
@@ -515,7 +516,7 @@ mod tests {
         ];
         let stats = sections
             .map(|(name, entries)| (name.as_bytes().to_vec(), entries.iter().map(pair).collect()));
-        let Verdict { state, line } = judge(
+        let Assessment { state, line } = judge(
             &Answer {
                 stats: stats.into(),
                 failed: Vec::new(),

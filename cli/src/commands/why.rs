@@ -1,7 +1,7 @@
 //! The `serf why` command, and the table of links that `serf reachability -matrix` prints.
 //!
 //! The agent has the members test their links, and words the findings itself (`diagnosis/` in the
-//! core). This file resolves the operand, sorts the findings by [`Verdict`], and formats them.
+//! core). This file resolves the operand, sorts the findings by [`Severity`], and formats them.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -74,7 +74,7 @@ impl Why {
             warn_about_contact(Some(Contact::CutOff));
         }
         let report = test(&mut client, member.clone().unwrap_or_default())?;
-        let is_healthy = with_verdict(&report, Verdict::Fault).next().is_none();
+        let is_healthy = with_verdict(&report, Severity::Fault).next().is_none();
         if let Some(ip) = &member
             && report.findings.is_empty()
             && report.evidence.is_empty()
@@ -96,7 +96,7 @@ impl Why {
 
 /// What a finding means for the health of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum Severity {
     Fault,
     /// The test has not shown whether there is a fault.
     Undecided,
@@ -104,7 +104,7 @@ enum Verdict {
     Change,
 }
 
-impl Verdict {
+impl Severity {
     fn of(finding: &WhyFinding) -> Self {
         let mut causes = Cause::ALL.iter().copied();
         let cause = causes.find(|cause| cause.name().as_bytes() == finding.cause);
@@ -119,11 +119,11 @@ impl Verdict {
     }
 }
 
-fn with_verdict(report: &WhyReport, verdict: Verdict) -> impl Iterator<Item = &WhyFinding> {
+fn with_verdict(report: &WhyReport, verdict: Severity) -> impl Iterator<Item = &WhyFinding> {
     report
         .findings
         .iter()
-        .filter(move |finding| Verdict::of(finding) == verdict)
+        .filter(move |finding| Severity::of(finding) == verdict)
 }
 
 /// Returns the name, or the IP address without a port. Refuses a name that no member has, before the
@@ -213,14 +213,17 @@ impl Output for Findings {
             ..
         } = &self.report;
         let mut lines = Vec::new();
-        if findings.iter().all(|it| Verdict::of(it) == Verdict::Change) {
+        if findings
+            .iter()
+            .all(|it| Severity::of(it) == Severity::Change)
+        {
             lines.push(self.no_fault_line());
         }
         for same in findings.chunk_by(|one, other| one.cause == other.cause) {
-            let prefix = match Verdict::of(&same[0]) {
-                Verdict::Fault => "",
-                Verdict::Undecided => "Not decided: ",
-                Verdict::Change => "Note: ",
+            let prefix = match Severity::of(&same[0]) {
+                Severity::Fault => "",
+                Severity::Undecided => "Not decided: ",
+                Severity::Change => "Note: ",
             };
             let (first, more) = same.split_at(same.len().min(SAME_CAUSE_SHOWN));
             lines.extend(
@@ -257,9 +260,9 @@ impl Output for Findings {
         json!({
             "asked": self.report.asked,
             "answered": self.report.answered,
-            "findings": select(Verdict::Fault),
-            "changes": select(Verdict::Change),
-            "undecided": select(Verdict::Undecided),
+            "findings": select(Severity::Fault),
+            "changes": select(Severity::Change),
+            "undecided": select(Severity::Undecided),
             "evidence": texts(&self.report.evidence),
             "notes": texts(&self.report.notes),
         })

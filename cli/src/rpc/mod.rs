@@ -42,7 +42,7 @@ const RECORDS_WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// A message of a subscription.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Record {
+pub(crate) enum StreamRecord {
     /// A line of the agent's log.
     Log(Vec<u8>),
     /// The fields of an event.
@@ -335,14 +335,14 @@ impl Client {
     }
 
     /// Returns the next event or log line. Returns `None` when the connection is closed.
-    pub(crate) fn next_record(&mut self) -> Option<Record> {
+    pub(crate) fn next_record(&mut self) -> Option<StreamRecord> {
         let RawRecord { seq, value } = self.next_raw_record()?;
         if self.monitor_seq == Some(seq) {
             let line = bytes_field(&value, "Log")?;
-            return Some(Record::Log(line.to_vec()));
+            return Some(StreamRecord::Log(line.to_vec()));
         }
         if let Value::Map(fields) = value {
-            Some(Record::Event(fields))
+            Some(StreamRecord::Event(fields))
         } else {
             None
         }
@@ -526,7 +526,7 @@ mod tests {
         let (monitored, mut client) = monitor(RECORDS_WAITING_MAX, 1);
         assert_eq!(monitored, Ok(()));
         let mut records = 0;
-        while let Some(Record::Event(_)) = client.next_record() {
+        while let Some(StreamRecord::Event(_)) = client.next_record() {
             records += 1;
         }
         assert_eq!(records, RECORDS_WAITING_MAX);
@@ -576,7 +576,10 @@ mod tests {
             .write_all(&[&header(1)[..], b"\x81\xa3Log\xa4last"].concat())
             .unwrap();
         agent.shutdown(std::net::Shutdown::Write).unwrap();
-        assert_eq!(client.next_record(), Some(Record::Log(b"last".to_vec())));
+        assert_eq!(
+            client.next_record(),
+            Some(StreamRecord::Log(b"last".to_vec()))
+        );
         assert!(matches!(
             client.next_run_record(1, TIMEOUT),
             Err(RpcError::Closed)

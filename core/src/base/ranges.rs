@@ -175,7 +175,7 @@ pub fn natural_order(name: &[u8]) -> impl Ord + use<> {
 }
 
 /// Consecutive names, written for people.
-pub struct Run {
+pub struct NameRange {
     /// `web1..3`, or `web[1-3].lan` if the number is not at the end, or a single name.
     pub text: String,
     /// The number of names.
@@ -184,10 +184,10 @@ pub struct Run {
 
 /// Shortens names that are in natural order. At least `shortest` names in a row become a range.
 ///
-/// The result is for reading, and each run can be counted or left out. For a list that a command
+/// The result is for reading, and each range can be counted or left out. For a list that a command
 /// accepts, see [`fold`].
-pub fn runs(mut names: &[&str], shortest: usize) -> Vec<Run> {
-    let mut runs = Vec::new();
+pub fn consecutive(mut names: &[&str], shortest: usize) -> Vec<NameRange> {
+    let mut ranges = Vec::new();
     while let Some(first) = names.first() {
         let counted = numbers_in(first.as_bytes()).filter_map(|(before, low, after)| {
             let (start, width) = (number(low)?, low.len());
@@ -201,24 +201,24 @@ pub fn runs(mut names: &[&str], shortest: usize) -> Vec<Run> {
                 _ => [before, b"[", low, b"-", high.as_bytes(), b"]", after].concat(),
             };
             let text = String::from_utf8_lossy(&text).into();
-            Some(Run { text, count })
+            Some(NameRange { text, count })
         });
-        let longest = counted.max_by_key(|run| run.count);
-        let run = longest.filter(|run| run.count >= shortest.max(2));
-        let run = run.unwrap_or_else(|| Run {
+        let longest = counted.max_by_key(|range| range.count);
+        let range = longest.filter(|range| range.count >= shortest.max(2));
+        let range = range.unwrap_or_else(|| NameRange {
             text: (*first).into(),
             count: 1,
         });
-        names = &names[run.count..];
-        runs.push(run);
+        names = &names[range.count..];
+        ranges.push(range);
     }
-    runs
+    ranges
 }
 
 /// Returns a list of items with these names. Ranges cover the first or the last number in the
 /// names, whichever is shorter.
 ///
-/// Unlike [`runs`], it takes names in any order, joins ranges across gaps (`web[1-3,7]`), and escapes
+/// Unlike [`consecutive`], it takes names in any order, joins ranges across gaps (`web[1-3,7]`), and escapes
 /// the characters that have a meaning in a list.
 pub fn fold<'a>(names: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let names = Vec::from_iter(names);
@@ -344,8 +344,8 @@ mod tests {
     #[test]
     fn runs_expand_to_their_names() {
         let names = "a db1 db2 h9 h10 h11 h13 w1.dc1 w2.dc1 w3.dc1";
-        let runs = runs(&Vec::from_iter(names.split(' ')), 3);
-        let texts = Vec::from_iter(runs.iter().map(|run| run.text.as_str()));
+        let ranges = consecutive(&Vec::from_iter(names.split(' ')), 3);
+        let texts = Vec::from_iter(ranges.iter().map(|range| range.text.as_str()));
         assert_eq!(texts, ["a", "db1", "db2", "h9..11", "h13", "w[1-3].dc1"]);
         assert_eq!(
             Vec::from_iter(texts.into_iter().map(expanded)).join(" "),

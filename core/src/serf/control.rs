@@ -32,7 +32,7 @@ use crate::wire::{Alive, Message, Query, SerfMessage, memberlist};
 /// ignore those that they do not know. Changing a field needs a new name.
 const NAME: &[u8] = b"_serf_delivery1";
 
-/// Upper bound for the encoded bytes of a [`Record`] besides its name and tags.
+/// Upper bound for the encoded bytes of a [`Departure`] besides its name and tags.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// A message that repairs the delivery of a query (`query/retry.rs`) or of user events
@@ -204,14 +204,14 @@ pub(crate) enum MemberControl {
 /// A part of an informant's answer, in name order (`inherit.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GonePage {
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<Departure>,
     pub(super) has_more: bool,
     /// Whether the informant may itself still lack failed members.
     pub(super) is_searching: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Record {
+pub(crate) enum Departure {
     Failed(FailedMember),
     Removed(#[serde(deserialize_with = "fields::member")] Name, Removal),
 }
@@ -225,7 +225,7 @@ pub(crate) struct FailedMember {
     pub(super) reason: Option<Reason>,
 }
 
-impl Record {
+impl Departure {
     pub(super) const fn name(&self) -> &Name {
         match self {
             Self::Failed(failed) => &failed.alive.node,

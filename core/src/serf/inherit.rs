@@ -41,11 +41,10 @@ use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::{Line, Removal};
-use crate::serf::Serf;
-use crate::serf::control::{FailedMember, GonePage, Record};
-use crate::serf::reap;
+use crate::serf::control::{Departure, FailedMember, GonePage};
 use crate::serf::removals::record_removal;
 use crate::serf::transfers::{Job, Transfers};
+use crate::serf::{Serf, reap};
 use crate::state::ctx::Ctx;
 use crate::state::digest;
 use crate::state::members::{Inherited, Member};
@@ -200,13 +199,13 @@ fn can_inform(wire: Wire, member: &Member) -> bool {
     member.is_alive() && member.may_be_villein(wire)
 }
 
-fn record_of(ctx: &Ctx<'_>, name: &Name) -> Option<Record> {
+fn record_of(ctx: &Ctx<'_>, name: &Name) -> Option<Departure> {
     let member = ctx.table.named(name);
     let Some(member) = member.filter(|member| member.status == Status::Failed) else {
         let removal = ctx.table.past.removals.get(name)?;
-        return Some(Record::Removed(name.clone(), removal));
+        return Some(Departure::Removed(name.clone(), removal));
     };
-    Some(Record::Failed(FailedMember {
+    Some(Departure::Failed(FailedMember {
         alive: member.alive(),
         ltime: member.status_ltime,
         age: ctx.table.status_age(member, ctx.now),
@@ -252,7 +251,7 @@ impl Serf {
         let Some(cursor) = self.inheritance.asked.get_mut(informant) else {
             return;
         };
-        let last = page.records.last().map(Record::name);
+        let last = page.records.last().map(Departure::name);
         if page.has_more && last > cursor.as_ref() {
             *cursor = last.cloned();
             let transfers = &mut self.direct.transfers;
@@ -263,10 +262,10 @@ impl Serf {
         let mut learned = Vec::new();
         for record in page.records {
             match record {
-                Record::Failed(failed) => {
+                Departure::Failed(failed) => {
                     learned.extend(self.inherit_failure(ctx, informant, failed))
                 }
-                Record::Removed(name, removal) => self.inherit_removal(ctx, &name, removal),
+                Departure::Removed(name, removal) => self.inherit_removal(ctx, &name, removal),
             }
         }
         if !learned.is_empty() {

@@ -472,11 +472,11 @@ fn a_recorded_key_operation_is_not_repeated_after_a_restart() {
 #[test]
 fn invented_members_with_long_names_and_tags_keep_nobody_from_joining() {
     const INVENTED: usize = 40_000;
-    let mut lone = Lone::new(|config| config.wire = Wire::Auto);
+    let mut single = SingleNode::new(|config| config.wire = Wire::Auto);
     for number in 1..=INVENTED {
         let node = format!("x{number:0>500}").as_str().into();
         let meta = Meta::new(vec![7; limits::META_BYTES_ACCEPTED]);
-        lone.hear(
+        single.hear(
             9,
             &[Message::Alive(Alive {
                 node,
@@ -485,12 +485,12 @@ fn invented_members_with_long_names_and_tags_keep_nobody_from_joining() {
             })],
         );
     }
-    lone.meet(1);
-    assert_eq!(lone.node.members().len(), INVENTED + 2);
-    lone.out.clear();
-    lone.meet(2);
-    let answer = lone.written();
-    let mut joiner = Lone::new(|config| (config.name, config.wire) = (name(2), Wire::Auto));
+    single.meet(1);
+    assert_eq!(single.node.members().len(), INVENTED + 2);
+    single.out.clear();
+    single.meet(2);
+    let answer = single.written();
+    let mut joiner = SingleNode::new(|config| (config.name, config.wire) = (name(2), Wire::Auto));
     joiner.command(join_through("10.0.0.0"));
     joiner.give(Stimulus::Stream {
         id: StreamId(2),
@@ -514,59 +514,59 @@ fn small_streams_that_expand_to_megabytes_are_rare() {
         seal_stream(Encoding::Memberlist, &message, OPEN, [0; 12], true, true)
     };
     let (bomb, small) = (compressed(20 << 20), compressed(10_000));
-    let mut lone = Lone::new(|_| ());
-    lone.meet(1);
+    let mut single = SingleNode::new(|_| ());
+    single.meet(1);
     let mut number = 0;
-    let mut is_read = |lone: &mut Lone, from: usize, bytes: &[u8]| {
+    let mut is_read = |single: &mut SingleNode, from: usize, bytes: &[u8]| {
         number += 1;
-        lone.out.clear();
-        lone.accept(number, addr(from));
-        lone.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(bytes));
-        !lone
+        single.out.clear();
+        single.accept(number, addr(from));
+        single.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(bytes));
+        !single
             .logs()
             .iter()
             .any(|log| matches!(log, Log::StreamRejected(_, WireError::TooLarge { .. })))
     };
     assert!(
-        is_read(&mut lone, 9, &bomb),
+        is_read(&mut single, 9, &bomb),
         "the first may belong to an agent of a large cluster"
     );
-    assert!(!is_read(&mut lone, 9, &bomb));
+    assert!(!is_read(&mut single, 9, &bomb));
     assert!(
-        !is_read(&mut lone, 8, &bomb),
+        !is_read(&mut single, 8, &bomb),
         "another address is no excuse"
     );
     assert!(
-        !is_read(&mut lone, 1, &bomb),
+        !is_read(&mut single, 1, &bomb),
         "anyone can invent a member that answers"
     );
-    assert!(is_read(&mut lone, 8, &small), "an agent that joins");
-    lone.wait(10 * SECOND);
-    assert!(is_read(&mut lone, 9, &bomb));
+    assert!(is_read(&mut single, 8, &small), "an agent that joins");
+    single.wait(10 * SECOND);
+    assert!(is_read(&mut single, 9, &bomb));
 }
 
 #[test]
 fn connections_that_are_opened_again_at_once_keep_nobody_from_joining() {
     for sent in [&[][..], &[native::MAGIC]] {
-        let mut lone = Lone::new(|_| ());
+        let mut single = SingleNode::new(|_| ());
         let mut number = 1_000;
-        let mut crowd = |lone: &mut Lone, size: u64| {
+        let mut crowd = |single: &mut SingleNode, size: u64| {
             for _ in 0..size {
                 number += 1;
                 // Two for each address, so that none has many more than the others.
-                lone.accept(number, addr(number as usize / 2));
-                lone.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(sent));
+                single.accept(number, addr(number as usize / 2));
+                single.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(sent));
             }
             number += 1;
             number
         };
         for joining in 1..=8 {
-            let stream = crowd(&mut lone, 300);
-            lone.accept(stream, addr(joining));
-            crowd(&mut lone, 50);
-            lone.receive_state(stream, view_of([joining]));
+            let stream = crowd(&mut single, 300);
+            single.accept(stream, addr(joining));
+            crowd(&mut single, 50);
+            single.receive_state(stream, view_of([joining]));
             assert_eq!(
-                lone.status(joining),
+                single.status(joining),
                 Some(Status::Alive),
                 "its request came after 50 more connections"
             );
@@ -576,16 +576,16 @@ fn connections_that_are_opened_again_at_once_keep_nobody_from_joining() {
 
 #[test]
 fn a_crowd_does_not_end_the_streams_of_those_who_have_sent_more() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let [start, rest] = [&[native::MAGIC, native::VERSION][..], &[native::MAGIC]];
     for number in 0..limits::STREAMS_IN_MAX as u64 * 4 {
-        lone.accept(number, addr(1_000 + number as usize));
-        lone.stream(
+        single.accept(number, addr(1_000 + number as usize));
+        single.stream(
             StreamId(number * 2 + 1),
             StreamEvent::Bytes(if number == 0 { start } else { rest }),
         );
     }
-    let aborted = lone.aborted();
+    let aborted = single.aborted();
     assert_eq!(
         (aborted.len(), aborted.contains(&1)),
         (limits::STREAMS_IN_MAX * 3, false)
@@ -594,13 +594,13 @@ fn a_crowd_does_not_end_the_streams_of_those_who_have_sent_more() {
 
 #[test]
 fn a_host_with_many_ipv6_addresses_keeps_nobody_in_its_network_from_joining() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let host =
         |number: u128| SocketAddr::new(Ipv6Addr::from_bits((0xfd00 << 112) + number).into(), 7946);
-    (1_000..2_000).for_each(|number| lone.accept(number, host(number.into())));
-    lone.out.clear();
-    lone.accept(1, host(1));
-    assert!(!lone.aborted().contains(&3));
+    (1_000..2_000).for_each(|number| single.accept(number, host(number.into())));
+    single.out.clear();
+    single.accept(1, host(1));
+    assert!(!single.aborted().contains(&3));
 }
 
 /// Returns a response of `from` to a name conflict query. It assigns the name n0 to another
@@ -635,7 +635,7 @@ fn each_host_of_a_live_member_has_one_vote_about_a_name() {
         (["n7", "n8", "n1"], 1),
         (["x", "y", "z"], 0),
     ] {
-        let mut lone = Lone::new(|_| ());
+        let mut single = SingleNode::new(|_| ());
         let mut impostor = alive(0, 5);
         impostor.addr = GossipAddr::from(addr(98));
         for number in [1, 7, 8] {
@@ -643,16 +643,16 @@ fn each_host_of_a_live_member_has_one_vote_about_a_name() {
                 addr: GossipAddr::from(addr(1)),
                 ..alive(number, 1)
             };
-            lone.hear(1, &[Message::Alive(invented)]);
+            single.hear(1, &[Message::Alive(invented)]);
         }
-        lone.hear(1, &[Message::Alive(impostor)]);
-        lone.wait(SECOND);
-        let query = lone.sent_query();
-        lone.hear(1, &voters.map(|voter| vote(&query, voter, Status::Alive)));
+        single.hear(1, &[Message::Alive(impostor)]);
+        single.wait(SECOND);
+        let query = single.sent_query();
+        single.hear(1, &voters.map(|voter| vote(&query, voter, Status::Alive)));
         // A response in a member's name does not count if it comes from another host.
-        lone.hear(2, &[vote(&query, "n8", Status::Alive)]);
-        lone.wait(60 * SECOND);
-        let lost = lone
+        single.hear(2, &[vote(&query, "n8", Status::Alive)]);
+        single.wait(60 * SECOND);
+        let lost = single
             .logs()
             .iter()
             .any(|log| matches!(log, Log::ConflictLost(0, 1)));
@@ -662,18 +662,18 @@ fn each_host_of_a_live_member_has_one_vote_about_a_name() {
 
 #[test]
 fn a_single_voter_decides_nothing_while_most_hosts_are_silent() {
-    let mut lone = Lone::new(|_| ());
-    (1..=3).for_each(|number| lone.hear(number, &[Message::Alive(alive(number, 1))]));
+    let mut single = SingleNode::new(|_| ());
+    (1..=3).for_each(|number| single.hear(number, &[Message::Alive(alive(number, 1))]));
     let impostor = Alive {
         addr: GossipAddr::from(addr(98)),
         ..alive(0, 5)
     };
-    lone.hear(1, &[Message::Alive(impostor)]);
-    lone.wait(SECOND);
-    let query = lone.sent_query();
-    lone.hear(1, &[vote(&query, "n1", Status::Alive)]);
-    lone.wait(10 * SECOND);
-    assert!(lone.logs().contains(&Log::ConflictUndecided(0, 1)));
+    single.hear(1, &[Message::Alive(impostor)]);
+    single.wait(SECOND);
+    let query = single.sent_query();
+    single.hear(1, &[vote(&query, "n1", Status::Alive)]);
+    single.wait(10 * SECOND);
+    assert!(single.logs().contains(&Log::ConflictUndecided(0, 1)));
 }
 
 #[test]
@@ -684,19 +684,19 @@ fn a_namesake_that_has_failed_or_leaves_wins_no_votes() {
         (Status::Left, 0),
         (Status::Failed, 0),
     ] {
-        let mut lone = Lone::with_peers(1, |_| ());
-        lone.hear(
+        let mut single = SingleNode::with_peers(1, |_| ());
+        single.hear(
             1,
             &[Message::Alive(Alive {
                 addr: GossipAddr::from(addr(98)),
                 ..alive(0, 5)
             })],
         );
-        lone.wait(SECOND);
-        let query = lone.sent_query();
-        lone.hear(1, &[vote(&query, "n1", status)]);
-        lone.wait(10 * SECOND);
-        let lost = lone.logs().contains(&Log::ConflictLost(0, 1));
+        single.wait(SECOND);
+        let query = single.sent_query();
+        single.hear(1, &[vote(&query, "n1", status)]);
+        single.wait(10 * SECOND);
+        let lost = single.logs().contains(&Log::ConflictLost(0, 1));
         assert_eq!(lost, votes == 1, "{status}");
     }
 }
@@ -738,14 +738,14 @@ fn a_member_that_is_said_to_have_left_learns_it_with_its_next_ping() {
 fn a_name_with_control_characters_is_refused() {
     // A ping over a stream contains the name, and the address may be that of a server that reads
     // lines.
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let member = |name: &str| {
         Message::Alive(Alive {
             node: name.into(),
             ..alive(7, 1)
         })
     };
-    lone.hear(
+    single.hear(
         1,
         &[
             member("x\r\nFLUSHALL\r\n"),
@@ -753,7 +753,7 @@ fn a_name_with_control_characters_is_refused() {
             member("\u{7f}"),
         ],
     );
-    let names: Vec<String> = lone
+    let names: Vec<String> = single
         .node
         .members()
         .into_iter()
@@ -774,15 +774,15 @@ fn a_name_with_control_characters_is_refused() {
 
 #[test]
 fn unreadable_streams_beyond_a_rate_are_closed_without_an_answer() {
-    let mut lone = Lone::with_peers(1, |config| config.keys = [key(&KEY)].into());
-    lone.out.clear();
+    let mut single = SingleNode::with_peers(1, |config| config.keys = [key(&KEY)].into());
+    single.out.clear();
     // An encrypted message of 40 bytes.
     let junk = [&[10, 0, 0, 0, 40], &[1; 40][..]].concat();
     for number in 0..u64::from(limits::REFUSALS_PER_SECOND_MAX) + 10 {
-        lone.accept(number, addr(9));
-        lone.stream(StreamId(2 * number + 1), StreamEvent::Bytes(&junk));
+        single.accept(number, addr(9));
+        single.stream(StreamId(2 * number + 1), StreamEvent::Bytes(&junk));
     }
-    let answers = lone.out.iter().filter(|output| {
+    let answers = single.out.iter().filter(|output| {
         matches!(
             output,
             Output::Stream {

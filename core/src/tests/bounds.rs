@@ -24,62 +24,66 @@ fn head(len: usize) -> Vec<u8> {
 #[test]
 fn more_inbound_streams_than_the_bound_are_aborted_and_logged_once_a_second() {
     let most = limits::STREAMS_IN_MAX as u64;
-    let mut lone = Lone::new(|_| ());
-    (0..most).for_each(|number| lone.accept(number, addr(1)));
-    assert_eq!(lone.aborted(), [0; 0]);
-    lone.accept(most, addr(1));
-    assert_eq!(lone.aborted(), [1], "the oldest one that has sent nothing");
-    (most + 1..most + 50).for_each(|number| lone.accept(number, addr(1)));
+    let mut single = SingleNode::new(|_| ());
+    (0..most).for_each(|number| single.accept(number, addr(1)));
+    assert_eq!(single.aborted(), [0; 0]);
+    single.accept(most, addr(1));
     assert_eq!(
-        (lone.drops("inbound streams"), lone.node.stats().dropped),
+        single.aborted(),
+        [1],
+        "the oldest one that has sent nothing"
+    );
+    (most + 1..most + 50).for_each(|number| single.accept(number, addr(1)));
+    assert_eq!(
+        (single.drops("inbound streams"), single.node.stats().dropped),
         (1, 50)
     );
-    lone.now = lone.now + SECOND;
-    lone.accept(most + 50, addr(1));
+    single.now = single.now + SECOND;
+    single.accept(most + 50, addr(1));
     assert_eq!(
-        (lone.drops("inbound streams"), lone.node.stats().dropped),
+        (single.drops("inbound streams"), single.node.stats().dropped),
         (2, 51)
     );
-    lone.stream(StreamId(most * 2 + 1), StreamEvent::Closed);
-    lone.aborted();
-    lone.accept(most + 51, addr(2));
-    assert_eq!(lone.aborted(), [0; 0], "a stream that ends makes room");
-    lone.works_on();
+    single.stream(StreamId(most * 2 + 1), StreamEvent::Closed);
+    single.aborted();
+    single.accept(most + 51, addr(2));
+    assert_eq!(single.aborted(), [0; 0], "a stream that ends makes room");
+    single.works_on();
 }
 
 #[test]
 fn where_there_is_no_room_the_source_with_most_streams_gives_way_to_others() {
     let most = limits::STREAMS_IN_MAX as u64;
-    let mut lone = Lone::new(|_| ());
-    lone.accept(0, addr(2));
-    (1..most).for_each(|number| lone.accept(number, addr(1)));
-    (most..most + 3).for_each(|number| lone.accept(number, addr(3)));
-    assert_eq!(lone.aborted(), [3, 5, 7], "the oldest of the first");
+    let mut single = SingleNode::new(|_| ());
+    single.accept(0, addr(2));
+    (1..most).for_each(|number| single.accept(number, addr(1)));
+    (most..most + 3).for_each(|number| single.accept(number, addr(3)));
+    assert_eq!(single.aborted(), [3, 5, 7], "the oldest of the first");
     assert_eq!(
-        (lone.drops("inbound streams"), lone.node.stats().dropped),
+        (single.drops("inbound streams"), single.node.stats().dropped),
         (1, 3)
     );
-    (most + 3..most * 2).for_each(|number| lone.accept(number, addr(3)));
-    let others = lone
+    (most + 3..most * 2).for_each(|number| single.accept(number, addr(3)));
+    let others = single
         .aborted()
         .into_iter()
         .filter(|id| *id < most * 2)
         .count();
     assert_eq!(others as u64, most / 2 - 1 - 3, "and no more than half");
-    lone.works_on();
+    single.works_on();
 }
 
 /// Each reconnect attempt to a failed member opens another stream. No peer responds, and the stream
 /// timeout is longer than the test.
 #[test]
 fn one_more_outbound_stream_than_the_bound_is_not_opened() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.swim.stream_timeout = limits::DURATION_MAX;
         config.serf.reconnect_interval = SECOND;
         config.serf.reconnect_timeout = limits::DURATION_MAX;
     });
     for number in 1..=3 {
-        lone.hear(
+        single.hear(
             1,
             &[
                 Message::Alive(alive(number, 1)),
@@ -87,40 +91,43 @@ fn one_more_outbound_stream_than_the_bound_is_not_opened() {
             ],
         );
     }
-    lone.wait(Duration::from_secs(limits::STREAMS_OUT_MAX as u64));
+    single.wait(Duration::from_secs(limits::STREAMS_OUT_MAX as u64));
     assert_eq!(
-        (lone.dials().len(), lone.drops("outbound streams")),
+        (single.dials().len(), single.drops("outbound streams")),
         (limits::STREAMS_OUT_MAX, 0)
     );
-    lone.wait(SECOND);
-    assert_eq!((lone.dials().len(), lone.drops("outbound streams")), (0, 1));
-    lone.refuse(StreamId(2));
-    lone.wait(SECOND);
-    assert_eq!(lone.dials().len(), 1, "a stream that ends makes room");
-    lone.works_on();
+    single.wait(SECOND);
+    assert_eq!(
+        (single.dials().len(), single.drops("outbound streams")),
+        (0, 1)
+    );
+    single.refuse(StreamId(2));
+    single.wait(SECOND);
+    assert_eq!(single.dials().len(), 1, "a stream that ends makes room");
+    single.works_on();
 }
 
 #[test]
 fn a_stream_brings_up_to_its_bound_and_not_a_byte_more() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let body = limits::STREAM_BYTES_MAX - head(0).len();
-    lone.accept(0, addr(1));
-    lone.stream(StreamId(1), StreamEvent::Bytes(&head(body)));
+    single.accept(0, addr(1));
+    single.stream(StreamId(1), StreamEvent::Bytes(&head(body)));
     let most = vec![0; body - 1];
-    lone.stream(StreamId(1), StreamEvent::Bytes(&most));
+    single.stream(StreamId(1), StreamEvent::Bytes(&most));
     assert!(
-        !lone
+        !single
             .out
             .iter()
             .any(|output| matches!(output, Output::Stream { .. })),
         "one byte is still to come"
     );
-    lone.stream(StreamId(1), StreamEvent::Bytes(&[0, 0]));
+    single.stream(StreamId(1), StreamEvent::Bytes(&[0, 0]));
     let error = WireError::TooLong {
         bytes: limits::STREAM_BYTES_MAX as u64 + 1,
     };
     let is_rejected = |log: &Log| matches!(log, Log::StreamRejected(_, reason) if *reason == error);
-    assert!(lone.logs().iter().any(is_rejected), "{:?}", lone.logs());
+    assert!(single.logs().iter().any(is_rejected), "{:?}", single.logs());
     let is_end = |output: &Output| {
         matches!(
             output,
@@ -131,98 +138,99 @@ fn a_stream_brings_up_to_its_bound_and_not_a_byte_more() {
         )
     };
     assert!(
-        lone.out.iter().any(is_end),
+        single.out.iter().any(is_end),
         "the peer is told why and the stream ends"
     );
-    lone.works_on();
+    single.works_on();
 }
 
 /// Opens stream `number` from host `host` and delivers `bytes` bytes of an incomplete frame.
-fn fill(lone: &mut Lone, number: u64, host: u8, bytes: usize) {
+fn fill(single: &mut SingleNode, number: u64, host: u8, bytes: usize) {
     let from = SocketAddr::from((Ipv4Addr::new(10, 9, 9, host), 1_000 + number as u16));
-    lone.accept(number, from);
+    single.accept(number, from);
     let mut frame = head(limits::STREAM_BYTES_MAX - 7);
     frame.resize(bytes, 0);
-    lone.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(&frame));
+    single.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(&frame));
 }
 
 #[test]
 fn over_the_bound_of_all_streams_the_newest_of_who_holds_most_goes() {
     const MIB: usize = 1 << 20;
-    let mut lone = Lone::new(|_| ());
-    fill(&mut lone, 0, 1, 19 * MIB);
-    fill(&mut lone, 1, 2, 18 * MIB);
-    fill(&mut lone, 2, 1, 9 * MIB);
-    fill(&mut lone, 3, 3, limits::STREAMS_BYTES_MAX - 46 * MIB);
+    let mut single = SingleNode::new(|_| ());
+    fill(&mut single, 0, 1, 19 * MIB);
+    fill(&mut single, 1, 2, 18 * MIB);
+    fill(&mut single, 2, 1, 9 * MIB);
+    fill(&mut single, 3, 3, limits::STREAMS_BYTES_MAX - 46 * MIB);
     assert_eq!(
-        (lone.aborted(), lone.drops("bytes of all streams")),
+        (single.aborted(), single.drops("bytes of all streams")),
         (vec![], 0)
     );
-    lone.stream(StreamId(7), StreamEvent::Bytes(&[0]));
+    single.stream(StreamId(7), StreamEvent::Bytes(&[0]));
     assert_eq!(
-        lone.aborted(),
+        single.aborted(),
         [5],
         "host 1 holds most: its newest stream goes"
     );
     assert_eq!(
         (
-            lone.drops("bytes of all streams"),
-            lone.node.stats().dropped
+            single.drops("bytes of all streams"),
+            single.node.stats().dropped
         ),
         (1, 1)
     );
-    fill(&mut lone, 4, 3, 9 * MIB - 1);
-    assert_eq!(lone.aborted(), [0; 0], "what was shed counts no longer");
-    lone.works_on();
+    fill(&mut single, 4, 3, 9 * MIB - 1);
+    assert_eq!(single.aborted(), [0; 0], "what was shed counts no longer");
+    single.works_on();
 }
 
 #[test]
 fn streams_are_shed_until_the_bound_holds() {
     const MIB: usize = 1 << 20;
-    let mut lone = Lone::new(|_| ());
-    (0..3).for_each(|number| fill(&mut lone, number, 1, 19 * MIB));
-    (3..10).for_each(|number| fill(&mut lone, number, 1, 8));
-    fill(&mut lone, 10, 2, 8 * MIB);
-    let shed: BTreeSet<u64> = lone.aborted().into_iter().collect();
+    let mut single = SingleNode::new(|_| ());
+    (0..3).for_each(|number| fill(&mut single, number, 1, 19 * MIB));
+    (3..10).for_each(|number| fill(&mut single, number, 1, 8));
+    fill(&mut single, 10, 2, 8 * MIB);
+    let shed: BTreeSet<u64> = single.aborted().into_iter().collect();
     assert_eq!(
         shed,
         (2..10).map(|number| number * 2 + 1).collect(),
         "the small ones free nothing worth having"
     );
-    lone.works_on();
+    single.works_on();
 }
 
 #[test]
 fn one_more_relayed_ping_than_the_bound_is_not_sent() {
-    let mut lone = Lone::new(|_| ());
-    [1, 4].into_iter().for_each(|number| lone.meet(number));
+    let mut single = SingleNode::new(|_| ());
+    [1, 4].into_iter().for_each(|number| single.meet(number));
     let request = |seq| indirect_ping(seq, name(4), addr(4));
-    let pings = |lone: &mut Lone| {
-        lone.sent()
+    let pings = |single: &mut SingleNode| {
+        single
+            .sent()
             .iter()
             .filter(|(_, message)| matches!(message, Message::Ping(_)))
             .count()
     };
     let most = limits::RELAYS_MAX as u32;
-    lone.hear_all((0..most).map(request));
+    single.hear_all((0..most).map(request));
     assert_eq!(
-        (pings(&mut lone), lone.drops("pings for others")),
+        (pings(&mut single), single.drops("pings for others")),
         (limits::RELAYS_MAX, 0)
     );
-    lone.hear(1, &[request(most)]);
+    single.hear(1, &[request(most)]);
     assert_eq!(
         (
-            pings(&mut lone),
-            lone.drops("pings for others"),
-            lone.node.stats().dropped
+            pings(&mut single),
+            single.drops("pings for others"),
+            single.node.stats().dropped
         ),
         (0, 1, 1)
     );
-    lone.wait(2 * SECOND);
-    lone.sent();
-    lone.hear(1, &[request(most + 1)]);
-    assert_eq!(pings(&mut lone), 1, "relays end and make room");
-    lone.works_on();
+    single.wait(2 * SECOND);
+    single.sent();
+    single.hear(1, &[request(most + 1)]);
+    assert_eq!(pings(&mut single), 1, "relays end and make room");
+    single.works_on();
 }
 
 #[test]
@@ -241,53 +249,59 @@ fn the_broadcast_queue_drops_its_lowest_priority_beyond_the_bound() {
 
 #[test]
 fn a_full_queue_of_intents_is_said_and_keeps_its_bound() {
-    let mut lone = Lone::new(|config| config.serf.recent_intent_timeout = MILLISECOND);
+    let mut single = SingleNode::new(|config| config.serf.recent_intent_timeout = MILLISECOND);
     let most = limits::INTENTS_QUEUED_MAX;
-    lone.hear_all((1..=most).map(|number| join(number, 5)));
+    single.hear_all((1..=most).map(|number| join(number, 5)));
     assert_eq!(
-        (lone.node.stats().intent_queue, lone.drops("intent queue")),
+        (
+            single.node.stats().intent_queue,
+            single.drops("intent queue")
+        ),
         (most, 0)
     );
     // The buffer of intents about unknown members is full, too. Its entries expire first, so that
     // the next intent is accepted.
-    lone.wait(20 * SECOND);
-    lone.hear(1, &[join(most + 1, 5)]);
+    single.wait(20 * SECOND);
+    single.hear(1, &[join(most + 1, 5)]);
     assert_eq!(
-        (lone.node.stats().intent_queue, lone.drops("intent queue")),
+        (
+            single.node.stats().intent_queue,
+            single.drops("intent queue")
+        ),
         (most, 1)
     );
-    assert_eq!(lone.node.stats().dropped, 1);
-    lone.works_on();
+    assert_eq!(single.node.stats().dropped, 1);
+    single.works_on();
 }
 
 #[test]
 fn an_intent_about_one_more_unknown_member_than_the_bound_is_not_remembered() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let most = limits::INTENTS_BUFFERED_MAX;
-    lone.hear_all((1..=most).map(|number| leave(number, 5)));
-    assert_eq!(lone.drops("intent buffer"), 0);
-    lone.hear(1, &[leave(most + 1, 5)]);
+    single.hear_all((1..=most).map(|number| leave(number, 5)));
+    assert_eq!(single.drops("intent buffer"), 0);
+    single.hear(1, &[leave(most + 1, 5)]);
     assert_eq!(
-        (lone.drops("intent buffer"), lone.node.stats().dropped),
+        (single.drops("intent buffer"), single.node.stats().dropped),
         (1, 1)
     );
-    lone.hear(1, &[leave(1, 9)]);
+    single.hear(1, &[leave(1, 9)]);
     assert_eq!(
-        lone.node.stats().dropped,
+        single.node.stats().dropped,
         1,
         "a newer intent about a remembered name takes no room"
     );
     for (number, status) in [(most, Status::Left), (most + 1, Status::Failed)] {
-        lone.hear(
+        single.hear(
             1,
             &[
                 Message::Alive(alive(number, 1)),
                 Message::Dead(accused(number, 1, 1)),
             ],
         );
-        assert_eq!(lone.status(number), Some(status), "n{number}");
+        assert_eq!(single.status(number), Some(status), "n{number}");
     }
-    lone.works_on();
+    single.works_on();
 }
 
 #[test]
@@ -296,10 +310,10 @@ fn a_long_queue_of_intents_is_warned_about() {
         (limits::QUEUE_DEPTH_WARNING - 1, false),
         (limits::QUEUE_DEPTH_WARNING, true),
     ] {
-        let mut lone = Lone::new(|_| ());
-        lone.hear_all((1..=depth).map(|number| join(number, 5)));
-        lone.wait(31 * SECOND);
-        let said = lone
+        let mut single = SingleNode::new(|_| ());
+        single.hear_all((1..=depth).map(|number| join(number, 5)));
+        single.wait(31 * SECOND);
+        let said = single
             .logs()
             .iter()
             .any(|log| matches!(log, Log::QueueDepth("Intent", at) if *at == depth));
@@ -309,48 +323,48 @@ fn a_long_queue_of_intents_is_warned_about() {
 
 #[test]
 fn one_more_join_than_the_bound_is_refused() {
-    let mut lone = Lone::new(|_| ());
-    (0..limits::JOINS_MAX).for_each(|_| lone.command(join_through("somewhere")));
-    assert_eq!(lone.replies(), []);
-    lone.command(join_through("somewhere"));
-    assert_eq!(lone.replies(), [Reply::Failed(CommandError::Busy)]);
-    lone.give(Stimulus::Resolved {
+    let mut single = SingleNode::new(|_| ());
+    (0..limits::JOINS_MAX).for_each(|_| single.command(join_through("somewhere")));
+    assert_eq!(single.replies(), []);
+    single.command(join_through("somewhere"));
+    assert_eq!(single.replies(), [Reply::Failed(CommandError::Busy)]);
+    single.give(Stimulus::Resolved {
         id: ResolveId(1),
         result: Ok(Box::default()),
     });
-    assert_eq!(lone.replies().len(), 1, "the first join ends");
-    lone.command(join_through("somewhere"));
-    assert_eq!(lone.replies(), [], "and makes room");
-    lone.works_on();
+    assert_eq!(single.replies().len(), 1, "the first join ends");
+    single.command(join_through("somewhere"));
+    assert_eq!(single.replies(), [], "and makes room");
+    single.works_on();
 }
 
 /// Joins through node `number`, which answers.
-fn join_successfully(lone: &mut Lone, number: usize) {
-    lone.command(join_through(&addr(number).to_string()));
-    let (id, to) = lone.dials()[0];
+fn join_successfully(single: &mut SingleNode, number: usize) {
+    single.command(join_through(&addr(number).to_string()));
+    let (id, to) = single.dials()[0];
     assert_eq!(to, addr(number));
-    lone.stream(id, StreamEvent::Connected);
+    single.stream(id, StreamEvent::Connected);
     let frame = native::seal_stream(
         &StreamMessage::PushPull(view_of([number])),
         OPEN,
         [0; 12],
         false,
     );
-    lone.stream(id, StreamEvent::Bytes(&frame));
+    single.stream(id, StreamEvent::Bytes(&frame));
 }
 
 #[test]
 fn one_more_joined_address_than_the_bound_replaces_the_oldest() {
-    let mut lone = Lone::new(|_| ());
-    (1..=limits::ENTRY_POINTS_MAX).for_each(|number| join_successfully(&mut lone, number));
+    let mut single = SingleNode::new(|_| ());
+    (1..=limits::ENTRY_POINTS_MAX).for_each(|number| join_successfully(&mut single, number));
     // Joining again through the same nodes needs no room.
-    (1..=3).for_each(|number| join_successfully(&mut lone, number));
-    assert_eq!(lone.drops("remembered join targets"), 0);
-    join_successfully(&mut lone, limits::ENTRY_POINTS_MAX + 1);
+    (1..=3).for_each(|number| join_successfully(&mut single, number));
+    assert_eq!(single.drops("remembered join targets"), 0);
+    join_successfully(&mut single, limits::ENTRY_POINTS_MAX + 1);
     assert_eq!(
         (
-            lone.drops("remembered join targets"),
-            lone.node.stats().dropped
+            single.drops("remembered join targets"),
+            single.node.stats().dropped
         ),
         (1, 1)
     );
@@ -358,13 +372,13 @@ fn one_more_joined_address_than_the_bound_replaces_the_oldest() {
 
 #[test]
 fn a_join_of_more_targets_than_the_bound_is_refused() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let bad = |count: usize| Command::Join {
         targets: vec!["1:2:3".into(); count],
         replay: false,
     };
-    lone.command(bad(limits::JOIN_TARGETS_MAX));
-    let replies = lone.replies();
+    single.command(bad(limits::JOIN_TARGETS_MAX));
+    let replies = single.replies();
     let [
         Reply::Joined {
             contacted: 0,
@@ -375,25 +389,25 @@ fn a_join_of_more_targets_than_the_bound_is_refused() {
         panic!("{replies:?}")
     };
     assert_eq!(errors.len(), limits::JOIN_TARGETS_MAX);
-    lone.command(bad(limits::JOIN_TARGETS_MAX + 1));
-    assert_eq!(lone.replies(), [Reply::Failed(CommandError::Busy)]);
-    lone.works_on();
+    single.command(bad(limits::JOIN_TARGETS_MAX + 1));
+    assert_eq!(single.replies(), [Reply::Failed(CommandError::Busy)]);
+    single.works_on();
 }
 
 #[test]
 fn addresses_of_a_name_beyond_the_bound_are_not_contacted() {
     for (count, over) in [(limits::RESOLVED_MAX, 0), (limits::RESOLVED_MAX + 1, 1)] {
-        let mut lone = Lone::new(|_| ());
-        lone.command(join_through("many"));
+        let mut single = SingleNode::new(|_| ());
+        single.command(join_through("many"));
         let addrs: Vec<SocketAddr> = (1..=count).map(addr).collect();
-        lone.give(Stimulus::Resolved {
+        single.give(Stimulus::Resolved {
             id: ResolveId(1),
             result: Ok(addrs.into()),
         });
-        while let [(id, _)] = lone.dials()[..] {
-            lone.refuse(id);
+        while let [(id, _)] = single.dials()[..] {
+            single.refuse(id);
         }
-        let replies = lone.replies();
+        let replies = single.replies();
         let [
             Reply::Joined {
                 contacted: 0,
@@ -411,68 +425,68 @@ fn addresses_of_a_name_beyond_the_bound_are_not_contacted() {
         );
         assert_eq!(
             (
-                lone.drops("addresses of one name"),
-                lone.node.stats().dropped
+                single.drops("addresses of one name"),
+                single.node.stats().dropped
             ),
             (over, over as u64)
         );
-        lone.works_on();
+        single.works_on();
     }
 }
 
 #[test]
 fn one_more_force_leave_than_can_wait_is_refused() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let leave = |number: usize| Command::ForceLeave {
         node: Name::from(format!("x{number}").as_str()),
         prune: false,
     };
-    (0..limits::BROADCAST_WAITS_MAX).for_each(|number| lone.command(leave(number)));
-    assert_eq!(lone.replies(), []);
-    lone.give(Stimulus::Command {
+    (0..limits::BROADCAST_WAITS_MAX).for_each(|number| single.command(leave(number)));
+    assert_eq!(single.replies(), []);
+    single.give(Stimulus::Command {
         id: RequestId(9),
         command: leave(limits::BROADCAST_WAITS_MAX),
     });
-    assert_eq!(lone.replies(), [Reply::Failed(CommandError::Busy)]);
+    assert_eq!(single.replies(), [Reply::Failed(CommandError::Busy)]);
     // Without a tags file, a tag change is refused too.
-    lone.command(Command::ReplaceTags(tags(&[("role", "db")])));
-    assert_eq!(lone.node.tags(), Tags::new());
-    assert_eq!(lone.replies(), [Reply::Failed(CommandError::Busy)]);
-    lone.wait(6 * SECOND);
+    single.command(Command::ReplaceTags(tags(&[("role", "db")])));
+    assert_eq!(single.node.tags(), Tags::new());
+    assert_eq!(single.replies(), [Reply::Failed(CommandError::Busy)]);
+    single.wait(6 * SECOND);
     assert_eq!(
-        lone.replies().len(),
+        single.replies().len(),
         limits::BROADCAST_WAITS_MAX,
         "every one of the others is answered"
     );
-    lone.works_on();
+    single.works_on();
 }
 
 #[test]
 fn saved_tags_are_applied_even_if_no_more_commands_can_wait() {
-    let mut lone = Lone::gossiping(|config| config.serf.tags_file = true);
+    let mut single = SingleNode::gossiping(|config| config.serf.tags_file = true);
     let new = tags(&[("role", "db")]);
-    lone.command(Command::ReplaceTags(new.clone()));
-    let (write, _) = lone.persists().pop().expect("a write of the tags file");
+    single.command(Command::ReplaceTags(new.clone()));
+    let (write, _) = single.persists().pop().expect("a write of the tags file");
     for number in 0..limits::BROADCAST_WAITS_MAX {
-        lone.command(Command::ForceLeave {
+        single.command(Command::ForceLeave {
             node: Name::from(format!("x{number}").as_str()),
             prune: false,
         });
     }
-    lone.persisted(write, Ok(()));
-    assert_eq!(lone.replies(), [Reply::TagsSet]);
-    assert_eq!(lone.node.tags(), new);
-    lone.wait(SECOND);
+    single.persisted(write, Ok(()));
+    assert_eq!(single.replies(), [Reply::TagsSet]);
+    assert_eq!(single.node.tags(), new);
+    single.wait(SECOND);
     let has_new_tags = |(_, message): &(_, Message)| match message {
         Message::Alive(alive) => alive.node == name(0) && alive.meta == signed(&new),
         _ => false,
     };
-    assert!(lone.sent().iter().any(has_new_tags));
+    assert!(single.sent().iter().any(has_new_tags));
 }
 
 #[test]
 fn a_full_window_of_coalesced_events_is_flushed() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.serf.coalesce = Some(Coalesce {
             period: 600 * SECOND,
             quiet: 600 * SECOND,
@@ -487,15 +501,15 @@ fn a_full_window_of_coalesced_events_is_flushed() {
             ..alive(1, 1)
         })
     };
-    lone.hear_all((1..most).map(about));
-    assert_eq!(lone.events(), [""; 0]);
-    lone.hear(1, &[about(most)]);
-    let events = lone.events();
+    single.hear_all((1..most).map(about));
+    assert_eq!(single.events(), [""; 0]);
+    single.hear(1, &[about(most)]);
+    let events = single.events();
     assert_eq!(
         (events.len(), events[0].split(',').count()),
         (1, limits::COALESCED_MAX)
     );
-    lone.works_on();
+    single.works_on();
 }
 
 fn identity(number: usize) -> Arc<Identity> {
@@ -579,42 +593,42 @@ fn one_more_forgotten_member_than_the_bound_costs_the_oldest() {
 
 #[test]
 fn an_incarnation_beyond_belief_is_ignored_without_keys() {
-    let mut lone = Lone::new(|_| ());
-    lone.hear(
+    let mut single = SingleNode::new(|_| ());
+    single.hear(
         1,
         &[Message::Alive(alive(1, limits::INCARNATION_SUSPICIOUS))],
     );
-    assert_eq!(lone.belief(1), None);
-    lone.hear(
+    assert_eq!(single.belief(1), None);
+    single.hear(
         1,
         &[Message::Alive(alive(1, limits::INCARNATION_SUSPICIOUS - 1))],
     );
     assert_eq!(
-        lone.belief(1),
+        single.belief(1),
         Some((SwimState::Alive, limits::INCARNATION_SUSPICIOUS - 1))
     );
-    lone.works_on();
+    single.works_on();
 }
 
 /// Uses the largest packets and small broadcasts. A broadcast that did not fit into a packet does
 /// not count as transmitted.
 #[test]
 fn a_packet_of_more_broadcasts_than_parts_leaves_the_rest_for_the_next() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.swim.packet_bytes = 60_000;
         config.swim.gossip_nodes = 1;
     });
     let count = limits::PARTS_MAX + 45;
-    lone.hear_all((1..=count).map(|number| Message::Alive(alive(number, 1))));
-    lone.wait(210 * MILLISECOND);
-    let first: BTreeSet<String> = lone
+    single.hear_all((1..=count).map(|number| Message::Alive(alive(number, 1))));
+    single.wait(210 * MILLISECOND);
+    let first: BTreeSet<String> = single
         .sent()
         .iter()
         .map(|(_, message)| format!("{message:?}"))
         .collect();
     assert_eq!(first.len(), limits::PARTS_MAX);
-    lone.wait(200 * MILLISECOND);
-    let second: BTreeSet<String> = lone
+    single.wait(200 * MILLISECOND);
+    let second: BTreeSet<String> = single
         .sent()
         .iter()
         .map(|(_, message)| format!("{message:?}"))
@@ -628,12 +642,12 @@ fn a_packet_of_more_broadcasts_than_parts_leaves_the_rest_for_the_next() {
 
 #[test]
 fn a_suspicion_remembers_no_more_accusers_than_confirm_it() {
-    let mut lone = Lone::with_peers(9, |_| ());
-    lone.hear(1, &[Message::Suspect(accused(1, 1, 2))]);
-    let before = lone.node.checkpoint_exact().len();
+    let mut single = SingleNode::with_peers(9, |_| ());
+    single.hear(1, &[Message::Suspect(accused(1, 1, 2))]);
+    let before = single.node.checkpoint_exact().len();
     for number in 0..500 {
         let from = Name::from(format!("accuser{number}").as_str());
-        lone.hear(
+        single.hear(
             1,
             &[Message::Suspect(Accused {
                 from,
@@ -641,13 +655,13 @@ fn a_suspicion_remembers_no_more_accusers_than_confirm_it() {
             })],
         );
     }
-    let grown = lone.node.checkpoint_exact().len().saturating_sub(before);
+    let grown = single.node.checkpoint_exact().len().saturating_sub(before);
     assert!(grown < 1_000, "500 accusers have left {grown} bytes");
 }
 
 #[test]
 fn a_stream_whose_ping_is_acknowledged_makes_room() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let ping = StreamMessage::Ping(Ping {
         seq: SeqNo(1),
         node: name(0),
@@ -655,11 +669,11 @@ fn a_stream_whose_ping_is_acknowledged_makes_room() {
     });
     let frame = native::seal_stream(&ping, OPEN, [0; 12], true);
     for number in 0..limits::STREAMS_IN_MAX as u64 * 4 {
-        lone.accept(number, addr(1));
-        lone.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(&frame));
+        single.accept(number, addr(1));
+        single.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(&frame));
     }
     assert_eq!(
-        (lone.drops("inbound streams"), lone.node.stats().dropped),
+        (single.drops("inbound streams"), single.node.stats().dropped),
         (0, 0)
     );
 }

@@ -17,18 +17,18 @@ fn query(id: usize, node: Name, origin: SocketAddr, relay_factor: u8) -> Message
 }
 
 /// Returns a node that has `others` other members and does not gossip.
-fn among(others: usize) -> Lone {
-    let mut lone = Lone::new(|config| config.swim.gossip_nodes = 0);
-    (1..=others).for_each(|number| lone.meet(number));
-    lone.out.clear();
-    lone
+fn among(others: usize) -> SingleNode {
+    let mut single = SingleNode::new(|config| config.swim.gossip_nodes = 0);
+    (1..=others).for_each(|number| single.meet(number));
+    single.out.clear();
+    single
 }
 
 /// Takes the sent messages. Returns the number of relayed responses and the destinations of the
 /// direct ones.
-fn words(lone: &mut Lone) -> (usize, Vec<SocketAddr>) {
+fn words(single: &mut SingleNode) -> (usize, Vec<SocketAddr>) {
     let (mut relayed, mut direct) = (0, Vec::new());
-    for (to, message) in lone.sent() {
+    for (to, message) in single.sent() {
         match message {
             Message::Serf(SerfMessage::Relay(_)) => relayed += 1,
             Message::Serf(SerfMessage::Response(_)) => direct.push(to),
@@ -41,44 +41,44 @@ fn words(lone: &mut Lone) -> (usize, Vec<SocketAddr>) {
 #[test]
 fn beyond_so_many_relayed_words_a_second_only_the_direct_ones_are_sent() {
     const HELPERS: usize = 64;
-    let mut lone = among(HELPERS + 8);
+    let mut single = among(HELPERS + 8);
     let most = limits::RELAYED_PER_SECOND_MAX as usize;
     let full = most / HELPERS;
     let ask = |id: usize| query(id, name(1), addr(1), 64);
-    (0..full).for_each(|id| lone.hear(1, &[ask(id)]));
-    let (relayed, direct) = words(&mut lone);
+    (0..full).for_each(|id| single.hear(1, &[ask(id)]));
+    let (relayed, direct) = words(&mut single);
     assert_eq!(
-        (relayed, direct.len(), lone.drops("relayed answers")),
+        (relayed, direct.len(), single.drops("relayed answers")),
         (most, full, 0)
     );
-    lone.hear(1, &[ask(full)]);
+    single.hear(1, &[ask(full)]);
     assert_eq!(
-        words(&mut lone),
+        words(&mut single),
         (0, [addr(1)].into()),
         "the direct word always goes"
     );
     assert_eq!(
-        (lone.drops("relayed answers"), lone.node.stats().dropped),
+        (single.drops("relayed answers"), single.node.stats().dropped),
         (1, HELPERS as u64)
     );
-    lone.wait(SECOND / u32::try_from(full).expect("few"));
-    words(&mut lone);
-    lone.hear(1, &[ask(full + 1)]);
+    single.wait(SECOND / u32::try_from(full).expect("few"));
+    words(&mut single);
+    single.hear(1, &[ask(full + 1)]);
     assert_eq!(
-        words(&mut lone).0,
+        words(&mut single).0,
         HELPERS,
         "the allowance refills with time"
     );
-    lone.works_on();
+    single.works_on();
 }
 
 #[test]
 fn a_search_for_helpers_that_finds_too_few_is_charged_for_all_who_were_looked_at() {
     const MEMBERS: usize = 640;
-    let mut lone = Lone::new(|config| config.swim.gossip_nodes = 0);
+    let mut single = SingleNode::new(|config| config.swim.gossip_nodes = 0);
     let old = Versions([1, 4, 4, 2, 5, 5]);
     (1..MEMBERS).for_each(|number| {
-        lone.hear(
+        single.hear(
             1,
             &[Message::Alive(Alive {
                 versions: old,
@@ -86,38 +86,38 @@ fn a_search_for_helpers_that_finds_too_few_is_charged_for_all_who_were_looked_at
             })],
         )
     });
-    lone.meet(1);
-    lone.out.clear();
+    single.meet(1);
+    single.out.clear();
     let searches = limits::RELAYED_PER_SECOND_MAX as usize / (MEMBERS / 64);
-    (0..=searches).for_each(|id| lone.hear(1, &[query(id, name(1), addr(1), 1)]));
+    (0..=searches).for_each(|id| single.hear(1, &[query(id, name(1), addr(1), 1)]));
     assert_eq!(
-        lone.drops("relayed answers"),
+        single.drops("relayed answers"),
         0,
         "nobody here understands relays"
     );
-    lone.hear(1, &[query(searches + 1, name(1), addr(1), 1)]);
-    assert_eq!(lone.drops("relayed answers"), 1);
+    single.hear(1, &[query(searches + 1, name(1), addr(1), 1)]);
+    assert_eq!(single.drops("relayed answers"), 1);
     assert_eq!(
-        words(&mut lone),
+        words(&mut single),
         (0, [addr(1)].repeat(searches + 2)),
         "the direct word always goes"
     );
-    lone.works_on();
+    single.works_on();
 }
 
 #[test]
 fn an_address_that_is_no_members_gets_so_many_words_a_second_and_no_relays_beyond() {
-    let mut lone = among(8);
+    let mut single = among(8);
     let most = limits::UNPROVEN_RESPONSES_PER_SECOND_MAX as usize;
     let nobody = SocketAddr::from(([192, 0, 2, 1], 53));
-    (0..most).for_each(|id| lone.hear(1, &[query(id, name(66), nobody, 2)]));
-    let (relayed, direct) = words(&mut lone);
+    (0..most).for_each(|id| single.hear(1, &[query(id, name(66), nobody, 2)]));
+    let (relayed, direct) = words(&mut single);
     assert_eq!(
         (relayed, direct),
         (2 * most, [nobody].repeat(most)),
         "who asks may not be known yet"
     );
-    lone.hear(
+    single.hear(
         1,
         &[
             query(most, name(66), nobody, 2),
@@ -125,33 +125,33 @@ fn an_address_that_is_no_members_gets_so_many_words_a_second_and_no_relays_beyon
         ],
     );
     assert_eq!(
-        words(&mut lone),
+        words(&mut single),
         (0, Vec::new()),
         "a member's name is not enough"
     );
     assert_eq!(
         (
-            lone.drops("responses to unproven addresses"),
-            lone.node.stats().dropped
+            single.drops("responses to unproven addresses"),
+            single.node.stats().dropped
         ),
         (1, 2)
     );
-    lone.hear(1, &[query(most + 2, name(1), addr(1), 0)]);
+    single.hear(1, &[query(most + 2, name(1), addr(1), 0)]);
     assert_eq!(
-        words(&mut lone),
+        words(&mut single),
         (0, [addr(1)].into()),
         "a member is answered all the same"
     );
-    lone.wait(SECOND);
-    words(&mut lone);
-    lone.hear(1, &[query(most + 3, name(66), nobody, 0)]);
-    assert_eq!(words(&mut lone), (0, [nobody].into()));
-    lone.works_on();
+    single.wait(SECOND);
+    words(&mut single);
+    single.hear(1, &[query(most + 3, name(66), nobody, 0)]);
+    assert_eq!(words(&mut single), (0, [nobody].into()));
+    single.works_on();
 }
 
 #[test]
 fn so_many_words_a_second_are_passed_on_to_an_address_without_a_name_and_all_to_a_named_member() {
-    let mut lone = among(8);
+    let mut single = among(8);
     let most = limits::NAMELESS_RELAYS_PER_SECOND_MAX as usize;
     let relay = |node: Name, to: SocketAddr| {
         let response = response(&harness::query(1, 1, "q"), 2, b"");
@@ -161,23 +161,23 @@ fn so_many_words_a_second_are_passed_on_to_an_address_without_a_name_and_all_to_
             response,
         }))
     };
-    (0..most).for_each(|_| lone.hear(1, &[relay(Name::from(""), addr(3))]));
-    assert_eq!(words(&mut lone), (0, [addr(3)].repeat(most)));
-    lone.hear(
+    (0..most).for_each(|_| single.hear(1, &[relay(Name::from(""), addr(3))]));
+    assert_eq!(words(&mut single), (0, [addr(3)].repeat(most)));
+    single.hear(
         1,
         &[relay(Name::from(""), addr(3)), relay(name(4), addr(4))],
     );
-    assert_eq!(words(&mut lone), (0, [addr(4)].into()));
+    assert_eq!(words(&mut single), (0, [addr(4)].into()));
     assert_eq!(
         (
-            lone.drops("relays without a name"),
-            lone.node.stats().dropped
+            single.drops("relays without a name"),
+            single.node.stats().dropped
         ),
         (1, 1)
     );
-    lone.wait(SECOND);
-    words(&mut lone);
-    lone.hear(1, &[relay(Name::from(""), addr(3))]);
-    assert_eq!(words(&mut lone), (0, [addr(3)].into()));
-    lone.works_on();
+    single.wait(SECOND);
+    words(&mut single);
+    single.hear(1, &[relay(Name::from(""), addr(3))]);
+    assert_eq!(words(&mut single), (0, [addr(3)].into()));
+    single.works_on();
 }

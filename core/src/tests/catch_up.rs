@@ -61,11 +61,11 @@ fn a_new_event_waits_for_the_missed_ones() {
 
 #[test]
 fn a_new_event_also_waits_if_it_overtakes_the_first_member_list() {
-    let mut lone = Lone::new(|_| ());
-    lone.hear(1, &[event(500, "new")]);
-    assert_eq!(lone.events(), [""; 0]);
-    lone.wait(4 * SECOND);
-    assert_eq!(lone.events().len(), 1);
+    let mut single = SingleNode::new(|_| ());
+    single.hear(1, &[event(500, "new")]);
+    assert_eq!(single.events(), [""; 0]);
+    single.wait(4 * SECOND);
+    assert_eq!(single.events().len(), 1);
 }
 
 #[test]
@@ -397,21 +397,21 @@ fn a_snapshot_without_an_event_clock_expects_no_past_events() {
         snapshot: Some(b"alive: n1 10.0.0.1:7946\nevent-clock: 0\n"[..].into()),
         ..Saved::default()
     };
-    let mut lone = Lone::saved(with_snapshot, saved);
+    let mut single = SingleNode::saved(with_snapshot, saved);
     let mut state = history::state(600, &[1, 0]);
     state.serf.events.drain(..88);
-    lone.is_told(1, state);
+    single.is_told(1, state);
     for _ in 0..limits::EVENTS_KEPT_FOR.as_secs() + 60 {
-        lone.live(SECOND, |_| true);
+        single.live(SECOND, |_| true);
     }
-    assert_eq!(history::handled(&mut lone).len(), 512);
-    let troubles = lone.node.troubles();
+    assert_eq!(history::handled(&mut single).len(), 512);
+    let troubles = single.node.troubles();
     assert!(troubles.iter().all(|it| it.cause != Cause::EventsMissed));
 }
 
 #[test]
 fn a_stream_that_moves_to_another_port_is_not_held() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     for ltime in 1..=200 {
         // The sender uses its gossip socket, and then one spare socket after another.
         let port = [7946, 40_000, 40_001][ltime as usize / 80];
@@ -419,11 +419,11 @@ fn a_stream_that_moves_to_another_port_is_not_held() {
             SocketAddr::new(addr(1).ip(), port),
             packet(&[event(ltime, "e")]),
         );
-        lone.give(Stimulus::Datagram {
+        single.give(Stimulus::Datagram {
             from,
             bytes: &bytes,
         });
-        assert_eq!(history::handled(&mut lone), [ltime]);
-        lone.live(40 * MILLISECOND, |_| true);
+        assert_eq!(history::handled(&mut single), [ltime]);
+        single.live(40 * MILLISECOND, |_| true);
     }
 }

@@ -154,11 +154,11 @@ fn a_member_that_left_may_return_at_another_address() {
 
 #[test]
 fn a_name_that_moved_while_its_old_address_was_asked_does_not_fail() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.swim.lifeguard.ask_first = true;
         config.swim.dead_reclaim = 5 * SECOND;
     });
-    lone.hear(
+    single.hear(
         2,
         &[
             Message::Alive(alive(1, 1)),
@@ -166,23 +166,23 @@ fn a_name_that_moved_while_its_old_address_was_asked_does_not_fail() {
             Message::Dead(accused(1, 1, 2)),
         ],
     );
-    lone.wait(5 * SECOND);
-    assert_eq!(lone.status(1), Some(Status::Failed));
+    single.wait(5 * SECOND);
+    assert_eq!(single.status(1), Some(Status::Failed));
     let moved = Message::Alive(Alive {
         addr: GossipAddr::from(addr(5)),
         ..alive(1, 2)
     });
-    lone.hear(2, core::slice::from_ref(&moved));
+    single.hear(2, core::slice::from_ref(&moved));
     assert_eq!(
-        lone.status(1),
+        single.status(1),
         Some(Status::Failed),
         "the old address is being asked"
     );
-    lone.wait(SECOND * 3 / 5);
-    lone.events();
-    lone.hear(2, &[moved]);
-    lone.wait(2 * SECOND);
-    let events: Vec<_> = lone
+    single.wait(SECOND * 3 / 5);
+    single.events();
+    single.hear(2, &[moved]);
+    single.wait(2 * SECOND);
+    let events: Vec<_> = single
         .events()
         .into_iter()
         .filter(|event| event.ends_with(" n1"))
@@ -237,27 +237,28 @@ fn a_recorded_message_does_not_bring_a_member_back_that_has_left() {
 #[test]
 fn a_member_that_moved_is_not_in_conflict_with_its_old_address() {
     // Members that were cut off may still list the old address.
-    let mut lone = Lone::with_peers(3, |config| config.swim.lifeguard = Lifeguard::OURS);
+    let mut single = SingleNode::with_peers(3, |config| config.swim.lifeguard = Lifeguard::OURS);
     let from = |number: usize| {
         Message::Alive(Alive {
             node: name(0),
             ..alive(number, 1)
         })
     };
-    let conflicts = |lone: &Lone| {
-        lone.logs()
+    let conflicts = |single: &SingleNode| {
+        single
+            .logs()
             .iter()
             .filter(|log| matches!(log, Log::OwnNameConflict(..)))
             .count()
     };
     for _ in 0..3 {
-        lone.hear(1, &[from(9)]);
-        lone.wait(20 * SECOND);
+        single.hear(1, &[from(9)]);
+        single.wait(20 * SECOND);
     }
-    assert_eq!(conflicts(&lone), 0, "{:?}", lone.logs());
-    lone.hear(1, &[from(8)]);
-    lone.wait(20 * SECOND);
-    assert_eq!(conflicts(&lone), 1, "another address is another agent");
+    assert_eq!(conflicts(&single), 0, "{:?}", single.logs());
+    single.hear(1, &[from(8)]);
+    single.wait(20 * SECOND);
+    assert_eq!(conflicts(&single), 1, "another address is another agent");
 }
 
 #[test]
@@ -280,20 +281,20 @@ fn a_forged_claim_with_a_huge_incarnation_does_not_ban_its_victim() {
 #[test]
 fn a_takeover_announces_only_a_leave_that_is_outdated() {
     for (old, is_announced) in [(5, true), (limits::INCARNATION_SUSPICIOUS - 1, false)] {
-        let mut lone = Lone::new(|config| {
+        let mut single = SingleNode::new(|config| {
             config.wire = Wire::Auto;
             config.swim.lifeguard.ask_first = true;
         });
         // Only HashiCorp's agents need the leave.
         let mut hashicorp = alive(1, 1);
         hashicorp.meta = Default::default();
-        lone.hear(1, &[Message::Alive(hashicorp)]);
+        single.hear(1, &[Message::Alive(hashicorp)]);
         let mut claim = alive(0, old);
         claim.addr = addr(5).into();
-        lone.hear(1, &[Message::Alive(claim)]);
-        lone.wait(3 * SECOND);
+        single.hear(1, &[Message::Alive(claim)]);
+        single.wait(3 * SECOND);
         let leave = Message::Dead(accused(0, old, 0));
-        let is_sent = lone.sent().iter().any(|(_, message)| *message == leave);
+        let is_sent = single.sent().iter().any(|(_, message)| *message == leave);
         assert_eq!(is_sent, is_announced, "{old}");
     }
 }
@@ -440,7 +441,7 @@ fn the_leave_of_a_rival_does_not_remove_the_holder_of_the_name() {
 
 #[test]
 fn a_node_recognises_itself_at_any_number_of_addresses() {
-    let mut one = Lone::new(|it| it.swim.lifeguard.ask_first = true);
+    let mut one = SingleNode::new(|it| it.swim.lifeguard.ask_first = true);
     for host in [7, 8, 9] {
         one.hear(
             1,

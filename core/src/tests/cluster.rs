@@ -91,18 +91,18 @@ fn an_idle_cluster_sends_two_packets_per_member_and_second() {
 
 #[test]
 fn who_knew_nobody_alive_passes_nothing_on_of_the_first_view_that_it_is_told() {
-    let mut lone = Lone::new(|_| ());
-    lone.is_told(1, view_of(1..=REGOSSIP_LIST_BELOW));
-    assert_eq!(lone.node.members().len(), 1 + REGOSSIP_LIST_BELOW);
-    let said = said_of_others(&mut lone);
+    let mut single = SingleNode::new(|_| ());
+    single.is_told(1, view_of(1..=REGOSSIP_LIST_BELOW));
+    assert_eq!(single.node.members().len(), 1 + REGOSSIP_LIST_BELOW);
+    let said = said_of_others(&mut single);
     assert!(
         said.is_empty(),
         "they have it from where we have it: {said:?}"
     );
     let next = REGOSSIP_LIST_BELOW + 1;
-    lone.is_told(next, view_of(next..=next + 9));
+    single.is_told(next, view_of(next..=next + 9));
     assert_eq!(
-        said_of_others(&mut lone).len(),
+        said_of_others(&mut single).len(),
         10,
         "the first ones do not know the others"
     );
@@ -110,27 +110,27 @@ fn who_knew_nobody_alive_passes_nothing_on_of_the_first_view_that_it_is_told() {
 
 #[test]
 fn who_knew_nobody_alive_passes_a_small_view_on() {
-    let mut lone = Lone::new(|_| ());
-    lone.is_told(1, view_of(1..REGOSSIP_LIST_BELOW));
-    assert_eq!(said_of_others(&mut lone).len(), REGOSSIP_LIST_BELOW - 1);
+    let mut single = SingleNode::new(|_| ());
+    single.is_told(1, view_of(1..REGOSSIP_LIST_BELOW));
+    assert_eq!(said_of_others(&mut single).len(), REGOSSIP_LIST_BELOW - 1);
 }
 
 #[test]
 fn who_is_told_a_view_while_it_joins_another_cluster_passes_it_on() {
-    let mut lone = Lone::new(|_| ());
-    lone.command(join_through("10.0.0.99"));
-    lone.is_told(1, view_of(1..=REGOSSIP_LIST_BELOW));
+    let mut single = SingleNode::new(|_| ());
+    single.command(join_through("10.0.0.99"));
+    single.is_told(1, view_of(1..=REGOSSIP_LIST_BELOW));
     assert_eq!(
-        said_of_others(&mut lone).len(),
+        said_of_others(&mut single).len(),
         REGOSSIP_LIST_BELOW,
         "whom we join hears of them from us"
     );
 }
 
 /// Waits 10 s and returns the other members whose alive messages were gossiped.
-fn said_of_others(lone: &mut Lone) -> BTreeSet<Name> {
-    lone.wait(10 * SECOND);
-    let alive = lone
+fn said_of_others(single: &mut SingleNode) -> BTreeSet<Name> {
+    single.wait(10 * SECOND);
+    let alive = single
         .sent()
         .into_iter()
         .filter_map(|(_, message)| match message {

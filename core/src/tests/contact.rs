@@ -1,8 +1,9 @@
 //! A node's contact with its cluster, and the notice that others had declared it failed.
 //! `sim/tests/it/contact.rs` has the cases with packet loss, stalls and HashiCorp's agents.
 
-use super::*;
 use Contact::{Alone, Connected, CutOff, Joining};
+
+use super::*;
 
 /// Returns the changes that node `number` has reported.
 fn changes(cluster: &Cluster, number: usize) -> Vec<Contact> {
@@ -28,14 +29,14 @@ fn formed(size: usize) -> Cluster {
     cluster
 }
 
-fn with_targets(targets: &[&str], max: u32) -> Lone {
+fn with_targets(targets: &[&str], max: u32) -> SingleNode {
     let retry = retry_join(targets, 30 * SECOND, max);
     let mut config = config(0, Profile::Lan);
     config.serf.retry_join = retry;
     let node = Node::new(config, Seed::simulated(1), Time::ZERO, Saved::default());
-    let mut lone = Lone::running(node.expect("a valid configuration"), Time::ZERO);
-    lone.wait(MILLISECOND);
-    lone
+    let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+    single.wait(MILLISECOND);
+    single
 }
 
 #[test]
@@ -47,8 +48,8 @@ fn a_new_node_is_joining_if_it_knows_of_anybody_else() {
         (&["seed.example"], Joining),
     ];
     for (targets, wanted) in rows {
-        let lone = with_targets(targets, 0);
-        assert_eq!(lone.node.contact(), wanted, "{targets:?}");
+        let single = with_targets(targets, 0);
+        assert_eq!(single.node.contact(), wanted, "{targets:?}");
     }
     for (snapshot, wanted) in [
         ("", Alone),
@@ -71,19 +72,19 @@ fn a_new_node_is_joining_if_it_knows_of_anybody_else() {
         let keep = Some(SnapshotConfig {
             rejoin_after_leave: false,
         });
-        let lone = Lone::starting(|config| config.serf.snapshot = keep, saved);
-        assert_eq!(lone.node.contact(), wanted, "{snapshot}");
+        let single = SingleNode::starting(|config| config.serf.snapshot = keep, saved);
+        assert_eq!(single.node.contact(), wanted, "{snapshot}");
     }
 }
 
 #[test]
 fn a_seed_whose_name_leads_only_to_itself_is_alone_until_it_has_more_addresses() {
-    let mut lone = with_targets(&["seed.example"], 0);
-    lone.resolve(Ok(&[addr(0)]));
-    assert_eq!(lone.node.contact(), Alone);
-    lone.wait(5 * SECOND);
-    lone.resolve(Ok(&[addr(0), addr(1)]));
-    assert_eq!(lone.node.contact(), Joining);
+    let mut single = with_targets(&["seed.example"], 0);
+    single.resolve(Ok(&[addr(0)]));
+    assert_eq!(single.node.contact(), Alone);
+    single.wait(5 * SECOND);
+    single.resolve(Ok(&[addr(0), addr(1)]));
+    assert_eq!(single.node.contact(), Joining);
 }
 
 #[test]
@@ -219,11 +220,11 @@ fn only_a_node_that_its_last_peer_has_left_restarts_alone() {
         let keep = Some(SnapshotConfig {
             rejoin_after_leave: true,
         });
-        Lone::starting(|config| config.serf.snapshot = keep, saved)
+        SingleNode::starting(|config| config.serf.snapshot = keep, saved)
     };
-    let save = |lone: &mut Lone, file: &mut Vec<u8>| {
-        lone.command(Command::Leave);
-        for (_, record) in lone.persists() {
+    let save = |single: &mut SingleNode, file: &mut Vec<u8>| {
+        single.command(Command::Leave);
+        for (_, record) in single.persists() {
             if let Persist::Snapshot { lines, replace } = record {
                 file.retain(|_| !replace);
                 file.extend(lines);
@@ -232,16 +233,16 @@ fn only_a_node_that_its_last_peer_has_left_restarts_alone() {
     };
     for (accuser, wanted) in [(1, Alone), (2, Joining)] {
         let mut file = Vec::from("# failed: n2 10.0.0.2:7946\n");
-        let mut lone = start(&file);
-        lone.is_told(1, view_of([1]));
-        lone.hear(accuser, &[Message::Dead(accused(1, 1, accuser))]);
-        lone.wait(60 * SECOND);
+        let mut single = start(&file);
+        single.is_told(1, view_of([1]));
+        single.hear(accuser, &[Message::Dead(accused(1, 1, accuser))]);
+        single.wait(60 * SECOND);
         // A torn line makes the second process rewrite the file.
         for end in ["clo", ""] {
-            save(&mut lone, &mut file);
+            save(&mut single, &mut file);
             file.extend(end.bytes());
-            lone = start(&file);
-            assert_eq!(lone.node.contact(), wanted, "{}", file.escape_ascii());
+            single = start(&file);
+            assert_eq!(single.node.contact(), wanted, "{}", file.escape_ascii());
         }
     }
 }
@@ -311,38 +312,38 @@ fn neither_a_refuted_suspicion_nor_the_failure_of_an_earlier_process_is_reported
 
 #[test]
 fn a_lone_node_finds_a_late_name_between_two_attempts_that_count() {
-    let mut lone = with_targets(&["a.example", "10.0.0.0", "b.example"], 1);
+    let mut single = with_targets(&["a.example", "10.0.0.0", "b.example"], 1);
     let mut lookups = Vec::new();
     for _ in 0..20 {
-        lookups.extend(lone.resolve(Err("no such host")));
-        for (id, _) in lone.dials() {
-            lone.refuse(id);
+        lookups.extend(single.resolve(Err("no such host")));
+        for (id, _) in single.dials() {
+            single.refuse(id);
         }
-        lone.wait(SECOND);
+        single.wait(SECOND);
     }
     let count = |name| lookups.iter().filter(|it| *it == name).count();
     assert!(
         count("a.example") >= 4 && count("b.example") >= 4,
         "{lookups:?}"
     );
-    assert_eq!(lone.events(), ["member-join n0"], "it has not given up");
+    assert_eq!(single.events(), ["member-join n0"], "it has not given up");
 
-    lone.wait(5 * SECOND);
-    lone.out.retain(|it| matches!(it, Output::Resolve { .. }));
-    lone.resolve(Ok(&[addr(1)]));
-    let [(to, Message::Ping(ping))] = &lone.sent()[..] else {
+    single.wait(5 * SECOND);
+    single.out.retain(|it| matches!(it, Output::Resolve { .. }));
+    single.resolve(Ok(&[addr(1)]));
+    let [(to, Message::Ping(ping))] = &single.sent()[..] else {
         panic!("the new address is pinged");
     };
     assert_eq!(*to, addr(1));
-    lone.ack(1, ping.seq);
-    lone.wait(MILLISECOND);
-    lone.resolve(Ok(&[addr(1)]));
-    let [(id, _)] = lone.dials()[..] else {
+    single.ack(1, ping.seq);
+    single.wait(MILLISECOND);
+    single.resolve(Ok(&[addr(1)]));
+    let [(id, _)] = single.dials()[..] else {
         panic!("and joined when it answers");
     };
-    history::answer_one(&mut lone, id, &view_of([1]));
-    assert_eq!(lone.node.contact(), Connected);
-    lone.live(20 * SECOND, |_| true);
-    let later = lone.resolve(Ok(&[addr(1)]));
+    history::answer_one(&mut single, id, &view_of([1]));
+    assert_eq!(single.node.contact(), Connected);
+    single.live(20 * SECOND, |_| true);
+    let later = single.resolve(Ok(&[addr(1)]));
     assert!(later.len() <= 1, "only the attempt goes on: {later:?}");
 }

@@ -56,12 +56,12 @@ fn the_same_inputs_give_the_same_outputs_whoever_shares_the_interner() {
 
 #[test]
 fn two_nodes_from_one_checkpoint_use_no_nonce_twice() {
-    let mut original = Lone::new(|config| config.keys.push(key(&[7; 16])));
+    let mut original = SingleNode::new(|config| config.keys.push(key(&[7; 16])));
     original.wait(SECOND);
     let checkpoint = original.node.checkpoint();
     let first_frame = |entropy: u8| {
         let node = Node::restore(&checkpoint, &[entropy; 32]).expect("a checkpoint");
-        let mut copy = Lone::running(node, original.now);
+        let mut copy = SingleNode::running(node, original.now);
         copy.command(join_through("10.0.0.1"));
         let (id, _) = copy.dials()[0];
         copy.stream(id, StreamEvent::Connected);
@@ -102,32 +102,34 @@ fn a_checkpoint_that_is_none_is_refused() {
 
 #[test]
 fn the_next_deadline_is_always_later_and_a_long_gap_fires_periodic_timers_once() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    lone.wait(1_500 * MILLISECOND);
-    lone.sent();
-    lone.now = lone.now + Duration::from_secs(3_600);
-    lone.give(Stimulus::Tick);
-    let pings = lone
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.wait(1_500 * MILLISECOND);
+    single.sent();
+    single.now = single.now + Duration::from_secs(3_600);
+    single.give(Stimulus::Tick);
+    let pings = single
         .sent()
         .iter()
         .filter(|(_, message)| matches!(message, Message::Ping(_)))
         .count();
     assert!(pings <= 2, "{pings} pings after a gap of an hour");
     assert!(
-        lone.node
+        single
+            .node
             .next_deadline()
-            .is_some_and(|deadline| deadline.at > lone.now)
+            .is_some_and(|deadline| deadline.at > single.now)
     );
 }
 
 #[test]
 fn a_clock_that_goes_back_does_not_take_the_node_with_it() {
-    let mut lone = Lone::new(|_| ());
-    lone.wait(10 * SECOND);
-    lone.now = Time::from_millis(1);
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
+    let mut single = SingleNode::new(|_| ());
+    single.wait(10 * SECOND);
+    single.now = Time::from_millis(1);
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
     assert!(
-        lone.node
+        single
+            .node
             .next_deadline()
             .is_some_and(|deadline| deadline.at > Time::from_millis(10_000))
     );
@@ -135,8 +137,8 @@ fn a_clock_that_goes_back_does_not_take_the_node_with_it() {
 
 #[test]
 fn a_lone_idle_node_wants_no_waking() {
-    let lone = Lone::new(|_| ());
-    assert_eq!(lone.node.next_deadline(), None);
+    let single = SingleNode::new(|_| ());
+    assert_eq!(single.node.next_deadline(), None);
 }
 
 #[test]

@@ -10,9 +10,9 @@ fn frame(message: &StreamMessage, dialler: bool) -> Box<[u8]> {
 
 /// Takes the messages written to the stream since the last call, and the action with which the node
 /// closed it.
-fn said(lone: &mut Lone, id: StreamId) -> (Vec<StreamMessage>, Option<StreamAction>) {
+fn said(single: &mut SingleNode, id: StreamId) -> (Vec<StreamMessage>, Option<StreamAction>) {
     let (mut messages, mut end) = (Vec::new(), None);
-    for output in lone.out.extract_if(
+    for output in single.out.extract_if(
         ..,
         |output| matches!(output, Output::Stream { id: other, .. } if *other == id),
     ) {
@@ -48,13 +48,13 @@ const NOTHING: Digest = Digest {
 
 /// Sends a digest on the new inbound stream `id` and returns the node's digest. The stream stays
 /// open.
-fn ask(lone: &mut Lone, id: StreamId, digest: Digest) -> Digest {
-    lone.stream(id, StreamEvent::Accepted { from: addr(1) });
-    lone.stream(
+fn ask(single: &mut SingleNode, id: StreamId, digest: Digest) -> Digest {
+    single.stream(id, StreamEvent::Accepted { from: addr(1) });
+    single.stream(
         id,
         StreamEvent::Bytes(&frame(&StreamMessage::Digest(digest), true)),
     );
-    let (messages, end) = said(lone, id);
+    let (messages, end) = said(single, id);
     let ([StreamMessage::Digest(digest)], None) = (&messages[..], end) else {
         panic!("answered {messages:?}")
     };
@@ -62,42 +62,42 @@ fn ask(lone: &mut Lone, id: StreamId, digest: Digest) -> Digest {
 }
 
 /// Returns the node's digest. The stream for this request is closed afterwards.
-fn digest(lone: &mut Lone) -> Digest {
+fn digest(single: &mut SingleNode) -> Digest {
     let id = StreamId(99);
-    let digest = ask(lone, id, NOTHING);
-    lone.stream(id, StreamEvent::Closed);
-    assert_eq!(said(lone, id), (vec![], Some(StreamAction::Abort)));
+    let digest = ask(single, id, NOTHING);
+    single.stream(id, StreamEvent::Closed);
+    assert_eq!(said(single, id), (vec![], Some(StreamAction::Abort)));
     digest
 }
 
 /// Returns a node that has received these members. It sends no probes, so the members stay alive.
-fn knowing(members: &[Alive]) -> Lone {
-    let mut lone = Lone::new(|config| config.swim.probe_interval = limits::DURATION_MAX);
+fn knowing(members: &[Alive]) -> SingleNode {
+    let mut single = SingleNode::new(|config| config.swim.probe_interval = limits::DURATION_MAX);
     members
         .iter()
-        .for_each(|member| lone.hear(1, &[Message::Alive(member.clone())]));
-    lone
+        .for_each(|member| single.hear(1, &[Message::Alive(member.clone())]));
+    single
 }
 
 /// Waits for the node's own push/pull and connects its stream. Returns the stream and the digest
 /// that the node sends first.
-fn begin(lone: &mut Lone) -> (StreamId, Digest) {
-    lone.dials();
+fn begin(single: &mut SingleNode) -> (StreamId, Digest) {
+    single.dials();
     let id = (0..200).find_map(|_| {
-        lone.wait(SECOND);
-        lone.dials().first().map(|(id, _)| *id)
+        single.wait(SECOND);
+        single.dials().first().map(|(id, _)| *id)
     });
     let id = id.expect("a push/pull begins");
-    lone.stream(id, StreamEvent::Connected);
-    let (messages, end) = said(lone, id);
+    single.stream(id, StreamEvent::Connected);
+    let (messages, end) = said(single, id);
     let ([StreamMessage::Digest(digest)], None) = (&messages[..], end) else {
         panic!("began with {messages:?}")
     };
     (id, *digest)
 }
 
-fn answer(lone: &mut Lone, id: StreamId, message: &StreamMessage) {
-    lone.stream(id, StreamEvent::Bytes(&frame(message, false)));
+fn answer(single: &mut SingleNode, id: StreamId, message: &StreamMessage) {
+    single.stream(id, StreamEvent::Bytes(&frame(message, false)));
 }
 
 #[test]
@@ -127,10 +127,10 @@ fn whatever_a_push_pull_would_tell_changes_the_digest() {
     let before = digest(&mut knowing(&members));
     let mut seen = vec![(before.members, before.events)];
     for (what, change) in changes.into_iter().chain([moves]) {
-        let mut lone = knowing(&members);
-        assert_eq!(digest(&mut lone), before, "before {what}");
-        lone.hear(1, &change);
-        let after = digest(&mut lone);
+        let mut single = knowing(&members);
+        assert_eq!(digest(&mut single), before, "before {what}");
+        single.hear(1, &change);
+        let after = digest(&mut single);
         assert!(
             !seen.contains(&(after.members, after.events)),
             "{what} makes no difference"
@@ -151,43 +151,43 @@ fn the_order_in_which_members_and_events_came_makes_no_difference() {
 #[test]
 fn forgotten_members_do_not_change_the_digest() {
     let change = |config: &mut Config| config.serf.tombstone_timeout = 10 * SECOND;
-    let mut lone = Lone::with_peers(1, change);
-    let alone = Lone::new(change).node.members().len();
-    lone.hear(1, &[Message::Dead(accused(1, 1, 1))]);
-    lone.wait(400 * SECOND);
+    let mut single = SingleNode::with_peers(1, change);
+    let alone = SingleNode::new(change).node.members().len();
+    single.hear(1, &[Message::Dead(accused(1, 1, 1))]);
+    single.wait(400 * SECOND);
     assert_eq!(
-        (lone.node.members().len(), lone.node.entries()),
+        (single.node.members().len(), single.node.entries()),
         (alone, 2),
         "only the entry is left"
     );
     assert_eq!(
-        digest(&mut lone).members,
-        digest(&mut Lone::new(change)).members
+        digest(&mut single).members,
+        digest(&mut SingleNode::new(change)).members
     );
 }
 
 #[test]
 fn who_agrees_ends_the_exchange_with_the_digest_and_takes_the_clocks() {
-    let mut lone = knowing(&[alive(1, 1)]);
-    let (id, ours) = begin(&mut lone);
+    let mut single = knowing(&[alive(1, 1)]);
+    let (id, ours) = begin(&mut single);
     let clocks = Clocks {
         members: LamportTime(40),
         events: LamportTime(50),
         queries: LamportTime(60),
     };
     answer(
-        &mut lone,
+        &mut single,
         id,
         &StreamMessage::Digest(Digest { clocks, ..ours }),
     );
-    assert_eq!(said(&mut lone, id), (vec![], Some(StreamAction::Finish)));
-    let stats = lone.node.stats();
+    assert_eq!(said(&mut single, id), (vec![], Some(StreamAction::Finish)));
+    let stats = single.node.stats();
     assert_eq!(
         (stats.member_time.0, stats.event_time.0, stats.query_time.0),
         (40, 50, 60)
     );
     assert!(
-        lone.node.timer(TimerKind::PushPull).is_some(),
+        single.node.timer(TimerKind::PushPull).is_some(),
         "the next one is due"
     );
 }
@@ -204,10 +204,10 @@ fn who_disagrees_is_told_all_and_answers_with_all() {
             ..digest
         },
     ] {
-        let mut lone = knowing(&[alive(1, 1)]);
-        let (id, ours) = begin(&mut lone);
-        answer(&mut lone, id, &StreamMessage::Digest(change(ours)));
-        let (words, end) = said(&mut lone, id);
+        let mut single = knowing(&[alive(1, 1)]);
+        let (id, ours) = begin(&mut single);
+        answer(&mut single, id, &StreamMessage::Digest(change(ours)));
+        let (words, end) = said(&mut single, id);
         let [StreamMessage::PushPull(state)] = &words[..] else {
             panic!("went on with {words:?}")
         };
@@ -216,25 +216,25 @@ fn who_disagrees_is_told_all_and_answers_with_all() {
             join: false,
             ..view_of([1, 5])
         };
-        answer(&mut lone, id, &StreamMessage::PushPull(theirs));
-        assert_eq!(said(&mut lone, id), (vec![], Some(StreamAction::Finish)));
-        assert_eq!(lone.belief(5), Some((SwimState::Alive, 1)));
+        answer(&mut single, id, &StreamMessage::PushPull(theirs));
+        assert_eq!(said(&mut single, id), (vec![], Some(StreamAction::Finish)));
+        assert_eq!(single.belief(5), Some((SwimState::Alive, 1)));
     }
 }
 
 #[test]
 fn who_was_asked_for_its_digest_takes_a_state_on_the_same_stream_and_answers_it() {
-    let (mut lone, id) = (knowing(&[alive(1, 1)]), StreamId(7));
-    ask(&mut lone, id, NOTHING);
+    let (mut single, id) = (knowing(&[alive(1, 1)]), StreamId(7));
+    ask(&mut single, id, NOTHING);
     let theirs = PushPull {
         join: false,
         ..view_of([1, 5])
     };
-    lone.stream(
+    single.stream(
         id,
         StreamEvent::Bytes(&frame(&StreamMessage::PushPull(theirs), true)),
     );
-    let (words, end) = said(&mut lone, id);
+    let (words, end) = said(&mut single, id);
     let [StreamMessage::PushPull(state)] = &words[..] else {
         panic!("answered {words:?}")
     };
@@ -243,36 +243,36 @@ fn who_was_asked_for_its_digest_takes_a_state_on_the_same_stream_and_answers_it(
 
 #[test]
 fn there_is_one_digest_of_each_side() {
-    let (mut lone, id) = (knowing(&[alive(1, 1)]), StreamId(7));
-    ask(&mut lone, id, NOTHING);
+    let (mut single, id) = (knowing(&[alive(1, 1)]), StreamId(7));
+    ask(&mut single, id, NOTHING);
     let again = frame(&StreamMessage::Digest(NOTHING), true);
-    lone.stream(id, StreamEvent::Bytes(&again));
-    let (words, end) = said(&mut lone, id);
+    single.stream(id, StreamEvent::Bytes(&again));
+    let (words, end) = said(&mut single, id);
     assert!(matches!(&words[..], [StreamMessage::Error(_)]), "{words:?}");
     assert_eq!(end, Some(StreamAction::Finish));
-    let (id, ours) = begin(&mut lone);
+    let (id, ours) = begin(&mut single);
     let unlike = StreamMessage::Digest(Digest {
         members: !ours.members,
         ..ours
     });
-    answer(&mut lone, id, &unlike);
-    said(&mut lone, id);
-    answer(&mut lone, id, &unlike);
-    assert_eq!(said(&mut lone, id), (vec![], Some(StreamAction::Abort)));
+    answer(&mut single, id, &unlike);
+    said(&mut single, id);
+    answer(&mut single, id, &unlike);
+    assert_eq!(said(&mut single, id), (vec![], Some(StreamAction::Abort)));
 }
 
 #[test]
 fn a_join_is_told_all_at_once_and_takes_no_digest() {
-    let mut lone = knowing(&[]);
-    lone.command(join_through("10.0.0.1"));
+    let mut single = knowing(&[]);
+    single.command(join_through("10.0.0.1"));
     let id = StreamId(2);
-    lone.stream(id, StreamEvent::Connected);
+    single.stream(id, StreamEvent::Connected);
     assert!(matches!(
-        &said(&mut lone, id).0[..],
+        &said(&mut single, id).0[..],
         [StreamMessage::PushPull(_)]
     ));
-    answer(&mut lone, id, &StreamMessage::Digest(NOTHING));
-    assert_eq!(said(&mut lone, id), (vec![], Some(StreamAction::Abort)));
+    answer(&mut single, id, &StreamMessage::Digest(NOTHING));
+    assert_eq!(said(&mut single, id), (vec![], Some(StreamAction::Abort)));
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn of_events_only_those_count_that_both_sides_want() {
         events_since: LamportTime(4),
         ..NOTHING
     };
-    let [old, new] = [&mut old, &mut new].map(|lone| ask(lone, StreamId(7), since));
+    let [old, new] = [&mut old, &mut new].map(|single| ask(single, StreamId(7), since));
     assert_eq!(old, new);
     assert_eq!(old.events_since, LamportTime(4));
 }
@@ -312,41 +312,41 @@ fn exchanges(cluster: &Cluster) -> usize {
 }
 
 /// Returns the time until the node's next push/pull, in seconds.
-fn due(lone: &Lone) -> f64 {
-    let at = lone.node.timer(TimerKind::PushPull).expect("is due");
-    at.since(lone.now).as_secs_f64()
+fn due(single: &SingleNode) -> f64 {
+    let at = single.node.timer(TimerKind::PushPull).expect("is due");
+    at.since(single.now).as_secs_f64()
 }
 
 #[test]
 fn who_has_found_others_compares_after_seconds_and_then_at_its_own_time_in_the_interval() {
-    let mut lone = knowing(&[alive(1, 1)]);
-    assert!((3.0..=6.0).contains(&due(&lone)), "{}", due(&lone));
-    let (id, ours) = begin(&mut lone);
-    answer(&mut lone, id, &StreamMessage::Digest(ours));
-    assert!((30.0..=60.0).contains(&due(&lone)), "{}", due(&lone));
-    lone.hear(1, &[Message::Alive(alive(2, 1))]);
-    let (id, _) = begin(&mut lone);
-    lone.stream(id, StreamEvent::Closed);
-    assert!(due(&lone) <= 30.0, "{}", due(&lone));
+    let mut single = knowing(&[alive(1, 1)]);
+    assert!((3.0..=6.0).contains(&due(&single)), "{}", due(&single));
+    let (id, ours) = begin(&mut single);
+    answer(&mut single, id, &StreamMessage::Digest(ours));
+    assert!((30.0..=60.0).contains(&due(&single)), "{}", due(&single));
+    single.hear(1, &[Message::Alive(alive(2, 1))]);
+    let (id, _) = begin(&mut single);
+    single.stream(id, StreamEvent::Closed);
+    assert!(due(&single) <= 30.0, "{}", due(&single));
 }
 
 #[test]
 fn who_sees_a_failed_member_return_compares_after_seconds() {
-    let mut lone = knowing(&[alive(1, 1), alive(2, 1)]);
-    let (id, ours) = begin(&mut lone);
-    answer(&mut lone, id, &StreamMessage::Digest(ours));
-    lone.hear(1, &[Message::Dead(accused(2, 1, 1))]);
-    assert!(due(&lone) >= 30.0, "{}", due(&lone));
-    lone.hear(1, &[Message::Alive(alive(2, 2))]);
-    assert!((3.0..=6.0).contains(&due(&lone)), "{}", due(&lone));
+    let mut single = knowing(&[alive(1, 1), alive(2, 1)]);
+    let (id, ours) = begin(&mut single);
+    answer(&mut single, id, &StreamMessage::Digest(ours));
+    single.hear(1, &[Message::Dead(accused(2, 1, 1))]);
+    assert!(due(&single) >= 30.0, "{}", due(&single));
+    single.hear(1, &[Message::Alive(alive(2, 2))]);
+    assert!((3.0..=6.0).contains(&due(&single)), "{}", due(&single));
 }
 
 #[test]
 fn where_everything_would_have_to_be_told_the_first_push_pull_waits_for_its_time() {
-    let mut lone = Lone::new(|config| config.wire = Wire::Memberlist);
+    let mut single = SingleNode::new(|config| config.wire = Wire::Memberlist);
     let (id, state) = (StreamId(7), StreamMessage::PushPull(view_of([1])));
     let bytes = memberlist::seal_stream(&state, OPEN, [0; 12], true, false);
-    lone.stream(id, StreamEvent::Accepted { from: addr(1) });
-    lone.stream(id, StreamEvent::Bytes(&bytes));
-    assert!((30.0..=60.0).contains(&due(&lone)), "{}", due(&lone));
+    single.stream(id, StreamEvent::Accepted { from: addr(1) });
+    single.stream(id, StreamEvent::Bytes(&bytes));
+    assert!((30.0..=60.0).contains(&due(&single)), "{}", due(&single));
 }

@@ -3,28 +3,28 @@
 use super::*;
 
 /// Takes the user events that the node has sent, as their receivers and Lamport times.
-fn sent_events(lone: &mut Lone) -> Vec<(SocketAddr, u64)> {
+fn sent_events(single: &mut SingleNode) -> Vec<(SocketAddr, u64)> {
     let event = |(to, message)| match message {
         Message::Serf(SerfMessage::Event(event)) => Some((to, event.ltime.0)),
         _ => None,
     };
-    lone.sent().into_iter().filter_map(event).collect()
+    single.sent().into_iter().filter_map(event).collect()
 }
 
 /// Returns a node whose gossip does not interfere, and which lists members at these addresses.
-fn listing(addrs: impl Iterator<Item = SocketAddr>) -> Lone {
-    let mut lone = Lone::new(|config| {
+fn listing(addrs: impl Iterator<Item = SocketAddr>) -> SingleNode {
+    let mut single = SingleNode::new(|config| {
         config.swim.gossip_interval = 3_600 * SECOND;
         config.swim.probe_interval = 3_600 * SECOND;
     });
-    lone.hear_all(addrs.zip(1..).map(|(addr, number)| {
+    single.hear_all(addrs.zip(1..).map(|(addr, number)| {
         Message::Alive(Alive {
             addr: addr.into(),
             ..alive(number, 1)
         })
     }));
-    lone.out.clear();
-    lone
+    single.out.clear();
+    single
 }
 
 #[test]
@@ -71,54 +71,57 @@ fn an_event_larger_than_a_datagram_arrives_at_once() {
 
 #[test]
 fn datagrams_to_a_large_cluster_are_paced() {
-    let mut lone = listing((1..=300).map(addr));
-    lone.command(send_event("deploy", b""));
-    assert_eq!(sent_events(&mut lone).len(), limits::DIRECT_PER_STEP);
-    lone.wait(10 * MILLISECOND);
-    assert_eq!(sent_events(&mut lone).len(), 300 - limits::DIRECT_PER_STEP);
+    let mut single = listing((1..=300).map(addr));
+    single.command(send_event("deploy", b""));
+    assert_eq!(sent_events(&mut single).len(), limits::DIRECT_PER_STEP);
+    single.wait(10 * MILLISECOND);
+    assert_eq!(
+        sent_events(&mut single).len(),
+        300 - limits::DIRECT_PER_STEP
+    );
 }
 
 #[test]
 fn invented_members_do_not_multiply_the_traffic_to_one_host() {
     let victim = |port| SocketAddr::new(addr(999).ip(), port);
-    let mut lone = listing((1..=300).map(victim));
+    let mut single = listing((1..=300).map(victim));
     for _ in 0..9 {
-        lone.command(send_event("deploy", b""));
-        lone.wait(100 * MILLISECOND);
+        single.command(send_event("deploy", b""));
+        single.wait(100 * MILLISECOND);
     }
-    let sent = sent_events(&mut lone).len();
+    let sent = sent_events(&mut single).len();
     assert_eq!(sent, limits::DIRECT_UNPROVEN_PER_HOST_MAX);
 }
 
 #[test]
 fn unproven_hosts_share_a_total_budget() {
-    let mut lone = listing((1..=1_000).map(addr));
+    let mut single = listing((1..=1_000).map(addr));
     let mut sent = 0;
     for _ in 0..24 {
-        lone.command(ask(question("load")));
-        lone.wait(40 * MILLISECOND);
-        sent += lone.sent().len();
+        single.command(ask(question("load")));
+        single.wait(40 * MILLISECOND);
+        sent += single.sent().len();
     }
     assert_eq!(sent, limits::DIRECT_UNPROVEN_PER_SECOND_MAX);
 }
 
 #[test]
 fn only_an_operators_own_messages_are_sent_directly() {
-    let mut lone = listing((1..=20).map(addr));
-    lone.hear(
+    let mut single = listing((1..=20).map(addr));
+    single.hear(
         1,
         &[event(1, "foreign"), query_message(query(1, 1, "load"))],
     );
-    lone.command(Command::Key(KeyRequest::List));
-    lone.wait(50 * MILLISECOND);
-    assert_eq!(lone.sent(), []);
+    single.command(Command::Key(KeyRequest::List));
+    single.wait(50 * MILLISECOND);
+    assert_eq!(single.sent(), []);
 }
 
 #[test]
 fn direct_sends_can_be_turned_off() {
-    let mut lone = Lone::gossiping(|_| ());
-    lone.command(send_event("deploy", b""));
-    assert_eq!(sent_events(&mut lone), []);
-    lone.wait(SECOND);
-    assert!(sent_events(&mut lone).contains(&(addr(1), 1)));
+    let mut single = SingleNode::gossiping(|_| ());
+    single.command(send_event("deploy", b""));
+    assert_eq!(sent_events(&mut single), []);
+    single.wait(SECOND);
+    assert!(sent_events(&mut single).contains(&(addr(1), 1)));
 }

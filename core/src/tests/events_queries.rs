@@ -80,11 +80,11 @@ fn an_event_reaches_every_member_exactly_once() {
 
 #[test]
 fn events_that_are_too_long_are_refused_in_upstreams_words() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     [512, 490, 470]
         .into_iter()
-        .for_each(|bytes| lone.command(send_event("e", &vec![0; bytes])));
-    let replies = lone.replies();
+        .for_each(|bytes| single.command(send_event("e", &vec![0; bytes])));
+    let replies = single.replies();
     let [
         Reply::Failed(long),
         Reply::Failed(encoded),
@@ -105,14 +105,14 @@ fn events_that_are_too_long_are_refused_in_upstreams_words() {
 
 #[test]
 fn an_event_is_a_duplicate_by_time_name_and_payload_alone() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    lone.hear(
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.hear(
         1,
         &[event(5, "a"), event(5, "a"), event(5, "b"), event(6, "a")],
     );
-    assert_eq!(lone.events(), ["user 5 a ", "user 5 b ", "user 6 a "]);
+    assert_eq!(single.events(), ["user 5 a ", "user 5 b ", "user 6 a "]);
     assert_eq!(
-        lone.node.stats().event_queue,
+        single.node.stats().event_queue,
         3,
         "news is passed on, and nothing else"
     );
@@ -120,8 +120,9 @@ fn an_event_is_a_duplicate_by_time_name_and_payload_alone() {
 
 #[test]
 fn an_event_older_than_the_window_is_handled_but_not_gossiped() {
-    let mut lone = Lone::with_peers(1, |config| config.swim.push_pull_interval = Duration::ZERO);
-    lone.hear(
+    let mut single =
+        SingleNode::with_peers(1, |config| config.swim.push_pull_interval = Duration::ZERO);
+    single.hear(
         1,
         &[
             event(1_000, "new"),
@@ -129,9 +130,9 @@ fn an_event_older_than_the_window_is_handled_but_not_gossiped() {
             event(489, "just in"),
         ],
     );
-    assert_eq!(history::handled(&mut lone), [1_000, 488, 489]);
-    assert_eq!(lone.node.stats().event_queue, 2);
-    assert_eq!(lone.node.stats().event_time, LamportTime(1_001));
+    assert_eq!(history::handled(&mut single), [1_000, 488, 489]);
+    assert_eq!(single.node.stats().event_queue, 2);
+    assert_eq!(single.node.stats().event_time, LamportTime(1_001));
 }
 
 #[test]
@@ -171,10 +172,11 @@ fn a_join_without_replay_hears_nothing_of_the_past_then_or_later() {
 
 #[test]
 fn u35_who_is_joined_while_it_joins_still_hears_the_past_of_those_who_join_it() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    lone.command(join_through("10.0.0.9"));
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.command(join_through("10.0.0.9"));
     assert!(
-        lone.out
+        single
+            .out
             .iter()
             .any(|output| matches!(output, Output::Stream { .. })),
         "the join is under way"
@@ -193,34 +195,35 @@ fn u35_who_is_joined_while_it_joins_still_hears_the_past_of_those_who_join_it() 
         events: vec![past],
         ..SerfState::default()
     };
-    lone.is_told(
+    single.is_told(
         1,
         PushPull {
             serf,
             ..view_of([1])
         },
     );
-    assert_eq!(lone.events(), ["user 8 past "]);
+    assert_eq!(single.events(), ["user 8 past "]);
 }
 
 #[test]
 fn a_query_or_event_that_no_packet_has_room_for_is_sent_with_a_warning() {
-    let mut lone = Lone::gossiping(|config| {
+    let mut single = SingleNode::gossiping(|config| {
         config.serf.query_bytes = 9_000;
         config.serf.user_event_bytes = 9_000;
     });
     for (length, warnings) in [(1_200, 0), (1_500, 2)] {
-        lone.out.clear();
-        lone.command(send_event("deploy", &vec![b'x'; length]));
-        lone.command(ask(Question {
+        single.out.clear();
+        single.command(send_event("deploy", &vec![b'x'; length]));
+        single.command(ask(Question {
             payload: vec![b'x'; length].into(),
             ..question("load")
         }));
         assert!(
-            lone.replies()
+            single
+                .replies()
                 .starts_with(&[Reply::EventSent, Reply::QueryStarted])
         );
-        let warned = lone
+        let warned = single
             .logs()
             .iter()
             .filter(|log| log.level() == Level::Warn)
@@ -238,21 +241,22 @@ fn a_query_or_event_that_no_packet_has_room_for_is_sent_with_a_warning() {
 
 #[test]
 fn of_coalesced_events_the_latest_of_each_name_comes_out_after_the_quiet_time() {
-    let mut lone = Lone::with_peers(1, |config| config.serf.coalesce = Some(Coalesce::AGENT));
-    lone.wait(3 * SECOND);
-    lone.events();
+    let mut single =
+        SingleNode::with_peers(1, |config| config.serf.coalesce = Some(Coalesce::AGENT));
+    single.wait(3 * SECOND);
+    single.events();
     for (name, payload) in [("a", "1"), ("a", "2"), ("b", "1"), ("a", "3")] {
         let (name, payload) = (name.as_bytes().into(), payload.as_bytes().into());
-        lone.command(Command::UserEvent {
+        single.command(Command::UserEvent {
             name,
             payload,
             coalesce: true,
         });
     }
-    lone.command(send_event("at once", b""));
-    assert_eq!(lone.events(), ["user 5 at once "]);
-    lone.wait(SECOND);
-    assert_eq!(lone.events(), ["user 3 b 1", "user 4 a 3"]);
+    single.command(send_event("at once", b""));
+    assert_eq!(single.events(), ["user 5 at once "]);
+    single.wait(SECOND);
+    assert_eq!(single.events(), ["user 3 b 1", "user 4 a 3"]);
 }
 
 /// Sends a query to five members, of which those in `answering` respond. Returns the replies and
@@ -338,47 +342,47 @@ fn tag_filter(key: &str, pattern: &[u8]) -> Filter {
 
 /// Delivers a new query with these filters. Returns the number of its events, 0 or 1, and of all
 /// refused queries so far.
-fn hear_filtered(lone: &mut Lone, filters: Vec<Filter>) -> (usize, usize) {
-    let ltime = lone.node.stats().query_time.0;
-    lone.hear(
+fn hear_filtered(single: &mut SingleNode, filters: Vec<Filter>) -> (usize, usize) {
+    let ltime = single.node.stats().query_time.0;
+    single.hear(
         1,
         &[query_message(Query {
             filters,
             ..query(ltime, 1, "q")
         })],
     );
-    let refused = lone
+    let refused = single
         .logs()
         .iter()
         .filter(|log| matches!(log, Log::BadFilter(..)))
         .count();
-    (lone.events().len(), refused)
+    (single.events().len(), refused)
 }
 
 #[test]
 fn a_pattern_that_cannot_be_compiled_matches_nobody_and_is_logged() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     assert_eq!(
-        hear_filtered(&mut lone, vec![tag_filter("role", b"(")]),
+        hear_filtered(&mut single, vec![tag_filter("role", b"(")]),
         (0, 1)
     );
     let text =
         "serf: failed to compile filter regex ((): error parsing regexp: missing closing ): `(`";
     assert!(
-        lone.logs().iter().any(|log| log.to_string() == text),
+        single.logs().iter().any(|log| log.to_string() == text),
         "{:?}",
-        lone.logs()
+        single.logs()
     );
-    hear_filtered(&mut lone, vec![tag_filter("role", &[b'('; 30_000])]);
-    assert!(lone.logs().iter().all(|log| log.to_string().len() < 600));
+    hear_filtered(&mut single, vec![tag_filter("role", &[b'('; 30_000])]);
+    assert!(single.logs().iter().all(|log| log.to_string().len() < 600));
 }
 
 #[test]
 fn the_patterns_of_queries_compile_to_so_much_in_a_second() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let mut heard = |wait: u32, pattern, patterns| {
-        lone.wait(wait * MILLISECOND);
-        hear_filtered(&mut lone, vec![tag_filter("role", pattern); patterns])
+        single.wait(wait * MILLISECOND);
+        hear_filtered(&mut single, vec![tag_filter("role", pattern); patterns])
     };
     let heavy = format!("{}|", ".{1000}".repeat(60));
     let (heavy, light, text) = (heavy.as_bytes(), b"web|db|".as_slice(), b"".as_slice());
@@ -408,12 +412,12 @@ fn the_patterns_of_queries_compile_to_so_much_in_a_second() {
 #[test]
 fn a_pattern_is_matched_against_a_long_tag_as_far_as_the_allowance_goes() {
     const LONG: usize = 400;
-    let mut lone = Lone::with_peers(1, |config| {
+    let mut single = SingleNode::with_peers(1, |config| {
         config.tags.insert(b"long".to_vec(), vec![b'a'; LONG]);
     });
     let mut heard = |wait: u32, pattern, patterns| {
-        lone.wait(wait * MILLISECOND);
-        hear_filtered(&mut lone, vec![tag_filter("long", pattern); patterns])
+        single.wait(wait * MILLISECOND);
+        hear_filtered(&mut single, vec![tag_filter("long", pattern); patterns])
     };
     // Matching is slow, because each byte of the tag can match at each position of the pattern.
     let (slow, light) = (br"(a?){100}z?$".as_slice(), b"a".as_slice());
@@ -434,10 +438,10 @@ fn a_pattern_is_matched_against_a_long_tag_as_far_as_the_allowance_goes() {
 
 #[test]
 fn what_stands_behind_a_filter_that_does_not_match_is_not_looked_at() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     assert_eq!(
         hear_filtered(
-            &mut lone,
+            &mut single,
             vec![Filter::Nodes(vec![name(7)]), tag_filter("role", b"(")]
         ),
         (0, 0)
@@ -446,8 +450,8 @@ fn what_stands_behind_a_filter_that_does_not_match_is_not_looked_at() {
 
 #[test]
 fn a_query_is_told_from_others_by_time_and_id_and_answered_at_most_once_in_time() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    lone.hear(
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.hear(
         1,
         &[
             query_message(query(3, 1, "q")),
@@ -455,7 +459,7 @@ fn a_query_is_told_from_others_by_time_and_id_and_answered_at_most_once_in_time(
             query_message(query(3, 2, "q")),
         ],
     );
-    assert_eq!(lone.events(), ["query 3 q", "query 3 q"]);
+    assert_eq!(single.events(), ["query 3 q", "query 3 q"]);
     let key = |id| QueryKey {
         ltime: LamportTime(3),
         id: QueryId(id),
@@ -466,14 +470,14 @@ fn a_query_is_told_from_others_by_time_and_id_and_answered_at_most_once_in_time(
     };
     [(1, 1_000), (1, 900), (1, 1), (9, 1)]
         .into_iter()
-        .for_each(|(id, len)| lone.command(respond(id, len)));
-    lone.wait(4 * SECOND);
+        .for_each(|(id, len)| single.command(respond(id, len)));
+    single.wait(4 * SECOND);
     [2, 1]
         .into_iter()
-        .for_each(|id| lone.command(respond(id, 1)));
+        .for_each(|id| single.command(respond(id, 1)));
     let failed = Reply::Failed;
     assert_eq!(
-        lone.replies(),
+        single.replies(),
         [
             failed(CommandError::ResponseTooLong { limit: 1_024 }),
             Reply::Responded,
@@ -487,8 +491,8 @@ fn a_query_is_told_from_others_by_time_and_id_and_answered_at_most_once_in_time(
 
 #[test]
 fn a_word_is_relayed_by_as_many_members_as_asked_for_but_not_by_who_asks() {
-    let mut lone = Lone::with_peers(6, |_| ());
-    lone.hear(
+    let mut single = SingleNode::with_peers(6, |_| ());
+    single.hear(
         1,
         &[query_message(Query {
             relay_factor: 3,
@@ -496,7 +500,7 @@ fn a_word_is_relayed_by_as_many_members_as_asked_for_but_not_by_who_asks() {
             ..query(3, 1, "q")
         })],
     );
-    let sent = lone.sent();
+    let sent = single.sent();
     let relays: Vec<_> = sent
         .iter()
         .filter(|(_, sent)| matches!(sent, Message::Serf(SerfMessage::Relay(_))))
@@ -514,7 +518,7 @@ fn a_word_is_relayed_by_as_many_members_as_asked_for_but_not_by_who_asks() {
 
 #[test]
 fn a_relayed_word_goes_on_to_a_known_member_and_to_nobody_else() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let response = response(&query(3, 1, "q"), 2, b"");
     let relay = |to: usize| {
         let relay = Relay {
@@ -524,8 +528,8 @@ fn a_relayed_word_goes_on_to_a_known_member_and_to_nobody_else() {
         };
         Message::Serf(SerfMessage::Relay(relay))
     };
-    lone.hear(2, &[relay(1), relay(66)]);
-    let sent = lone.sent();
+    single.hear(2, &[relay(1), relay(66)]);
+    let sent = single.sent();
     assert_eq!(
         sent,
         [(
@@ -534,31 +538,32 @@ fn a_relayed_word_goes_on_to_a_known_member_and_to_nobody_else() {
         )]
     );
     assert!(
-        lone.logs()
+        single
+            .logs()
             .contains(&Log::RelayRefused(name(1), GossipAddr::from(addr(66))))
     );
 }
 
 #[test]
 fn names_of_the_clusters_own_queries_are_refused_but_for_the_ping() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    lone.command(ask(question("_serf_list-keys")));
-    lone.command(ask(Question {
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.command(ask(question("_serf_list-keys")));
+    single.command(ask(Question {
         payload: Box::from(*b"x"),
         ..question("_serf_ping")
     }));
-    lone.command(ask(question("_serf_ping")));
-    let replies = lone.replies();
+    single.command(ask(question("_serf_ping")));
+    let replies = single.replies();
     let refused = Reply::Failed(CommandError::ReservedQuery);
     assert_eq!(
         replies[..3],
         [refused.clone(), refused, Reply::QueryStarted]
     );
-    assert!(lone.events().is_empty(), "nobody is shown them");
-    lone.hear(1, &[query_message(query(40, 4, "_serf_nonsense"))]);
+    assert!(single.events().is_empty(), "nobody is shown them");
+    single.hear(1, &[query_message(query(40, 4, "_serf_nonsense"))]);
     assert!(
-        lone.events().is_empty()
-            && lone
+        single.events().is_empty()
+            && single
                 .logs()
                 .iter()
                 .any(|log| matches!(log, Log::UnknownInternalQuery(_)))
@@ -567,9 +572,9 @@ fn names_of_the_clusters_own_queries_are_refused_but_for_the_ping() {
 
 #[test]
 fn an_old_serf_protocol_has_no_queries() {
-    let mut lone = Lone::new(|config| config.versions.0[5] = 3);
-    lone.command(ask(question("q")));
-    assert_eq!(lone.replies(), [Reply::Failed(CommandError::Unsupported)]);
+    let mut single = SingleNode::new(|config| config.versions.0[5] = 3);
+    single.command(ask(question("q")));
+    assert_eq!(single.replies(), [Reply::Failed(CommandError::Unsupported)]);
 }
 
 #[test]
@@ -590,7 +595,7 @@ fn u24_two_queries_of_one_moment_have_collectors_of_their_own() {
 
 #[test]
 fn a_query_that_is_ended_has_its_end_and_its_place_is_free() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let question = |ack| Question {
         timeout: Some(Duration::from_secs(86_400)),
         ack,
@@ -598,13 +603,13 @@ fn a_query_that_is_ended_has_its_end_and_its_place_is_free() {
     };
     let most = limits::QUERIES_RUNNING_MAX - limits::QUERIES_RESERVED;
     for id in 1..=most as u64 {
-        lone.give(Stimulus::Command {
+        single.give(Stimulus::Command {
             id: RequestId(id),
             command: ask(question(false)),
         });
     }
-    lone.replies();
-    let shown = lone.out.iter().rev().find_map(|output| match output {
+    single.replies();
+    let shown = single.out.iter().rev().find_map(|output| match output {
         Output::Event(event) => match &**event {
             Event::Query(event) => Some(event.key),
             _ => None,
@@ -612,64 +617,68 @@ fn a_query_that_is_ended_has_its_end_and_its_place_is_free() {
         _ => None,
     });
     let key = shown.expect("it is shown to us, too");
-    lone.give(Stimulus::Command {
+    single.give(Stimulus::Command {
         id: RequestId(5_000),
         command: ask(question(false)),
     });
-    assert_eq!(lone.replies(), [Reply::Failed(CommandError::Busy)]);
-    lone.give(Stimulus::Command {
+    assert_eq!(single.replies(), [Reply::Failed(CommandError::Busy)]);
+    single.give(Stimulus::Command {
         id: RequestId(5_001),
         command: Command::EndQuery(RequestId(most as u64)),
     });
-    assert_eq!(lone.replies(), [Reply::QueryDone, Reply::QueryEnded]);
-    lone.wait(61 * SECOND);
-    lone.command(Command::Respond {
+    assert_eq!(single.replies(), [Reply::QueryDone, Reply::QueryEnded]);
+    single.wait(61 * SECOND);
+    single.command(Command::Respond {
         query: key,
         payload: b"late".as_slice().into(),
     });
     assert_eq!(
-        lone.replies(),
+        single.replies(),
         [Reply::Failed(CommandError::PastDeadline)],
         "nobody waits for it"
     );
-    lone.answer(&query(key.ltime.0, key.id.0, "q"), 1, b"");
-    lone.give(Stimulus::Command {
+    single.answer(&query(key.ltime.0, key.id.0, "q"), 1, b"");
+    single.give(Stimulus::Command {
         id: RequestId(5_002),
         command: Command::EndQuery(RequestId(most as u64)),
     });
-    assert_eq!(lone.replies(), [Reply::QueryEnded], "it is over");
-    lone.give(Stimulus::Command {
+    assert_eq!(single.replies(), [Reply::QueryEnded], "it is over");
+    single.give(Stimulus::Command {
         id: RequestId(5_003),
         command: ask(question(false)),
     });
-    assert_eq!(lone.replies(), [Reply::QueryStarted]);
+    assert_eq!(single.replies(), [Reply::QueryStarted]);
 }
 
 #[test]
 fn a_negative_timeout_ends_at_once() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    lone.command(ask(Question {
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.command(ask(Question {
         timeout: Some(Duration::ZERO),
         ack: false,
         ..question("q")
     }));
-    lone.wait(Duration::from_nanos(1));
-    assert_eq!(lone.replies(), [Reply::QueryStarted, Reply::QueryDone]);
-    assert_eq!(lone.events(), ["query 1 q"]);
+    single.wait(Duration::from_nanos(1));
+    assert_eq!(single.replies(), [Reply::QueryStarted, Reply::QueryDone]);
+    assert_eq!(single.events(), ["query 1 q"]);
 }
 
 #[test]
 fn a_word_is_not_used_up_on_members_that_are_gone() {
     let heard = |gone: &[usize]| {
-        let mut lone = Lone::with_peers(4, |config| config.swim.retransmit_mult = 2);
+        let mut single = SingleNode::with_peers(4, |config| config.swim.retransmit_mult = 2);
         gone.iter()
-            .for_each(|&number| lone.hear(9, &[Message::Dead(accused(number, 1, 9))]));
-        lone.command(send_event("deploy", b"to all"));
+            .for_each(|&number| single.hear(9, &[Message::Dead(accused(number, 1, 9))]));
+        single.command(send_event("deploy", b"to all"));
         // Short enough that no other member becomes suspect.
-        lone.wait(SECOND);
+        single.wait(SECOND);
         let is_event = |message: &Message| matches!(message, Message::Serf(SerfMessage::Event(_)));
         let mut to = [0; 5];
-        for (addr_of, _) in lone.sent().iter().filter(|(_, message)| is_event(message)) {
+        for (addr_of, _) in single
+            .sent()
+            .iter()
+            .filter(|(_, message)| is_event(message))
+        {
             let number = (1..=4)
                 .find(|&number| addr(number) == *addr_of)
                 .expect("a member");

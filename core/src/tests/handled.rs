@@ -7,7 +7,7 @@ use crate::formats::snapshot::parse;
 
 /// A process with the snapshot file that it writes.
 struct Host {
-    lone: Lone,
+    single: SingleNode,
     file: String,
     writes: usize,
 }
@@ -30,32 +30,39 @@ impl Host {
             ..Options::default()
         };
         let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
-        let mut lone = Lone::running(node.expect("a valid configuration"), Time::ZERO);
-        lone.is_told(1, state(0, &[1, 0]));
+        let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+        single.is_told(1, state(0, &[1, 0]));
         let (file, writes) = (file.to_owned(), 0);
-        Self { lone, file, writes }
+        Self {
+            single,
+            file,
+            writes,
+        }
     }
 
     fn hear(&mut self, events: &[UserEvent]) {
         let message = |event: &UserEvent| Message::Serf(SerfMessage::Event(event.clone()));
-        self.lone.hear_all(events.iter().map(message));
+        self.single.hear_all(events.iter().map(message));
     }
 
     fn start_handlers(&mut self, events: &[UserEvent]) {
         let request = Request::EventsHandled(events.iter().map(EventId::of).collect());
-        let outputs = self.lone.node.request(self.lone.now, RequestId(2), request);
-        self.lone.out.extend(outputs);
+        let outputs = self
+            .single
+            .node
+            .request(self.single.now, RequestId(2), request);
+        self.single.out.extend(outputs);
     }
 
     fn run(&mut self, duration: Duration) {
-        self.lone.live(duration, |_| true);
-        for (id, record) in self.lone.persists() {
+        self.single.live(duration, |_| true);
+        for (id, record) in self.single.persists() {
             if let Persist::Snapshot { lines, replace } = record {
                 self.writes += 1;
                 self.file.retain(|_| !replace);
                 self.file += &String::from_utf8_lossy(&lines);
             }
-            self.lone.persisted(id, Ok(()));
+            self.single.persisted(id, Ok(()));
         }
     }
 }
@@ -81,7 +88,7 @@ fn after_restart(file: &str, events: &[UserEvent]) -> Vec<u64> {
     let mut host = Host::start(file);
     host.hear(events);
     host.run(4 * SECOND);
-    handled(&mut host.lone)
+    handled(&mut host.single)
 }
 
 /// Returns the snapshot of a process that has received `events`, and started handlers for some.
@@ -156,7 +163,7 @@ fn a_stream_causes_four_writes_per_second_and_a_stop_completes_the_record() {
     let last = [plain(201, "a")];
     host.hear(&last);
     host.start_handlers(&last);
-    host.lone.command(Command::Stop);
+    host.single.command(Command::Stop);
     host.run(Duration::ZERO);
     assert_eq!(
         after_restart(&host.file, &[&events[..], &last].concat()),
@@ -180,12 +187,12 @@ fn a_plain_event_lets_the_waiting_one_of_its_name_go_first() {
     assert_eq!(after_restart("", &events), [1, 2]);
     // Both wait in the log before either is delivered.
     let mut host = Host::start("");
-    host.lone
+    host.single
         .node
         .request(Time::ZERO, RequestId(2), Request::PauseEvents);
     host.hear(&events);
     host.run(limits::EVENTS_PAUSE_MAX + SECOND);
-    assert_eq!(handled(&mut host.lone), [1, 2]);
+    assert_eq!(handled(&mut host.single), [1, 2]);
     assert_eq!(
         after_restart("", &[plain(2, "deploy"), coalescing(1, "deploy")]),
         [2]

@@ -283,14 +283,14 @@ pub(super) fn ask(question: Question) -> Command {
 /// One node, number 0. Its peers exist only as the packets that the test delivers. The node marks
 /// members as dead without a last ping, because most tests need dead members. The tests in
 /// `verdict.rs` switch `ask_first` on.
-pub(super) struct Lone {
+pub(super) struct SingleNode {
     pub(super) node: Node,
     pub(super) now: Time,
     pub(super) out: Vec<Output>,
     checks: Checks,
 }
 
-impl Lone {
+impl SingleNode {
     pub(super) fn new(change: impl FnOnce(&mut Config)) -> Self {
         Self::saved(change, Saved::default())
     }
@@ -298,17 +298,17 @@ impl Lone {
     /// Returns a node that has received alive messages of nodes 1 to `peers`. Its outputs so far
     /// are discarded.
     pub(super) fn with_peers(peers: usize, change: impl FnOnce(&mut Config)) -> Self {
-        let mut lone = Self::new(change);
-        lone.hear_all((1..=peers).map(|number| Message::Alive(alive(number, 1))));
-        lone.out.clear();
-        lone
+        let mut single = Self::new(change);
+        single.hear_all((1..=peers).map(|number| Message::Alive(alive(number, 1))));
+        single.out.clear();
+        single
     }
 
     /// Returns a node that behaves as if it had had its first push/pull.
     pub(super) fn saved(change: impl FnOnce(&mut Config), saved: Saved) -> Self {
-        let mut lone = Self::starting(change, saved);
-        lone.node.serf.delivery().assume_contact();
-        lone
+        let mut single = Self::starting(change, saved);
+        single.node.serf.delivery().assume_contact();
+        single
     }
 
     /// Returns a node that has had no contact with its cluster yet.
@@ -318,10 +318,10 @@ impl Lone {
         change(&mut config);
         let node = Node::new(config, Seed::simulated(1), Time::ZERO, saved)
             .expect("a valid configuration");
-        let mut lone = Self::running(node, Time::from_millis(1));
-        lone.give(Stimulus::Tick);
-        lone.out.clear();
-        lone
+        let mut single = Self::running(node, Time::from_millis(1));
+        single.give(Stimulus::Tick);
+        single.out.clear();
+        single
     }
 
     /// Returns a node with one proven peer that leaves its events and queries to gossip.
@@ -333,10 +333,10 @@ impl Lone {
         let (mut config, seed) = (config(0, Profile::Lan), Seed::simulated(1));
         change(&mut config);
         let node = Node::with_options(config, &options, seed, Time::ZERO, Saved::default());
-        let mut lone = Self::running(node.expect("a valid configuration"), Time::ZERO);
-        lone.meet(1);
-        lone.out.clear();
-        lone
+        let mut single = Self::running(node.expect("a valid configuration"), Time::ZERO);
+        single.meet(1);
+        single.out.clear();
+        single
     }
 
     pub(super) fn running(node: Node, now: Time) -> Self {

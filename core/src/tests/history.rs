@@ -23,11 +23,11 @@ pub(super) fn state(count: u64, members: &[usize]) -> PushPull {
 }
 
 /// Starts a process, which has a retry-join through a load balancer if `joins` is set.
-fn start(snapshot: Option<&str>, joins: bool, replay: bool) -> Lone {
+fn start(snapshot: Option<&str>, joins: bool, replay: bool) -> SingleNode {
     start_with(snapshot, if joins { &["10.0.0.9"] } else { &[] }, replay)
 }
 
-fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> Lone {
+fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> SingleNode {
     let mut config = config(0, Profile::Lan);
     config.serf.snapshot = snapshot.map(|_| SnapshotConfig {
         rejoin_after_leave: false,
@@ -43,64 +43,64 @@ fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> Lone {
         ..Options::default()
     };
     let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
-    let mut lone = Lone::running(node.expect("a valid configuration"), Time::ZERO);
-    lone.wait(MILLISECOND);
-    lone
+    let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+    single.wait(MILLISECOND);
+    single
 }
 
 /// Answers the push/pulls that the node has started. Returns their number.
-fn answer(lone: &mut Lone, state: &PushPull) -> usize {
-    let dials = lone.dials();
+fn answer(single: &mut SingleNode, state: &PushPull) -> usize {
+    let dials = single.dials();
     for &(id, _) in &dials {
-        answer_one(lone, id, state);
+        answer_one(single, id, state);
     }
     dials.len()
 }
 
-pub(super) fn answer_one(lone: &mut Lone, id: StreamId, state: &PushPull) {
-    lone.stream(id, StreamEvent::Connected);
+pub(super) fn answer_one(single: &mut SingleNode, id: StreamId, state: &PushPull) {
+    single.stream(id, StreamEvent::Connected);
     let message = StreamMessage::PushPull(state.clone());
     let frame = native::seal_stream(&message, OPEN, [0; 12], false);
-    lone.stream(id, StreamEvent::Bytes(&frame));
+    single.stream(id, StreamEvent::Bytes(&frame));
 }
 
 /// Restarts a process with [`SNAPSHOT`] and a join. Returns it with its streams to the member in
 /// the snapshot and to the first join target.
-fn restart(targets: &[&str], is_retried: bool) -> (Lone, StreamId, StreamId) {
-    let mut lone = start_with(
+fn restart(targets: &[&str], is_retried: bool) -> (SingleNode, StreamId, StreamId) {
+    let mut single = start_with(
         Some(SNAPSHOT),
         if is_retried { targets } else { &[] },
         false,
     );
     if !is_retried {
-        lone.command(Command::Join {
+        single.command(Command::Join {
             targets: targets.iter().map(|&target| target.into()).collect(),
             replay: false,
         });
     }
-    let [(member, _), (target, _)] = lone.dials()[..] else {
+    let [(member, _), (target, _)] = single.dials()[..] else {
         panic!("the snapshot and the join each open a stream");
     };
-    (lone, member, target)
+    (single, member, target)
 }
 
 /// Takes the Lamport times of the user events that the node has delivered.
-pub(super) fn handled(lone: &mut Lone) -> Vec<u64> {
+pub(super) fn handled(single: &mut SingleNode) -> Vec<u64> {
     let ltime = |text: &String| text.strip_prefix("user ")?.split(' ').next()?.parse().ok();
-    lone.events().iter().filter_map(ltime).collect()
+    single.events().iter().filter_map(ltime).collect()
 }
 
 /// Runs a process that started with [`SNAPSHOT`] for four seconds, and returns its snapshot file.
-fn written_snapshot(lone: &mut Lone) -> String {
+fn written_snapshot(single: &mut SingleNode) -> String {
     let mut file = String::from(SNAPSHOT);
     for _ in 0..4 {
-        lone.live(SECOND, |_| true);
-        for (id, record) in lone.persists() {
+        single.live(SECOND, |_| true);
+        for (id, record) in single.persists() {
             if let Persist::Snapshot { lines, replace } = record {
                 file.retain(|_| !replace);
                 file += &String::from_utf8_lossy(&lines);
             }
-            lone.persisted(id, Ok(()));
+            single.persisted(id, Ok(()));
         }
     }
     file
@@ -123,16 +123,16 @@ fn the_table_holds_whichever_side_makes_contact() {
     ];
     for (snapshot, joins, replay, wanted) in rows {
         for is_found_first in [false, true] {
-            let mut lone = start(snapshot, joins, replay);
+            let mut single = start(snapshot, joins, replay);
             // Gossip about the last event is still going round.
-            lone.hear(1, &[event(3, "deploy")]);
+            single.hear(1, &[event(3, "deploy")]);
             if !is_found_first {
-                answer(&mut lone, &state(3, &[1, 0]));
+                answer(&mut single, &state(3, &[1, 0]));
             }
-            lone.is_told(1, state(3, &[1, 0]));
-            answer(&mut lone, &state(3, &[1, 0]));
-            lone.hear(1, &[event(4, "deploy")]);
-            let mut times = handled(&mut lone);
+            single.is_told(1, state(3, &[1, 0]));
+            answer(&mut single, &state(3, &[1, 0]));
+            single.hear(1, &[event(4, "deploy")]);
+            let mut times = handled(&mut single);
             times.sort_unstable();
             let row = (snapshot, joins, replay, is_found_first);
             assert_eq!(times, [wanted, &[4]].concat(), "{row:?}");
@@ -142,114 +142,116 @@ fn the_table_holds_whichever_side_makes_contact() {
 
 #[test]
 fn missed_events_are_handled_if_no_join_target_is_another_member() {
-    type End = fn(&mut Lone, StreamId);
+    type End = fn(&mut SingleNode, StreamId);
     let ends: [(_, End); 3] = [
-        ("10.0.0.9", |lone, id| lone.refuse(id)),
-        ("10.0.0.9", |lone, _| lone.live(11 * SECOND, |_| true)),
-        ("10.0.0.0", |lone, id| answer_one(lone, id, &state(1, &[0]))),
+        ("10.0.0.9", |single, id| single.refuse(id)),
+        ("10.0.0.9", |single, _| single.live(11 * SECOND, |_| true)),
+        ("10.0.0.0", |single, id| {
+            answer_one(single, id, &state(1, &[0]))
+        }),
     ];
     for (row, (target, end_join)) in ends.into_iter().enumerate() {
         for (is_retried, ends_first) in [(true, true), (true, false), (false, true), (false, false)]
         {
-            let (mut lone, member, join) = restart(&[target], is_retried);
+            let (mut single, member, join) = restart(&[target], is_retried);
             if ends_first {
-                end_join(&mut lone, join);
-                lone.is_told(1, state(3, &[1, 0]));
+                end_join(&mut single, join);
+                single.is_told(1, state(3, &[1, 0]));
             } else {
-                answer_one(&mut lone, member, &state(3, &[1, 0]));
+                answer_one(&mut single, member, &state(3, &[1, 0]));
             }
-            lone.hear(1, &[event(4, "deploy")]);
+            single.hear(1, &[event(4, "deploy")]);
             if !ends_first {
-                assert_eq!(handled(&mut lone), [0; 0]);
-                end_join(&mut lone, join);
+                assert_eq!(handled(&mut single), [0; 0]);
+                end_join(&mut single, join);
             }
             let case = (row, is_retried, ends_first);
-            assert_eq!(handled(&mut lone), [2, 3, 4], "{case:?}");
+            assert_eq!(handled(&mut single), [2, 3, 4], "{case:?}");
         }
     }
 }
 
 #[test]
 fn missed_events_are_handled_if_the_join_target_does_not_resolve() {
-    let mut lone = start_with(Some(SNAPSHOT), &["seed"], false);
-    answer(&mut lone, &state(3, &[1, 0]));
-    assert_eq!(handled(&mut lone), [0; 0]);
+    let mut single = start_with(Some(SNAPSHOT), &["seed"], false);
+    answer(&mut single, &state(3, &[1, 0]));
+    assert_eq!(handled(&mut single), [0; 0]);
     let (id, result) = (ResolveId(1), Ok([].into()));
-    lone.give(Stimulus::Resolved { id, result });
-    assert_eq!(handled(&mut lone), [2, 3]);
+    single.give(Stimulus::Resolved { id, result });
+    assert_eq!(handled(&mut single), [2, 3]);
 }
 
 #[test]
 fn a_slow_join_skips_only_the_events_before_the_first_contact() {
     for is_retried in [true, false] {
-        let (mut lone, member, dead) = restart(&["10.0.0.8", "10.0.0.9"], is_retried);
-        answer_one(&mut lone, member, &state(3, &[1, 0]));
-        let (failed_members, _) = lone.dials()[0];
-        lone.refuse(failed_members);
-        lone.hear(1, &[event(4, "deploy")]);
-        lone.refuse(dead);
-        assert_eq!(handled(&mut lone), [0; 0]);
-        assert_eq!(answer(&mut lone, &state(5, &[1, 0])), 1);
-        assert_eq!(handled(&mut lone), [4, 5]);
+        let (mut single, member, dead) = restart(&["10.0.0.8", "10.0.0.9"], is_retried);
+        answer_one(&mut single, member, &state(3, &[1, 0]));
+        let (failed_members, _) = single.dials()[0];
+        single.refuse(failed_members);
+        single.hear(1, &[event(4, "deploy")]);
+        single.refuse(dead);
+        assert_eq!(handled(&mut single), [0; 0]);
+        assert_eq!(answer(&mut single, &state(5, &[1, 0])), 1);
+        assert_eq!(handled(&mut single), [4, 5]);
     }
 }
 
 #[test]
 fn only_the_first_attempt_of_a_retry_join_skips_missed_events() {
-    let (mut lone, member, join) = restart(&["10.0.0.9"], true);
-    lone.refuse(member);
-    lone.refuse(join);
-    lone.wait(SECOND);
-    assert_eq!(answer(&mut lone, &state(3, &[1, 0])), 1);
-    assert_eq!(handled(&mut lone), [2, 3]);
+    let (mut single, member, join) = restart(&["10.0.0.9"], true);
+    single.refuse(member);
+    single.refuse(join);
+    single.wait(SECOND);
+    assert_eq!(answer(&mut single, &state(3, &[1, 0])), 1);
+    assert_eq!(handled(&mut single), [2, 3]);
 }
 
 #[test]
 fn new_events_do_not_wait_for_the_join_if_none_was_missed() {
-    let (mut lone, member, _) = restart(&["10.0.0.9"], true);
-    answer_one(&mut lone, member, &state(1, &[1, 0]));
-    lone.hear(1, &[event(2, "deploy")]);
-    assert_eq!(handled(&mut lone), [2]);
+    let (mut single, member, _) = restart(&["10.0.0.9"], true);
+    answer_one(&mut single, member, &state(1, &[1, 0]));
+    single.hear(1, &[event(2, "deploy")]);
+    assert_eq!(handled(&mut single), [2]);
 }
 
 #[test]
 fn deferred_events_survive_a_leave_an_upgrade_and_a_flood() {
     let deferring = || {
-        let (mut lone, member, _) = restart(&["10.0.0.9"], true);
-        answer_one(&mut lone, member, &state(3, &[1, 0]));
-        lone
+        let (mut single, member, _) = restart(&["10.0.0.9"], true);
+        answer_one(&mut single, member, &state(3, &[1, 0]));
+        single
     };
-    let mut lone = deferring();
-    lone.command(Command::Leave);
-    assert_eq!(handled(&mut lone), [2, 3]);
+    let mut single = deferring();
+    single.command(Command::Leave);
+    assert_eq!(handled(&mut single), [2, 3]);
 
     let before = deferring();
-    let mut lone = Lone::running(upgrade::upgraded(&before.node), before.now);
-    lone.is_told(1, state(3, &[1, 0]));
-    assert_eq!(handled(&mut lone), [2, 3]);
+    let mut single = SingleNode::running(upgrade::upgraded(&before.node), before.now);
+    single.is_told(1, state(3, &[1, 0]));
+    assert_eq!(handled(&mut single), [2, 3]);
 
-    let (mut lone, last) = (deferring(), limits::DEFERRED_EVENTS_MAX as u64 + 1);
-    lone.hear_all((4..last).map(|ltime| event(ltime, "deploy")));
-    assert_eq!(handled(&mut lone), [0; 0]);
-    lone.hear(1, &[event(last, "deploy")]);
-    lone.wait(20 * MILLISECOND);
-    assert_eq!(handled(&mut lone), Vec::from_iter(2..=last));
+    let (mut single, last) = (deferring(), limits::DEFERRED_EVENTS_MAX as u64 + 1);
+    single.hear_all((4..last).map(|ltime| event(ltime, "deploy")));
+    assert_eq!(handled(&mut single), [0; 0]);
+    single.hear(1, &[event(last, "deploy")]);
+    single.wait(20 * MILLISECOND);
+    assert_eq!(handled(&mut single), Vec::from_iter(2..=last));
 }
 
 #[test]
 fn deferred_events_still_count_as_missed_after_a_stop() {
-    let (mut lone, member, join) = restart(&["10.0.0.9"], true);
-    lone.stream(join, StreamEvent::Connected);
-    answer_one(&mut lone, member, &state(3, &[1, 0]));
-    lone.hear(1, &[event(4, "deploy")]);
+    let (mut single, member, join) = restart(&["10.0.0.9"], true);
+    single.stream(join, StreamEvent::Connected);
+    answer_one(&mut single, member, &state(3, &[1, 0]));
+    single.hear(1, &[event(4, "deploy")]);
     // Only the handler of the oldest event could start now, and the host would end on that one.
-    lone.command(Command::Stop);
-    assert_eq!(handled(&mut lone), [0; 0]);
+    single.command(Command::Stop);
+    assert_eq!(handled(&mut single), [0; 0]);
     let (started, waiting) = (LamportTime(0), Vec::new());
     let request = Request::RecordUnhandled { started, waiting };
-    lone.node.request(lone.now, RequestId(2), request);
-    assert_eq!(lone.node.notes(), [Note::Undecided(3)]);
-    let file = written_snapshot(&mut lone);
+    single.node.request(single.now, RequestId(2), request);
+    assert_eq!(single.node.notes(), [Note::Undecided(3)]);
+    let file = written_snapshot(&mut single);
     let mut next = start(Some(&file), false, false);
     answer(&mut next, &state(4, &[1, 0]));
     assert_eq!(handled(&mut next), [2, 3, 4], "{file}");
@@ -257,61 +259,61 @@ fn deferred_events_still_count_as_missed_after_a_stop() {
 
 #[test]
 fn a_repeated_retry_join_skips_nothing() {
-    let mut lone = start(None, true, false);
-    assert_eq!(answer(&mut lone, &state(2, &[1])), 1);
-    assert_eq!(handled(&mut lone), [0; 0]);
+    let mut single = start(None, true, false);
+    assert_eq!(answer(&mut single, &state(2, &[1])), 1);
+    assert_eq!(handled(&mut single), [0; 0]);
     // No member has the balancer's address, so the node joins there again.
     let rejoined = (0..120).any(|_| {
-        lone.live(SECOND, |number| number == 1);
+        single.live(SECOND, |number| number == 1);
         let is_balancer = |output: &Output| {
             matches!(output, Output::Stream { action: StreamAction::Connect(to), .. } if *to == addr(9))
         };
-        let is_joining = lone.out.iter().any(is_balancer);
-        answer(&mut lone, &state(if is_joining { 3 } else { 2 }, &[1, 0]));
+        let is_joining = single.out.iter().any(is_balancer);
+        answer(&mut single, &state(if is_joining { 3 } else { 2 }, &[1, 0]));
         is_joining
     });
     assert!(rejoined);
     // It asks for the event's age. This peer answers no fetch, so a second push/pull follows.
     for _ in 0..2 {
-        assert_eq!(answer(&mut lone, &state(3, &[1, 0])), 1);
+        assert_eq!(answer(&mut single, &state(3, &[1, 0])), 1);
     }
-    assert_eq!(handled(&mut lone), [3]);
+    assert_eq!(handled(&mut single), [3]);
 }
 
 #[test]
 fn an_operator_can_replay_what_the_first_contact_skipped() {
     for (replay, wanted) in [(false, &[][..]), (true, &[1, 2])] {
-        let mut lone = start(None, false, false);
-        lone.is_told(1, state(2, &[1, 0]));
-        assert_eq!(handled(&mut lone), [0; 0]);
-        lone.command(Command::Join {
+        let mut single = start(None, false, false);
+        single.is_told(1, state(2, &[1, 0]));
+        assert_eq!(handled(&mut single), [0; 0]);
+        single.command(Command::Join {
             targets: ["10.0.0.1".into()].into(),
             replay,
         });
-        answer(&mut lone, &state(2, &[1, 0]));
-        assert_eq!(handled(&mut lone), wanted);
+        answer(&mut single, &state(2, &[1, 0]));
+        assert_eq!(handled(&mut single), wanted);
     }
 }
 
 #[test]
 fn a_new_agent_takes_the_events_of_a_member_that_joins_it() {
-    let mut lone = start(None, false, false);
-    lone.is_told(1, state(2, &[1]));
-    assert_eq!(handled(&mut lone), [1, 2]);
+    let mut single = start(None, false, false);
+    single.is_told(1, state(2, &[1]));
+    assert_eq!(handled(&mut single), [1, 2]);
 }
 
 #[test]
 fn unhandled_events_are_delivered_to_the_next_process() {
     for (started, wanted) in [(2, &[3][..]), (4, &[])] {
-        let mut lone = start(Some(SNAPSHOT), false, false);
-        answer(&mut lone, &state(4, &[1, 0]));
+        let mut single = start(Some(SNAPSHOT), false, false);
+        answer(&mut single, &state(4, &[1, 0]));
         let request = Request::RecordUnhandled {
             started: LamportTime(started),
             waiting: vec![LamportTime(3)],
         };
-        let outputs = lone.node.request(lone.now, RequestId(2), request);
-        lone.out.extend(outputs);
-        let file = written_snapshot(&mut lone);
+        let outputs = single.node.request(single.now, RequestId(2), request);
+        single.out.extend(outputs);
+        let file = written_snapshot(&mut single);
         let mut next = start(Some(&file), false, false);
         answer(&mut next, &state(4, &[1, 0]));
         assert_eq!(handled(&mut next), wanted, "{file}");
@@ -320,7 +322,7 @@ fn unhandled_events_are_delivered_to_the_next_process() {
 
 #[test]
 fn coalescing_names_the_event_that_it_skips() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.serf.coalesce = Some(Coalesce {
             period: 3 * SECOND,
             quiet: SECOND,
@@ -331,11 +333,11 @@ fn coalescing_names_the_event_that_it_skips() {
         payload: [].into(),
         coalesce: true,
     };
-    lone.command(deploy());
-    assert_eq!(lone.node.notes(), []);
-    lone.command(deploy());
+    single.command(deploy());
+    assert_eq!(single.node.notes(), []);
+    single.command(deploy());
     let skipped = Note::Coalesced(b"deploy"[..].into(), LamportTime(1));
-    assert_eq!(lone.node.notes(), [skipped]);
+    assert_eq!(single.node.notes(), [skipped]);
 }
 
 #[test]

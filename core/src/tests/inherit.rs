@@ -257,8 +257,8 @@ fn beyond_the_limit_the_oldest_removal_is_forgotten() {
 
 #[test]
 fn only_a_new_unknown_name_is_asked_about_at_once() {
-    let mut lone = Lone::new(|config| config.swim.probe_interval = 3_600 * SECOND);
-    lone.meet(1);
+    let mut single = SingleNode::new(|config| config.swim.probe_interval = 3_600 * SECOND);
+    single.meet(1);
     let mut requests = |unknown: &[usize], times: usize| {
         let mut count = 0;
         for _ in 0..times {
@@ -267,10 +267,10 @@ fn only_a_new_unknown_name_is_asked_about_at_once() {
                 .iter()
                 .map(|&it| (name(it), LamportTime(1)))
                 .collect();
-            lone.now = lone.now + SECOND / 10;
-            lone.is_told(1, state);
-            for (id, _) in lone.dials() {
-                lone.refuse(id);
+            single.now = single.now + SECOND / 10;
+            single.is_told(1, state);
+            for (id, _) in single.dials() {
+                single.refuse(id);
                 count += 1;
             }
         }

@@ -18,62 +18,63 @@ fn ping(source: Option<ReplyTo>) -> Message {
 
 /// Delivers a message from `from` and returns the destination of the ack. Returns `None` if the
 /// node sends no ack.
-fn answered(lone: &mut Lone, from: SocketAddr, message: &Message) -> Option<SocketAddr> {
-    lone.sent();
-    lone.give(Stimulus::Datagram {
+fn answered(single: &mut SingleNode, from: SocketAddr, message: &Message) -> Option<SocketAddr> {
+    single.sent();
+    single.give(Stimulus::Datagram {
         from,
         bytes: &packet(core::slice::from_ref(message)),
     });
-    lone.sent()
+    single
+        .sent()
         .into_iter()
         .find(|(_, message)| matches!(message, Message::Ack(_)))
         .map(|(to, _)| to)
 }
 
-fn flood(lone: &mut Lone, from: SocketAddr, count: u32) {
+fn flood(single: &mut SingleNode, from: SocketAddr, count: u32) {
     for _ in 0..count {
-        lone.give(Stimulus::Datagram { from, bytes: JUNK });
+        single.give(Stimulus::Datagram { from, bytes: JUNK });
     }
 }
 
 #[test]
 fn a_source_of_junk_is_not_read_until_its_second_is_over() {
-    let mut lone = Lone::new(|_| ());
-    flood(&mut lone, addr(1), limits::JUNK_PER_SECOND_MAX - 1);
+    let mut single = SingleNode::new(|_| ());
+    flood(&mut single, addr(1), limits::JUNK_PER_SECOND_MAX - 1);
     assert_eq!(
-        answered(&mut lone, addr(1), &ping(None)),
+        answered(&mut single, addr(1), &ping(None)),
         Some(addr(1)),
         "one below the bound"
     );
-    flood(&mut lone, addr(1), 1);
+    flood(&mut single, addr(1), 1);
     assert_eq!(
-        answered(&mut lone, addr(1), &ping(None)),
+        answered(&mut single, addr(1), &ping(None)),
         None,
         "at the bound"
     );
     assert_eq!(
-        answered(&mut lone, addr(2), &ping(None)),
+        answered(&mut single, addr(2), &ping(None)),
         Some(addr(2)),
         "others are read"
     );
-    lone.node = Node::restore_exact(&lone.node.checkpoint()).expect("restores");
-    assert_eq!(answered(&mut lone, addr(1), &ping(None)), None);
+    single.node = Node::restore_exact(&single.node.checkpoint()).expect("restores");
+    assert_eq!(answered(&mut single, addr(1), &ping(None)), None);
     let read = u64::from(limits::JUNK_PER_SECOND_MAX);
     assert_eq!(
-        lone.node.stats().rejected,
+        single.node.stats().rejected,
         read + 2,
         "what is not read counts too"
     );
-    lone.now = lone.now + SECOND;
+    single.now = single.now + SECOND;
     assert_eq!(
-        answered(&mut lone, addr(1), &ping(None)),
+        answered(&mut single, addr(1), &ping(None)),
         Some(addr(1)),
         "the second is over"
     );
-    flood(&mut lone, addr(1), limits::JUNK_PER_SECOND_MAX + 5);
-    lone.now = lone.now + SECOND;
-    flood(&mut lone, addr(1), 1);
-    let mut logs = lone.logs();
+    flood(&mut single, addr(1), limits::JUNK_PER_SECOND_MAX + 5);
+    single.now = single.now + SECOND;
+    flood(&mut single, addr(1), 1);
+    let mut logs = single.logs();
     logs.retain(|log| !matches!(log, Log::CallBack(_)));
     let flooded = Log::Rejected(addr(1), WireError::Magic(0xff));
     assert!(
@@ -84,41 +85,41 @@ fn a_source_of_junk_is_not_read_until_its_second_is_over() {
 
 #[test]
 fn a_datagram_that_could_not_be_read_is_repeated_without_its_bytes() {
-    let mut lone = Lone::new(|_| ());
-    let mut again = Node::restore_exact(&lone.node.checkpoint()).expect("restores");
+    let mut single = SingleNode::new(|_| ());
+    let mut again = Node::restore_exact(&single.node.checkpoint()).expect("restores");
     // The last packets exceed the limit and are dropped unread.
     for number in 0..limits::JUNK_PER_SECOND_MAX + 5 {
-        let outputs = lone.node.handle(Input {
-            at: lone.now,
+        let outputs = single.node.handle(Input {
+            at: single.now,
             stimulus: Stimulus::Datagram {
                 from: addr(1),
                 bytes: JUNK,
             },
         });
-        let stimulus = lone.node.unusable().expect("it could not be read");
+        let stimulus = single.node.unusable().expect("it could not be read");
         assert_eq!(
             again.handle(Input {
-                at: lone.now,
+                at: single.now,
                 stimulus
             }),
             outputs,
             "{number}"
         );
     }
-    assert_eq!(again.checkpoint(), lone.node.checkpoint());
-    answered(&mut lone, addr(2), &ping(None));
-    assert!(lone.node.unusable().is_none(), "a ping can be read");
+    assert_eq!(again.checkpoint(), single.node.checkpoint());
+    answered(&mut single, addr(2), &ping(None));
+    assert!(single.node.unusable().is_none(), "a ping can be read");
 }
 
 #[test]
 fn nobody_silences_a_member_by_junk_in_its_name() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    flood(&mut lone, addr(1), limits::JUNK_PER_SECOND_MAX * 4);
-    assert_eq!(answered(&mut lone, addr(1), &ping(None)), Some(addr(1)));
+    let mut single = SingleNode::with_peers(1, |_| ());
+    flood(&mut single, addr(1), limits::JUNK_PER_SECOND_MAX * 4);
+    assert_eq!(answered(&mut single, addr(1), &ping(None)), Some(addr(1)));
     let other_port = SocketAddr::new(addr(1).ip(), 9);
-    flood(&mut lone, other_port, limits::JUNK_PER_SECOND_MAX * 4);
+    flood(&mut single, other_port, limits::JUNK_PER_SECOND_MAX * 4);
     assert_eq!(
-        answered(&mut lone, addr(1), &ping(None)),
+        answered(&mut single, addr(1), &ping(None)),
         Some(addr(1)),
         "nor from another port of its host"
     );
@@ -126,7 +127,7 @@ fn nobody_silences_a_member_by_junk_in_its_name() {
 
 #[test]
 fn more_sources_than_are_watched_harm_nobody() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     for host in 0..2 * limits::JUNK_SOURCES_MAX {
         let bytes = [
             10,
@@ -135,17 +136,17 @@ fn more_sources_than_are_watched_harm_nobody() {
             u8::try_from(host % 200).expect("small"),
         ];
         flood(
-            &mut lone,
+            &mut single,
             SocketAddr::new(IpAddr::from(bytes), 7946),
             limits::JUNK_PER_SECOND_MAX,
         );
     }
-    assert_eq!(answered(&mut lone, addr(1), &ping(None)), Some(addr(1)));
+    assert_eq!(answered(&mut single, addr(1), &ping(None)), Some(addr(1)));
     let most = limits::JUNK_SOURCES_MAX * 64;
     assert!(
-        lone.node.checkpoint_exact().len() < most,
+        single.node.checkpoint_exact().len() < most,
         "what is remembered is bounded: {} bytes",
-        lone.node.checkpoint_exact().len()
+        single.node.checkpoint_exact().len()
     );
 }
 
@@ -163,22 +164,22 @@ fn one_host_has_as_many_addresses_of_ipv6_as_it_likes_and_counts_once() {
 
 #[test]
 fn an_answer_goes_to_who_asked_and_to_no_third() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let third = reply_to(5);
     assert_eq!(
-        answered(&mut lone, addr(1), &ping(Some(third.clone()))),
+        answered(&mut single, addr(1), &ping(Some(third.clone()))),
         Some(addr(1)),
         "a stranger is named"
     );
     let port = SocketAddr::new(addr(1).ip(), 1234);
     assert_eq!(
-        answered(&mut lone, port, &ping(Some(reply_to(1)))),
+        answered(&mut single, port, &ping(Some(reply_to(1)))),
         Some(addr(1)),
         "another port of the same host"
     );
-    lone.hear(1, &[Message::Alive(alive(5, 1))]);
+    single.hear(1, &[Message::Alive(alive(5, 1))]);
     assert_eq!(
-        answered(&mut lone, addr(1), &ping(Some(third.clone()))),
+        answered(&mut single, addr(1), &ping(Some(third.clone()))),
         Some(addr(5)),
         "a member, where we know it"
     );
@@ -187,7 +188,7 @@ fn an_answer_goes_to_who_asked_and_to_no_third() {
         ..third
     };
     assert_eq!(
-        answered(&mut lone, addr(1), &ping(Some(moved.clone()))),
+        answered(&mut single, addr(1), &ping(Some(moved.clone()))),
         Some(addr(1)),
         "a member, but elsewhere"
     );
@@ -199,9 +200,9 @@ fn an_answer_goes_to_who_asked_and_to_no_third() {
         nack: true,
         source: Some(moved),
     };
-    lone.hear(1, &[Message::IndirectPing(ask)]);
-    lone.wait(SECOND);
-    let nack = lone
+    single.hear(1, &[Message::IndirectPing(ask)]);
+    single.wait(SECOND);
+    let nack = single
         .sent()
         .into_iter()
         .find(|(_, message)| matches!(message, Message::Nack(_)));

@@ -210,7 +210,7 @@ fn what_is_wrong_with_a_key_query_is_logged_as_upstream_logs_it() {
         ];
         assert_eq!(query_lines(&mut cluster, 0), lines);
     }
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let question = |id, name, payload: &[u8]| {
         query_message(Query {
             no_broadcast: true,
@@ -218,15 +218,15 @@ fn what_is_wrong_with_a_key_query_is_logged_as_upstream_logs_it() {
             ..query(1, id, name)
         })
     };
-    lone.hear(
+    single.hear(
         1,
         &[
             question(1, "_serf_install-key", b"no request"),
             question(2, "_serf_conflict", b"n7"),
         ],
     );
-    lone.hear(1, &[question(3, "_serf_list-keys", b"")]);
-    let lines: Vec<String> = lone
+    single.hear(1, &[question(3, "_serf_list-keys", b"")]);
+    let lines: Vec<String> = single
         .logs()
         .iter()
         .map(|log| format!("[{}] {log}", log.level()))
@@ -242,7 +242,7 @@ fn what_is_wrong_with_a_key_query_is_logged_as_upstream_logs_it() {
             "[ERR] serf: Keyring is empty (encryption not enabled)",
         ]
     );
-    let answers = lone
+    let answers = single
         .sent()
         .into_iter()
         .filter(|(_, sent)| matches!(sent, Message::Serf(SerfMessage::Response(_))));
@@ -266,19 +266,19 @@ fn u26_who_has_not_answered_at_half_time_is_asked_again() {
 
 #[test]
 fn a_key_change_is_answered_once_it_is_in_the_file() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.keys = vec![key(&OLD)];
         config.serf.keyring_file = true;
     });
-    lone.command(Command::Key(KeyRequest::Install(NEW.into())));
-    let persists = lone.persists();
+    single.command(Command::Key(KeyRequest::Install(NEW.into())));
+    let persists = single.persists();
     let [(id, Persist::Keyring(keys))] = persists.as_slice() else {
         panic!("{persists:?}")
     };
     assert_eq!(*keys, [key(&OLD), key(&NEW)]);
-    assert!(lone.replies().is_empty(), "not before it is durable");
-    lone.persisted(*id, Err(PersistError("disk full".into())));
-    let replies = lone.replies();
+    assert!(single.replies().is_empty(), "not before it is durable");
+    single.persisted(*id, Err(PersistError("disk full".into())));
+    let replies = single.replies();
     let [Reply::Keys(outcome)] = replies.as_slice() else {
         panic!("{replies:?}")
     };
@@ -287,17 +287,18 @@ fn a_key_change_is_answered_once_it_is_in_the_file() {
         Some("disk full")
     );
     assert!(
-        lone.logs()
+        single
+            .logs()
             .contains(&Log::TaskFailed("write keyring file", "disk full".into()))
     );
 }
 
 #[test]
 fn a_list_that_is_too_long_is_cut_and_says_so() {
-    let mut lone =
-        Lone::new(|config| config.keys = (0..40).map(|number| key(&[number; 32])).collect());
-    lone.command(Command::Key(KeyRequest::List));
-    let replies = lone.replies();
+    let mut single =
+        SingleNode::new(|config| config.keys = (0..40).map(|number| key(&[number; 32])).collect());
+    single.command(Command::Key(KeyRequest::List));
+    let replies = single.replies();
     let [Reply::Keys(outcome)] = replies.as_slice() else {
         panic!("{replies:?}")
     };
@@ -360,8 +361,8 @@ fn u27_where_nobody_can_say_whose_the_name_is_both_stay() {
 
 #[test]
 fn without_resolution_a_conflict_is_only_logged() {
-    let mut lone = Lone::new(|config| config.serf.resolve_conflicts = false);
-    lone.hear(
+    let mut single = SingleNode::new(|config| config.serf.resolve_conflicts = false);
+    single.hear(
         1,
         &[
             Message::Alive(alive(1, 1)),
@@ -371,13 +372,14 @@ fn without_resolution_a_conflict_is_only_logged() {
             }),
         ],
     );
-    lone.wait(10 * SECOND);
+    single.wait(10 * SECOND);
     assert!(
-        lone.logs()
+        single
+            .logs()
             .contains(&Log::OwnNameConflict(GossipAddr::from(addr(66)), false))
     );
     assert_eq!(
-        lone.node.stats().query_time,
+        single.node.stats().query_time,
         LamportTime(1),
         "nobody is asked"
     );
@@ -409,7 +411,7 @@ fn an_even_vote_about_a_name_stops_nobody() {
 
 #[test]
 fn push_pulls_of_an_old_conflict_do_not_decide_a_new_vote() {
-    let mut lone = Lone::with_peers(3, |_| ());
+    let mut single = SingleNode::with_peers(3, |_| ());
     let rival = |number| Alive {
         addr: addr(number).into(),
         ..alive(0, 1)
@@ -417,27 +419,27 @@ fn push_pulls_of_an_old_conflict_do_not_decide_a_new_vote() {
     // One of three hosts lists our name elsewhere, which is no majority.
     let mut state = view_of([1, 0]);
     state.nodes[1].alive = rival(8);
-    lone.command(join_through(&format!("{}", addr(1))));
-    let (stream, _) = lone.dials().pop().expect("a push/pull");
-    lone.stream(stream, StreamEvent::Connected);
-    lone.receive_state_on(stream, state);
-    lone.live(300 * SECOND, |_| true);
-    assert!(lone.logs().contains(&Log::ConflictUndecided(0, 1)));
+    single.command(join_through(&format!("{}", addr(1))));
+    let (stream, _) = single.dials().pop().expect("a push/pull");
+    single.stream(stream, StreamEvent::Connected);
+    single.receive_state_on(stream, state);
+    single.live(300 * SECOND, |_| true);
+    assert!(single.logs().contains(&Log::ConflictUndecided(0, 1)));
 
     // Later, that host is the only other one, and its ballot in a new conflict is lost.
-    lone.hear_all([2, 3].map(|number| Message::Dead(accused(number, 1, number))));
-    lone.out.clear();
-    lone.hear(1, &[Message::Alive(rival(9))]);
-    lone.live(20 * SECOND, |_| true);
-    let logs = lone.logs();
+    single.hear_all([2, 3].map(|number| Message::Dead(accused(number, 1, number))));
+    single.out.clear();
+    single.hear(1, &[Message::Alive(rival(9))]);
+    single.live(20 * SECOND, |_| true);
+    let logs = single.logs();
     assert!(logs.contains(&Log::ConflictUndecided(0, 0)), "{logs:?}");
-    assert!(!lone.events().contains(&"shutdown NameConflict".into()));
+    assert!(!single.events().contains(&"shutdown NameConflict".into()));
 }
 
 #[test]
 fn a_conflict_is_testified_by_everyone_but_the_bearer() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.sent();
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.sent();
     let ask = |ltime, about: &str| {
         query_message(Query {
             no_broadcast: true,
@@ -445,12 +447,12 @@ fn a_conflict_is_testified_by_everyone_but_the_bearer() {
             ..query(ltime, 1, "_serf_conflict")
         })
     };
-    lone.hear(1, &[ask(2, "n0"), ask(3, "n2"), ask(4, "stranger")]);
+    single.hear(1, &[ask(2, "n0"), ask(3, "n2"), ask(4, "stranger")]);
     let payload_of = |(_, message)| match message {
         Message::Serf(SerfMessage::Response(response)) => Some(response.payload),
         _ => None,
     };
-    let answers: Vec<Box<[u8]>> = lone.sent().into_iter().filter_map(payload_of).collect();
+    let answers: Vec<Box<[u8]>> = single.sent().into_iter().filter_map(payload_of).collect();
     let [known, unknown] = answers.as_slice() else {
         panic!("{answers:?}")
     };
@@ -516,7 +518,7 @@ fn a_tag_change_reaches_everybody_and_is_answered_when_it_is_out() {
 
 #[test]
 fn a_change_of_tags_builds_on_the_one_before_it_even_while_that_is_being_kept() {
-    let mut lone = Lone::new(|config| config.serf.tags_file = true);
+    let mut single = SingleNode::new(|config| config.serf.tags_file = true);
     let set = |pairs: &[(&str, &str)], delete: &[&str]| Command::SetTags {
         set: tags(pairs),
         delete: delete.iter().map(|key| key.as_bytes().to_vec()).collect(),
@@ -528,7 +530,9 @@ fn a_change_of_tags_builds_on_the_one_before_it_even_while_that_is_being_kept() 
         set(&[("lost", "3")], &[]),
         set(&[("c", "4")], &["a"]),
     ];
-    changes.into_iter().for_each(|change| lone.command(change));
+    changes
+        .into_iter()
+        .for_each(|change| single.command(change));
     let full = || Err(PersistError("disk full".into()));
     let want: [(&[(&str, &str)], _, usize); 4] = [
         (&[("a", "1")], Ok(()), 1),
@@ -538,63 +542,66 @@ fn a_change_of_tags_builds_on_the_one_before_it_even_while_that_is_being_kept() 
         (&[("b", "2"), ("c", "4")], Ok(()), 1),
     ];
     for (pairs, result, answers) in want {
-        let persists = lone.persists();
+        let persists = single.persists();
         let [(id, Persist::Tags(kept))] = persists.as_slice() else {
             panic!("one at a time: {persists:?}")
         };
         assert_eq!(*kept, tags(pairs));
-        lone.persisted(*id, result);
-        assert_eq!(lone.replies().len(), answers, "{pairs:?}");
+        single.persisted(*id, result);
+        assert_eq!(single.replies().len(), answers, "{pairs:?}");
     }
-    assert_eq!(lone.node.tags(), tags(&[("b", "2"), ("c", "4")]));
-    assert!(lone.persists().is_empty());
+    assert_eq!(single.node.tags(), tags(&[("b", "2"), ("c", "4")]));
+    assert!(single.persists().is_empty());
 }
 
 #[test]
 fn tags_that_are_too_long_change_nothing_and_say_what_each_takes() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.tags = tags(&[("role", "web")]);
         config.serf.tags_file = true;
     });
-    lone.command(Command::SetTags {
+    single.command(Command::SetTags {
         set: tags(&[("long", &"x".repeat(500)), ("a", "b")]),
         delete: Vec::new(),
     });
-    let replies = lone.replies();
+    let replies = single.replies();
     let [Reply::Failed(error @ CommandError::TagsTooLong(_))] = replies.as_slice() else {
         panic!("{replies:?}")
     };
     let text =
         "Encoded length of tags exceeds limit of 512 bytes: they take 523 (long 508, role 9, a 4)";
     assert_eq!(format!("{error}"), text);
-    assert!(lone.persists().is_empty(), "nothing of it reaches the file");
-    assert_eq!(lone.node.tags(), tags(&[("role", "web")]));
+    assert!(
+        single.persists().is_empty(),
+        "nothing of it reaches the file"
+    );
+    assert_eq!(single.node.tags(), tags(&[("role", "web")]));
 }
 
 #[test]
 fn a_tag_change_happens_once_it_is_kept() {
-    let mut lone = Lone::new(|config| config.serf.tags_file = true);
+    let mut single = SingleNode::new(|config| config.serf.tags_file = true);
     let set = tags(&[("role", "db")]);
     for (result, after) in [
         (Err(PersistError("disk full".into())), &Tags::new()),
         (Ok(()), &set),
     ] {
-        lone.command(Command::SetTags {
+        single.command(Command::SetTags {
             set: set.clone(),
             delete: Vec::new(),
         });
-        let persists = lone.persists();
+        let persists = single.persists();
         let [(id, Persist::Tags(kept))] = persists.as_slice() else {
             panic!("{persists:?}")
         };
         assert_eq!(*kept, set);
         assert!(
-            lone.replies().is_empty() && lone.node.tags().is_empty(),
+            single.replies().is_empty() && single.node.tags().is_empty(),
             "not before it is durable"
         );
-        lone.persisted(*id, result);
+        single.persisted(*id, result);
         assert_eq!(
-            (lone.replies() == [Reply::TagsSet], lone.node.tags()),
+            (single.replies() == [Reply::TagsSet], single.node.tags()),
             (!after.is_empty(), after.clone())
         );
     }
@@ -602,18 +609,18 @@ fn a_tag_change_happens_once_it_is_kept() {
 
 #[test]
 fn only_results_of_checks_apply_without_being_kept() {
-    let mut lone = Lone::new(|config| config.serf.tags_file = true);
+    let mut single = SingleNode::new(|config| config.serf.tags_file = true);
     let failing = tags(&[("check.web", "failing")]);
     for set in [
         failing.clone(),
         tags(&[("check.web", "passing"), ("role", "db")]),
     ] {
         let delete = Vec::new();
-        lone.command(Command::SetTags { set, delete });
-        let (id, _) = lone.persists().pop().expect("a write");
-        lone.persisted(id, Err(PersistError("disk full".into())));
-        assert!(matches!(lone.replies()[..], [Reply::Failed(_)]));
-        assert_eq!(lone.node.tags(), failing);
+        single.command(Command::SetTags { set, delete });
+        let (id, _) = single.persists().pop().expect("a write");
+        single.persisted(id, Err(PersistError("disk full".into())));
+        assert!(matches!(single.replies()[..], [Reply::Failed(_)]));
+        assert_eq!(single.node.tags(), failing);
     }
 }
 

@@ -46,15 +46,15 @@ fn a_burst_waits_for_its_replies_and_arrives_whole() {
 #[test]
 fn a_program_that_never_waits_gets_errors() {
     for (bytes, most) in [(0, limits::EVENT_COMMANDS_MAX), (4_092, 1_024)] {
-        let mut lone = Lone::new(|config| config.serf.user_event_bytes = 9_216);
-        lone.meet(1);
+        let mut single = SingleNode::new(|config| config.serf.user_event_bytes = 9_216);
+        single.meet(1);
         // The first step of the direct queue takes some of them.
         let total = most + 5_000;
         for _ in 0..total {
-            lone.command(send_event("tick", &vec![b'x'; bytes]));
+            single.command(send_event("tick", &vec![b'x'; bytes]));
         }
-        assert_eq!(lone.drops("user events that wait to be sent"), 1);
-        let replies = lone.replies();
+        assert_eq!(single.drops("user events that wait to be sent"), 1);
+        let replies = single.replies();
         assert_eq!(replies.last(), Some(&Reply::Failed(CommandError::Busy)));
         assert_eq!(total - replies.len(), most);
     }
@@ -123,22 +123,22 @@ fn a_coalesced_event_is_never_handled_after_a_newer_one() {
             coalesce: true,
         }))
     };
-    let start = || Lone::with_peers(1, |config| config.serf.coalesce = Some(Coalesce::AGENT));
+    let start = || SingleNode::with_peers(1, |config| config.serf.coalesce = Some(Coalesce::AGENT));
     // The newer one comes with a push/pull, which has no coalesce flag.
-    let mut lone = start();
-    lone.hear(1, &[deploy(1)]);
-    lone.is_told(1, history::state(2, &[1, 0]));
+    let mut single = start();
+    single.hear(1, &[deploy(1)]);
+    single.is_told(1, history::state(2, &[1, 0]));
     let skipped = Note::Coalesced(b"deploy"[..].into(), LamportTime(1));
-    lone.live(4 * SECOND, |_| true);
-    assert_eq!(history::handled(&mut lone), [1, 2]);
+    single.live(4 * SECOND, |_| true);
+    assert_eq!(history::handled(&mut single), [1, 2]);
     // The older one comes after the window has closed.
-    let mut lone = start();
-    lone.hear(1, &[deploy(2)]);
-    lone.live(4 * SECOND, |_| true);
-    lone.hear(1, &[deploy(1)]);
-    assert_eq!(lone.node.notes(), [skipped]);
-    lone.live(4 * SECOND, |_| true);
-    assert_eq!(history::handled(&mut lone), [2]);
+    let mut single = start();
+    single.hear(1, &[deploy(2)]);
+    single.live(4 * SECOND, |_| true);
+    single.hear(1, &[deploy(1)]);
+    assert_eq!(single.node.notes(), [skipped]);
+    single.live(4 * SECOND, |_| true);
+    assert_eq!(history::handled(&mut single), [2]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::api::io::{Stimulus, StreamEvent, StreamId};
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng, Seed};
 use crate::formats::msgpack::{Dialect, Writer};
-use crate::tests::harness::{Lone, addr};
+use crate::tests::harness::{SingleNode, addr};
 use crate::tests::memberlist_vectors::{Vector, open_whole_stream, read_stream, unhex, vectors};
 use crate::wire::keyring::Keyring;
 use crate::wire::memberlist::{Progress, decode, seal_parts};
@@ -123,20 +123,20 @@ fn a_datagram_cut_short_anywhere_is_rejected_and_counted() {
         }
     }
     // The node counts rejected datagrams.
-    let mut lone = Lone::new(|config| config.wire = Wire::Auto);
+    let mut single = SingleNode::new(|config| config.wire = Wire::Auto);
     let mut cuts = 0;
     for vector in datagrams()
         .iter()
         .filter(|vector| vector.label.is_empty() && vector.keyring.is_empty())
     {
         for end in 0..vector.bytes.len() {
-            let before = lone.node.stats().rejected;
-            lone.give(Stimulus::Datagram {
+            let before = single.node.stats().rejected;
+            single.give(Stimulus::Datagram {
                 from: addr(1),
                 bytes: &vector.bytes[..end],
             });
             assert!(
-                lone.node.stats().rejected > before,
+                single.node.stats().rejected > before,
                 "{} of {end} bytes",
                 vector.name
             );
@@ -231,23 +231,23 @@ fn a_cut_stream_ends_and_leaves_nothing_behind() {
         .find(|vector| vector.name == "pushpull-join-initiator")
         .expect("captured");
     for end in 1..vector.bytes.len() {
-        let mut lone = Lone::new(|config| config.wire = Wire::Auto);
+        let mut single = SingleNode::new(|config| config.wire = Wire::Auto);
         let id = StreamId(1);
-        lone.give(Stimulus::Stream {
+        single.give(Stimulus::Stream {
             id,
             event: StreamEvent::Accepted { from: addr(9) },
         });
-        lone.give(Stimulus::Stream {
+        single.give(Stimulus::Stream {
             id,
             event: StreamEvent::Bytes(&vector.bytes[..end]),
         });
-        lone.give(Stimulus::Stream {
+        single.give(Stimulus::Stream {
             id,
             event: StreamEvent::Closed,
         });
-        lone.wait(Duration::from_secs(11));
-        assert_eq!(lone.node.members().len(), 1, "{end} bytes");
-        assert_eq!(lone.node.next_deadline(), None, "{end} bytes");
+        single.wait(Duration::from_secs(11));
+        assert_eq!(single.node.members().len(), 1, "{end} bytes");
+        assert_eq!(single.node.next_deadline(), None, "{end} bytes");
     }
 }
 
@@ -557,23 +557,23 @@ fn a_member_without_all_version_bytes_is_never_taken_in() {
         writer.finish()
     };
     for versions in 0..6 {
-        let mut lone = Lone::new(|config| config.wire = Wire::Auto);
-        lone.give(Stimulus::Datagram {
+        let mut single = SingleNode::new(|config| config.wire = Wire::Auto);
+        single.give(Stimulus::Datagram {
             from: addr(1),
             bytes: &alive(&[1, 5, 2, 2, 5, 5][..versions]),
         });
         assert_eq!(
-            (lone.node.members().len(), lone.node.stats().rejected),
+            (single.node.members().len(), single.node.stats().rejected),
             (1, 1),
             "{versions} bytes"
         );
     }
-    let mut lone = Lone::new(|config| config.wire = Wire::Auto);
-    lone.give(Stimulus::Datagram {
+    let mut single = SingleNode::new(|config| config.wire = Wire::Auto);
+    single.give(Stimulus::Datagram {
         from: addr(1),
         bytes: &alive(&[1, 5, 2, 2, 5, 5, 9, 9]),
     });
-    assert_eq!(lone.node.members().len(), 2, "more bytes are cut to six");
+    assert_eq!(single.node.members().len(), 2, "more bytes are cut to six");
 }
 
 #[test]

@@ -17,13 +17,15 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Meta, SeqNo, Tags, Versions};
 use crate::formats::msgpack::{Dialect, Writer};
-use crate::tests::harness::{Lone, accused, addr, alive, config, name, packet, reply_to, signed};
+use crate::tests::harness::{
+    SingleNode, accused, addr, alive, config, name, packet, reply_to, signed,
+};
 use crate::wire::keyring::Keyring;
 use crate::wire::memberlist::{PacketForm, seal_parts};
-use crate::wire::tags;
 use crate::wire::{
     Ack, Alive, Budget, Encoding, Envelope, Incoming, IndirectPing, Message, Ping, Query,
     RelayedPing, SerfMessage, StreamMessage, SwimState, UserEvent, WireError, stream_encoding,
+    tags,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -34,8 +36,8 @@ const ENVELOPE: Envelope<'_> = Envelope {
 };
 
 /// Returns a node that chooses the encoding automatically.
-fn auto(change: impl FnOnce(&mut Config)) -> Lone {
-    Lone::new(|config| {
+fn auto(change: impl FnOnce(&mut Config)) -> SingleNode {
+    SingleNode::new(|config| {
         config.wire = Wire::Auto;
         change(config);
     })
@@ -50,7 +52,7 @@ fn stranger(number: usize, incarnation: u32) -> Alive {
 }
 
 /// Delivers messages in memberlist encoding, as a HashiCorp agent sends them.
-fn hear_memberlist(lone: &mut Lone, from: usize, messages: &[Message]) {
+fn hear_memberlist(single: &mut SingleNode, from: usize, messages: &[Message]) {
     let encoded: Vec<Vec<u8>> = messages
         .iter()
         .map(|message| {
@@ -65,7 +67,7 @@ fn hear_memberlist(lone: &mut Lone, from: usize, messages: &[Message]) {
         [0; 12],
         PacketForm::default(),
     );
-    lone.give(Stimulus::Datagram {
+    single.give(Stimulus::Datagram {
         from: addr(from),
         bytes: &bytes,
     });
@@ -79,9 +81,9 @@ struct Sent {
 }
 
 /// Takes the packets sent since the last call.
-fn sent(lone: &mut Lone) -> Vec<Sent> {
+fn sent(single: &mut SingleNode) -> Vec<Sent> {
     let mut all = Vec::new();
-    lone.out.retain(|output| {
+    single.out.retain(|output| {
         let Output::Datagram { to, bytes, .. } = output else {
             return true;
         };
@@ -106,8 +108,8 @@ fn sent(lone: &mut Lone) -> Vec<Sent> {
     all
 }
 
-fn encodings(lone: &mut Lone) -> Vec<Encoding> {
-    let mut encodings: Vec<_> = sent(lone).into_iter().map(|sent| sent.encoding).collect();
+fn encodings(single: &mut SingleNode) -> Vec<Encoding> {
+    let mut encodings: Vec<_> = sent(single).into_iter().map(|sent| sent.encoding).collect();
     encodings.dedup();
     encodings
 }
@@ -131,100 +133,106 @@ fn members_ping(number: usize, seq: u32) -> Message {
 
 #[test]
 fn native_is_spoken_while_every_live_member_shows_the_sign_and_no_longer() {
-    let mut lone = auto(|_| ());
+    let mut single = auto(|_| ());
     assert_eq!(
-        lone.node.stats().encoding,
+        single.node.stats().encoding,
         Encoding::Memberlist,
         "nobody has shown anything yet"
     );
-    lone.hear(
+    single.hear(
         1,
         &[Message::Alive(alive(1, 1)), Message::Alive(alive(2, 1))],
     );
-    lone.wait(2 * SECOND);
-    assert_eq!(encodings(&mut lone), [Encoding::Native]);
+    single.wait(2 * SECOND);
+    assert_eq!(encodings(&mut single), [Encoding::Native]);
     // A member without native support changes the encoding from the next packet on.
-    lone.hear(1, &[Message::Alive(stranger(3, 1))]);
+    single.hear(1, &[Message::Alive(stranger(3, 1))]);
     assert_eq!(
-        (lone.node.stats().encoding, lone.node.without_native()),
+        (single.node.stats().encoding, single.node.without_native()),
         (Encoding::Memberlist, vec![name(3)])
     );
-    lone.wait(2 * SECOND);
-    assert_eq!(encodings(&mut lone), [Encoding::Memberlist]);
+    single.wait(2 * SECOND);
+    assert_eq!(encodings(&mut single), [Encoding::Memberlist]);
     // A suspect counts as a live member.
-    lone.hear(1, &[Message::Suspect(accused(3, 1, 1))]);
-    lone.wait(SECOND);
-    assert_eq!(encodings(&mut lone), [Encoding::Memberlist]);
+    single.hear(1, &[Message::Suspect(accused(3, 1, 1))]);
+    single.wait(SECOND);
+    assert_eq!(encodings(&mut single), [Encoding::Memberlist]);
     // A member that left no longer counts. Neither does one that is replaced by an agent with
     // native support.
-    lone.hear(1, &[Message::Dead(accused(3, 1, 3))]);
+    single.hear(1, &[Message::Dead(accused(3, 1, 3))]);
     assert_eq!(
-        (lone.node.stats().encoding, lone.node.stats().without_native),
+        (
+            single.node.stats().encoding,
+            single.node.stats().without_native
+        ),
         (Encoding::Native, 0)
     );
-    lone.hear(1, &[Message::Alive(stranger(2, 2))]);
-    assert_eq!(lone.node.without_native(), [name(2)]);
-    lone.hear(1, &[Message::Alive(alive(2, 3))]);
+    single.hear(1, &[Message::Alive(stranger(2, 2))]);
+    assert_eq!(single.node.without_native(), [name(2)]);
+    single.hear(1, &[Message::Alive(alive(2, 3))]);
     assert_eq!(
-        (lone.node.stats().encoding, lone.node.stats().without_native),
+        (
+            single.node.stats().encoding,
+            single.node.stats().without_native
+        ),
         (Encoding::Memberlist, 0),
         "not so soon again"
     );
-    lone.wait(limits::NATIVE_AGAIN_AFTER);
-    assert_eq!(lone.node.stats().encoding, Encoding::Native);
+    single.wait(limits::NATIVE_AGAIN_AFTER);
+    assert_eq!(single.node.stats().encoding, Encoding::Native);
     // Without other members the node uses memberlist encoding, because the next member may not
     // support native.
-    lone.hear(
+    single.hear(
         1,
         &[
             Message::Dead(accused(1, 1, 1)),
             Message::Dead(accused(2, 3, 2)),
         ],
     );
-    assert_eq!(lone.node.stats().encoding, Encoding::Memberlist);
+    assert_eq!(single.node.stats().encoding, Encoding::Memberlist);
 }
 
 #[test]
 fn an_agent_that_is_replaced_in_place_is_believed_to_be_a_stranger_before_its_word_counts() {
-    let mut lone = auto(|_| ());
-    lone.hear(
+    let mut single = auto(|_| ());
+    single.hear(
         1,
         &[Message::Alive(alive(1, 5)), Message::Alive(alive(2, 1))],
     );
-    assert_eq!(lone.node.stats().encoding, Encoding::Native);
-    hear_memberlist(&mut lone, 1, &[Message::Alive(stranger(1, 1))]);
+    assert_eq!(single.node.stats().encoding, Encoding::Native);
+    hear_memberlist(&mut single, 1, &[Message::Alive(stranger(1, 1))]);
     assert_eq!(
-        lone.node.without_native(),
+        single.node.without_native(),
         [name(1)],
         "whatever its incarnation"
     );
     assert_eq!(
-        lone.belief(1),
+        single.belief(1),
         Some((SwimState::Alive, 5)),
         "and nothing else changes"
     );
     // If that message was outdated, an alive message with the current incarnation restores native.
-    lone.hear(2, &[Message::Alive(alive(1, 4))]);
-    assert_eq!(lone.node.without_native(), [name(1)]);
-    lone.hear(2, &[Message::Alive(alive(1, 5))]);
-    assert_eq!(lone.node.stats().encoding, Encoding::Native);
+    single.hear(2, &[Message::Alive(alive(1, 4))]);
+    assert_eq!(single.node.without_native(), [name(1)]);
+    single.hear(2, &[Message::Alive(alive(1, 5))]);
+    assert_eq!(single.node.stats().encoding, Encoding::Native);
     // If the agent was really replaced, it announces itself with a higher incarnation.
     hear_memberlist(
-        &mut lone,
+        &mut single,
         1,
         &[
             Message::Alive(stranger(1, 2)),
             Message::Alive(stranger(1, 6)),
         ],
     );
-    lone.hear(2, &[Message::Alive(alive(1, 5))]);
-    assert_eq!(lone.node.without_native(), [name(1)]);
+    single.hear(2, &[Message::Alive(alive(1, 5))]);
+    assert_eq!(single.node.without_native(), [name(1)]);
 }
 
 #[test]
 fn a_stranger_that_comes_and_goes_with_every_word_does_not_have_the_queues_encoded_each_time() {
-    let mut lone = auto(|config| config.swim.probe_interval = 600 * SECOND);
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
+    let mut single = auto(|config| config.swim.probe_interval = 600 * SECOND);
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
     let flip = |round| {
         [
             Message::Alive(stranger(3, round)),
@@ -232,29 +240,30 @@ fn a_stranger_that_comes_and_goes_with_every_word_does_not_have_the_queues_encod
         ]
     };
     let flips: Vec<Message> = (1..=20).flat_map(flip).collect();
-    lone.hear(1, &flips);
-    let changes = |lone: &Lone| {
-        lone.logs()
+    single.hear(1, &flips);
+    let changes = |single: &SingleNode| {
+        single
+            .logs()
             .into_iter()
             .filter(|log| matches!(log, Log::Spoken(..)))
             .count()
     };
-    assert!(lone.node.without_native().is_empty());
-    assert_eq!(changes(&lone), 2, "native at first, then memberlist's");
-    lone.wait(limits::NATIVE_AGAIN_AFTER);
-    lone.hear(1, &[ping(7)]);
+    assert!(single.node.without_native().is_empty());
+    assert_eq!(changes(&single), 2, "native at first, then memberlist's");
+    single.wait(limits::NATIVE_AGAIN_AFTER);
+    single.hear(1, &[ping(7)]);
     assert_eq!(
-        (lone.node.stats().encoding, changes(&lone)),
+        (single.node.stats().encoding, changes(&single)),
         (Encoding::Native, 3)
     );
 }
 
 #[test]
 fn a_message_that_does_not_fit_in_the_other_encoding_does_not_count_as_sent() {
-    let mut lone = auto(|config| config.swim.probe_interval = 10_000 * SECOND);
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
+    let mut single = auto(|config| config.swim.probe_interval = 10_000 * SECOND);
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
     for number in 2..=150 {
-        lone.hear(
+        single.hear(
             1,
             &[
                 Message::Alive(alive(number, 1)),
@@ -264,10 +273,10 @@ fn a_message_that_does_not_fit_in_the_other_encoding_does_not_count_as_sent() {
     }
     // No other member is alive now, so packets to dead members count. They are in memberlist's
     // encoding.
-    lone.hear(1, &[Message::Suspect(accused(1, 1, 2))]);
-    lone.wait(20 * SECOND);
+    single.hear(1, &[Message::Suspect(accused(1, 1, 2))]);
+    single.wait(20 * SECOND);
     let mut times = BTreeMap::new();
-    for message in sent(&mut lone).into_iter().flat_map(|sent| sent.messages) {
+    for message in sent(&mut single).into_iter().flat_map(|sent| sent.messages) {
         if let Message::Dead(dead) = message {
             *times.entry(dead.node).or_insert(0) += 1;
         }
@@ -281,12 +290,12 @@ fn a_message_that_does_not_fit_in_the_other_encoding_does_not_count_as_sent() {
 
 #[test]
 fn what_is_spoken_is_logged_when_it_changes_with_the_member_because_of_whom() {
-    let mut lone = auto(|_| ());
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
-    lone.wait(SECOND);
-    lone.hear(1, &[Message::Alive(stranger(3, 1))]);
-    lone.wait(SECOND);
-    let changes: Vec<Log> = lone
+    let mut single = auto(|_| ());
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
+    single.wait(SECOND);
+    single.hear(1, &[Message::Alive(stranger(3, 1))]);
+    single.wait(SECOND);
+    let changes: Vec<Log> = single
         .logs()
         .into_iter()
         .filter(|log| matches!(log, Log::Spoken(..)))
@@ -316,26 +325,26 @@ fn acks_nacks_and_forwarded_acks_are_in_the_encoding_of_their_question() {
         (alive(1, 1), Encoding::Native),
         (stranger(1, 1), Encoding::Memberlist),
     ] {
-        let mut lone = auto(|config| config.swim.probe_interval = 600 * SECOND);
-        lone.hear(1, &[Message::Alive(member)]);
-        lone.wait(5 * SECOND);
-        sent(&mut lone);
-        assert_eq!(lone.node.stats().encoding, spoken);
+        let mut single = auto(|config| config.swim.probe_interval = 600 * SECOND);
+        single.hear(1, &[Message::Alive(member)]);
+        single.wait(5 * SECOND);
+        sent(&mut single);
+        assert_eq!(single.node.stats().encoding, spoken);
         for encoding in [Encoding::Native, Encoding::Memberlist] {
-            let hear = |lone: &mut Lone, messages: &[Message]| match encoding {
-                Encoding::Native => lone.hear(1, messages),
-                Encoding::Memberlist => hear_memberlist(lone, 1, messages),
+            let hear = |single: &mut SingleNode, messages: &[Message]| match encoding {
+                Encoding::Native => single.hear(1, messages),
+                Encoding::Memberlist => hear_memberlist(single, 1, messages),
             };
-            hear(&mut lone, &[ping(7)]);
+            hear(&mut single, &[ping(7)]);
             assert_eq!(
-                encodings(&mut lone),
+                encodings(&mut single),
                 [encoding],
                 "an ack where {spoken} is spoken"
             );
             // The node's own ping goes to an unknown address in memberlist encoding. Nack and ack
             // use the encoding of the request.
-            hear(&mut lone, &[ask(8)]);
-            let pings = sent(&mut lone);
+            hear(&mut single, &[ask(8)]);
+            let pings = sent(&mut single);
             assert_eq!(
                 (pings[0].to, pings[0].encoding),
                 (addr(9), Encoding::Memberlist)
@@ -343,14 +352,14 @@ fn acks_nacks_and_forwarded_acks_are_in_the_encoding_of_their_question() {
             let [Message::Ping(Ping { seq, .. })] = pings[0].messages[..] else {
                 panic!("a ping")
             };
-            lone.wait(Duration::from_millis(450));
+            single.wait(Duration::from_millis(450));
             assert_eq!(
-                encodings(&mut lone),
+                encodings(&mut single),
                 [encoding],
                 "a nack where {spoken} is spoken"
             );
             hear_memberlist(
-                &mut lone,
+                &mut single,
                 9,
                 &[Message::Ack(Ack {
                     seq,
@@ -358,7 +367,7 @@ fn acks_nacks_and_forwarded_acks_are_in_the_encoding_of_their_question() {
                 })],
             );
             assert_eq!(
-                encodings(&mut lone),
+                encodings(&mut single),
                 [encoding],
                 "a forwarded ack where {spoken} is spoken"
             );
@@ -368,16 +377,16 @@ fn acks_nacks_and_forwarded_acks_are_in_the_encoding_of_their_question() {
 
 #[test]
 fn a_packet_in_the_other_encoding_carries_nothing_else() {
-    let mut lone = auto(|config| config.swim.gossip_interval = 600 * SECOND);
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
-    lone.meet(1);
+    let mut single = auto(|config| config.swim.gossip_interval = 600 * SECOND);
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
+    single.meet(1);
     for (encoding, messages) in [(Encoding::Memberlist, 1), (Encoding::Native, 3)] {
-        sent(&mut lone);
+        sent(&mut single);
         match encoding {
-            Encoding::Native => lone.hear(1, &[members_ping(1, 7)]),
-            Encoding::Memberlist => hear_memberlist(&mut lone, 1, &[members_ping(1, 7)]),
+            Encoding::Native => single.hear(1, &[members_ping(1, 7)]),
+            Encoding::Memberlist => hear_memberlist(&mut single, 1, &[members_ping(1, 7)]),
         }
-        let [ack] = &sent(&mut lone)[..] else {
+        let [ack] = &sent(&mut single)[..] else {
             panic!("one ack")
         };
         assert_eq!((ack.encoding, ack.messages.len()), (encoding, messages));
@@ -386,28 +395,28 @@ fn a_packet_in_the_other_encoding_carries_nothing_else() {
 
 #[test]
 fn what_waits_is_encoded_anew_at_a_switch_and_keeps_its_count() {
-    let mut lone = auto(|config| {
+    let mut single = auto(|config| {
         config.swim.gossip_interval = 10 * SECOND;
         config.swim.gossip_nodes = 1;
         config.swim.gossip_to_dead = Duration::ZERO;
         config.swim.probe_interval = 600 * SECOND;
     });
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
-    lone.command(Command::UserEvent {
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
+    single.command(Command::UserEvent {
         name: (*b"deploy").into(),
         payload: (*b"v1").into(),
         coalesce: false,
     });
-    let spread = |lone: &mut Lone, encoding| -> Vec<Message> {
-        lone.wait(10 * SECOND);
-        let sent = sent(lone);
+    let spread = |single: &mut SingleNode, encoding| -> Vec<Message> {
+        single.wait(10 * SECOND);
+        let sent = sent(single);
         assert!(
             sent.iter().all(|sent| sent.encoding == encoding) && sent.len() <= 2,
             "{encoding}"
         );
         sent.into_iter().flat_map(|sent| sent.messages).collect()
     };
-    sent(&mut lone);
+    sent(&mut single);
     let event = |messages: &[Message]| {
         messages
             .iter()
@@ -415,19 +424,19 @@ fn what_waits_is_encoded_anew_at_a_switch_and_keeps_its_count() {
     };
     // The event is sent 4 x ceil(log10(n + 1)) = 4 times in total, across all changes of the
     // encoding. With two other members, one round sends it twice.
-    assert!(event(&spread(&mut lone, Encoding::Native)));
-    lone.hear(1, &[Message::Alive(stranger(2, 1))]);
-    assert!(event(&spread(&mut lone, Encoding::Memberlist)));
-    lone.hear(1, &[Message::Dead(accused(2, 1, 2))]);
-    assert!(event(&spread(&mut lone, Encoding::Native)));
-    assert!(!event(&spread(&mut lone, Encoding::Native)));
-    assert_eq!(lone.node.stats().event_queue, 0);
+    assert!(event(&spread(&mut single, Encoding::Native)));
+    single.hear(1, &[Message::Alive(stranger(2, 1))]);
+    assert!(event(&spread(&mut single, Encoding::Memberlist)));
+    single.hear(1, &[Message::Dead(accused(2, 1, 2))]);
+    assert!(event(&spread(&mut single, Encoding::Native)));
+    assert!(!event(&spread(&mut single, Encoding::Native)));
+    assert_eq!(single.node.stats().event_queue, 0);
 }
 
 #[test]
 fn a_message_of_the_layer_above_is_passed_on_as_it_came() {
-    let mut lone = auto(|config| config.compress = false);
-    lone.hear(
+    let mut single = auto(|config| config.compress = false);
+    single.hear(
         1,
         &[
             Message::Alive(stranger(1, 1)),
@@ -448,22 +457,22 @@ fn a_message_of_the_layer_above_is_passed_on_as_it_came() {
         .nil();
     writer.text("CC").boolean(true);
     let original = writer.finish();
-    lone.give(Stimulus::Datagram {
+    single.give(Stimulus::Datagram {
         from: addr(1),
         bytes: &original,
     });
-    lone.wait(SECOND);
+    single.wait(SECOND);
     let carries = |sent: &Sent| {
         sent.bytes
             .windows(original.len())
             .any(|window| *window == *original)
     };
-    let all = sent(&mut lone);
+    let all = sent(&mut single);
     assert!(all.iter().any(carries), "the bytes as they came");
     // With native as the active encoding, the decoded message is encoded again.
-    let mut lone = auto(|_| ());
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
-    lone.give(Stimulus::Datagram {
+    let mut single = auto(|_| ());
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
+    single.give(Stimulus::Datagram {
         from: addr(1),
         bytes: &original,
     });
@@ -473,21 +482,21 @@ fn a_message_of_the_layer_above_is_passed_on_as_it_came() {
         payload: [].into(),
         coalesce: true,
     };
-    assert!(lone.gossips(&Message::Serf(SerfMessage::Event(event))));
+    assert!(single.gossips(&Message::Serf(SerfMessage::Event(event))));
 }
 
 #[test]
 fn a_member_that_is_gone_hears_in_memberlists_encoding_what_is_said_of_it() {
-    let mut lone = auto(|config| config.swim.probe_interval = 600 * SECOND);
-    lone.hear(
+    let mut single = auto(|config| config.swim.probe_interval = 600 * SECOND);
+    single.hear(
         1,
         &[Message::Alive(alive(1, 1)), Message::Alive(alive(2, 1))],
     );
-    lone.wait(5 * SECOND);
-    sent(&mut lone);
-    lone.hear(1, &[Message::Dead(accused(2, 1, 1))]);
-    lone.wait(2 * SECOND);
-    let sent = sent(&mut lone);
+    single.wait(5 * SECOND);
+    sent(&mut single);
+    single.hear(1, &[Message::Dead(accused(2, 1, 1))]);
+    single.wait(2 * SECOND);
+    let sent = sent(&mut single);
     let verdict = Message::Dead(accused(2, 1, 1));
     for (to, encoding) in [(addr(1), Encoding::Native), (addr(2), Encoding::Memberlist)] {
         let heard = sent.iter().find(|sent| sent.to == to).expect("gossip");
@@ -497,9 +506,9 @@ fn a_member_that_is_gone_hears_in_memberlists_encoding_what_is_said_of_it() {
 }
 
 /// Takes the writes to streams since the last call. Returns the stream and the encoding of each.
-fn written(lone: &mut Lone) -> Vec<(StreamId, Option<Encoding>)> {
+fn written(single: &mut SingleNode) -> Vec<(StreamId, Option<Encoding>)> {
     let mut all = Vec::new();
-    lone.out.retain(|output| match output {
+    single.out.retain(|output| match output {
         Output::Stream {
             id,
             action: StreamAction::Write(bytes),
@@ -514,9 +523,9 @@ fn written(lone: &mut Lone) -> Vec<(StreamId, Option<Encoding>)> {
 }
 
 /// Streams that were opened since the last call.
-fn connects(lone: &mut Lone) -> Vec<(StreamId, SocketAddr)> {
+fn connects(single: &mut SingleNode) -> Vec<(StreamId, SocketAddr)> {
     let mut all = Vec::new();
-    lone.out.retain(|output| match output {
+    single.out.retain(|output| match output {
         Output::Stream {
             id,
             action: StreamAction::Connect(to),
@@ -532,80 +541,81 @@ fn connects(lone: &mut Lone) -> Vec<(StreamId, SocketAddr)> {
 
 #[test]
 fn joins_and_stream_pings_open_in_memberlists_encoding_whatever_is_spoken() {
-    let mut lone = auto(|_| ());
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
-    lone.command(Command::Join {
+    let mut single = auto(|_| ());
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
+    single.command(Command::Join {
         targets: vec!["10.0.0.9".into()],
         replay: false,
     });
-    let [(id, to)] = connects(&mut lone)[..] else {
+    let [(id, to)] = connects(&mut single)[..] else {
         panic!("one join")
     };
     assert_eq!(to, addr(9));
-    lone.give(Stimulus::Stream {
+    single.give(Stimulus::Stream {
         id,
         event: StreamEvent::Connected,
     });
-    assert_eq!(written(&mut lone), [(id, Some(Encoding::Memberlist))]);
+    assert_eq!(written(&mut single), [(id, Some(Encoding::Memberlist))]);
     // No member acknowledges the probe, so the node also pings over a stream.
     let mut opened = Vec::new();
-    while opened.is_empty() && lone.now < Time::ZERO + 3 * SECOND {
-        lone.wait(Duration::from_millis(50));
-        opened = connects(&mut lone);
+    while opened.is_empty() && single.now < Time::ZERO + 3 * SECOND {
+        single.wait(Duration::from_millis(50));
+        opened = connects(&mut single);
     }
     let [(id, to)] = opened[..] else {
         panic!("a stream ping")
     };
     assert_eq!(to, addr(1));
-    lone.give(Stimulus::Stream {
+    single.give(Stimulus::Stream {
         id,
         event: StreamEvent::Connected,
     });
-    assert_eq!(written(&mut lone), [(id, Some(Encoding::Memberlist))]);
+    assert_eq!(written(&mut single), [(id, Some(Encoding::Memberlist))]);
 }
 
 #[test]
 fn a_native_exchange_that_fails_is_repeated_once_in_memberlists_encoding() {
     for event in [StreamEvent::Closed, StreamEvent::Failed(StreamError::Reset)] {
-        let mut lone = auto(|config| config.swim.probe_interval = 6_000 * SECOND);
-        lone.hear(1, &[Message::Alive(alive(1, 1))]);
+        let mut single = auto(|config| config.swim.probe_interval = 6_000 * SECOND);
+        single.hear(1, &[Message::Alive(alive(1, 1))]);
         let mut opened = Vec::new();
         for _ in 0..70 {
-            lone.wait(SECOND);
-            opened.extend(connects(&mut lone));
+            single.wait(SECOND);
+            opened.extend(connects(&mut single));
             if !opened.is_empty() {
                 break;
             }
         }
         let (first, to) = opened.remove(0);
         assert_eq!(to, addr(1));
-        lone.give(Stimulus::Stream {
+        single.give(Stimulus::Stream {
             id: first,
             event: StreamEvent::Connected,
         });
-        assert_eq!(written(&mut lone), [(first, Some(Encoding::Native))]);
-        lone.out.clear();
-        lone.give(Stimulus::Stream { id: first, event });
-        let [(second, to)] = connects(&mut lone)[..] else {
+        assert_eq!(written(&mut single), [(first, Some(Encoding::Native))]);
+        single.out.clear();
+        single.give(Stimulus::Stream { id: first, event });
+        let [(second, to)] = connects(&mut single)[..] else {
             panic!("it is repeated")
         };
         assert_eq!(to, addr(1));
         assert!(
-            !lone
+            !single
                 .logs()
                 .iter()
                 .any(|log| matches!(log, Log::PushPullFailed(..))),
             "nothing has failed yet"
         );
-        lone.give(Stimulus::Stream {
+        single.give(Stimulus::Stream {
             id: second,
             event: StreamEvent::Connected,
         });
-        assert_eq!(written(&mut lone), [(second, Some(Encoding::Memberlist))]);
-        lone.give(Stimulus::Stream { id: second, event });
-        assert!(connects(&mut lone).is_empty(), "once");
+        assert_eq!(written(&mut single), [(second, Some(Encoding::Memberlist))]);
+        single.give(Stimulus::Stream { id: second, event });
+        assert!(connects(&mut single).is_empty(), "once");
         assert!(
-            lone.logs()
+            single
+                .logs()
                 .iter()
                 .any(|log| matches!(log, Log::PushPullFailed(..)))
         );
@@ -615,9 +625,9 @@ fn a_native_exchange_that_fails_is_repeated_once_in_memberlists_encoding() {
 #[test]
 fn a_stream_is_answered_in_the_encoding_of_its_question() {
     for encoding in [Encoding::Native, Encoding::Memberlist] {
-        let mut lone = auto(|_| ());
+        let mut single = auto(|_| ());
         let id = StreamId(1);
-        lone.give(Stimulus::Stream {
+        single.give(Stimulus::Stream {
             id,
             event: StreamEvent::Accepted { from: addr(9) },
         });
@@ -632,59 +642,59 @@ fn a_stream_is_answered_in_the_encoding_of_its_question() {
             true,
             true,
         );
-        lone.give(Stimulus::Stream {
+        single.give(Stimulus::Stream {
             id,
             event: StreamEvent::Bytes(&question),
         });
-        assert_eq!(written(&mut lone), [(id, Some(encoding))]);
+        assert_eq!(written(&mut single), [(id, Some(encoding))]);
     }
 }
 
 #[test]
 fn who_speaks_memberlist_alone_understands_nothing_else_and_says_so() {
-    let mut lone = Lone::new(|config| config.wire = Wire::Memberlist);
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
+    let mut single = SingleNode::new(|config| config.wire = Wire::Memberlist);
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
     assert_eq!(
-        (lone.node.members().len(), lone.node.stats().rejected),
+        (single.node.members().len(), single.node.stats().rejected),
         (1, 1)
     );
     let why = WireError::NotSpoken(Encoding::Native);
-    assert!(lone.logs().contains(&Log::Rejected(addr(1), why.clone())));
+    assert!(single.logs().contains(&Log::Rejected(addr(1), why.clone())));
     assert_eq!(
         alloc::format!("{why}"),
         "the peer speaks native, this agent only memberlist (-wire=memberlist)"
     );
-    hear_memberlist(&mut lone, 1, &[Message::Alive(alive(1, 1))]);
-    lone.wait(2 * SECOND);
+    hear_memberlist(&mut single, 1, &[Message::Alive(alive(1, 1))]);
+    single.wait(2 * SECOND);
     assert_eq!(
-        encodings(&mut lone),
+        encodings(&mut single),
         [Encoding::Memberlist],
         "although the other shows the sign"
     );
     assert!(
-        !tags::shows_native(&Meta::new(own_meta(&lone))),
+        !tags::shows_native(&Meta::new(own_meta(&single))),
         "and shows none itself"
     );
 }
 
 #[test]
 fn who_speaks_native_alone_takes_no_stranger_in() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     hear_memberlist(
-        &mut lone,
+        &mut single,
         1,
         &[Message::Alive(alive(1, 1)), Message::Alive(stranger(2, 1))],
     );
-    assert!(lone.belief(1).is_some() && lone.belief(2).is_none());
-    assert!(lone.logs().contains(&Log::NotNative(name(2))));
-    lone.wait(2 * SECOND);
-    assert_eq!(encodings(&mut lone), [Encoding::Native]);
+    assert!(single.belief(1).is_some() && single.belief(2).is_none());
+    assert!(single.logs().contains(&Log::NotNative(name(2))));
+    single.wait(2 * SECOND);
+    assert_eq!(encodings(&mut single), [Encoding::Native]);
 }
 
 /// Returns the node's own metadata.
-fn own_meta(lone: &Lone) -> Vec<u8> {
-    let own = lone.node.config();
-    own.encode_tags(&lone.node.tags())
+fn own_meta(single: &SingleNode) -> Vec<u8> {
+    let own = single.node.config();
+    own.encode_tags(&single.node.tags())
         .expect("short tags")
         .as_bytes()
         .to_vec()
@@ -722,19 +732,19 @@ fn the_sign_is_left_out_where_there_is_no_room_or_no_tags() {
 #[test]
 fn a_checksum_stands_before_gossip_to_members_that_know_it_and_before_no_ping() {
     for (max, with_crc) in [(5, true), (4, false)] {
-        let mut lone = auto(|_| ());
+        let mut single = auto(|_| ());
         let versions = Versions([1, max, 2, 2, 5, 5]);
         hear_memberlist(
-            &mut lone,
+            &mut single,
             1,
             &[Message::Alive(Alive {
                 versions,
                 ..stranger(1, 1)
             })],
         );
-        lone.wait(Duration::from_millis(900));
+        single.wait(Duration::from_millis(900));
         let is_crc = |sent: &&Sent| sent.bytes.first() == Some(&12);
-        let (pings, gossip): (Vec<Sent>, Vec<Sent>) = sent(&mut lone)
+        let (pings, gossip): (Vec<Sent>, Vec<Sent>) = sent(&mut single)
             .into_iter()
             .partition(|sent| matches!(sent.messages.first(), Some(Message::Ping(_))));
         assert!(!pings.is_empty() && !gossip.is_empty());
@@ -745,9 +755,9 @@ fn a_checksum_stands_before_gossip_to_members_that_know_it_and_before_no_ping() 
             "maximum {max}"
         );
         // A ping that carries a suspicion of its target has a checksum.
-        hear_memberlist(&mut lone, 1, &[Message::Suspect(accused(1, 1, 2))]);
-        lone.wait(2 * SECOND);
-        let suspected: Vec<Sent> = sent(&mut lone)
+        hear_memberlist(&mut single, 1, &[Message::Suspect(accused(1, 1, 2))]);
+        single.wait(2 * SECOND);
+        let suspected: Vec<Sent> = sent(&mut single)
             .into_iter()
             .filter(|sent| matches!(sent.messages[..], [Message::Ping(_), Message::Suspect(_)]))
             .collect();
@@ -758,7 +768,7 @@ fn a_checksum_stands_before_gossip_to_members_that_know_it_and_before_no_ping() 
 #[test]
 fn what_is_accepted_does_not_depend_on_what_is_spoken() {
     for wire in [Wire::Native, Wire::Memberlist] {
-        let mut lone = Lone::new(|config| config.wire = wire);
+        let mut single = SingleNode::new(|config| config.wire = wire);
         // Two bytes of name and 480 of payload are 512 in memberlist's encoding (gossip-wire.md
         // 6.8).
         for (payload, answer) in [
@@ -775,36 +785,36 @@ fn what_is_accepted_does_not_depend_on_what_is_spoken() {
                 payload: vec![0; payload].into(),
                 coalesce: false,
             };
-            lone.command(event);
-            assert_eq!(lone.replies(), [answer], "{wire}: {payload}");
+            single.command(event);
+            assert_eq!(single.replies(), [answer], "{wire}: {payload}");
         }
     }
 }
 
 #[test]
 fn a_packet_of_another_label_names_both() {
-    let mut lone = auto(|config| config.label = b"blue"[..].into());
+    let mut single = auto(|config| config.label = b"blue"[..].into());
     let bytes = packet(&[ping(1)]);
-    lone.give(Stimulus::Datagram {
+    single.give(Stimulus::Datagram {
         from: addr(1),
         bytes: &bytes,
     });
-    let [Log::Rejected(_, error)] = &lone.logs()[..] else {
-        panic!("{:?}", lone.logs())
+    let [Log::Rejected(_, error)] = &single.logs()[..] else {
+        panic!("{:?}", single.logs())
     };
     assert_eq!(
         alloc::format!("{error}"),
         "label mismatch: theirs is '', ours is 'blue'"
     );
     assert_eq!(
-        lone.belief(0).map(|(state, _)| state),
+        single.belief(0).map(|(state, _)| state),
         Some(SwimState::Alive)
     );
 }
 
 #[test]
 fn a_bare_ping_is_relayed_to_a_known_member_and_no_other_query_is() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let ping = Query::bare_ping(LamportTime(0), crate::QueryId(5), reply_to(77));
     let relayed = |to: usize, query: Query| {
         let (to, node) = (addr(to).into(), name(1));
@@ -820,12 +830,12 @@ fn a_bare_ping_is_relayed_to_a_known_member_and_no_other_query_is() {
         relayed(1, other),
         relayed(66, ping.clone()),
     ] {
-        hear_memberlist(&mut lone, 77, &[refused]);
-        assert_eq!(lone.sent(), []);
+        hear_memberlist(&mut single, 77, &[refused]);
+        assert_eq!(single.sent(), []);
     }
-    hear_memberlist(&mut lone, 77, &[relayed(1, ping.clone())]);
+    hear_memberlist(&mut single, 77, &[relayed(1, ping.clone())]);
     assert_eq!(
-        lone.sent(),
+        single.sent(),
         [(addr(1), Message::Serf(SerfMessage::Query(ping.into())))]
     );
 }

@@ -6,17 +6,17 @@ use crate::base::coordinate::Coordinate;
 
 /// Returns a node that knows n1 to n`peers` and has just sent its first ping. Also returns the
 /// target's number and the ping's sequence number.
-fn probing(peers: usize, change: impl FnOnce(&mut Config)) -> (Lone, usize, SeqNo) {
-    let mut lone = Lone::with_peers(peers, change);
-    let (target, seq) = next_ping(&mut lone);
-    (lone, target, seq)
+fn probing(peers: usize, change: impl FnOnce(&mut Config)) -> (SingleNode, usize, SeqNo) {
+    let mut single = SingleNode::with_peers(peers, change);
+    let (target, seq) = next_ping(&mut single);
+    (single, target, seq)
 }
 
 /// Waits for the node's next ping. Returns the target's number and the ping's sequence number.
-fn next_ping(lone: &mut Lone) -> (usize, SeqNo) {
+fn next_ping(single: &mut SingleNode) -> (usize, SeqNo) {
     for _ in 0..3_000 {
-        lone.wait(MILLISECOND);
-        for (to, message) in lone.sent() {
+        single.wait(MILLISECOND);
+        for (to, message) in single.sent() {
             if let Message::Ping(ping) = message {
                 let target = (0..10)
                     .find(|&number| addr(number) == to)
@@ -30,21 +30,21 @@ fn next_ping(lone: &mut Lone) -> (usize, SeqNo) {
 
 #[test]
 fn a_ping_that_is_answered_ends_the_probe() {
-    let (mut lone, target, seq) = probing(1, |_| ());
-    lone.ack(target, seq);
-    lone.wait(500 * MILLISECOND);
-    assert_eq!(lone.belief(1), Some((SwimState::Alive, 1)));
-    assert!(!lone.logs().contains(&Log::PingFailed(name(1))));
+    let (mut single, target, seq) = probing(1, |_| ());
+    single.ack(target, seq);
+    single.wait(500 * MILLISECOND);
+    assert_eq!(single.belief(1), Some((SwimState::Alive, 1)));
+    assert!(!single.logs().contains(&Log::PingFailed(name(1))));
 }
 
 #[test]
 fn every_member_is_probed_once_per_pass() {
-    let (mut lone, first, seq) = probing(5, |_| ());
+    let (mut single, first, seq) = probing(5, |_| ());
     let mut seen = Vec::from([first]);
-    lone.ack(first, seq);
+    single.ack(first, seq);
     for _ in 1..10 {
-        let (target, seq) = next_ping(&mut lone);
-        lone.ack(target, seq);
+        let (target, seq) = next_ping(&mut single);
+        single.ack(target, seq);
         seen.push(target);
     }
     for pass in seen.chunks(5).skip(1) {
@@ -56,37 +56,38 @@ fn every_member_is_probed_once_per_pass() {
 
 #[test]
 fn an_unanswered_ping_asks_helpers_and_the_stream_then_suspects() {
-    let (mut lone, target, seq) = probing(4, |_| ());
-    lone.wait(501 * MILLISECOND);
+    let (mut single, target, seq) = probing(4, |_| ());
+    single.wait(501 * MILLISECOND);
     let is_asked = |message: &Message| match message {
         Message::IndirectPing(ask) => ask.seq == seq && ask.node == name(target) && ask.nack,
         _ => false,
     };
     assert_eq!(
-        lone.sent()
+        single
+            .sent()
             .iter()
             .filter(|(_, message)| is_asked(message))
             .count(),
         3
     );
     assert!(
-        lone.dials().iter().any(|(_, to)| *to == addr(target)),
+        single.dials().iter().any(|(_, to)| *to == addr(target)),
         "the stream ping runs beside the helpers"
     );
-    lone.wait(500 * MILLISECOND);
-    assert_eq!(lone.belief(target), Some((SwimState::Suspect, 1)));
-    assert!(lone.logs().contains(&Log::Suspect(name(target))));
+    single.wait(500 * MILLISECOND);
+    assert_eq!(single.belief(target), Some((SwimState::Suspect, 1)));
+    assert!(single.logs().contains(&Log::Suspect(name(target))));
 }
 
 /// Returns the health score after a failed probe in which `nacks` helpers sent a nack.
 fn score_after_a_failure(peers: usize, nacks: usize, change: impl FnOnce(&mut Config)) -> u8 {
-    let (mut lone, target, seq) = probing(peers, change);
-    lone.wait(501 * MILLISECOND);
+    let (mut single, target, seq) = probing(peers, change);
+    single.wait(501 * MILLISECOND);
     let helpers = (1..=peers).filter(|&helper| helper != target).take(nacks);
-    helpers.for_each(|helper| lone.hear(helper, &[Message::Nack(seq)]));
-    lone.wait(500 * MILLISECOND);
-    assert_eq!(lone.belief(target), Some((SwimState::Suspect, 1)));
-    lone.node.stats().health_score
+    helpers.for_each(|helper| single.hear(helper, &[Message::Nack(seq)]));
+    single.wait(500 * MILLISECOND);
+    assert_eq!(single.belief(target), Some((SwimState::Suspect, 1)));
+    single.node.stats().health_score
 }
 
 #[test]
@@ -107,21 +108,21 @@ fn u01_missing_nacks_count_one_each_and_no_helper_counts_one() {
 
 #[test]
 fn a_node_that_is_alone_reports_no_poor_health() {
-    let (mut lone, target, _) = probing(1, |_| ());
-    lone.wait(SECOND);
-    assert_eq!(lone.node.stats().health_score, 1);
-    lone.wait(60 * SECOND);
+    let (mut single, target, _) = probing(1, |_| ());
+    single.wait(SECOND);
+    assert_eq!(single.node.stats().health_score, 1);
+    single.wait(60 * SECOND);
     assert_eq!(
-        (lone.status(target), lone.node.stats().health_score),
+        (single.status(target), single.node.stats().health_score),
         (Some(Status::Failed), 0)
     );
 }
 
 /// Requests an indirect ping of n2 on behalf of n1. Returns the sequence number of the node's ping
 /// to n2.
-fn ask(lone: &mut Lone) -> SeqNo {
+fn ask(single: &mut SingleNode) -> SeqNo {
     let (node, target) = (name(2), GossipAddr::from(addr(2)));
-    lone.hear(
+    single.hear(
         1,
         &[Message::IndirectPing(IndirectPing {
             seq: SeqNo(77),
@@ -131,7 +132,7 @@ fn ask(lone: &mut Lone) -> SeqNo {
             source: None,
         })],
     );
-    let sent = lone.sent();
+    let sent = single.sent();
     let ping = sent.iter().find_map(|(to, message)| match message {
         Message::Ping(ping) if *to == addr(2) => Some(ping.seq),
         _ => None,
@@ -152,22 +153,22 @@ fn u01_a_helper_sends_its_nack_in_time_and_passes_the_ack_on_before_or_after_it(
         (Lifeguard::OURS.nacks, 400),
         (NackTiming::OfTimeout { permille: 1000 }, 500),
     ] {
-        let mut lone = Lone::new(|config| config.swim.lifeguard.nacks = nacks);
-        let seq = ask(&mut lone);
-        lone.ack(2, seq);
-        assert!(lone.sent().contains(&forwarded));
-        let seq = ask(&mut lone);
-        lone.wait((delay - 1) * MILLISECOND);
-        assert!(lone.sent().is_empty());
-        lone.wait(MILLISECOND);
+        let mut single = SingleNode::new(|config| config.swim.lifeguard.nacks = nacks);
+        let seq = ask(&mut single);
+        single.ack(2, seq);
+        assert!(single.sent().contains(&forwarded));
+        let seq = ask(&mut single);
+        single.wait((delay - 1) * MILLISECOND);
+        assert!(single.sent().is_empty());
+        single.wait(MILLISECOND);
         assert_eq!(
-            lone.sent().first(),
+            single.sent().first(),
             Some(&(addr(1), Message::Nack(SeqNo(77))))
         );
-        lone.wait((600 - delay) * MILLISECOND);
-        lone.ack(2, seq);
+        single.wait((600 - delay) * MILLISECOND);
+        single.ack(2, seq);
         assert!(
-            lone.sent().contains(&forwarded),
+            single.sent().contains(&forwarded),
             "it still counts for the originator"
         );
     }
@@ -175,8 +176,8 @@ fn u01_a_helper_sends_its_nack_in_time_and_passes_the_ack_on_before_or_after_it(
 
 #[test]
 fn a_ping_for_another_name_is_not_answered() {
-    let mut lone = Lone::new(|_| ());
-    lone.hear(
+    let mut single = SingleNode::new(|_| ());
+    single.hear(
         1,
         &[Message::Ping(Ping {
             seq: SeqNo(5),
@@ -184,8 +185,8 @@ fn a_ping_for_another_name_is_not_answered() {
             source: None,
         })],
     );
-    assert!(lone.sent().is_empty());
-    lone.hear(
+    assert!(single.sent().is_empty());
+    single.hear(
         1,
         &[Message::Ping(Ping {
             seq: SeqNo(5),
@@ -198,7 +199,7 @@ fn a_ping_for_another_name_is_not_answered() {
         coordinate: Some(Coordinate::start()),
     });
     assert_eq!(
-        lone.sent().first(),
+        single.sent().first(),
         Some(&(addr(1), ack)),
         "to where it came from"
     );
@@ -207,10 +208,11 @@ fn a_ping_for_another_name_is_not_answered() {
 #[test]
 fn buddy_a_suspect_is_told_of_its_suspicion_with_the_ping() {
     let told = |change: fn(&mut Config)| {
-        let (mut lone, ..) = probing(1, change);
-        lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
-        lone.wait(1_500 * MILLISECOND);
-        lone.sent()
+        let (mut single, ..) = probing(1, change);
+        single.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+        single.wait(1_500 * MILLISECOND);
+        single
+            .sent()
             .contains(&(addr(1), Message::Suspect(accused(1, 1, 0))))
     };
     assert!(told(|_| ()));
@@ -219,21 +221,22 @@ fn buddy_a_suspect_is_told_of_its_suspicion_with_the_ping() {
 
 #[test]
 fn a_stale_probe_does_not_suspect_who_has_spoken_meanwhile() {
-    let (mut lone, ..) = probing(1, |_| ());
-    lone.hear(1, &[Message::Alive(alive(1, 2))]);
-    lone.wait(1_001 * MILLISECOND);
-    assert_eq!(lone.belief(1), Some((SwimState::Alive, 2)));
+    let (mut single, ..) = probing(1, |_| ());
+    single.hear(1, &[Message::Alive(alive(1, 2))]);
+    single.wait(1_001 * MILLISECOND);
+    assert_eq!(single.belief(1), Some((SwimState::Alive, 2)));
 }
 
 #[test]
 fn a_ping_that_cannot_be_sent_asks_the_helpers_at_once() {
-    let (mut lone, target, _) = probing(4, |_| ());
-    lone.give(Stimulus::SendFailed {
+    let (mut single, target, _) = probing(4, |_| ());
+    single.give(Stimulus::SendFailed {
         to: addr(target),
         activity: Activity::Probe,
     });
     assert_eq!(
-        lone.sent()
+        single
+            .sent()
             .iter()
             .filter(|(_, message)| matches!(message, Message::IndirectPing(_)))
             .count(),
@@ -243,24 +246,25 @@ fn a_ping_that_cannot_be_sent_asks_the_helpers_at_once() {
 
 #[test]
 fn while_the_probe_is_stalled_its_timers_are_not_due_and_the_others_are() {
-    let (mut lone, target, _) = probing(4, |_| ());
-    lone.give(Stimulus::Stalled {
+    let (mut single, target, _) = probing(4, |_| ());
+    single.give(Stimulus::Stalled {
         activity: Activity::Probe,
     });
-    lone.hear(5, &[Message::Alive(alive(5, 1))]);
-    lone.wait(5 * SECOND);
-    assert_eq!(lone.belief(target), Some((SwimState::Alive, 1)));
+    single.hear(5, &[Message::Alive(alive(5, 1))]);
+    single.wait(5 * SECOND);
+    assert_eq!(single.belief(target), Some((SwimState::Alive, 1)));
     assert!(
-        lone.sent()
+        single
+            .sent()
             .iter()
             .any(|(_, message)| matches!(message, Message::Alive(_))),
         "gossip goes on"
     );
-    lone.give(Stimulus::Resumed {
+    single.give(Stimulus::Resumed {
         activity: Activity::Probe,
     });
     assert_eq!(
-        lone.belief(target),
+        single.belief(target),
         Some((SwimState::Suspect, 1)),
         "the expired deadline counts at once"
     );
@@ -268,12 +272,12 @@ fn while_the_probe_is_stalled_its_timers_are_not_due_and_the_others_are() {
 
 #[test]
 fn a_repeated_ping_costs_what_waits_to_be_gossiped_nothing() {
-    let mut lone = Lone::with_peers(2, |config| config.swim.gossip_interval = 600 * SECOND);
-    lone.meet(1);
-    lone.command(send_event("deploy", b""));
-    lone.sent();
+    let mut single = SingleNode::with_peers(2, |config| config.swim.gossip_interval = 600 * SECOND);
+    single.meet(1);
+    single.command(send_event("deploy", b""));
+    single.sent();
     let mut ask = |source| {
-        lone.hear(
+        single.hear(
             9,
             &[Message::Ping(Ping {
                 seq: SeqNo(7),
@@ -281,7 +285,7 @@ fn a_repeated_ping_costs_what_waits_to_be_gossiped_nothing() {
                 source,
             })],
         );
-        let sent = lone.sent();
+        let sent = single.sent();
         (sent[0].0, sent.len() - 1)
     };
     for _ in 0..50 {
@@ -292,14 +296,14 @@ fn a_repeated_ping_costs_what_waits_to_be_gossiped_nothing() {
         let (to, waiting) = ask(Some(reply_to(1)));
         assert_eq!((to, waiting >= 3), (addr(1), true), "{waiting} messages");
     }
-    assert_eq!(lone.node.stats().event_queue, 1);
+    assert_eq!(single.node.stats().event_queue, 1);
 }
 
 #[test]
 fn an_ack_of_an_earlier_life_answers_no_probe() {
     // Recorded acks with the sequence numbers 0 to 199. One of them would match if each run began
     // to count at 0.
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     for second in 1..=120 {
         let tape: Vec<Message> = (0..200)
             .map(|seq| {
@@ -309,9 +313,9 @@ fn an_ack_of_an_earlier_life_answers_no_probe() {
                 })
             })
             .collect();
-        tape.chunks(100).for_each(|acks| lone.hear(9, acks));
-        lone.wait(SECOND);
-        if lone
+        tape.chunks(100).for_each(|acks| single.hear(9, acks));
+        single.wait(SECOND);
+        if single
             .belief(1)
             .is_some_and(|(state, _)| state == SwimState::Dead)
         {
@@ -321,6 +325,6 @@ fn an_ack_of_an_earlier_life_answers_no_probe() {
     }
     panic!(
         "a member that never answered is still alive: {:?}",
-        lone.belief(1)
+        single.belief(1)
     );
 }

@@ -33,25 +33,25 @@ fn a_join_that_ends_during_a_leave_announces_nobody() {
 
 #[test]
 fn a_pruned_member_is_remembered_although_strangers_have_filled_the_memory() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.hear_all((0..limits::INTENTS_BUFFERED_MAX).map(|number| leave(1_000 + number, 5)));
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.hear_all((0..limits::INTENTS_BUFFERED_MAX).map(|number| leave(1_000 + number, 5)));
     let pruned = Intent {
         ltime: LamportTime(9),
         node: name(2),
         prune: true,
     };
-    lone.hear(
+    single.hear(
         1,
         &[
             Message::Dead(accused(2, 1, 2)),
             Message::Serf(SerfMessage::Leave(pruned)),
         ],
     );
-    assert_eq!(lone.status(2), None);
+    assert_eq!(single.status(2), None);
     // The same leave again, without `prune`, as from a member that missed the prune.
-    lone.hear(1, &[leave(2, 9), Message::Alive(alive(2, 2))]);
+    single.hear(1, &[leave(2, 9), Message::Alive(alive(2, 2))]);
     assert_eq!(
-        lone.status(2),
+        single.status(2),
         Some(Status::Alive),
         "the leave is older than the member's return"
     );
@@ -59,15 +59,15 @@ fn a_pruned_member_is_remembered_although_strangers_have_filled_the_memory() {
 
 #[test]
 fn an_empty_push_pull_is_answered_with_the_table() {
-    let mut lone = Lone::with_peers(1, |_| ());
-    lone.is_told(
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.is_told(
         9,
         PushPull {
             join: false,
             ..view_of([])
         },
     );
-    let answer = native::open_stream(&mut lone.written().expect("an answer"), OPEN, false);
+    let answer = native::open_stream(&mut single.written().expect("an answer"), OPEN, false);
     let Ok(Some(StreamMessage::PushPull(told))) = answer else {
         panic!("{answer:?}")
     };

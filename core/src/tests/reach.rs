@@ -112,30 +112,33 @@ fn two_members_with_one_address_are_logged_once_by_each() {
 #[test]
 fn a_node_that_is_alone_names_its_join_targets_unless_the_others_have_left() {
     let alone = |targets: &[&str]| {
-        let mut lone =
-            Lone::new(|config| config.serf.retry_join = retry_join(targets, 10 * SECOND, 0));
+        let mut single =
+            SingleNode::new(|config| config.serf.retry_join = retry_join(targets, 10 * SECOND, 0));
         for _ in 0..4 {
-            lone.wait(9 * SECOND);
-            lone.dials().into_iter().for_each(|(id, _)| lone.refuse(id));
+            single.wait(9 * SECOND);
+            single
+                .dials()
+                .into_iter()
+                .for_each(|(id, _)| single.refuse(id));
         }
-        lone
+        single
     };
-    let mut lone = alone(&["10.0.0.1", "10.0.0.0"]);
+    let mut single = alone(&["10.0.0.1", "10.0.0.0"]);
     assert_eq!(
-        lone.node.reach().missed,
+        single.node.reach().missed,
         ["10.0.0.1:7946"],
         "its own address is none"
     );
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
-    assert_eq!(lone.node.reach(), Reach::default());
-    lone.hear(1, &[leave(1, 9), Message::Dead(accused(1, 1, 1))]);
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
+    assert_eq!(single.node.reach(), Reach::default());
+    single.hear(1, &[leave(1, 9), Message::Dead(accused(1, 1, 1))]);
     assert_eq!(
-        (lone.status(1), lone.node.reach()),
+        (single.status(1), single.node.reach()),
         (Some(Status::Left), Reach::default())
     );
-    lone.wait(3 * 24 * 3_600 * SECOND);
+    single.wait(3 * 24 * 3_600 * SECOND);
     assert_eq!(
-        (lone.status(1), lone.node.reach()),
+        (single.status(1), single.node.reach()),
         (None, Reach::default()),
         "it is forgotten, and still gone on purpose"
     );
@@ -144,8 +147,9 @@ fn a_node_that_is_alone_names_its_join_targets_unless_the_others_have_left() {
         Reach::default(),
         "a cluster of one"
     );
-    let mut young =
-        Lone::new(|config| config.serf.retry_join = retry_join(&["10.0.0.1"], 10 * SECOND, 0));
+    let mut young = SingleNode::new(|config| {
+        config.serf.retry_join = retry_join(&["10.0.0.1"], 10 * SECOND, 0)
+    });
     young.wait(SECOND);
     assert_eq!(young.node.reach().missed, ["10.0.0.1:7946"]);
 }

@@ -84,7 +84,7 @@ fn sides_that_have_forced_each_other_to_leave_find_together() {
 
 #[test]
 fn a_member_that_was_forced_to_leave_is_pinged_rarely_until_it_is_no_longer_listed() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.serf.tombstone_timeout = 600 * SECOND;
         config.swim.probe_interval = 10_000 * SECOND;
         config.swim.gossip_nodes = 0;
@@ -92,18 +92,18 @@ fn a_member_that_was_forced_to_leave_is_pinged_rarely_until_it_is_no_longer_list
     let members: Vec<Message> = (1..=40)
         .map(|number| Message::Alive(alive(number, 1)))
         .collect();
-    lone.hear(1, &members);
+    single.hear(1, &members);
     for number in 11..=40 {
-        lone.hear(1, &[Message::Dead(accused(number, 1, 1))]);
-        lone.command(Command::ForceLeave {
+        single.hear(1, &[Message::Dead(accused(number, 1, 1))]);
+        single.command(Command::ForceLeave {
             node: name(number),
             prune: false,
         });
     }
-    lone.out.clear();
-    lone.wait(300 * SECOND);
+    single.out.clear();
+    single.wait(300 * SECOND);
     let (streams, pings) = (11..=40)
-        .map(|number| contacts(&lone, number))
+        .map(|number| contacts(&single, number))
         .fold((0, 0), |(streams, pings), (opened, sent)| {
             (streams + opened, pings + sent)
         });
@@ -112,22 +112,22 @@ fn a_member_that_was_forced_to_leave_is_pinged_rarely_until_it_is_no_longer_list
         (10..=20).contains(&streams) && (90..=180).contains(&pings),
         "{streams} streams, {pings} pings"
     );
-    lone.wait(400 * SECOND);
-    assert_eq!(lone.status(40), None);
-    lone.out.clear();
-    lone.wait(300 * SECOND);
+    single.wait(400 * SECOND);
+    assert_eq!(single.status(40), None);
+    single.out.clear();
+    single.wait(300 * SECOND);
     assert_eq!(
         (11..=40)
-            .map(|number| contacts(&lone, number).1)
+            .map(|number| contacts(&single, number).1)
             .sum::<usize>(),
         0
     );
 }
 
 /// Returns how many streams the node opened to node `number`, and how many datagrams it sent there.
-fn contacts(lone: &Lone, number: usize) -> (usize, usize) {
+fn contacts(single: &SingleNode, number: usize) -> (usize, usize) {
     let (mut streams, mut datagrams) = (0, 0);
-    for output in &lone.out {
+    for output in &single.out {
         match output {
             Output::Stream {
                 action: StreamAction::Connect(to),
@@ -188,23 +188,23 @@ fn members_that_left_or_were_pruned_are_not_contacted() {
 
 #[test]
 fn a_forgotten_members_address_is_contacted_once_it_answers_to_the_members_name() {
-    let mut lone = Lone::new(|config| config.serf.reconnect_timeout = 60 * SECOND);
-    lone.hear(
+    let mut single = SingleNode::new(|config| config.serf.reconnect_timeout = 60 * SECOND);
+    single.hear(
         1,
         &[Message::Alive(alive(1, 1)), Message::Dead(accused(1, 1, 2))],
     );
-    lone.wait(200 * SECOND);
-    assert_eq!(lone.status(1), None);
-    lone.out.clear();
-    lone.wait(60 * SECOND);
-    let (opened, sent) = contacts(&lone, 1);
+    single.wait(200 * SECOND);
+    assert_eq!(single.status(1), None);
+    single.out.clear();
+    single.wait(60 * SECOND);
+    let (opened, sent) = contacts(&single, 1);
     // Every tenth ping uses a stream.
     assert!(
         opened == 2 && (15..=25).contains(&sent),
         "{opened} streams, {sent} pings"
     );
     // The address may belong to another cluster unless it answers to the name.
-    let ping = lone
+    let ping = single
         .sent()
         .into_iter()
         .rev()
@@ -212,8 +212,8 @@ fn a_forgotten_members_address_is_contacted_once_it_answers_to_the_members_name(
             Message::Ping(ping) if to == addr(1) && ping.node == name(1) => Some(ping.seq),
             _ => None,
         });
-    lone.ack(1, ping.expect("a ping with the member's name"));
-    assert_eq!(contacts(&lone, 1).0, opened + 1);
+    single.ack(1, ping.expect("a ping with the member's name"));
+    assert_eq!(contacts(&single, 1).0, opened + 1);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn a_failed_member_is_not_pinged_more_often_because_thousands_are_forgotten() {
         .clone()
         .map(|number| format!("alive: n{number} {}\n", addr(number)))
         .collect();
-    let mut lone = Lone::saved(
+    let mut single = SingleNode::saved(
         |config| {
             config.serf.snapshot = Some(SnapshotConfig {
                 rejoin_after_leave: false,
@@ -239,13 +239,13 @@ fn a_failed_member_is_not_pinged_more_often_because_thousands_are_forgotten() {
     let members: Vec<Message> = (1..=100)
         .map(|number| Message::Alive(alive(number, 1)))
         .collect();
-    lone.hear(1, &members);
-    lone.hear(1, &[Message::Dead(accused(100, 1, 1))]);
-    lone.out.clear();
-    lone.wait(600 * SECOND);
+    single.hear(1, &members);
+    single.hear(1, &[Message::Dead(accused(100, 1, 1))]);
+    single.out.clear();
+    single.wait(600 * SECOND);
     // 100 members have 200 tries each. Together they ping each address about 200 times.
-    let failed = contacts(&lone, 100).1;
-    let former: usize = forgotten.map(|number| contacts(&lone, number).1).sum();
+    let failed = contacts(&single, 100).1;
+    let former: usize = forgotten.map(|number| contacts(&single, number).1).sum();
     assert!(
         failed <= 10 && former >= 50,
         "{failed} pings to the failed member, {former} to forgotten ones"
@@ -386,21 +386,21 @@ fn a_join_target_of_another_cluster_is_logged_once() {
     let targets = |config: &mut Config| {
         config.serf.retry_join = retry_join(&["10.0.0.1", "10.0.0.2"], 30 * SECOND, 0)
     };
-    let mut lone = Lone::with_peers(1, targets);
+    let mut single = SingleNode::with_peers(1, targets);
     let (mut refusals, mut said) = (0, 0);
     for _ in 0..1_000 {
-        lone.wait(SECOND);
-        let dials = lone.dials();
-        said += lone
+        single.wait(SECOND);
+        let dials = single.dials();
+        said += single
             .logs()
             .iter()
             .filter(|log| matches!(log, Log::OtherCluster(..)))
             .count();
-        lone.out.clear();
+        single.out.clear();
         for (id, _) in dials.into_iter().filter(|(_, to)| *to == addr(2)) {
             refusals += 1;
-            lone.stream(id, StreamEvent::Connected);
-            lone.stream(id, StreamEvent::Closed);
+            single.stream(id, StreamEvent::Connected);
+            single.stream(id, StreamEvent::Closed);
         }
     }
     assert!(
@@ -411,17 +411,17 @@ fn a_join_target_of_another_cluster_is_logged_once() {
 
 #[test]
 fn a_dead_join_target_holds_a_retried_join_up_for_four_seconds_only() {
-    let mut lone = Lone::new(with_targets);
-    let dials = |lone: &Lone| {
+    let mut single = SingleNode::new(with_targets);
+    let dials = |single: &SingleNode| {
         (1..4)
-            .map(|number| contacts(lone, number).0)
+            .map(|number| contacts(single, number).0)
             .collect::<Vec<_>>()
     };
     // The first target is the node itself.
-    lone.wait(5 * SECOND);
-    assert_eq!(dials(&lone), [1, 0, 0]);
-    lone.wait(4 * SECOND);
-    assert_eq!(dials(&lone), [1, 1, 0]);
+    single.wait(5 * SECOND);
+    assert_eq!(dials(&single), [1, 0, 0]);
+    single.wait(4 * SECOND);
+    assert_eq!(dials(&single), [1, 1, 0]);
 }
 
 /// Returns a push/pull of n2 that lists n1 as left.
@@ -449,21 +449,21 @@ fn told_that_n1_left() -> PushPull {
 
 #[test]
 fn a_member_that_left_and_returned_is_not_shown_as_leaving_by_what_a_peer_still_believes() {
-    let mut lone = Lone::new(|_| ());
-    lone.hear(
+    let mut single = SingleNode::new(|_| ());
+    single.hear(
         1,
         &[Message::Alive(alive(1, 5)), Message::Alive(alive(2, 1))],
     );
-    lone.is_told(2, told_that_n1_left());
-    assert_eq!(lone.status(1), Some(Status::Alive));
+    single.is_told(2, told_that_n1_left());
+    assert_eq!(single.status(1), Some(Status::Alive));
 }
 
 #[test]
 fn a_member_that_left_before_we_knew_it_and_returns_is_not_shown_as_leaving() {
-    let mut lone = Lone::new(|_| ());
-    lone.is_told(2, told_that_n1_left());
-    lone.hear(1, &[Message::Alive(alive(1, 5))]);
-    assert_eq!(lone.status(1), Some(Status::Alive));
+    let mut single = SingleNode::new(|_| ());
+    single.is_told(2, told_that_n1_left());
+    single.hear(1, &[Message::Alive(alive(1, 5))]);
+    assert_eq!(single.status(1), Some(Status::Alive));
 }
 
 #[test]

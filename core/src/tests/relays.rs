@@ -3,8 +3,8 @@
 use super::*;
 
 /// Returns a node that pings members before it accepts reports about them.
-fn node(peers: usize) -> Lone {
-    Lone::with_peers(peers, |config| config.swim.lifeguard.ask_first = true)
+fn node(peers: usize) -> SingleNode {
+    SingleNode::with_peers(peers, |config| config.swim.lifeguard.ask_first = true)
 }
 
 /// Returns a cluster of seven in which n1 and n2 reach each other only through the others.
@@ -32,17 +32,17 @@ fn a_member_that_only_one_other_reaches_is_never_reported() {
 
 #[test]
 fn the_helper_that_reached_a_silent_member_is_asked_at_each_further_probe() {
-    let mut lone = node(9);
+    let mut single = node(9);
     let (mut way, mut asked) = (None, 0);
     while asked < 12 {
-        lone.wait(10 * MILLISECOND);
+        single.wait(10 * MILLISECOND);
         let mut probe = Vec::new();
-        for (to, message) in lone.sent() {
+        for (to, message) in single.sent() {
             let number = (1..10)
                 .find(|&number| addr(number) == to)
                 .expect("a known address");
             match message {
-                Message::Ping(ping) if number != 1 => lone.ack(number, ping.seq),
+                Message::Ping(ping) if number != 1 => single.ack(number, ping.seq),
                 Message::IndirectPing(ask) if ask.node == name(1) => probe.push((number, ask.seq)),
                 _ => (),
             }
@@ -53,12 +53,12 @@ fn the_helper_that_reached_a_silent_member_is_asked_at_each_further_probe() {
                 probe.iter().any(|&(number, _)| number == helper),
                 "n{helper} is not among {probe:?}"
             );
-            lone.ack(helper, seq);
+            single.ack(helper, seq);
             asked += 1;
         }
     }
-    assert_eq!(lone.belief(1), Some((SwimState::Alive, 1)));
-    let lines = lone
+    assert_eq!(single.belief(1), Some((SwimState::Alive, 1)));
+    let lines = single
         .logs()
         .into_iter()
         .filter(|log| matches!(log, Log::OnlyThrough(..)));
@@ -71,15 +71,17 @@ fn the_helper_that_reached_a_silent_member_is_asked_at_each_further_probe() {
 
 #[test]
 fn the_helper_that_reached_one_silent_member_is_asked_about_the_next() {
-    let mut lone = node(30);
+    let mut single = node(30);
     let (mut way, mut asked) = (None, BTreeSet::new());
     while asked.len() < 10 {
-        lone.wait(10 * MILLISECOND);
+        single.wait(10 * MILLISECOND);
         let mut probe = Vec::new();
-        for (to, message) in lone.sent() {
+        for (to, message) in single.sent() {
             let number = (1..=30).find(|&number| addr(number) == to);
             match (message, number.expect("a known address")) {
-                (Message::Ping(ping), number) if way == Some(number) => lone.ack(number, ping.seq),
+                (Message::Ping(ping), number) if way == Some(number) => {
+                    single.ack(number, ping.seq)
+                }
                 (Message::IndirectPing(ask), number) => probe.push((number, ask)),
                 _ => (),
             }
@@ -90,7 +92,7 @@ fn the_helper_that_reached_one_silent_member_is_asked_about_the_next() {
                 probe.iter().any(|(number, _)| *number == helper),
                 "{probe:?}"
             );
-            lone.ack(helper, ask.seq);
+            single.ack(helper, ask.seq);
             asked.insert(ask.node.clone());
         }
     }
@@ -152,51 +154,51 @@ fn a_claim_to_its_name_does_not_accuse_a_member_that_others_reach() {
 
 #[test]
 fn an_accuser_gets_the_refutation_that_it_has_missed() {
-    let mut lone = node(3);
-    lone.meet(2);
-    lone.hear(1, &[Message::Alive(alive(1, 5))]);
-    lone.sent();
+    let mut single = node(3);
+    single.meet(2);
+    single.hear(1, &[Message::Alive(alive(1, 5))]);
+    single.sent();
     let refutation = (addr(2), Message::Alive(alive(1, 5)));
     let accusation = Message::Suspect(accused(1, 4, 2));
-    lone.hear(3, core::slice::from_ref(&accusation));
+    single.hear(3, core::slice::from_ref(&accusation));
     assert!(
-        lone.sent().is_empty(),
+        single.sent().is_empty(),
         "a forwarded accusation is not answered"
     );
-    lone.hear(2, &[accusation]);
-    assert_eq!(lone.sent(), [refutation]);
+    single.hear(2, &[accusation]);
+    assert_eq!(single.sent(), [refutation]);
 }
 
 #[test]
 fn a_node_that_missed_a_refutation_learns_it_before_it_reports_the_member() {
-    let mut lone = node(9);
+    let mut single = node(9);
     // Enough members have confirmed the accusation, so it lasts only 4 s, and this node does not
     // probe n1 in this time.
-    lone.hear_all([2, 3, 4].map(|accuser| Message::Suspect(accused(1, 1, accuser))));
+    single.hear_all([2, 3, 4].map(|accuser| Message::Suspect(accused(1, 1, accuser))));
     for _ in 0..600 {
-        lone.wait(10 * MILLISECOND);
-        for (to, message) in lone.sent() {
+        single.wait(10 * MILLISECOND);
+        for (to, message) in single.sent() {
             let number = (1..10)
                 .find(|&number| addr(number) == to)
                 .expect("a known address");
             match message {
-                Message::Ping(ping) if number != 1 => lone.ack(number, ping.seq),
+                Message::Ping(ping) if number != 1 => single.ack(number, ping.seq),
                 // The others know the refutation and tell it to an accuser.
                 Message::Suspect(accusation) if number != 1 && accusation == accused(1, 1, 0) => {
-                    lone.hear(number, &[Message::Alive(alive(1, 2))]);
+                    single.hear(number, &[Message::Alive(alive(1, 2))]);
                 }
                 _ => (),
             }
         }
     }
-    assert_eq!(lone.belief(1), Some((SwimState::Alive, 2)));
+    assert_eq!(single.belief(1), Some((SwimState::Alive, 2)));
 }
 
 #[test]
 fn an_ack_contains_the_refutation_of_an_accusation_that_came_with_the_ping() {
-    let mut lone = node(3);
-    lone.live(10 * SECOND, |_| true);
-    let Some((_, incarnation)) = lone.belief(0) else {
+    let mut single = node(3);
+    single.live(10 * SECOND, |_| true);
+    let Some((_, incarnation)) = single.belief(0) else {
         panic!("the node lists itself")
     };
     let ping = Message::Ping(Ping {
@@ -204,8 +206,8 @@ fn an_ack_contains_the_refutation_of_an_accusation_that_came_with_the_ping() {
         node: name(0),
         source: None,
     });
-    lone.hear(2, &[Message::Suspect(accused(0, incarnation, 2)), ping]);
-    let answer = lone.sent();
+    single.hear(2, &[Message::Suspect(accused(0, incarnation, 2)), ping]);
+    let answer = single.sent();
     let refutes = |message: &Message| matches!(message, Message::Alive(alive) if alive.incarnation.0 == incarnation + 1);
     assert!(
         answer
@@ -218,19 +220,19 @@ fn an_ack_contains_the_refutation_of_an_accusation_that_came_with_the_ping() {
 #[test]
 fn an_accusation_with_a_higher_incarnation_restarts_the_suspicion() {
     let dies_after = |incarnations: [u32; 3]| {
-        let mut lone = node(3);
-        let begun = lone.now;
+        let mut single = node(3);
+        let begun = single.now;
         for incarnation in incarnations {
-            lone.hear(2, &[Message::Suspect(accused(1, incarnation, 2))]);
-            lone.live(5 * SECOND, |number| number != 1);
+            single.hear(2, &[Message::Suspect(accused(1, incarnation, 2))]);
+            single.live(5 * SECOND, |number| number != 1);
         }
-        while lone
+        while single
             .belief(1)
             .is_some_and(|(state, _)| state != SwimState::Dead)
         {
-            lone.live(SECOND, |number| number != 1);
+            single.live(SECOND, |number| number != 1);
         }
-        lone.now.since(begun)
+        single.now.since(begun)
     };
     let (same, higher) = (dies_after([1, 1, 1]), dies_after([1, 2, 3]));
     assert!(higher >= same + 5 * SECOND, "{same:?}, {higher:?}");
@@ -247,7 +249,7 @@ fn the_check_of_a_report_is_answered_by_a_member_that_a_thousand_others_ping() {
         .into_iter()
         .find(is_check)
         .expect("n1 is pinged");
-    let mut reported = Lone::new(|config| {
+    let mut reported = SingleNode::new(|config| {
         (config.name, config.advertise) = (name(1), addr(1).into());
     });
     reported.hear(2, &[Message::Alive(alive(0, 1))]);
@@ -263,14 +265,14 @@ fn the_check_of_a_report_is_answered_by_a_member_that_a_thousand_others_ping() {
 
 #[test]
 fn all_helpers_are_asked_before_a_member_is_reported_that_nobody_else_accuses() {
-    let mut lone = node(9);
+    let mut single = node(9);
     let mut last_helpers = 0;
-    while lone.status(1) == Some(Status::Alive) {
-        lone.wait(10 * MILLISECOND);
+    while single.status(1) == Some(Status::Alive) {
+        single.wait(10 * MILLISECOND);
         let mut helpers = 0;
-        for (to, message) in lone.sent() {
+        for (to, message) in single.sent() {
             match (message, (2..10).find(|&number| addr(number) == to)) {
-                (Message::Ping(ping), Some(number)) => lone.ack(number, ping.seq),
+                (Message::Ping(ping), Some(number)) => single.ack(number, ping.seq),
                 (Message::IndirectPing(ask), _) if !ask.nack => helpers += 1,
                 _ => (),
             }
@@ -287,54 +289,54 @@ fn a_report_and_a_claim_are_checked_over_tcp_if_the_member_missed_its_last_ping(
         ..alive(1, 2)
     };
     for message in [Message::Dead(accused(1, 1, 2)), Message::Alive(claim)] {
-        let mut lone = node(9);
-        while !lone
+        let mut single = node(9);
+        while !single
             .logs()
             .iter()
             .any(|log| matches!(log, Log::PingFailed(_)))
         {
-            lone.live(10 * MILLISECOND, |number| number != 1);
+            single.live(10 * MILLISECOND, |number| number != 1);
         }
-        lone.out.clear();
-        lone.hear(2, &[message]);
-        assert!(matches!(lone.dials()[..], [(_, to)] if to == addr(1)));
+        single.out.clear();
+        single.hear(2, &[message]);
+        assert!(matches!(single.dials()[..], [(_, to)] if to == addr(1)));
     }
 }
 
 #[test]
 fn each_accuser_of_a_predecessor_gets_an_introduction() {
-    let mut lone = node(3);
+    let mut single = node(3);
     for accuser in 1..=3 {
-        lone.meet(accuser);
-        lone.sent();
-        lone.hear(accuser, &[Message::Suspect(accused(9, 1, accuser))]);
-        let introduction = Message::Alive(lone.node.alive());
-        assert_eq!(lone.sent(), [(addr(accuser), introduction)]);
+        single.meet(accuser);
+        single.sent();
+        single.hear(accuser, &[Message::Suspect(accused(9, 1, accuser))]);
+        let introduction = Message::Alive(single.node.alive());
+        assert_eq!(single.sent(), [(addr(accuser), introduction)]);
     }
 }
 
 /// Returns a node with 30 peers that has just seen a suspicion refuted.
-fn doubting() -> Lone {
-    let mut lone = node(30);
-    lone.hear_all([
+fn doubting() -> SingleNode {
+    let mut single = node(30);
+    single.hear_all([
         Message::Suspect(accused(5, 1, 2)),
         Message::Alive(alive(5, 2)),
     ]);
-    lone
+    single
 }
 
 /// Lets n1 miss a direct ping, and then delivers `verdict`. Returns the number of relays that the
 /// node asks before it declares n1 dead.
-fn relays_asked_about(mut lone: Lone, verdict: Accused) -> usize {
-    lone.hear_all([2, 3, 4].map(|accuser| Message::Suspect(accused(1, 1, accuser))));
-    lone.live(SECOND, |number| number != 1);
-    lone.sent();
-    lone.hear(2, &[Message::Dead(verdict)]);
-    lone.wait(600 * MILLISECOND);
-    assert_eq!(lone.belief(1), Some((SwimState::Dead, 1)));
+fn relays_asked_about(mut single: SingleNode, verdict: Accused) -> usize {
+    single.hear_all([2, 3, 4].map(|accuser| Message::Suspect(accused(1, 1, accuser))));
+    single.live(SECOND, |number| number != 1);
+    single.sent();
+    single.hear(2, &[Message::Dead(verdict)]);
+    single.wait(600 * MILLISECOND);
+    assert_eq!(single.belief(1), Some((SwimState::Dead, 1)));
     // Only the requests of probes ask for a nack.
     let is_request = |(_, it): &(_, Message)| matches!(it, Message::IndirectPing(ask) if !ask.nack);
-    lone.sent().into_iter().filter(is_request).count()
+    single.sent().into_iter().filter(is_request).count()
 }
 
 #[test]

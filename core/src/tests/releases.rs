@@ -72,22 +72,24 @@ fn a_restart_shows_in_the_age_and_voids_the_release() {
 
 #[test]
 fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let mut attempts = 0;
     for _ in 0..50 {
-        lone.out = lone
-            .node
-            .request(lone.now, RequestId(1), Request::AskReleases(vec![name(1)]));
-        for (_, message) in lone.sent() {
+        single.out = single.node.request(
+            single.now,
+            RequestId(1),
+            Request::AskReleases(vec![name(1)]),
+        );
+        for (_, message) in single.sent() {
             if let Message::Ping(ping) = message {
                 attempts += 1;
                 let (seq, coordinate) = (ping.seq, None);
-                lone.hear(1, &[Message::Ack(Ack { seq, coordinate })]);
+                single.hear(1, &[Message::Ack(Ack { seq, coordinate })]);
             }
         }
-        lone.wait(5 * MILLISECOND);
+        single.wait(5 * MILLISECOND);
     }
-    let release = lone.node.details(&name(1)).unwrap().release;
+    let release = single.node.details(&name(1)).unwrap().release;
     assert!(matches!(
         release,
         Some(Release::OlderVillein | Release::Serf)

@@ -15,10 +15,10 @@ fn accusations_of_unknown_members_are_ignored() {
         Message::Suspect(accused(7, 1, 2)),
         Message::Dead(accused(7, 1, 2)),
     ] {
-        let mut lone = knowing(SwimState::Alive);
-        lone.hear(2, core::slice::from_ref(&message));
-        assert_eq!(lone.belief(7), None);
-        assert!(!lone.gossips(&message));
+        let mut single = knowing(SwimState::Alive);
+        single.hear(2, core::slice::from_ref(&message));
+        assert_eq!(single.belief(7), None);
+        assert!(!single.gossips(&message));
     }
 }
 
@@ -44,27 +44,27 @@ fn older_accusations_are_ignored_in_any_state() {
 
 #[test]
 fn suspect_about_suspect_by_a_new_accuser_confirms_and_is_passed_on() {
-    let mut lone = knowing(SwimState::Suspect);
-    let before = suspicion_end(&lone);
-    lone.hear(2, &[Message::Suspect(accused(1, 5, 3))]);
+    let mut single = knowing(SwimState::Suspect);
+    let before = suspicion_end(&single);
+    single.hear(2, &[Message::Suspect(accused(1, 5, 3))]);
     assert!(
-        suspicion_end(&lone) < before,
+        suspicion_end(&single) < before,
         "a new accuser shortens the suspicion"
     );
-    let after = suspicion_end(&lone);
-    lone.hear(
+    let after = suspicion_end(&single);
+    single.hear(
         2,
         &[
             Message::Suspect(accused(1, 5, 3)),
             Message::Suspect(accused(1, 5, 2)),
         ],
     );
-    assert_eq!(suspicion_end(&lone), after, "known accusers do not");
-    assert!(lone.gossips(&Message::Suspect(accused(1, 5, 3))));
+    assert_eq!(suspicion_end(&single), after, "known accusers do not");
+    assert!(single.gossips(&Message::Suspect(accused(1, 5, 3))));
 }
 
-fn suspicion_end(lone: &Lone) -> Time {
-    let deadline = lone
+fn suspicion_end(single: &SingleNode) -> Time {
+    let deadline = single
         .node
         .timer(TimerKind::Suspicion(crate::base::types::Slot(3)));
     deadline.expect("n1 stands in the fourth place and is suspected")
@@ -72,17 +72,17 @@ fn suspicion_end(lone: &Lone) -> Time {
 
 #[test]
 fn u03_suspect_newer_about_suspect_raises_the_incarnation() {
-    let mut lone = knowing(SwimState::Suspect);
-    lone.hear(2, &[Message::Suspect(accused(1, 8, 2))]);
-    assert_eq!(lone.belief(1), Some((SwimState::Suspect, 8)));
-    lone.hear(2, &[Message::Alive(alive(1, 8))]);
+    let mut single = knowing(SwimState::Suspect);
+    single.hear(2, &[Message::Suspect(accused(1, 8, 2))]);
+    assert_eq!(single.belief(1), Some((SwimState::Suspect, 8)));
+    single.hear(2, &[Message::Alive(alive(1, 8))]);
     assert_eq!(
-        lone.belief(1),
+        single.belief(1),
         Some((SwimState::Suspect, 8)),
         "an alive of that incarnation is no answer to it"
     );
-    lone.hear(2, &[Message::Alive(alive(1, 9))]);
-    assert_eq!(lone.belief(1), Some((SwimState::Alive, 9)));
+    single.hear(2, &[Message::Alive(alive(1, 9))]);
+    assert_eq!(single.belief(1), Some((SwimState::Alive, 9)));
 }
 
 #[test]
@@ -123,31 +123,32 @@ fn accusations_of_dead_or_left_change_no_state_and_u03_raise_the_incarnation() {
 #[test]
 fn suspect_self_is_refuted_past_the_accusation() {
     for (accusation, want) in [(1, 2), (9, 10)] {
-        let mut lone = knowing(SwimState::Alive);
-        lone.hear(2, &[Message::Suspect(accused(0, accusation, 2))]);
-        assert_eq!(lone.belief(0), Some((SwimState::Alive, want)));
+        let mut single = knowing(SwimState::Alive);
+        single.hear(2, &[Message::Suspect(accused(0, accusation, 2))]);
+        assert_eq!(single.belief(0), Some((SwimState::Alive, want)));
         assert!(
-            lone.logs()
+            single
+                .logs()
                 .contains(&Log::Refute(Accusation::Suspect, name(2)))
         );
-        assert!(lone.gossips(&own_alive(want)));
+        assert!(single.gossips(&own_alive(want)));
     }
 }
 
 #[test]
 fn suspect_self_in_an_old_incarnation_is_answered_again_once_per_interval() {
-    let mut lone = knowing(SwimState::Alive);
-    lone.hear(2, &[Message::Suspect(accused(0, 3, 2))]);
-    lone.wait(3 * SECOND);
-    lone.sent();
+    let mut single = knowing(SwimState::Alive);
+    single.hear(2, &[Message::Suspect(accused(0, 3, 2))]);
+    single.wait(3 * SECOND);
+    single.sent();
     for answered in [true, false] {
-        lone.hear(2, &[Message::Suspect(accused(0, 3, 2))]);
-        assert_eq!(lone.gossips(&own_alive(4)), answered);
-        lone.wait(200 * MILLISECOND);
-        lone.sent();
+        single.hear(2, &[Message::Suspect(accused(0, 3, 2))]);
+        assert_eq!(single.gossips(&own_alive(4)), answered);
+        single.wait(200 * MILLISECOND);
+        single.sent();
     }
     assert_eq!(
-        lone.belief(0),
+        single.belief(0),
         Some((SwimState::Alive, 4)),
         "the incarnation stands"
     );
@@ -169,26 +170,26 @@ fn suspect_about_alive_starts_the_suspicion_without_an_event_and_raises_the_inca
 
 #[test]
 fn suspicion_that_runs_out_is_a_verdict_by_ourselves() {
-    let mut lone = knowing(SwimState::Suspect);
-    lone.hear(
+    let mut single = knowing(SwimState::Suspect);
+    single.hear(
         2,
         &[
             Message::Suspect(accused(1, 5, 3)),
             Message::Suspect(accused(1, 5, 0)),
         ],
     );
-    lone.wait(4_010 * MILLISECOND);
-    assert_eq!(lone.belief(1), Some((SwimState::Dead, 5)));
-    assert!(lone.logs().contains(&Log::MarkFailed(name(1), 2)));
-    assert!(lone.events().contains(&"member-failed n1".into()));
+    single.wait(4_010 * MILLISECOND);
+    assert_eq!(single.belief(1), Some((SwimState::Dead, 5)));
+    assert!(single.logs().contains(&Log::MarkFailed(name(1), 2)));
+    assert!(single.events().contains(&"member-failed n1".into()));
 }
 
 #[test]
 fn u11_suspicions_by_different_accusers_are_gossiped_side_by_side_and_alive_ends_them_all() {
-    let mut lone = knowing(SwimState::Suspect);
-    lone.hear(2, &[Message::Suspect(accused(1, 5, 3))]);
-    lone.wait(450 * MILLISECOND);
-    let sent = lone.sent();
+    let mut single = knowing(SwimState::Suspect);
+    single.hear(2, &[Message::Suspect(accused(1, 5, 3))]);
+    single.wait(450 * MILLISECOND);
+    let sent = single.sent();
     for accuser in [2, 3] {
         let suspicion = Message::Suspect(accused(1, 5, accuser));
         assert!(
@@ -196,17 +197,17 @@ fn u11_suspicions_by_different_accusers_are_gossiped_side_by_side_and_alive_ends
             "the word of n{accuser} was lost"
         );
     }
-    let mut lone = knowing(SwimState::Suspect);
-    lone.hear(
+    let mut single = knowing(SwimState::Suspect);
+    single.hear(
         2,
         &[
             Message::Suspect(accused(1, 5, 3)),
             Message::Alive(alive(1, 6)),
         ],
     );
-    lone.wait(450 * MILLISECOND);
+    single.wait(450 * MILLISECOND);
     assert!(
-        !lone
+        !single
             .sent()
             .iter()
             .any(|(_, message)| matches!(message, Message::Suspect(_)))
@@ -215,18 +216,18 @@ fn u11_suspicions_by_different_accusers_are_gossiped_side_by_side_and_alive_ends
 
 #[test]
 fn u11_upstreams_way_is_reachable_one_copy_displaces_the_other() {
-    let mut lone = knowing_with(SwimState::Alive, |config| {
+    let mut single = knowing_with(SwimState::Alive, |config| {
         config.swim.lifeguard.confirmation_copies = false
     });
-    lone.hear(
+    single.hear(
         2,
         &[
             Message::Suspect(accused(1, 5, 2)),
             Message::Suspect(accused(1, 5, 3)),
         ],
     );
-    lone.wait(450 * MILLISECOND);
-    let sent = lone.sent();
+    single.wait(450 * MILLISECOND);
+    let sent = single.sent();
     assert!(
         !sent
             .iter()
@@ -240,10 +241,10 @@ fn u11_upstreams_way_is_reachable_one_copy_displaces_the_other() {
 
 #[test]
 fn u12_a_refutation_displaces_the_older_word_about_ourselves() {
-    let mut lone = knowing(SwimState::Alive);
-    lone.hear(2, &[Message::Suspect(accused(0, 1, 2))]);
-    lone.wait(450 * MILLISECOND);
-    let sent = lone.sent();
+    let mut single = knowing(SwimState::Alive);
+    single.hear(2, &[Message::Suspect(accused(0, 1, 2))]);
+    single.wait(450 * MILLISECOND);
+    let sent = single.sent();
     assert!(sent.iter().any(|(_, message)| *message == own_alive(2)));
     assert!(
         !sent.iter().any(|(_, message)| *message == own_alive(1)),
@@ -253,8 +254,8 @@ fn u12_a_refutation_displaces_the_older_word_about_ourselves() {
 
 #[test]
 fn u03_the_published_hole_is_closed() {
-    let mut lone = Lone::new(|_| ());
-    lone.hear(
+    let mut single = SingleNode::new(|_| ());
+    single.hear(
         2,
         &[
             Message::Alive(alive(1, 1)),
@@ -262,9 +263,9 @@ fn u03_the_published_hole_is_closed() {
             Message::Dead(accused(1, 10, 2)),
         ],
     );
-    lone.hear(2, &[Message::Alive(alive(1, 2))]);
+    single.hear(2, &[Message::Alive(alive(1, 2))]);
     assert_eq!(
-        lone.belief(1),
+        single.belief(1),
         Some((SwimState::Dead, 10)),
         "alive@2 must not outdo dead@10"
     );
@@ -272,17 +273,18 @@ fn u03_the_published_hole_is_closed() {
 
 #[test]
 fn dead_self_while_not_leaving_is_refuted() {
-    let mut lone = knowing(SwimState::Alive);
-    lone.hear(2, &[Message::Dead(accused(0, 9, 2))]);
-    assert_eq!(lone.belief(0), Some((SwimState::Alive, 10)));
+    let mut single = knowing(SwimState::Alive);
+    single.hear(2, &[Message::Dead(accused(0, 9, 2))]);
+    assert_eq!(single.belief(0), Some((SwimState::Alive, 10)));
     assert!(
-        lone.logs()
+        single
+            .logs()
             .contains(&Log::Refute(Accusation::Dead, name(2)))
     );
-    assert!(lone.gossips(&own_alive(10)));
-    lone.hear(2, &[Message::Dead(accused(0, 9, 2))]);
+    assert!(single.gossips(&own_alive(10)));
+    single.hear(2, &[Message::Dead(accused(0, 9, 2))]);
     assert_eq!(
-        lone.belief(0),
+        single.belief(0),
         Some((SwimState::Alive, 10)),
         "the old accusation is answered already"
     );
@@ -290,19 +292,19 @@ fn dead_self_while_not_leaving_is_refuted() {
 
 #[test]
 fn dead_self_while_leaving_is_left_and_passed_on() {
-    let mut lone = Lone::new(|_| ());
-    lone.command(Command::Leave);
-    assert_eq!(lone.belief(0), Some((SwimState::Left, 1)));
-    assert!(lone.events().contains(&"member-leave n0".into()));
+    let mut single = SingleNode::new(|_| ());
+    single.command(Command::Leave);
+    assert_eq!(single.belief(0), Some((SwimState::Left, 1)));
+    assert!(single.events().contains(&"member-leave n0".into()));
     // Accusations after the leave change nothing.
-    lone.hear(
+    single.hear(
         2,
         &[
             Message::Dead(accused(0, 9, 2)),
             Message::Suspect(accused(0, 9, 2)),
         ],
     );
-    assert_eq!(lone.belief(0), Some((SwimState::Left, 1)));
+    assert_eq!(single.belief(0), Some((SwimState::Left, 1)));
 }
 
 #[test]

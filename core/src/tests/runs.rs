@@ -393,10 +393,10 @@ fn a_program_without_handlers_sees_a_query() {
 
 #[test]
 fn selection_matches_whole_tags_in_natural_order() {
-    let mut lone = Lone::with_peers(0, |_| ());
+    let mut single = SingleNode::with_peers(0, |_| ());
     for (number, role) in [(10, "web"), (9, "db"), (2, "web-canary")] {
         let meta = signed(&tags(&[("role", role)]));
-        lone.hear(
+        single.hear(
             1,
             &[Message::Alive(Alive {
                 meta,
@@ -408,11 +408,12 @@ fn selection_matches_whole_tags_in_natural_order() {
         let mut run = Run::new("deploy");
         (run.nodes, run.tags, run.dry_run) = (nodes, vec![("role".into(), pattern.into())], true);
         assert_eq!(
-            lone.node
-                .request(lone.now, RequestId(1), Request::Run(Box::new(run))),
+            single
+                .node
+                .request(single.now, RequestId(1), Request::Run(Box::new(run))),
             []
         );
-        match &lone.node.notes()[0] {
+        match &single.node.notes()[0] {
             Note::Run(_, update) => match (**update).clone() {
                 RunUpdate::Selected { members, .. } => Ok(members),
                 RunUpdate::Refused(error) => Err(error),
@@ -436,9 +437,9 @@ fn selection_matches_whole_tags_in_natural_order() {
 
 #[test]
 fn a_literal_tag_costs_nothing_however_many_values_there_are() {
-    let mut lone = Lone::with_peers(0, |_| ());
+    let mut single = SingleNode::with_peers(0, |_| ());
     let image = |number| format!("registry.example/{}:{number}", "9f86d081".repeat(40));
-    lone.hear_all((1..=400).map(|number| {
+    single.hear_all((1..=400).map(|number| {
         let meta = signed(&tags(&[("image", &image(number))]));
         Message::Alive(Alive {
             meta,
@@ -447,10 +448,10 @@ fn a_literal_tag_costs_nothing_however_many_values_there_are() {
     }));
     let mut run = Run::new("deploy");
     (run.tags, run.dry_run) = (vec![("image".into(), image(400).into())], true);
-    _ = lone
+    _ = single
         .node
-        .request(lone.now, RequestId(1), Request::Run(Box::new(run)));
-    let note = lone.node.notes()[0].to_string();
+        .request(single.now, RequestId(1), Request::Run(Box::new(run)));
+    let note = single.node.notes()[0].to_string();
     assert!(note.ends_with("selected 1 members"), "{note}");
 }
 

@@ -5,10 +5,10 @@ use crate::api::command::JoinError;
 
 #[test]
 fn a_leave_intent_then_death_is_left_without_it_failed() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.hear(1, &[leave(1, 5)]);
-    assert_eq!(lone.status(1), Some(Status::Leaving));
-    lone.hear(
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.hear(1, &[leave(1, 5)]);
+    assert_eq!(single.status(1), Some(Status::Leaving));
+    single.hear(
         2,
         &[
             Message::Dead(accused(1, 1, 2)),
@@ -16,29 +16,29 @@ fn a_leave_intent_then_death_is_left_without_it_failed() {
         ],
     );
     assert_eq!(
-        (lone.status(1), lone.status(2)),
+        (single.status(1), single.status(2)),
         (Some(Status::Left), Some(Status::Failed))
     );
 }
 
 #[test]
 fn u19_who_says_itself_that_it_is_gone_has_left_even_if_the_intent_was_lost() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.hear(2, &[Message::Dead(accused(1, 1, 1))]);
-    assert_eq!(lone.status(1), Some(Status::Left));
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.hear(2, &[Message::Dead(accused(1, 1, 1))]);
+    assert_eq!(single.status(1), Some(Status::Left));
 }
 
 #[test]
 fn an_old_intent_is_dropped_and_a_new_one_is_passed_on_once() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.hear(1, &[join(1, 7)]);
-    assert!(lone.gossips(&join(1, 7)));
-    lone.hear(1, &[leave(1, 7), leave(1, 6)]);
-    assert_eq!(lone.status(1), Some(Status::Alive));
-    lone.hear(1, &[leave(1, 8)]);
-    lone.hear(1, &[join(1, 9)]);
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.hear(1, &[join(1, 7)]);
+    assert!(single.gossips(&join(1, 7)));
+    single.hear(1, &[leave(1, 7), leave(1, 6)]);
+    assert_eq!(single.status(1), Some(Status::Alive));
+    single.hear(1, &[leave(1, 8)]);
+    single.hear(1, &[join(1, 9)]);
     assert_eq!(
-        lone.status(1),
+        single.status(1),
         Some(Status::Alive),
         "a newer join undoes the leave"
     );
@@ -46,56 +46,57 @@ fn an_old_intent_is_dropped_and_a_new_one_is_passed_on_once() {
 
 #[test]
 fn an_intent_about_an_unknown_member_waits_for_it() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.hear(2, &[leave(5, 9), join(5, 8), Message::Alive(alive(5, 1))]);
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.hear(2, &[leave(5, 9), join(5, 8), Message::Alive(alive(5, 1))]);
     assert_eq!(
-        lone.status(5),
+        single.status(5),
         Some(Status::Alive),
         "others may have forced it to leave while it was cut off"
     );
-    lone.hear(2, &[Message::Dead(accused(5, 1, 2))]);
-    assert_eq!(lone.status(5), Some(Status::Left));
+    single.hear(2, &[Message::Dead(accused(5, 1, 2))]);
+    assert_eq!(single.status(5), Some(Status::Left));
 }
 
 #[test]
 fn a_buffered_intent_is_forgotten_after_its_time() {
-    let mut lone = Lone::with_peers(2, |config| config.serf.recent_intent_timeout = 20 * SECOND);
-    lone.hear(2, &[leave(5, 9)]);
-    lone.wait(40 * SECOND);
-    lone.hear(2, &[Message::Alive(alive(5, 1))]);
-    assert_eq!(lone.status(5), Some(Status::Alive));
+    let mut single =
+        SingleNode::with_peers(2, |config| config.serf.recent_intent_timeout = 20 * SECOND);
+    single.hear(2, &[leave(5, 9)]);
+    single.wait(40 * SECOND);
+    single.hear(2, &[Message::Alive(alive(5, 1))]);
+    assert_eq!(single.status(5), Some(Status::Alive));
 }
 
 #[test]
 fn a_leave_about_ourselves_is_answered_with_a_later_join_even_if_it_bears_the_time_of_our_join() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    let joined = lone
+    let mut single = SingleNode::with_peers(2, |_| ());
+    let joined = single
         .node
         .member(&name(0))
         .expect("a node lists itself")
         .status_ltime
         .0;
     for ltime in [joined, 40] {
-        lone.hear(1, &[leave(0, ltime)]);
-        assert_eq!(lone.status(0), Some(Status::Alive));
-        assert!(lone.gossips(&join(0, ltime + 1)), "{ltime}");
+        single.hear(1, &[leave(0, ltime)]);
+        assert_eq!(single.status(0), Some(Status::Alive));
+        assert!(single.gossips(&join(0, ltime + 1)), "{ltime}");
     }
 }
 
 #[test]
 fn a_join_undoes_the_leave_of_an_earlier_life_that_bears_the_same_time() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.hear(2, &[leave(1, 5)]);
-    assert_eq!(lone.status(1), Some(Status::Leaving));
-    lone.hear(2, &[join(1, 5)]);
-    assert_eq!(lone.status(1), Some(Status::Alive));
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.hear(2, &[leave(1, 5)]);
+    assert_eq!(single.status(1), Some(Status::Leaving));
+    single.hear(2, &[join(1, 5)]);
+    assert_eq!(single.status(1), Some(Status::Alive));
 }
 
 #[test]
 fn u23_one_intent_per_name_waits_in_the_queue() {
-    let mut lone = Lone::with_peers(2, |_| ());
+    let mut single = SingleNode::with_peers(2, |_| ());
     for ltime in 5..60 {
-        lone.hear(
+        single.hear(
             1,
             &[if ltime % 2 == 0 {
                 leave(1, ltime)
@@ -104,33 +105,33 @@ fn u23_one_intent_per_name_waits_in_the_queue() {
             }],
         );
     }
-    assert_eq!(lone.node.stats().intent_queue, 1);
+    assert_eq!(single.node.stats().intent_queue, 1);
 }
 
 /// Waits until node `number` has the status, and returns the time. All members answer pings.
-fn until_it_is(lone: &mut Lone, number: usize, status: Status) -> Time {
+fn until_it_is(single: &mut SingleNode, number: usize, status: Status) -> Time {
     for _ in 0..3_000 {
-        if lone
+        if single
             .node
             .member(&name(number))
             .is_some_and(|view| view.info.status == status)
         {
-            return lone.now;
+            return single.now;
         }
-        lone.live(SECOND / 10, |_| true);
+        single.live(SECOND / 10, |_| true);
     }
     panic!("node {number} does not become {status:?}")
 }
 
 #[test]
 fn u20_each_member_that_is_leaving_for_too_long_and_answers_is_alive_after_its_own_time() {
-    let mut lone = Lone::with_peers(2, |_| ());
+    let mut single = SingleNode::with_peers(2, |_| ());
     // Forged intents: both members stay and answer pings.
-    lone.hear(1, &[leave(1, 50)]);
-    until_it_is(&mut lone, 1, Status::Leaving);
-    lone.wait(SECOND / 2);
-    lone.hear(1, &[leave(2, 51)]);
-    let [first, second] = [1, 2].map(|number| until_it_is(&mut lone, number, Status::Alive));
+    single.hear(1, &[leave(1, 50)]);
+    until_it_is(&mut single, 1, Status::Leaving);
+    single.wait(SECOND / 2);
+    single.hear(1, &[leave(2, 51)]);
+    let [first, second] = [1, 2].map(|number| until_it_is(&mut single, number, Status::Alive));
     let between = second.since(first);
     assert!(between > SECOND / 4 && between < SECOND, "{between:?}");
 }
@@ -223,12 +224,12 @@ fn who_comes_back_reconnects_to_those_that_failed_meanwhile() {
 
 #[test]
 fn failed_and_left_members_are_reaped_after_their_times_and_only_then() {
-    let mut lone = Lone::with_peers(2, |config| {
+    let mut single = SingleNode::with_peers(2, |config| {
         config.serf.reconnect_timeout = 60 * SECOND;
         config.serf.tombstone_timeout = 120 * SECOND;
         config.serf.reconnect_interval = Duration::ZERO;
     });
-    lone.hear(
+    single.hear(
         2,
         &[
             Message::Dead(accused(1, 1, 2)),
@@ -236,39 +237,42 @@ fn failed_and_left_members_are_reaped_after_their_times_and_only_then() {
         ],
     );
     assert_eq!(
-        (lone.status(1), lone.status(2)),
+        (single.status(1), single.status(2)),
         (Some(Status::Failed), Some(Status::Left))
     );
-    lone.wait(59 * SECOND);
-    assert_eq!(lone.status(1), Some(Status::Failed));
-    lone.wait(17 * SECOND);
-    assert_eq!((lone.status(1), lone.status(2)), (None, Some(Status::Left)));
-    assert!(lone.events().contains(&"member-reap n1".into()));
-    lone.wait(60 * SECOND);
-    assert_eq!(lone.status(2), None);
+    single.wait(59 * SECOND);
+    assert_eq!(single.status(1), Some(Status::Failed));
+    single.wait(17 * SECOND);
+    assert_eq!(
+        (single.status(1), single.status(2)),
+        (None, Some(Status::Left))
+    );
+    assert!(single.events().contains(&"member-reap n1".into()));
+    single.wait(60 * SECOND);
+    assert_eq!(single.status(2), None);
 }
 
 #[test]
 fn u36_a_forced_leave_starts_the_tombstones_time_anew() {
-    let mut lone = Lone::with_peers(2, |config| {
+    let mut single = SingleNode::with_peers(2, |config| {
         config.serf.tombstone_timeout = 60 * SECOND;
         config.serf.reconnect_interval = Duration::ZERO;
     });
-    lone.hear(2, &[Message::Dead(accused(1, 1, 2))]);
-    lone.wait(100 * SECOND);
-    lone.command(Command::ForceLeave {
+    single.hear(2, &[Message::Dead(accused(1, 1, 2))]);
+    single.wait(100 * SECOND);
+    single.command(Command::ForceLeave {
         node: name(1),
         prune: false,
     });
-    lone.wait(50 * SECOND);
-    assert_eq!(lone.status(1), Some(Status::Left));
-    lone.wait(30 * SECOND);
-    assert_eq!(lone.status(1), None);
+    single.wait(50 * SECOND);
+    assert_eq!(single.status(1), Some(Status::Left));
+    single.wait(30 * SECOND);
+    assert_eq!(single.status(1), None);
 }
 
 #[test]
 fn a_tombstone_is_freed_in_time_and_its_place_is_used_again() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.serf.reconnect_timeout = 20 * SECOND;
         config.serf.reconnect_interval = Duration::ZERO;
         config.swim.tombstone = 60 * SECOND;
@@ -276,7 +280,7 @@ fn a_tombstone_is_freed_in_time_and_its_place_is_used_again() {
     for round in 0..20_usize {
         for number in 1..200 {
             let number = round * 200 + number;
-            lone.hear(
+            single.hear(
                 1,
                 &[
                     Message::Alive(alive(number, 1)),
@@ -284,59 +288,66 @@ fn a_tombstone_is_freed_in_time_and_its_place_is_used_again() {
                 ],
             );
         }
-        lone.wait(200 * SECOND);
+        single.wait(200 * SECOND);
     }
     assert!(
-        lone.node.entries() < 1_000,
+        single.node.entries() < 1_000,
         "{} entries are held",
-        lone.node.entries()
+        single.node.entries()
     );
 }
 
 #[test]
 fn a_failed_member_is_contacted_in_every_reconnect_interval() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.hear(
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.hear(
         2,
         &[
             Message::Dead(accused(1, 1, 2)),
             Message::Dead(accused(2, 1, 2)),
         ],
     );
-    lone.wait(95 * SECOND);
+    single.wait(95 * SECOND);
     assert_eq!(
-        lone.dials().iter().filter(|(_, to)| *to == addr(1)).count(),
+        single
+            .dials()
+            .iter()
+            .filter(|(_, to)| *to == addr(1))
+            .count(),
         3
     );
 }
 
 /// Refuses the only connection that the node has opened since the last call. Returns its
 /// destination.
-fn refuse(lone: &mut Lone) -> SocketAddr {
-    let dials = lone.dials();
+fn refuse(single: &mut SingleNode) -> SocketAddr {
+    let dials = single.dials();
     let [(id, to)] = dials[..] else {
         panic!("{dials:?}")
     };
-    lone.refuse(id);
+    single.refuse(id);
     to
 }
 
 #[test]
 fn a_join_tries_every_target_in_order_and_says_what_went_wrong() {
-    let mut lone = Lone::new(|_| ());
+    let mut single = SingleNode::new(|_| ());
     let targets = ["10.0.0.5", "n6/10.0.0.6:7", "db.example:1", "a:b:c"].map(Into::into);
-    lone.command(Command::Join {
+    single.command(Command::Join {
         targets: targets.into(),
         replay: false,
     });
-    assert_eq!(refuse(&mut lone), "10.0.0.5:7946".parse().expect("address"));
-    assert_eq!(refuse(&mut lone), "10.0.0.6:7".parse().expect("address"));
+    assert_eq!(
+        refuse(&mut single),
+        "10.0.0.5:7946".parse().expect("address")
+    );
+    assert_eq!(refuse(&mut single), "10.0.0.6:7".parse().expect("address"));
     let error = ResolveError("lookup db.example: no such host".into());
-    lone.give(Stimulus::Resolved {
+    single.give(Stimulus::Resolved {
         id: ResolveId(1),
         result: Err(error),
     });
-    let replies = lone.replies();
+    let replies = single.replies();
     let [
         Reply::Joined {
             contacted: 0,
@@ -402,25 +413,28 @@ fn a_join_that_reaches_only_the_node_itself_is_logged_as_such() {
 
 #[test]
 fn every_address_of_a_name_is_contacted_once() {
-    let mut lone = Lone::new(|_| ());
-    lone.command(join_through("db"));
+    let mut single = SingleNode::new(|_| ());
+    single.command(join_through("db"));
     let addrs = [addr(5), addr(6), addr(5)].into();
-    lone.give(Stimulus::Resolved {
+    single.give(Stimulus::Resolved {
         id: ResolveId(1),
         result: Ok(addrs),
     });
-    assert_eq!((refuse(&mut lone), refuse(&mut lone)), (addr(5), addr(6)));
+    assert_eq!(
+        (refuse(&mut single), refuse(&mut single)),
+        (addr(5), addr(6))
+    );
     assert!(
-        matches!(&lone.replies()[..], [Reply::Joined { contacted: 0, errors }] if errors.len() == 2)
+        matches!(&single.replies()[..], [Reply::Joined { contacted: 0, errors }] if errors.len() == 2)
     );
 }
 
 #[test]
 fn an_address_that_never_answers_is_given_up_after_the_stream_timeout() {
-    let mut lone = Lone::new(|_| ());
-    lone.command(join_through("10.0.0.5"));
-    lone.wait(10 * SECOND);
-    let replies = lone.replies();
+    let mut single = SingleNode::new(|_| ());
+    single.command(join_through("10.0.0.5"));
+    single.wait(10 * SECOND);
+    let replies = single.replies();
     let [Reply::Joined { errors, .. }] = replies.as_slice() else {
         panic!("{replies:?}")
     };
@@ -435,48 +449,48 @@ fn an_address_that_never_answers_is_given_up_after_the_stream_timeout() {
 
 #[test]
 fn retry_max_n_makes_n_plus_one_attempts_and_then_asks_to_stop() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.serf.retry_join = retry_join(&["10.0.0.5"], 2 * SECOND, 1);
     });
-    // The first attempt started in `Lone::new`, on stream 2.
-    lone.refuse(StreamId(2));
-    assert!(lone.events().is_empty());
-    lone.wait(2 * SECOND);
-    refuse(&mut lone);
-    assert_eq!(lone.events(), ["shutdown RetryJoinExhausted"]);
-    lone.wait(60 * SECOND);
-    assert_eq!(lone.dials(), []);
+    // The first attempt started in `SingleNode::new`, on stream 2.
+    single.refuse(StreamId(2));
+    assert!(single.events().is_empty());
+    single.wait(2 * SECOND);
+    refuse(&mut single);
+    assert_eq!(single.events(), ["shutdown RetryJoinExhausted"]);
+    single.wait(60 * SECOND);
+    assert_eq!(single.dials(), []);
 }
 
 #[test]
 fn the_last_retry_does_not_abort_a_leave() {
-    let mut lone = Lone::new(|config| {
+    let mut single = SingleNode::new(|config| {
         config.serf.retry_join = retry_join(&["10.0.0.5"], 2 * SECOND, 1);
     });
-    lone.refuse(StreamId(2));
-    lone.wait(2 * SECOND);
-    let (last_attempt, _) = lone.dials()[0];
-    lone.hear(1, &[Message::Alive(alive(1, 1))]);
-    lone.command(Command::Leave);
-    lone.refuse(last_attempt);
-    lone.wait(60 * SECOND);
-    let events = lone.events();
+    single.refuse(StreamId(2));
+    single.wait(2 * SECOND);
+    let (last_attempt, _) = single.dials()[0];
+    single.hear(1, &[Message::Alive(alive(1, 1))]);
+    single.command(Command::Leave);
+    single.refuse(last_attempt);
+    single.wait(60 * SECOND);
+    let events = single.events();
     assert!(
         !events.iter().any(|it| it.starts_with("shutdown")),
         "{events:?}"
     );
-    assert_eq!(lone.status(0), Some(Status::Left));
+    assert_eq!(single.status(0), Some(Status::Left));
 }
 
 #[test]
 fn commands_out_of_place_are_refused() {
-    let mut lone = Lone::new(|_| ());
-    lone.command(Command::Rejoin);
-    lone.command(Command::Leave);
-    lone.command(Command::Leave);
-    lone.command(join_through("10.0.0.5"));
+    let mut single = SingleNode::new(|_| ());
+    single.command(Command::Rejoin);
+    single.command(Command::Leave);
+    single.command(Command::Leave);
+    single.command(join_through("10.0.0.5"));
     assert_eq!(
-        lone.replies(),
+        single.replies(),
         [
             CommandError::NotLeft,
             CommandError::LeaveInProgress,
@@ -484,8 +498,8 @@ fn commands_out_of_place_are_refused() {
         ]
         .map(Reply::Failed)
     );
-    lone.wait(2 * SECOND);
-    assert_eq!(lone.replies(), [Reply::Left]);
+    single.wait(2 * SECOND);
+    assert_eq!(single.replies(), [Reply::Left]);
 }
 
 #[test]
@@ -537,26 +551,26 @@ fn coalescing(config: &mut Config) {
 
 #[test]
 fn coalesced_events_come_as_one_per_kind_when_it_is_quiet() {
-    let mut lone = Lone::new(coalescing);
-    lone.hear(
+    let mut single = SingleNode::new(coalescing);
+    single.hear(
         1,
         &[Message::Alive(alive(2, 1)), Message::Alive(alive(1, 1))],
     );
-    lone.wait(900 * MILLISECOND);
-    assert!(lone.events().is_empty());
-    lone.wait(200 * MILLISECOND);
-    assert_eq!(lone.events(), ["member-join n0,n1,n2"]);
+    single.wait(900 * MILLISECOND);
+    assert!(single.events().is_empty());
+    single.wait(200 * MILLISECOND);
+    assert_eq!(single.events(), ["member-join n0,n1,n2"]);
 }
 
 #[test]
 fn a_busy_window_is_closed_after_its_period() {
-    let mut lone = Lone::new(coalescing);
+    let mut single = SingleNode::new(coalescing);
     for number in 1..9 {
-        lone.hear(number, &[Message::Alive(alive(number, 1))]);
-        lone.wait(400 * MILLISECOND);
+        single.hear(number, &[Message::Alive(alive(number, 1))]);
+        single.wait(400 * MILLISECOND);
     }
     assert_eq!(
-        lone.events().len(),
+        single.events().len(),
         1,
         "3.2 s of events without a quiet second"
     );
@@ -564,16 +578,19 @@ fn a_busy_window_is_closed_after_its_period() {
 
 #[test]
 fn what_was_said_last_is_not_said_again() {
-    let mut lone = Lone::with_peers(1, coalescing);
-    lone.wait(2 * SECOND);
-    lone.events();
-    lone.hear(
+    let mut single = SingleNode::with_peers(1, coalescing);
+    single.wait(2 * SECOND);
+    single.events();
+    single.hear(
         1,
         &[Message::Dead(accused(1, 1, 2)), Message::Alive(alive(1, 2))],
     );
-    lone.wait(2 * SECOND);
-    assert!(lone.events().is_empty(), "failed and back within a window");
-    assert_eq!(lone.belief(1), Some((SwimState::Alive, 2)));
+    single.wait(2 * SECOND);
+    assert!(
+        single.events().is_empty(),
+        "failed and back within a window"
+    );
+    assert_eq!(single.belief(1), Some((SwimState::Alive, 2)));
 }
 
 /// Returns an alive message of node 1 with this role.
@@ -592,12 +609,12 @@ fn a_member_that_is_back_within_a_window_with_other_tags_is_updated() {
         &[with_role("db", 2), gone(2), with_role("db", 3)],
         &[gone(1), with_role("db", 2), gone(2), with_role("db", 3)],
     ] {
-        let mut lone = Lone::with_peers(1, coalescing);
-        lone.wait(2 * SECOND);
-        lone.events();
-        lone.hear(1, changes);
-        lone.wait(2 * SECOND);
-        assert_eq!(lone.events(), ["member-update n1"], "{changes:?}");
+        let mut single = SingleNode::with_peers(1, coalescing);
+        single.wait(2 * SECOND);
+        single.events();
+        single.hear(1, changes);
+        single.wait(2 * SECOND);
+        assert_eq!(single.events(), ["member-update n1"], "{changes:?}");
     }
 }
 
@@ -606,7 +623,7 @@ fn coalesced_events_show_the_last_tags_of_a_member_whatever_happened_to_it() {
     for seed in 0..300 {
         let mut rng = Rng::new(Seed::simulated(seed));
         let mut draw = |count| rng.index(Purpose::Retry, count);
-        let mut lone = Lone::new(coalescing);
+        let mut single = SingleNode::new(coalescing);
         let mut incarnation = 1;
         let mut changes = Vec::new();
         for _ in 0..12 {
@@ -618,13 +635,13 @@ fn coalesced_events_show_the_last_tags_of_a_member_whatever_happened_to_it() {
                     with_role(["app", "db", "web"][role - 2], incarnation)
                 }
             };
-            lone.hear(1, core::slice::from_ref(&change));
-            lone.wait([0, 100, 900, 1_100][draw(4)] * MILLISECOND);
+            single.hear(1, core::slice::from_ref(&change));
+            single.wait([0, 100, 900, 1_100][draw(4)] * MILLISECOND);
             changes.push(change);
         }
-        lone.wait(4 * SECOND);
+        single.wait(4 * SECOND);
         let mut shown = None;
-        for output in &lone.out {
+        for output in &single.out {
             let Output::Event(event) = output else {
                 continue;
             };
@@ -636,7 +653,7 @@ fn coalesced_events_show_the_last_tags_of_a_member_whatever_happened_to_it() {
                 shown = is_there.then(|| member.meta.clone());
             }
         }
-        let member = lone
+        let member = single
             .node
             .member(&name(1))
             .filter(|view| view.info.status == Status::Alive);
@@ -650,20 +667,20 @@ fn coalesced_events_show_the_last_tags_of_a_member_whatever_happened_to_it() {
 
 #[test]
 fn u29_a_join_before_an_update_in_one_window_is_not_lost() {
-    let mut lone = Lone::new(coalescing);
+    let mut single = SingleNode::new(coalescing);
     let tagged = Alive {
         meta: signed(&tags(&[("role", "db")])),
         ..alive(1, 2)
     };
-    lone.hear(1, &[Message::Alive(alive(1, 1)), Message::Alive(tagged)]);
-    lone.wait(2 * SECOND);
-    assert_eq!(lone.events(), ["member-join n0,n1", "member-update n1"]);
+    single.hear(1, &[Message::Alive(alive(1, 1)), Message::Alive(tagged)]);
+    single.wait(2 * SECOND);
+    assert_eq!(single.events(), ["member-join n0,n1", "member-update n1"]);
 }
 
 #[test]
 fn where_names_are_checked_others_with_odd_ones_are_ignored() {
     for (checked, listed) in [(false, 3), (true, 2)] {
-        let mut lone = Lone::new(|config| {
+        let mut single = SingleNode::new(|config| {
             config.name = Name::from("self");
             config.serf.validate_names = checked;
         });
@@ -673,9 +690,9 @@ fn where_names_are_checked_others_with_odd_ones_are_ignored() {
                 ..alive(1, 1)
             })
         };
-        lone.hear(1, &[called("good-name.example"), called("bad name")]);
-        assert_eq!(lone.node.members().len(), listed);
-        let said: Vec<String> = lone.logs().iter().map(|log| format!("{log}")).collect();
+        single.hear(1, &[called("good-name.example"), called("bad name")]);
+        assert_eq!(single.node.members().len(), listed);
+        let said: Vec<String> = single.logs().iter().map(|log| format!("{log}")).collect();
         let complaint = "memberlist: ignoring alive message: Node name contains invalid characters bad name , Valid \
                          characters include all alpha-numerics and dashes and '.'";
         assert_eq!(
@@ -709,9 +726,9 @@ fn where_names_are_checked_ours_must_be_valid() {
 #[test]
 fn where_coordinates_are_off_none_is_said_kept_or_shown() {
     for on in [true, false] {
-        let mut lone = Lone::new(|config| config.serf.coordinates = on);
-        lone.hear(1, &[ping(7)]);
-        let sent = lone.sent();
+        let mut single = SingleNode::new(|config| config.serf.coordinates = on);
+        single.hear(1, &[ping(7)]);
+        let sent = single.sent();
         let said = sent.iter().find_map(|(_, message)| match message {
             Message::Ack(ack) => Some(ack.coordinate.is_some()),
             _ => None,
@@ -719,8 +736,8 @@ fn where_coordinates_are_off_none_is_said_kept_or_shown() {
         assert_eq!(said, Some(on));
         assert_eq!(
             (
-                lone.node.coordinate(&name(0)).is_some(),
-                lone.node.stats().coordinate_resets.is_some()
+                single.node.coordinate(&name(0)).is_some(),
+                single.node.stats().coordinate_resets.is_some()
             ),
             (on, on)
         );
@@ -729,18 +746,19 @@ fn where_coordinates_are_off_none_is_said_kept_or_shown() {
 
 #[test]
 fn a_short_failure_after_a_tag_change_is_no_second_join() {
-    let mut lone = Lone::with_peers(2, |config| config.serf.coalesce = Some(Coalesce::AGENT));
+    let mut single =
+        SingleNode::with_peers(2, |config| config.serf.coalesce = Some(Coalesce::AGENT));
     let tagged = |incarnation| {
         Message::Alive(Alive {
             meta: signed(&tags(&[("load", "1")])),
             ..alive(1, incarnation)
         })
     };
-    lone.live(5 * SECOND, |_| true);
-    lone.hear(1, &[tagged(2)]);
-    lone.live(5 * SECOND, |_| true);
-    assert!(lone.events().contains(&"member-update n1".to_owned()));
-    lone.hear(2, &[Message::Dead(accused(1, 2, 2)), tagged(3)]);
-    lone.live(5 * SECOND, |_| true);
-    assert_eq!(lone.events(), [""; 0]);
+    single.live(5 * SECOND, |_| true);
+    single.hear(1, &[tagged(2)]);
+    single.live(5 * SECOND, |_| true);
+    assert!(single.events().contains(&"member-update n1".to_owned()));
+    single.hear(2, &[Message::Dead(accused(1, 2, 2)), tagged(3)]);
+    single.live(5 * SECOND, |_| true);
+    assert_eq!(single.events(), [""; 0]);
 }

@@ -73,17 +73,17 @@ fn one_member_that_receives_the_announcement_informs_the_others() {
 
 #[test]
 fn a_helper_informs_a_member_that_has_missed_the_announcement() {
-    let mut lone = Lone::with_peers(3, |_| ());
+    let mut single = SingleNode::with_peers(3, |_| ());
     let announcement = Message::Suspect(accused(1, 0, 1));
-    lone.hear(1, std::slice::from_ref(&announcement));
-    lone.hear(
+    single.hear(1, std::slice::from_ref(&announcement));
+    single.hear(
         2,
         &[
             indirect_ping(7, name(1), addr(1)),
             indirect_ping(8, name(3), addr(3)),
         ],
     );
-    let informed = lone
+    let informed = single
         .sent()
         .into_iter()
         .filter(|(_, message)| *message == announcement)
@@ -93,12 +93,12 @@ fn a_helper_informs_a_member_that_has_missed_the_announcement() {
 
 #[test]
 fn the_announcement_is_gossiped_again_with_the_suspicion_for_members_that_have_started_since() {
-    let mut lone = Lone::with_peers(3, |_| ());
+    let mut single = SingleNode::with_peers(3, |_| ());
     let announcement = Message::Suspect(accused(1, 0, 1));
-    lone.hear(1, std::slice::from_ref(&announcement));
-    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
-    lone.wait(300 * MILLISECOND);
-    assert!(lone.sent().contains(&(addr(3), announcement)));
+    single.hear(1, std::slice::from_ref(&announcement));
+    single.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    single.wait(300 * MILLISECOND);
+    assert!(single.sent().contains(&(addr(3), announcement)));
 }
 
 #[test]
@@ -135,10 +135,10 @@ fn a_forged_announcement_does_not_delay_the_report_of_a_failure() {
 
 #[test]
 fn agents_that_do_not_know_announcements_ignore_them_as_stale() {
-    let mut lone = Lone::with_peers(3, |_| ());
-    lone.command(Command::Stop);
-    let own = lone.node.alive().incarnation;
-    let announced: BTreeMap<SocketAddr, Accused> = lone
+    let mut single = SingleNode::with_peers(3, |_| ());
+    single.command(Command::Stop);
+    let own = single.node.alive().incarnation;
+    let announced: BTreeMap<SocketAddr, Accused> = single
         .sent()
         .into_iter()
         .filter_map(|(to, message)| match message {
@@ -155,36 +155,36 @@ fn agents_that_do_not_know_announcements_ignore_them_as_stale() {
 
 #[test]
 fn a_node_that_leaves_announces_no_stop() {
-    let mut lone = Lone::with_peers(3, |_| ());
-    lone.command(Command::Leave);
-    lone.sent();
-    lone.command(Command::Stop);
-    assert_eq!(lone.sent(), []);
+    let mut single = SingleNode::with_peers(3, |_| ());
+    single.command(Command::Leave);
+    single.sent();
+    single.command(Command::Stop);
+    assert_eq!(single.sent(), []);
 }
 
 #[test]
 fn each_ping_to_a_member_contains_its_announcement_until_it_is_refuted() {
-    let mut lone = Lone::with_peers(3, |_| ());
+    let mut single = SingleNode::with_peers(3, |_| ());
     let announcement = Message::Suspect(accused(1, 0, 1));
-    lone.hear(1, std::slice::from_ref(&announcement));
+    single.hear(1, std::slice::from_ref(&announcement));
     // Gossip has stopped by then.
-    lone.live(10 * SECOND, |_| true);
-    assert!(is_in_ping(&mut lone, &announcement));
-    lone.hear(1, &[Message::Alive(alive(1, 2))]);
-    assert!(!is_in_ping(&mut lone, &announcement));
+    single.live(10 * SECOND, |_| true);
+    assert!(is_in_ping(&mut single, &announcement));
+    single.hear(1, &[Message::Alive(alive(1, 2))]);
+    assert!(!is_in_ping(&mut single, &announcement));
 }
 
 /// Waits for the next ping to member 1. Returns `true` if the message arrives with it.
-fn is_in_ping(lone: &mut Lone, message: &Message) -> bool {
+fn is_in_ping(single: &mut SingleNode, message: &Message) -> bool {
     for _ in 0..1_000 {
-        lone.wait(10 * MILLISECOND);
-        let sent = lone.sent();
+        single.wait(10 * MILLISECOND);
+        let sent = single.sent();
         for (to, sent) in &sent {
             if let Message::Ping(ping) = sent {
                 let number = (1..=3)
                     .find(|&number| addr(number) == *to)
                     .expect("a known address");
-                lone.ack(number, ping.seq);
+                single.ack(number, ping.seq);
             }
         }
         if sent
@@ -199,13 +199,13 @@ fn is_in_ping(lone: &mut Lone, message: &Message) -> bool {
 
 #[test]
 fn a_stop_with_a_newer_incarnation_restarts_the_suspicion() {
-    let mut lone = Lone::with_peers(2, |config| config.swim.lifeguard.ask_first = true);
-    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
-    lone.live(3 * SECOND, |number| number == 2);
+    let mut single = SingleNode::with_peers(2, |config| config.swim.lifeguard.ask_first = true);
+    single.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    single.live(3 * SECOND, |number| number == 2);
     // Member 1 has refuted the suspicion with incarnation 2, unnoticed by this node, and stops.
-    lone.hear(2, &[Message::Suspect(accused(1, 1, 1))]);
-    lone.live(3 * SECOND, |number| number == 2);
-    assert_eq!(lone.status(1), Some(Status::Alive));
-    lone.live(2 * SECOND, |number| number == 2);
-    assert_eq!(lone.status(1), Some(Status::Failed));
+    single.hear(2, &[Message::Suspect(accused(1, 1, 1))]);
+    single.live(3 * SECOND, |number| number == 2);
+    assert_eq!(single.status(1), Some(Status::Alive));
+    single.live(2 * SECOND, |number| number == 2);
+    assert_eq!(single.status(1), Some(Status::Failed));
 }

@@ -63,8 +63,8 @@ fn agents_that_restart_at_each_others_addresses_reunite() {
 }
 
 /// Returns a node that has joined nodes 1 and 2 by a name, and lists node 2 as failed.
-fn joined_by_name(is_retry: bool) -> Lone {
-    let mut lone = Lone::new(|config| {
+fn joined_by_name(is_retry: bool) -> SingleNode {
+    let mut single = SingleNode::new(|config| {
         config.swim.push_pull_interval = Duration::ZERO;
         config.serf.retry_join =
             retry_join(&["seeds.test"], 3_600 * SECOND, 0).filter(|_| is_retry);
@@ -72,44 +72,44 @@ fn joined_by_name(is_retry: bool) -> Lone {
     if is_retry {
         // The harness has dropped the first lookup.
         let result = Ok([addr(1), addr(2)].into());
-        lone.give(Stimulus::Resolved {
+        single.give(Stimulus::Resolved {
             id: ResolveId(1),
             result,
         });
     } else {
-        lone.command(join_through("seeds.test"));
-        lone.resolve(Ok(&[addr(1), addr(2)]));
+        single.command(join_through("seeds.test"));
+        single.resolve(Ok(&[addr(1), addr(2)]));
     }
     for order in [[1, 2], [2, 1]] {
-        let (id, _) = lone.dials()[0];
-        lone.stream(id, StreamEvent::Connected);
-        lone.receive_state_on(id, view_of(order));
+        let (id, _) = single.dials()[0];
+        single.stream(id, StreamEvent::Connected);
+        single.receive_state_on(id, view_of(order));
     }
-    lone.hear(1, &[Message::Dead(accused(2, 1, 1))]);
-    lone.out.clear();
-    lone
+    single.hear(1, &[Message::Dead(accused(2, 1, 1))]);
+    single.out.clear();
+    single
 }
 
 /// Returns `true` if the node starts a push/pull with a stranger at the address of node 2.
-fn merges(lone: &mut Lone, dns: Result<&[SocketAddr], &str>) -> bool {
+fn merges(single: &mut SingleNode, dns: Result<&[SocketAddr], &str>) -> bool {
     for _ in 0..600 {
-        lone.wait(250 * MILLISECOND);
-        let pings = lone.out.iter().filter_map(|output| match output {
+        single.wait(250 * MILLISECOND);
+        let pings = single.out.iter().filter_map(|output| match output {
             Output::Datagram { to, bytes, .. } => Some((*to, unpack(bytes))),
             _ => None,
         });
         let pings = Vec::from_iter(pings);
-        lone.out.retain(|it| matches!(it, Output::Resolve { .. }));
+        single.out.retain(|it| matches!(it, Output::Resolve { .. }));
         for (to, messages) in pings {
             match messages.first() {
-                Some(Message::Ping(ping)) if to == addr(1) => lone.ack(1, ping.seq),
-                Some(Message::Ping(ping)) if ping.node != name(2) => lone.ack(2, ping.seq),
+                Some(Message::Ping(ping)) if to == addr(1) => single.ack(1, ping.seq),
+                Some(Message::Ping(ping)) if ping.node != name(2) => single.ack(2, ping.seq),
                 _ => (),
             }
         }
-        lone.resolve(dns);
+        single.resolve(dns);
         // Streams from before the answers were dropped above, which includes all pings.
-        if lone.dials().iter().any(|(_, to)| *to == addr(2)) {
+        if single.dials().iter().any(|(_, to)| *to == addr(2)) {
             return true;
         }
     }

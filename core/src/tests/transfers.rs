@@ -66,22 +66,22 @@ fn a_run_does_not_wait_behind_a_large_event() {
 }
 
 /// Lets a lone node ask n1, which announces a large response. Returns the query and the stream.
-fn fetching(timeout: Duration) -> (Lone, Query, StreamId) {
-    let mut lone = Lone::with_peers(1, raised);
-    let asked = announced(&mut lone, timeout, &[1], 5_000);
-    let (stream, _) = lone.dials()[0];
-    lone.stream(stream, StreamEvent::Connected);
-    (lone, asked, stream)
+fn fetching(timeout: Duration) -> (SingleNode, Query, StreamId) {
+    let mut single = SingleNode::with_peers(1, raised);
+    let asked = announced(&mut single, timeout, &[1], 5_000);
+    let (stream, _) = single.dials()[0];
+    single.stream(stream, StreamEvent::Connected);
+    (single, asked, stream)
 }
 
 /// Sends a query, for which these members announce responses of this size.
-fn announced(lone: &mut Lone, timeout: Duration, members: &[usize], bytes: usize) -> Query {
+fn announced(single: &mut SingleNode, timeout: Duration, members: &[usize], bytes: usize) -> Query {
     let timeout = Some(timeout);
-    lone.command(ask(Question {
+    single.command(ask(Question {
         timeout,
         ..question("load")
     }));
-    let asked = lone.sent_query();
+    let asked = single.sent_query();
     let (ltime, id) = (asked.ltime, asked.id);
     for &member in members {
         let ready = (
@@ -95,24 +95,24 @@ fn announced(lone: &mut Lone, timeout: Duration, members: &[usize], bytes: usize
             payload: postcard::to_allocvec(&ready).expect("encodes").into(),
             ..query(0, 0, "_serf_delivery1")
         };
-        lone.hear(member, &[query_message(carrier)]);
+        single.hear(member, &[query_message(carrier)]);
     }
     asked
 }
 
 #[test]
 fn a_fetch_does_not_wait_for_those_of_other_queries() {
-    let mut lone = Lone::with_peers(6, raised);
+    let mut single = SingleNode::with_peers(6, raised);
     announced(
-        &mut lone,
+        &mut single,
         SECOND,
         &[1, 2, 3, 4, 5, 6],
         limits::RESPONSE_BYTES_MAX,
     );
-    assert_eq!(lone.dials().len(), limits::FETCHES_MAX);
+    assert_eq!(single.dials().len(), limits::FETCHES_MAX);
     for _ in 0..3 {
-        announced(&mut lone, SECOND, &[1], 2_000);
-        assert_eq!(lone.dials().len(), 1);
+        announced(&mut single, SECOND, &[1], 2_000);
+        assert_eq!(single.dials().len(), 1);
     }
 }
 
@@ -123,19 +123,19 @@ fn a_request_gets_more_time_while_it_arrives_at_a_minimum_rate() {
         (60_000, 4_000, false),
         (200_000, 9_000, false),
     ] {
-        let mut lone = Lone::with_peers(1, raised);
+        let mut single = SingleNode::with_peers(1, raised);
         let asked = Query {
             payload: vec![7; bytes].into(),
             ..query(1, 1, "load")
         };
         let message = StreamMessage::User(memberlist::query(&asked).into());
-        lone.accept(500, addr(1));
+        single.accept(500, addr(1));
         for piece in native::seal_stream(&message, OPEN, [0; 12], true).chunks(piece) {
-            lone.wait(9 * SECOND);
-            lone.stream(StreamId(1_001), StreamEvent::Bytes(piece));
+            single.wait(9 * SECOND);
+            single.stream(StreamId(1_001), StreamEvent::Bytes(piece));
         }
         assert_eq!(
-            !lone.aborted().contains(&1_001),
+            !single.aborted().contains(&1_001),
             arrives,
             "{bytes}, {piece}"
         );
@@ -145,29 +145,29 @@ fn a_request_gets_more_time_while_it_arrives_at_a_minimum_rate() {
 #[test]
 fn a_transfer_lives_as_long_as_it_makes_progress() {
     for (pause, arrives) in [(9, true), (11, false)] {
-        let (mut lone, asked, stream) = fetching(600 * SECOND);
+        let (mut single, asked, stream) = fetching(600 * SECOND);
         let answer = memberlist::response(&response(&asked, 1, &[7; 5_000]));
         let frame = native::seal_stream(&StreamMessage::User(answer.into()), OPEN, [0; 12], false);
         for piece in frame.chunks(1_000) {
-            lone.live(pause * SECOND, |_| true);
-            lone.stream(stream, StreamEvent::Bytes(piece));
+            single.live(pause * SECOND, |_| true);
+            single.stream(stream, StreamEvent::Bytes(piece));
         }
         let is_response = |reply: &Reply| matches!(reply, Reply::QueryResponse { .. });
-        assert_eq!(lone.replies().iter().any(is_response), arrives);
+        assert_eq!(single.replies().iter().any(is_response), arrives);
     }
 }
 
 #[test]
 fn a_transfer_ends_with_its_query() {
-    let (mut lone, _, stream) = fetching(SECOND);
-    lone.live(SECOND, |_| true);
-    assert!(lone.aborted().contains(&stream.0));
+    let (mut single, _, stream) = fetching(SECOND);
+    single.live(SECOND, |_| true);
+    assert!(single.aborted().contains(&stream.0));
 }
 
 /// Returns a node that lists these many proven HashiCorp's agents, and starts no probes or periodic
 /// push/pulls.
-fn among_hashicorp(count: usize) -> Lone {
-    let mut lone = Lone::new(|config| {
+fn among_hashicorp(count: usize) -> SingleNode {
+    let mut single = SingleNode::new(|config| {
         raised(config);
         config.wire = Wire::Auto;
         config.swim.probe_interval = 3_600 * SECOND;
@@ -176,16 +176,16 @@ fn among_hashicorp(count: usize) -> Lone {
     for number in 1..=count {
         let mut state = view_of([number]);
         state.nodes[0].alive.meta = Meta::default();
-        lone.is_told(number, state);
+        single.is_told(number, state);
     }
-    lone.wait(10 * SECOND);
-    lone.out.clear();
-    lone
+    single.wait(10 * SECOND);
+    single.out.clear();
+    single
 }
 
 /// Connects a stream, and returns what the node writes to it.
-fn request(lone: &mut Lone, stream: StreamId) -> StreamMessage {
-    lone.stream(stream, StreamEvent::Connected);
+fn request(single: &mut SingleNode, stream: StreamId) -> StreamMessage {
+    single.stream(stream, StreamEvent::Connected);
     let is_it = |output: &Output| match output {
         Output::Stream {
             id,
@@ -195,30 +195,30 @@ fn request(lone: &mut Lone, stream: StreamId) -> StreamMessage {
         _ => None,
     };
     let mut pieces = crate::wire::Pieces::NEW;
-    pieces.push(&lone.out.iter().find_map(is_it).expect("a request"));
+    pieces.push(&single.out.iter().find_map(is_it).expect("a request"));
     let mut progress = memberlist::Progress::NEW;
     let message = crate::wire::open_stream(&mut pieces, OPEN, true, &mut progress);
-    lone.stream(stream, StreamEvent::Closed);
+    single.stream(stream, StreamEvent::Closed);
     message.expect("it is valid").expect("it is complete")
 }
 
 #[test]
 fn hashicorps_agents_get_each_large_event_in_one_of_few_push_pulls() {
-    let mut lone = among_hashicorp(1);
+    let mut single = among_hashicorp(1);
     let mut batches = Vec::new();
     for step in 0..300 {
         if step < 200 {
-            lone.command(send_event("config", &[b'x'; 4_000]));
+            single.command(send_event("config", &[b'x'; 4_000]));
         }
-        for (stream, _) in lone.dials() {
-            let StreamMessage::PushPull(state) = request(&mut lone, stream) else {
+        for (stream, _) in single.dials() {
+            let StreamMessage::PushPull(state) = request(&mut single, stream) else {
                 panic!("the event would stay in its gossip queue");
             };
             batches.push(Vec::from_iter(
                 state.serf.events.iter().map(|at| at.ltime.0),
             ));
         }
-        lone.wait(100 * MILLISECOND);
+        single.wait(100 * MILLISECOND);
     }
     assert_eq!(batches[0], [1]);
     assert!(batches.len() < 15, "{}", batches.len());
@@ -230,49 +230,49 @@ fn hashicorps_agents_get_each_large_event_in_one_of_few_push_pulls() {
 }
 
 /// Returns the Lamport times of the queries that the node gossips in the next second.
-fn gossiped_queries(lone: &mut Lone) -> BTreeSet<u64> {
-    lone.wait(SECOND);
+fn gossiped_queries(single: &mut SingleNode) -> BTreeSet<u64> {
+    single.wait(SECOND);
     let gossiped = |(_, message)| match message {
         Message::Serf(SerfMessage::Query(query)) if !query.no_broadcast => Some(query.ltime.0),
         _ => None,
     };
-    lone.sent().into_iter().filter_map(gossiped).collect()
+    single.sent().into_iter().filter_map(gossiped).collect()
 }
 
 #[test]
 fn a_large_query_is_not_gossiped_but_its_lamport_time_is() {
-    let mut lone = among_hashicorp(2);
-    lone.command(ask(Question {
+    let mut single = among_hashicorp(2);
+    single.command(ask(Question {
         payload: [7; 4_000].into(),
         filters: [Filter::Nodes([name(1)].into())].into(),
         ..question("load")
     }));
-    let [(stream, _)] = lone.dials()[..] else {
+    let [(stream, _)] = single.dials()[..] else {
         panic!("only n1 is asked");
     };
-    let StreamMessage::User(bytes) = request(&mut lone, stream) else {
+    let StreamMessage::User(bytes) = request(&mut single, stream) else {
         panic!("a query is a user message");
     };
     let sent = memberlist::decode_serf(&bytes);
     assert!(matches!(sent, Ok(SerfMessage::Query(query)) if query.no_broadcast));
-    assert_eq!(gossiped_queries(&mut lone), [1].into());
+    assert_eq!(gossiped_queries(&mut single), [1].into());
 }
 
 /// Starts a run with one member at a time on all but the node itself.
-fn run_on(lone: &mut Lone, count: usize) {
+fn run_on(single: &mut SingleNode, count: usize) {
     let mut run = Run::new("deploy");
     run.nodes = Some((1..=count).map(name).collect());
     run.batch = Some(Amount::Count(1));
-    let outputs = lone
+    let outputs = single
         .node
-        .request(lone.now, RequestId(7), Request::Run(Box::new(run)));
-    lone.out.extend(outputs);
+        .request(single.now, RequestId(7), Request::Run(Box::new(run)));
+    single.out.extend(outputs);
 }
 
 /// Acks the offer to a member, as HashiCorp's agent does.
-fn ack_offer(lone: &mut Lone, member: usize) {
+fn ack_offer(single: &mut SingleNode, member: usize) {
     // The release of the previous member comes first.
-    let offer = lone.sent().into_iter().find_map(|(_, sent)| match sent {
+    let offer = single.sent().into_iter().find_map(|(_, sent)| match sent {
         Message::Serf(SerfMessage::Query(query)) if query.ack => Some(query),
         _ => None,
     });
@@ -280,41 +280,41 @@ fn ack_offer(lone: &mut Lone, member: usize) {
         ack: true,
         ..response(&offer.expect("an offer"), member, b"")
     };
-    lone.hear(member, &[Message::Serf(SerfMessage::Response(ack))]);
+    single.hear(member, &[Message::Serf(SerfMessage::Response(ack))]);
 }
 
 #[test]
 fn a_run_on_hashicorps_agents_takes_one_lamport_time_and_gossips_it() {
-    let mut lone = among_hashicorp(5);
-    run_on(&mut lone, 5);
+    let mut single = among_hashicorp(5);
+    run_on(&mut single, 5);
     for member in 1..=5 {
-        ack_offer(&mut lone, member);
-        let (stream, _) = lone.dials()[0];
-        let StreamMessage::User(bytes) = request(&mut lone, stream) else {
+        ack_offer(&mut single, member);
+        let (stream, _) = single.dials()[0];
+        let StreamMessage::User(bytes) = request(&mut single, stream) else {
             panic!("a query is a user message");
         };
         let Ok(SerfMessage::Query(plain)) = memberlist::decode_serf(&bytes) else {
             panic!("the member gets a plain query");
         };
-        lone.answer(&plain, member, b"done");
+        single.answer(&plain, member, b"done");
     }
-    assert_eq!(lone.node.stats().query_time, LamportTime(2));
-    assert_eq!(gossiped_queries(&mut lone), [1].into());
+    assert_eq!(single.node.stats().query_time, LamportTime(2));
+    assert_eq!(gossiped_queries(&mut single), [1].into());
 }
 
 #[test]
 fn hashicorps_agent_that_refuses_tcp_has_not_started_the_run() {
-    let mut lone = among_hashicorp(1);
-    run_on(&mut lone, 1);
-    ack_offer(&mut lone, 1);
+    let mut single = among_hashicorp(1);
+    run_on(&mut single, 1);
+    ack_offer(&mut single, 1);
     let mut updates = Vec::new();
-    while let Some(deadline) = lone.node.next_deadline().filter(|_| updates.is_empty()) {
-        for (stream, _) in lone.dials() {
-            lone.refuse(stream);
+    while let Some(deadline) = single.node.next_deadline().filter(|_| updates.is_empty()) {
+        for (stream, _) in single.dials() {
+            single.refuse(stream);
         }
-        lone.now = deadline.at;
-        lone.give(Stimulus::Tick);
-        updates.extend(lone.node.notes().iter().cloned());
+        single.now = deadline.at;
+        single.give(Stimulus::Tick);
+        updates.extend(single.node.notes().iter().cloned());
     }
     let Note::Run(_, update) = &updates[1] else {
         panic!("{updates:?}");
@@ -342,17 +342,17 @@ fn many_members_with_blocked_tcp_leave_streams_for_the_others() {
 
 #[test]
 fn a_drain_lasts_until_hashicorps_agents_have_the_large_events() {
-    let mut lone = among_hashicorp(1);
-    lone.command(send_event("config", &[b'x'; 4_000]));
-    let (first, _) = lone.dials()[0];
-    request(&mut lone, first);
-    lone.command(send_event("config", &[b'y'; 4_000]));
-    assert_eq!(lone.dials(), []);
-    lone.out = lone
+    let mut single = among_hashicorp(1);
+    single.command(send_event("config", &[b'x'; 4_000]));
+    let (first, _) = single.dials()[0];
+    request(&mut single, first);
+    single.command(send_event("config", &[b'y'; 4_000]));
+    assert_eq!(single.dials(), []);
+    single.out = single
         .node
-        .request(lone.now, RequestId(7), Request::DrainEvents);
-    let (second, _) = lone.dials()[0];
-    assert!(lone.node.is_sending_events());
-    request(&mut lone, second);
-    assert!(!lone.node.is_sending_events());
+        .request(single.now, RequestId(7), Request::DrainEvents);
+    let (second, _) = single.dials()[0];
+    assert!(single.node.is_sending_events());
+    request(&mut single, second);
+    assert!(!single.node.is_sending_events());
 }

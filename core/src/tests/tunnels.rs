@@ -35,18 +35,18 @@ fn a_message_that_fills_a_packet_of_serf_is_gossiped_alone() {
         ..question("long")
     };
     for command in [send_event("long", &payload), ask(query)] {
-        let mut lone = Lone::with_peers(1, large);
-        lone.command(command);
-        lone.wait(SECOND);
-        let long = lone.out.iter().filter_map(|output| match output {
+        let mut single = SingleNode::with_peers(1, large);
+        single.command(command);
+        single.wait(SECOND);
+        let long = single.out.iter().filter_map(|output| match output {
             Output::Datagram { bytes, .. } if bytes.len() > limits::PACKET_BYTES => {
                 Some(unpack(bytes).len())
             }
             _ => None,
         });
         assert_eq!(BTreeSet::from_iter(long), [1].into());
-        lone.wait(10 * SECOND);
-        let stats = lone.node.stats();
+        single.wait(10 * SECOND);
+        let stats = single.node.stats();
         assert_eq!((stats.event_queue, stats.query_queue), (0, 0));
     }
 }
@@ -68,10 +68,10 @@ fn a_member_that_nobody_reaches_is_failed_most_of_the_time() {
 
 #[test]
 fn events_that_are_discarded_for_lack_of_a_join_are_counted() {
-    let mut lone = Lone::starting(|_| (), Saved::default());
-    lone.hear(1, &[event(1, "one"), event(2, "two")]);
-    lone.wait(3 * SECOND - MILLISECOND);
-    lone.now = lone.now + MILLISECOND;
-    lone.give(Stimulus::Tick);
-    assert!(lone.node.notes().contains(&Note::Discarded(2)));
+    let mut single = SingleNode::starting(|_| (), Saved::default());
+    single.hear(1, &[event(1, "one"), event(2, "two")]);
+    single.wait(3 * SECOND - MILLISECOND);
+    single.now = single.now + MILLISECOND;
+    single.give(Stimulus::Tick);
+    assert!(single.node.notes().contains(&Note::Discarded(2)));
 }

@@ -28,26 +28,26 @@ fn upgraded_nodes_stay_members_without_any_event() {
 
 #[test]
 fn seen_events_and_queries_are_not_delivered_again() {
-    let mut lone = Lone::with_peers(1, |_| ());
+    let mut single = SingleNode::with_peers(1, |_| ());
     let seen = [event(3, "deploy"), query_message(query(5, 77, "load"))];
-    lone.hear(1, &seen);
-    let mut lone = Lone::running(upgraded(&lone.node), lone.now);
-    lone.hear(1, &seen);
-    assert_eq!(lone.events(), [""; 0]);
-    lone.hear(1, &[event(2, "missed")]);
-    assert_eq!(lone.events().len(), 1);
+    single.hear(1, &seen);
+    let mut single = SingleNode::running(upgraded(&single.node), single.now);
+    single.hear(1, &seen);
+    assert_eq!(single.events(), [""; 0]);
+    single.hear(1, &[event(2, "missed")]);
+    assert_eq!(single.events().len(), 1);
 }
 
 #[test]
 fn events_in_a_coalescing_window_are_delivered() {
-    let mut before = Lone::new(|config| config.serf.coalesce = Some(Coalesce::AGENT));
+    let mut before = SingleNode::new(|config| config.serf.coalesce = Some(Coalesce::AGENT));
     before.hear(1, &[Message::Alive(alive(1, 1))]);
     before.command(Command::UserEvent {
         name: b"deploy"[..].into(),
         payload: [].into(),
         coalesce: true,
     });
-    let mut after = Lone::running(upgraded(&before.node), before.now);
+    let mut after = SingleNode::running(upgraded(&before.node), before.now);
     before.live(2 * SECOND, |_| true);
     after.live(2 * SECOND, |_| true);
     let events = after.events();
@@ -68,15 +68,15 @@ fn a_running_leave_is_announced() {
 
 #[test]
 fn the_snapshot_is_rewritten_with_members_and_clocks() {
-    let mut lone = Lone::with_peers(1, |config| {
+    let mut single = SingleNode::with_peers(1, |config| {
         config.serf.snapshot = Some(SnapshotConfig {
             rejoin_after_leave: false,
         });
     });
-    lone.hear(1, &[event(7, "deploy")]);
-    let mut lone = Lone::running(upgraded(&lone.node), lone.now);
-    lone.give(Stimulus::Tick);
-    let [(_, Persist::Snapshot { lines, replace })] = &lone.persists()[..] else {
+    single.hear(1, &[event(7, "deploy")]);
+    let mut single = SingleNode::running(upgraded(&single.node), single.now);
+    single.give(Stimulus::Tick);
+    let [(_, Persist::Snapshot { lines, replace })] = &single.persists()[..] else {
         panic!("one record is written");
     };
     let text = String::from_utf8_lossy(lines);

@@ -4,26 +4,26 @@ use super::*;
 
 /// Returns a node with live members n1 to n`peers`. It pings a member before it accepts a report of
 /// its death.
-fn node(peers: usize) -> Lone {
-    Lone::with_peers(peers, |config| config.swim.lifeguard.ask_first = true)
+fn node(peers: usize) -> SingleNode {
+    SingleNode::with_peers(peers, |config| config.swim.lifeguard.ask_first = true)
 }
 
 #[test]
 fn a_verdict_about_a_member_that_answers_is_not_believed() {
-    let mut lone = node(3);
+    let mut single = node(3);
     for _ in 0..20 {
         // HashiCorp's agents rebroadcast a dead message for seconds.
-        lone.hear(2, &[Message::Dead(accused(1, 1, 2))]);
-        lone.live(SECOND / 5, |_| true);
+        single.hear(2, &[Message::Dead(accused(1, 1, 2))]);
+        single.live(SECOND / 5, |_| true);
     }
-    lone.live(60 * SECOND, |_| true);
+    single.live(60 * SECOND, |_| true);
     assert_eq!(
-        lone.belief(1),
+        single.belief(1),
         Some((SwimState::Suspect, 1)),
         "it has not refuted the accusation, but answers"
     );
     assert!(
-        !lone
+        !single
             .events()
             .iter()
             .any(|event| event.starts_with("member-failed"))
@@ -32,34 +32,34 @@ fn a_verdict_about_a_member_that_answers_is_not_believed() {
 
 #[test]
 fn a_verdict_about_a_silent_member_counts_after_the_probe_timeout() {
-    let mut lone = node(3);
-    lone.hear(2, &[Message::Dead(accused(1, 1, 2))]);
-    lone.wait(499 * MILLISECOND);
-    assert_eq!(lone.belief(1), Some((SwimState::Suspect, 1)));
-    lone.wait(2 * MILLISECOND);
-    assert_eq!(lone.belief(1), Some((SwimState::Dead, 1)));
+    let mut single = node(3);
+    single.hear(2, &[Message::Dead(accused(1, 1, 2))]);
+    single.wait(499 * MILLISECOND);
+    assert_eq!(single.belief(1), Some((SwimState::Suspect, 1)));
+    single.wait(2 * MILLISECOND);
+    assert_eq!(single.belief(1), Some((SwimState::Dead, 1)));
 }
 
 #[test]
 fn a_verdict_about_a_member_that_could_have_refuted_its_suspicion_counts_at_once() {
-    let mut lone = node(3);
-    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
-    lone.wait(500 * MILLISECOND);
-    lone.hear(2, &[Message::Dead(accused(1, 1, 2))]);
-    assert_eq!(lone.belief(1), Some((SwimState::Dead, 1)));
+    let mut single = node(3);
+    single.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    single.wait(500 * MILLISECOND);
+    single.hear(2, &[Message::Dead(accused(1, 1, 2))]);
+    assert_eq!(single.belief(1), Some((SwimState::Dead, 1)));
 }
 
 /// Returns the time from the first suspicion of n1 to its death, or `None` if it survives a minute.
 /// n1 answers pings only after `answers_after`.
 fn death_of_a_suspect(answers_after: Duration) -> Option<Duration> {
-    let mut lone = node(3);
-    let begun = lone.now;
-    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
-    while lone.now < begun + 60 * SECOND {
-        let answers = lone.now >= begun + answers_after;
-        lone.live(10 * MILLISECOND, |number| answers || number != 1);
-        if lone.belief(1) == Some((SwimState::Dead, 1)) {
-            return Some(lone.now.since(begun));
+    let mut single = node(3);
+    let begun = single.now;
+    single.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    while single.now < begun + 60 * SECOND {
+        let answers = single.now >= begun + answers_after;
+        single.live(10 * MILLISECOND, |number| answers || number != 1);
+        if single.belief(1) == Some((SwimState::Dead, 1)) {
+            return Some(single.now.since(begun));
         }
     }
     None
@@ -79,18 +79,18 @@ fn a_suspect_is_asked_before_its_suspicion_ends_and_that_takes_no_time() {
 }
 
 /// Waits for the next probe of n1 and answers it through a helper. Other members answer pings.
-fn probe_through_a_helper(lone: &mut Lone) {
+fn probe_through_a_helper(single: &mut SingleNode) {
     for _ in 0..10_000 {
-        lone.wait(MILLISECOND);
-        for (to, message) in lone.sent() {
+        single.wait(MILLISECOND);
+        for (to, message) in single.sent() {
             let number = (1..=4)
                 .find(|&number| addr(number) == to)
                 .expect("a known address");
             match message {
-                Message::Ping(ping) if number != 1 => lone.ack(number, ping.seq),
+                Message::Ping(ping) if number != 1 => single.ack(number, ping.seq),
                 Message::IndirectPing(ask) => {
-                    lone.ack(number, ask.seq);
-                    return lone.out.clear();
+                    single.ack(number, ask.seq);
+                    return single.out.clear();
                 }
                 _ => (),
             }
@@ -101,28 +101,28 @@ fn probe_through_a_helper(lone: &mut Lone) {
 
 /// Waits for the next probe of n1 and refuses its stream ping. Other members answer pings. If
 /// `nacks` is set, helpers send nacks.
-fn refused_probe(lone: &mut Lone, nacks: bool) {
+fn refused_probe(single: &mut SingleNode, nacks: bool) {
     for _ in 0..10_000 {
-        lone.wait(MILLISECOND);
-        let stream = lone.dials().pop();
+        single.wait(MILLISECOND);
+        let stream = single.dials().pop();
         let mut asked = Vec::new();
-        for (to, message) in lone.sent() {
+        for (to, message) in single.sent() {
             let number = (1..=4)
                 .find(|&number| addr(number) == to)
                 .expect("a known address");
             match message {
-                Message::Ping(ping) if number != 1 => lone.ack(number, ping.seq),
+                Message::Ping(ping) if number != 1 => single.ack(number, ping.seq),
                 Message::IndirectPing(ask) => asked.push((number, ask.seq)),
                 _ => (),
             }
         }
-        lone.out.clear();
+        single.out.clear();
         if let Some((id, _)) = stream {
-            lone.refuse(id);
+            single.refuse(id);
             asked
                 .into_iter()
                 .filter(|_| nacks)
-                .for_each(|(helper, seq)| lone.hear(helper, &[Message::Nack(seq)]));
+                .for_each(|(helper, seq)| single.hear(helper, &[Message::Nack(seq)]));
             return;
         }
     }
@@ -132,32 +132,32 @@ fn refused_probe(lone: &mut Lone, nacks: bool) {
 #[test]
 fn a_process_whose_host_refuses_two_probes_is_dead_if_somebody_else_gets_no_answer_either() {
     for nacks in [true, false] {
-        let mut lone = node(4);
-        refused_probe(&mut lone, nacks);
-        lone.wait(500 * MILLISECOND);
+        let mut single = node(4);
+        refused_probe(&mut single, nacks);
+        single.wait(500 * MILLISECOND);
         assert_eq!(
-            lone.belief(1),
+            single.belief(1),
             Some((SwimState::Suspect, 1)),
             "the process may be restarting"
         );
-        refused_probe(&mut lone, nacks);
+        refused_probe(&mut single, nacks);
         let expected = if nacks {
             SwimState::Dead
         } else {
             SwimState::Suspect
         };
-        assert_eq!(lone.belief(1), Some((expected, 1)));
+        assert_eq!(single.belief(1), Some((expected, 1)));
     }
 }
 
 #[test]
 fn refused_probes_prove_nothing_about_a_member_that_did_not_answer_datagrams_before() {
-    let mut lone = node(4);
+    let mut single = node(4);
     // The member may have announced its stop in a datagram that was lost like the others.
-    probe_through_a_helper(&mut lone);
+    probe_through_a_helper(&mut single);
     for _ in 0..3 {
-        refused_probe(&mut lone, true);
-        assert_ne!(lone.belief(1), Some((SwimState::Dead, 1)));
+        refused_probe(&mut single, true);
+        assert_ne!(single.belief(1), Some((SwimState::Dead, 1)));
     }
 }
 
@@ -172,12 +172,12 @@ fn a_killed_agent_without_the_native_encoding_is_dead_after_refused_probes_too()
 
 #[test]
 fn a_suspect_that_has_answered_is_dead_after_two_more_refused_probes_not_after_one() {
-    let mut lone = node(4);
-    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
-    lone.live(10 * MILLISECOND, |_| true);
+    let mut single = node(4);
+    single.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    single.live(10 * MILLISECOND, |_| true);
     for expected in [SwimState::Suspect, SwimState::Dead] {
-        refused_probe(&mut lone, true);
-        assert_eq!(lone.belief(1), Some((expected, 1)));
+        refused_probe(&mut single, true);
+        assert_eq!(single.belief(1), Some((expected, 1)));
     }
 }
 
@@ -281,10 +281,10 @@ fn a_member_that_restarted_alone_finds_those_who_probe_it() {
 
 #[test]
 fn a_member_that_was_silent_for_a_while_is_asked_again_before_a_verdict_counts() {
-    let mut lone = node(3);
-    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
-    lone.live(3 * SECOND, |number| number != 1);
-    lone.hear(2, &[Message::Dead(accused(1, 1, 2))]);
-    lone.live(2 * SECOND, |_| true);
-    assert_eq!(lone.belief(1), Some((SwimState::Suspect, 1)));
+    let mut single = node(3);
+    single.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    single.live(3 * SECOND, |number| number != 1);
+    single.hear(2, &[Message::Dead(accused(1, 1, 2))]);
+    single.live(2 * SECOND, |_| true);
+    assert_eq!(single.belief(1), Some((SwimState::Suspect, 1)));
 }

@@ -214,15 +214,15 @@ fn a_join_address_at_which_a_member_has_answered_is_no_sign_of_a_split() {
     let seed = |config: &mut Config| {
         config.serf.retry_join = retry_join(&["10.9.9.9:7946"], SECOND, 0);
     };
-    let mut lone = Lone::starting(seed, Saved::default());
-    lone.wait(12 * SECOND);
-    let (id, _) = lone.dials().pop().expect("a second attempt");
-    lone.stream(id, StreamEvent::Connected);
-    lone.receive_state_on(id, view_of([1]));
-    lone.command(Command::Why(None));
-    lone.wait(13 * SECOND);
+    let mut single = SingleNode::starting(seed, Saved::default());
+    single.wait(12 * SECOND);
+    let (id, _) = single.dials().pop().expect("a second attempt");
+    single.stream(id, StreamEvent::Connected);
+    single.receive_state_on(id, view_of([1]));
+    single.command(Command::Why(None));
+    single.wait(13 * SECOND);
     let is_why = |reply: &Reply| matches!(reply, Reply::Why(_));
-    let Some(Reply::Why(diagnosis)) = lone.replies().into_iter().find(is_why) else {
+    let Some(Reply::Why(diagnosis)) = single.replies().into_iter().find(is_why) else {
         panic!("no reply");
     };
     assert_eq!(diagnosis.asked, 2);
@@ -437,15 +437,18 @@ fn every_member_has_the_reason_of_a_report_and_counts_the_failures() {
 
 #[test]
 fn a_member_whose_name_ends_like_the_mark_of_a_refusal_can_leave() {
-    let (mut lone, node) = (Lone::with_peers(2, |_| ()), Name::from("n1 (refused)"));
-    lone.hear(
+    let (mut single, node) = (
+        SingleNode::with_peers(2, |_| ()),
+        Name::from("n1 (refused)"),
+    );
+    single.hear(
         3,
         &[Message::Alive(Alive {
             node: node.clone(),
             ..alive(3, 1)
         })],
     );
-    lone.hear(
+    single.hear(
         3,
         &[Message::Dead(Accused {
             node: node.clone(),
@@ -454,33 +457,33 @@ fn a_member_whose_name_ends_like_the_mark_of_a_refusal_can_leave() {
         })],
     );
     assert_eq!(
-        (lone.node.status(&node), lone.node.failure(&node)),
+        (single.node.status(&node), single.node.failure(&node)),
         (Status::Left, None)
     );
 }
 
 #[test]
 fn a_late_input_is_a_pause_for_as_long_as_it_is_recent() {
-    let mut lone = Lone::with_peers(2, |_| ());
-    lone.live(5 * SECOND, |_| true);
-    assert_eq!(lone.node.longest_pause(60 * SECOND), None);
-    lone.now = lone.node.next_deadline().expect("it probes").at + 3 * SECOND;
-    lone.give(Stimulus::Tick);
-    lone.live(5 * SECOND, |_| true);
+    let mut single = SingleNode::with_peers(2, |_| ());
+    single.live(5 * SECOND, |_| true);
+    assert_eq!(single.node.longest_pause(60 * SECOND), None);
+    single.now = single.node.next_deadline().expect("it probes").at + 3 * SECOND;
+    single.give(Stimulus::Tick);
+    single.live(5 * SECOND, |_| true);
     assert_eq!(
-        [60, 4].map(|seconds| lone.node.longest_pause(seconds * SECOND)),
+        [60, 4].map(|seconds| single.node.longest_pause(seconds * SECOND)),
         [Some(3 * SECOND), None]
     );
 }
 
 #[test]
 fn a_large_cluster_is_sampled_with_the_member_that_is_named() {
-    let mut lone = Lone::new(|_| ());
-    lone.is_told(1, view_of(1..1_000));
-    lone.wait(MILLISECOND);
-    lone.command(Command::Why(Some(name(777))));
-    lone.wait(13 * SECOND);
-    let Some(Reply::Why(diagnosis)) = lone.replies().pop() else {
+    let mut single = SingleNode::new(|_| ());
+    single.is_told(1, view_of(1..1_000));
+    single.wait(MILLISECOND);
+    single.command(Command::Why(Some(name(777))));
+    single.wait(13 * SECOND);
+    let Some(Reply::Why(diagnosis)) = single.replies().pop() else {
         panic!("no reply")
     };
     assert!((100..=limits::PANEL_MAX).contains(&diagnosis.matrix.len()));
@@ -499,16 +502,16 @@ fn a_large_cluster_is_sampled_with_the_member_that_is_named() {
 
 #[test]
 fn forged_members_at_one_address_get_few_and_small_tests() {
-    let mut lone = Lone::new(|_| ());
-    lone.hear_all((1..100).map(|number| {
+    let mut single = SingleNode::new(|_| ());
+    single.hear_all((1..100).map(|number| {
         Message::Alive(Alive {
             addr: addr(500).into(),
             ..alive(number, 1)
         })
     }));
-    lone.command(Command::Why(None));
-    lone.wait(10 * SECOND);
-    let sizes = lone
+    single.command(Command::Why(None));
+    single.wait(10 * SECOND);
+    let sizes = single
         .sent()
         .into_iter()
         .filter_map(|(_, message)| match message {
@@ -530,15 +533,15 @@ fn damaged_messages_do_not_keep_a_command_from_its_reply() {
     let mut draw = |count| rng.index(Purpose::QueryId, count);
     for _ in 0..100 {
         let mut nodes = [0, 1, 2].map(|number| {
-            let mut lone = Lone::new(|config| {
+            let mut single = SingleNode::new(|config| {
                 (config.name, config.advertise) = (name(number), addr(number).into())
             });
-            lone.hear_all(
+            single.hear_all(
                 (0..4)
                     .filter(|&other| other != number)
                     .map(|other| Message::Alive(alive(other, 1))),
             );
-            lone
+            single
         });
         nodes[0].command(Command::Why(None));
         for from in (0..3).cycle().take(3 * 130) {

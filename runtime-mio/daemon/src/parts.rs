@@ -99,11 +99,11 @@ impl DaemonParts {
             snapshot,
             registry,
             waker,
-            journal,
+            logger,
         } = startup;
         let settings = options.settings;
         let joiner = match settings.mdns() {
-            Some(mdns) => Some(Joiner::start(mdns, node, waker, journal)?),
+            Some(mdns) => Some(Joiner::start(mdns, node, waker, logger)?),
             None => None,
         };
         let clients = Clients::open(&settings.rpc_addr, options.rpc_auth, registry)?;
@@ -116,7 +116,7 @@ impl DaemonParts {
         } else {
             None
         };
-        journal.print(format_args!("==> Starting Serf agent RPC..."));
+        logger.print(format_args!("==> Starting Serf agent RPC..."));
         Ok(Self {
             banner: options.banner,
             readiness: Readiness::new(joiner.is_some()),
@@ -124,7 +124,7 @@ impl DaemonParts {
             signals: SignalSource::new(options.signals, Arc::clone(waker)),
             dispatcher: Dispatcher::new(
                 waker,
-                Succession::open(snapshot, journal),
+                Succession::open(snapshot, logger),
                 node.config().serf.rejoins_after_leave() && settings.replay_on_join,
             ),
             clients,
@@ -147,8 +147,8 @@ impl DaemonParts {
     /// Ends the start-up. From now on, log lines are written and signals no longer kill the
     /// process.
     fn open_gate(&self, context: &mut Context<'_>) {
-        self.signals.handle_all(context.journal);
-        context.journal.print(format_args!(
+        self.signals.handle_all(context.logger);
+        context.logger.print(format_args!(
             "\n==> Log data will now stream in as it occurs:\n"
         ));
         context.open_gate();
@@ -159,7 +159,7 @@ impl DaemonParts {
         if let Reply::Joined { contacted, .. } = reply
             && contacted > 0
         {
-            context.journal.print(format_args!(
+            context.logger.print(format_args!(
                 "    Join completed. Synced with {contacted} initial agents"
             ));
             return self.open_gate(context);
@@ -167,7 +167,7 @@ impl DaemonParts {
         let problem =
             join_failure(&reply).unwrap_or_else(|| format!("the join was answered with {reply:?}"));
         let problem = LogText(format_args!("{problem}"), Breaks::List);
-        context.journal.print(format_args!("==> {problem}"));
+        context.logger.print(format_args!("==> {problem}"));
         context.stop(End::ABRUPT);
     }
 
@@ -256,7 +256,7 @@ impl Parts for DaemonParts {
             .warn(context, self.configuration.settings(), &[]);
         self.dispatcher.report_runs(context);
         context
-            .journal
+            .logger
             .print(format_args!("==> Serf agent running!\n{}", self.banner));
         self.signals.listen(context);
         let settings = self.configuration.settings();
@@ -266,7 +266,7 @@ impl Parts for DaemonParts {
         }
         let replay = settings.replay_on_join;
         context
-            .journal
+            .logger
             .print(format_args!("==> Joining cluster...(replay: {replay})"));
         context.command(Ticket::Start, Command::Join { targets, replay });
     }
@@ -385,7 +385,7 @@ impl Parts for DaemonParts {
     }
 
     fn log_undone(&mut self, context: &mut Context<'_>) {
-        self.dispatcher.handlers().log_unhandled(context.journal);
+        self.dispatcher.handlers().log_unhandled(context.logger);
         // No event may arrive after the last report.
         context.request(Asker::Nobody, Request::PauseEvents);
         self.report_events(context);
@@ -396,7 +396,7 @@ impl Parts for DaemonParts {
             waiting: Vec::new(),
         };
         context.request(Asker::Nobody, record);
-        self.clients.log_missed(context.journal);
+        self.clients.log_missed(context.logger);
         self.dispatcher.hand_over(context);
     }
 

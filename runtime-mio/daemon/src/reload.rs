@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mio::Waker;
 use villein::internal::driver::Stage;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::os::background::Background;
 use villein::internal::os::errors::os_error;
 use villein_core::command::{Command, Reply};
@@ -52,10 +52,10 @@ impl Configuration {
 
     /// Starts to read the configuration; [`Self::poll`] applies it. Any number of requests during a
     /// read lead to one more.
-    pub(super) fn reload(&mut self, journal: &mut Journal) {
+    pub(super) fn reload(&mut self, logger: &mut Logger) {
         if self.reading.is_busy() {
             self.is_stale = true;
-            return journal.print(format_args!(
+            return logger.print(format_args!(
                 "==> The configuration is still being read; it will be read once more after that"
             ));
         }
@@ -63,9 +63,9 @@ impl Configuration {
             && let Err(error) = self.reading.start(move || read(&reloader))
         {
             let problem = format!("No thread to read the configuration: {}", os_error(&error));
-            return print_failure(&[problem], journal);
+            return print_failure(&[problem], logger);
         }
-        journal.print(format_args!("==> Reloading configuration..."));
+        logger.print(format_args!("==> Reloading configuration..."));
     }
 
     /// Applies a configuration that was read.
@@ -82,28 +82,28 @@ impl Configuration {
         }
         match read {
             Ok(reload) => self.apply(reload, context, dispatcher),
-            Err(problems) => print_failure(&problems, context.journal),
+            Err(problems) => print_failure(&problems, context.logger),
         }
         if mem::take(&mut self.is_stale) {
-            self.reload(context.journal);
+            self.reload(context.logger);
         }
     }
 
     fn apply(&mut self, reload: Reload, context: &mut Context<'_>, dispatcher: &mut Dispatcher) {
         for warning in reload.warnings {
-            context.journal.print(format_args!("==> {warning}"));
+            context.logger.print(format_args!("==> {warning}"));
         }
         let changed = if reload.changed.is_empty() {
             "nothing".to_owned()
         } else {
             reload.changed.join(", ")
         };
-        context.journal.info(format_args!(
+        context.logger.info(format_args!(
             "agent: Configuration reloaded, changed: {changed}"
         ));
         match reload.log_level {
-            Ok(level) => context.journal.set_level(level),
-            Err(problem) => context.journal.print(format_args!("==> {problem}")),
+            Ok(level) => context.logger.set_level(level),
+            Err(problem) => context.logger.print(format_args!("==> {problem}")),
         }
         let known = mem::take(&mut self.settings.event_handlers);
         self.settings.reload(reload.settings);
@@ -131,14 +131,14 @@ fn read(reloader: &Mutex<Reloader>) -> ReadResult {
 pub(super) fn on_tags_reply(context: &mut Context<'_>, reply: &Reply) {
     if let Reply::Failed(error) = reply {
         context
-            .journal
+            .logger
             .print(format_args!("==> Failed to update tags: {error}"));
     }
 }
 
-fn print_failure(problems: &[String], journal: &mut Journal) {
+fn print_failure(problems: &[String], logger: &mut Logger) {
     for problem in problems {
-        journal.print(format_args!("==> {problem}"));
+        logger.print(format_args!("==> {problem}"));
     }
-    journal.print(format_args!("==> Failed to reload configs"));
+    logger.print(format_args!("==> Failed to reload configs"));
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use mio::Waker;
 use villein::internal::driver::context::Asker;
 use villein::internal::driver::{End, Stage};
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::os::threads::Watched;
 use villein_core::MemberEventKind;
 use villein_core::command::Reply;
@@ -77,18 +77,18 @@ impl SignalSource {
             match Signals::listen(context.registry, Source::Signals.token(), &self.waker) {
                 Ok(signals) => self.signals = Some(signals),
                 Err(error) => context
-                    .journal
+                    .logger
                     .error(format_args!("agent: signals are not handled: {error}")),
             }
         }
     }
 
     /// Handles all signals from now on.
-    pub(super) fn handle_all(&self, journal: &mut Journal) {
+    pub(super) fn handle_all(&self, logger: &mut Logger) {
         if let Some(signals) = &self.signals
             && let Err(error) = signals.listen_to_all()
         {
-            journal.error(format_args!("agent: signals are not handled: {error}"));
+            logger.error(format_args!("agent: signals are not handled: {error}"));
         }
     }
 
@@ -119,11 +119,11 @@ pub(super) fn on_signal(
         Stage::Starting | Stage::Stopping(_) => return,
     }
     context
-        .journal
+        .logger
         .print(format_args!("==> Caught signal: {signal}"));
     let settings = configuration.settings();
     let leaves = match signal {
-        Signal::Hangup => return configuration.reload(context.journal),
+        Signal::Hangup => return configuration.reload(context.logger),
         Signal::Measurements => return,
         Signal::Interrupt => !settings.skip_leave_on_interrupt,
         Signal::Terminate => settings.leave_on_terminate,
@@ -138,7 +138,7 @@ pub(super) fn on_signal(
         return context.stop(End::ABRUPT);
     }
     context
-        .journal
+        .logger
         .print(format_args!("==> Gracefully shutting down agent..."));
     context.leave_and_stop(Asker::Part(Ticket::Signal));
 }
@@ -146,7 +146,7 @@ pub(super) fn on_signal(
 /// Handles the result of a leave requested by a signal.
 pub(super) fn on_leave_reply(context: &mut Context<'_>, reply: &Reply) {
     if let Reply::Failed(error) = reply {
-        context.journal.print(format_args!("==> Error: {error}"));
+        context.logger.print(format_args!("==> Error: {error}"));
         context.stop(End::ABRUPT);
     }
 }

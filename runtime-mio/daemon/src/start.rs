@@ -7,7 +7,7 @@ use villein::internal::driver::Driver;
 use villein::internal::driver::controls::Controls;
 use villein::internal::driver::options::Exit;
 use villein::internal::driver::parts::{Setup, Startup};
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::os::local_time::Zone;
 
 use crate::config::options::{DaemonOptions, Options};
@@ -61,23 +61,23 @@ impl Setup for DaemonSetup {
     type Parts = DaemonParts;
     type Error = StartError;
 
-    fn prepare_log(&mut self, journal: &mut Journal) {
+    fn prepare_log(&mut self, logger: &mut Logger) {
         let options = &mut self.0;
-        journal.set_zone(Zone::load(options.time_zone.as_deref()));
-        journal.set_format(OutputFormat {
+        logger.set_zone(Zone::load(options.time_zone.as_deref()));
+        logger.set_format(OutputFormat {
             format: options.settings.log_format,
             has_priorities: options.log_to_journal,
         });
         if let Some(syslog) = options.syslog.take() {
-            journal.set_mirror(SyslogQueue::new(syslog));
+            logger.set_mirror(SyslogQueue::new(syslog));
         }
-        journal.print(format_args!("==> Starting Serf agent..."));
+        logger.print(format_args!("==> Starting Serf agent..."));
     }
 
     /// Logs what was noticed while the configuration was read.
-    fn log_first_lines(&mut self, journal: &mut Journal) {
+    fn log_first_lines(&mut self, logger: &mut Logger) {
         for (level, line) in mem::take(&mut self.0.first_log_lines) {
-            journal.log(level, format_args!("agent: {line}"));
+            logger.log(level, format_args!("agent: {line}"));
         }
     }
 

@@ -29,7 +29,7 @@ use crate::driver::options::{Exit, Options, StartError};
 use crate::driver::parts::{NoParts, Setup, Startup};
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::address::{self, GOSSIP_PORT};
 
 /// Time between two attempts to reach the addresses of [`Builder::join`].
@@ -426,8 +426,8 @@ impl Setup for Embedded {
     type Parts = NoParts;
     type Error = StartError;
 
-    fn prepare_log(&mut self, journal: &mut Journal) {
-        journal.set_format(Queued);
+    fn prepare_log(&mut self, logger: &mut Logger) {
+        logger.set_format(Queued);
     }
 
     fn start(self, _: Startup<'_>) -> Result<NoParts, StartError> {

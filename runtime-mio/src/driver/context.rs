@@ -20,7 +20,7 @@ use crate::driver::parts::Parts;
 use crate::driver::shutdown::StopLimit;
 use crate::driver::stage::{End, LeaveDeadline, Stage};
 use crate::limits::HANDLERS_END_MAX;
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::clock::Clock;
 
 /// The things that a part may use during a call. The loop carries out its commands after the call.
@@ -30,7 +30,7 @@ pub struct Context<'a, Ticket> {
     /// The node, for reading.
     pub node: &'a Node,
     /// The log.
-    pub journal: &'a mut Journal,
+    pub logger: &'a mut Logger,
     /// The place to register sockets and pipes.
     pub registry: &'a Registry,
     /// A buffer for reading. It has no content between calls.
@@ -164,7 +164,7 @@ impl<Ticket> Context<'_, Ticket> {
     /// Ends the start-up. From now on, log lines are written.
     pub fn open_gate(&mut self) {
         *self.stage = Stage::Running;
-        self.journal.open_gate();
+        self.logger.open_gate();
     }
 
     /// Returns `true` once a leave has been requested.
@@ -175,7 +175,7 @@ impl<Ticket> Context<'_, Ticket> {
     /// Starts a graceful leave.
     pub fn leave(&mut self, asker: Asker<Ticket>) {
         self.commands.has_requested_leave = true;
-        self.journal
+        self.logger
             .info(format_args!("agent: requesting graceful leave from Serf"));
         self.commands.give(asker, Command::Leave);
     }
@@ -220,7 +220,7 @@ impl<P: Parts> Driver<P> {
         let mut context = Context {
             now,
             node: &self.node,
-            journal: &mut self.journal,
+            logger: &mut self.logger,
             registry: self.poll.registry(),
             buffer: &mut self.buffer,
             clock: &self.clock,

@@ -51,8 +51,7 @@ use std::time::Duration;
 
 use mio::event::Event as Readiness;
 use mio::{Events, Poll};
-use villein_core::keyring;
-use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
+use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time, keyring};
 
 pub use stage::{End, LeaveDeadline, Stage};
 pub use start::advertised;
@@ -70,7 +69,7 @@ use crate::files::recorder::Recorder;
 use crate::gossip::resolver::Resolver;
 use crate::gossip::{Network, Spent};
 use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN, LOG_WAIT_MAX};
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::clock::Clock;
 use crate::os::pause::{PROTOCOL, PauseDetector};
 use crate::os::tokens::Source;
@@ -97,7 +96,7 @@ pub struct Driver<P: Parts> {
     network: Network,
     resolver: Resolver,
     files: Files,
-    journal: Journal,
+    logger: Logger,
     commands: Commands<P::Ticket>,
     /// Inputs that report failed or delayed outputs. They wait until all outputs are performed.
     feedback: VecDeque<Stimulus<'static>>,
@@ -149,7 +148,7 @@ impl<P: Parts> Driver<P> {
         self.call(now, |parts, context| parts.begin(context));
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         loop {
-            if self.journal.is_broken() {
+            if self.logger.is_broken() {
                 return Exit::BrokenPipe;
             }
             if let Stage::Stopping(end) = self.stage
@@ -169,14 +168,14 @@ impl<P: Parts> Driver<P> {
         let timeout = self.timeout(now);
         self.pauses.sleep(now, timeout);
         if let Some(turn) = self.pauses.slow_turn() {
-            self.journal.debug(format_args!("agent: {turn}"));
+            self.logger.debug(format_args!("agent: {turn}"));
             // Housekeeping passes the line on to `serf monitor`.
             self.needs_housekeeping = true;
         }
         if let Err(error) = self.poll.poll(events, timeout)
             && error.kind() != ErrorKind::Interrupted
         {
-            self.journal
+            self.logger
                 .error(format_args!("agent: the poll loop cannot go on: {error}"));
             self.stage = Stage::Stopping(End::ABRUPT);
             return Ok(());
@@ -196,7 +195,7 @@ impl<P: Parts> Driver<P> {
         }
         for stimulus in self
             .network
-            .flush(now, self.poll.registry(), &mut self.journal)
+            .flush(now, self.poll.registry(), &mut self.logger)
         {
             self.feed(now, stimulus);
         }
@@ -222,7 +221,7 @@ impl<P: Parts> Driver<P> {
     fn log_pause(&mut self, now: Time, suspended: Duration) {
         if let Some(pause) = self.pauses.wake(now, suspended) {
             let seconds = pause.length.as_secs_f64();
-            self.journal.warn(format_args!(
+            self.logger.warn(format_args!(
                 "agent: process was paused or too busy for {seconds:.1} s; other members may have marked this one as failed. {pause}"
             ));
         }
@@ -231,7 +230,7 @@ impl<P: Parts> Driver<P> {
     /// Runs housekeeping: everything that datagram traffic does not need.
     fn housekeeping(&mut self, now: Time) -> Result<(), Exit> {
         self.lap(PROTOCOL);
-        for problem in self.network.log_problems(now, &mut self.journal) {
+        for problem in self.network.log_problems(now, &mut self.logger) {
             self.request(Asker::Nobody, problem);
         }
         while let Some((id, result)) = self.resolver.take() {
@@ -251,7 +250,7 @@ impl<P: Parts> Driver<P> {
         // The requests and the parts may have changed the members, or added an observer.
         self.program.observe(&self.node, now);
         self.poll_leave(now);
-        self.journal.release(false);
+        self.logger.release(false);
         self.lap("the log");
         Ok(())
     }
@@ -262,7 +261,7 @@ impl<P: Parts> Driver<P> {
     )]
     fn poll_own_address(&mut self, now: Time) {
         if let Some(own_address) = &mut self.own_address
-            && let Some(to) = own_address.poll(now, &self.node, &mut self.journal)
+            && let Some(to) = own_address.poll(now, &self.node, &mut self.logger)
         {
             #[cfg(feature = "record")]
             self.move_to(now, &to);
@@ -316,7 +315,7 @@ impl<P: Parts> Driver<P> {
             self.network.deadline(now),
             self.own_address.as_ref().map(OwnAddress::deadline),
             self.call(now, |parts, context| parts.deadline(context)),
-            self.journal.is_holding().then(|| now + LOG_WAIT_MAX),
+            self.logger.is_holding().then(|| now + LOG_WAIT_MAX),
         ];
         deadlines
             .into_iter()
@@ -383,7 +382,7 @@ impl<P: Parts> Driver<P> {
         if let Some(recorder) = &mut self.recorder
             && let Some(notice) = recorder.request(&self.node, self.last_input_at, id, &request)
         {
-            notice.log(&mut self.journal);
+            notice.log(&mut self.logger);
         }
         let outputs = self.node.request(self.last_input_at, id, request);
         self.after_input(&outputs);
@@ -420,7 +419,7 @@ impl<P: Parts> Driver<P> {
         if let Some(recorder) = &mut self.recorder
             && let Some(notice) = recorder.input(&self.node, &input)
         {
-            notice.log(&mut self.journal);
+            notice.log(&mut self.logger);
         }
         self.node.handle_into(input, outputs);
         self.after_input(outputs);
@@ -462,7 +461,7 @@ impl<P: Parts> Driver<P> {
         match getrandom::fill(&mut bytes) {
             Ok(()) => self.feed(now, Stimulus::Entropy { bytes }),
             Err(error) => self
-                .journal
+                .logger
                 .warn(format_args!("agent: no fresh entropy: {error}")),
         }
     }
@@ -472,7 +471,7 @@ impl<P: Parts> Driver<P> {
         // A busy program must not keep the loop from the network. Later messages wake it again.
         let waiting = self.program.controls().len();
         if let Some(warning) = self.program.take_refusal_warning() {
-            self.journal.warn(format_args!("{warning}"));
+            self.logger.warn(format_args!("{warning}"));
         }
         for _ in 0..waiting {
             let Some(control) = self.program.controls().take(|_| true) else {
@@ -485,7 +484,7 @@ impl<P: Parts> Driver<P> {
                     self.feed(self.now(), Stimulus::Command { id, command });
                 }
                 Some(Action::Request(id, request)) => self.feed_request(self.now(), id, request),
-                Some(Action::Warn(warning)) => self.journal.warn(format_args!("{warning}")),
+                Some(Action::Warn(warning)) => self.logger.warn(format_args!("{warning}")),
                 Some(Action::Leave) => {
                     self.call(now, |_, context| context.leave_and_stop(Asker::Nobody));
                 }

@@ -25,7 +25,7 @@ impl<P: Parts> Driver<P> {
         }
         if let Err(problem) = self.try_move(now, to) {
             let ip = to.ip;
-            self.journal
+            self.logger
                 .error(format_args!("agent: Failed to move to {ip}: {problem}"));
         }
     }
@@ -51,7 +51,7 @@ impl<P: Parts> Driver<P> {
         } else {
             self.network.reset();
         }
-        self.journal.warn(format_args!(
+        self.logger.warn(format_args!(
             "agent: Moving from {} to {} ({})",
             from.ip(),
             to.ip,

@@ -54,7 +54,7 @@ impl<P: Parts> Driver<P> {
             Output::Reply { id, reply } => return self.on_reply(id, *reply),
             Output::Log(log) => {
                 let reason = failure_reason(&self.node, &log);
-                return self.journal.log_record(&log, reason);
+                return self.logger.log_record(&log, reason);
             }
         };
         // A datagram that has to wait sets a deadline, which only housekeeping finds.
@@ -86,7 +86,7 @@ impl<P: Parts> Driver<P> {
             Note::DeclaredFailed => self.program.on_declared_failed(),
             _ => {}
         }
-        self.journal.log(note.level(), format_args!("{note}"));
+        self.logger.log(note.level(), format_args!("{note}"));
         self.call(self.last_input_at, |parts, context| {
             parts.on_note(context, &note)
         });
@@ -132,8 +132,8 @@ impl<P: Parts> Driver<P> {
         self.stage = match reason {
             ShutdownReason::RetryJoinExhausted => Stage::Stopping(End::ABRUPT),
             ShutdownReason::NameConflict => {
-                self.journal.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
-                self.journal
+                self.logger.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
+                self.logger
                     .warn(format_args!("agent: Serf shutdown detected, quitting"));
                 Stage::Stopping(End {
                     skips_warning: true,

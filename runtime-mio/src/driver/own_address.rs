@@ -23,7 +23,7 @@ use std::time::Duration;
 use mio::Waker;
 use villein_core::{Node, Status, Time};
 
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::address::is_link_local;
 use crate::os::background::Background;
 use crate::os::default_address::{
@@ -147,7 +147,7 @@ impl OwnAddress {
 
     /// Starts a scan if one is due, and logs what the last one has found. Returns the move that is
     /// due. It is returned again after each scan until [`Self::on_moved`].
-    pub(super) fn poll(&mut self, now: Time, node: &Node, journal: &mut Journal) -> Option<Move> {
+    pub(super) fn poll(&mut self, now: Time, node: &Node, logger: &mut Logger) -> Option<Move> {
         if let Ok(targets) = self.resolver.take() {
             let is_first_answer = self
                 .targets
@@ -164,7 +164,7 @@ impl OwnAddress {
         }
         let scan = self.scanner.take().ok()?;
         let due = self.watch.decide(&scan, || live_ips(node));
-        self.watch.log_changes(scan, journal);
+        self.watch.log_changes(scan, logger);
         if self.watch.expects_move() {
             self.next_scan_at = now + CONFIRM_INTERVAL;
         }
@@ -315,7 +315,7 @@ impl Watch {
         })
     }
 
-    fn log_changes(&mut self, scan: Scan, journal: &mut Journal) {
+    fn log_changes(&mut self, scan: Scan, logger: &mut Logger) {
         // The move will be logged, and no restart is needed.
         if self.proposed.is_some() {
             return;
@@ -324,7 +324,7 @@ impl Watch {
         let is_lost = scan.find(ip).is_none();
         let was_lost = mem::replace(&mut self.is_lost, is_lost);
         if was_lost && !is_lost {
-            journal.info(format_args!(
+            logger.info(format_args!(
                 "agent: This host has the announced address {ip} again"
             ));
         }
@@ -352,7 +352,7 @@ impl Watch {
                 "This host no longer has the announced address {ip}. No other host reaches the agent until it is back"
             ),
         };
-        journal.warn(format_args!("agent: {problem}"));
+        logger.warn(format_args!("agent: {problem}"));
     }
 }
 

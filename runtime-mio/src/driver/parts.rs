@@ -20,7 +20,7 @@ use villein_core::{Node, Note, Output, Time};
 use crate::driver::context::Context;
 use crate::driver::options::StartError;
 use crate::gossip::Arrival;
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::clock::Clock;
 
 /// Creates the parts of an agent. [`Driver::start`](super::Driver::start) calls these functions in
@@ -32,10 +32,10 @@ pub trait Setup {
     type Error: From<StartError>;
 
     /// Chooses the form of the log, which is still empty.
-    fn prepare_log(&mut self, journal: &mut Journal);
+    fn prepare_log(&mut self, logger: &mut Logger);
 
     /// Logs the lines that come before `Serf agent starting`. The node exists by now.
-    fn log_first_lines(&mut self, _journal: &mut Journal) {}
+    fn log_first_lines(&mut self, _logger: &mut Logger) {}
 
     /// Creates the parts.
     fn start(self, startup: Startup<'_>) -> Result<Self::Parts, Self::Error>;
@@ -52,7 +52,7 @@ pub struct Startup<'a> {
     /// Wakes the loop from another thread.
     pub waker: &'a Arc<Waker>,
     /// The log.
-    pub journal: &'a mut Journal,
+    pub logger: &'a mut Logger,
 }
 
 /// The parts that an agent has besides its node, its network and its files. None of these functions

@@ -112,10 +112,10 @@ impl<P: Parts> Driver<P> {
     /// Finishes writing to disk, sends clients their remaining data and closes everything.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub fn shut_down(mut self, end: End) -> Exit {
-        self.journal
+        self.logger
             .info(format_args!("agent: requesting serf shutdown"));
         if !end.skips_warning {
-            self.journal.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
+            self.logger.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
             // The agent may be restarting. Members that know that wait longer before they report
             // it.
             self.command(Asker::Nobody, Command::Stop);
@@ -128,7 +128,7 @@ impl<P: Parts> Driver<P> {
         let disk_until = self.now() + disk_wait;
         let unwritten = self.files.finish(|| disk_until.since(self.clock.now()));
         if unwritten > 0 {
-            self.journal.error(format_args!(
+            self.logger.error(format_args!(
                     "agent: {unwritten} records were not written at shutdown: the disk did not answer within {}",
                     GoDuration(disk_wait)
                 )
@@ -138,17 +138,17 @@ impl<P: Parts> Driver<P> {
         if let Some(recorder) = &mut self.recorder
             && !recorder.finish(disk_until.since(self.clock.now()))
         {
-            self.journal.error(format_args!(
+            self.logger.error(format_args!(
                 "agent: the end of the recording was not written at shutdown"
             ));
         }
-        self.journal.release(true);
-        self.journal.info(format_args!("{STOPPED}"));
+        self.logger.release(true);
+        self.logger.info(format_args!("{STOPPED}"));
         self.close_clients();
         let output_until = self.now() + self.allowed_wait(OUTPUT_END_MAX, Duration::ZERO);
-        self.journal.finish(|| output_until.since(self.clock.now()));
+        self.logger.finish(|| output_until.since(self.clock.now()));
         self.parts.finish(output_until.since(self.clock.now()));
-        if self.journal.is_broken() {
+        if self.logger.is_broken() {
             Exit::BrokenPipe
         } else {
             end.exit

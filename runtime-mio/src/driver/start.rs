@@ -28,7 +28,7 @@ use crate::files::recorder::Recorder;
 use crate::files::{Files, KeptFile};
 use crate::gossip::Network;
 use crate::gossip::resolver::Resolver;
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::address;
 use crate::os::clock::Clock;
 use crate::os::default_address::{DefaultAddress, Hints, default_address};
@@ -52,11 +52,11 @@ impl<P: Parts> Driver<P> {
         mut setup: S,
     ) -> Result<Self, S::Error> {
         let sink = mem::replace(&mut options.sink, Box::new(io::sink()));
-        let mut journal = Journal::new(sink, options.log_level);
-        setup.prepare_log(&mut journal);
+        let mut logger = Logger::new(sink, options.log_level);
+        setup.prepare_log(&mut logger);
         complete_config(&mut options)?;
         let (poll, waker) = open_poll().map_err(StartError::System)?;
-        journal.set_waker(Arc::clone(&waker));
+        logger.set_waker(Arc::clone(&waker));
         let public_keyring = options.files.keyring.clone().filter(KeptFile::is_public);
         let (files, snapshot) =
             Files::open(options.files.clone(), Arc::clone(&waker)).map_err(StartError::Snapshot)?;
@@ -84,21 +84,21 @@ impl<P: Parts> Driver<P> {
         #[cfg(feature = "record")]
         let recorder = options
             .record
-            .map(|record| Recorder::start(record, &node, &mut journal).map_err(StartError::Record))
+            .map(|record| Recorder::start(record, &node, &mut logger).map_err(StartError::Record))
             .transpose()?;
 
-        setup.log_first_lines(&mut journal);
-        log_start(&mut journal, &node, chosen.as_ref());
+        setup.log_first_lines(&mut logger);
+        log_start(&mut logger, &node, chosen.as_ref());
         let parts = setup.start(Startup {
             node: &node,
             snapshot: files.snapshot(),
             registry: poll.registry(),
             waker: &waker,
-            journal: &mut journal,
+            logger: &mut logger,
         })?;
         let network = Network::new(gossip, poll.registry()).map_err(StartError::System)?;
         if let Some(keyring) = public_keyring {
-            warn_of_public_keyring(&mut journal, &keyring);
+            warn_of_public_keyring(&mut logger, &keyring);
         }
         Ok(Self {
             node,
@@ -108,7 +108,7 @@ impl<P: Parts> Driver<P> {
             network,
             resolver: Resolver::new(Arc::clone(&waker)),
             files,
-            journal,
+            logger,
             commands: Commands::new(),
             feedback: VecDeque::new(),
             outputs: Vec::new(),
@@ -224,8 +224,8 @@ fn random_seed() -> Result<Seed, StartError> {
 }
 
 /// Logs the start, and what an operator should know about the advertised address.
-fn log_start(journal: &mut Journal, node: &Node, chosen: Option<&DefaultAddress>) {
-    journal.info(format_args!("{STARTING}"));
+fn log_start(logger: &mut Logger, node: &Node, chosen: Option<&DefaultAddress>) {
+    logger.info(format_args!("{STARTING}"));
     if let Some(chosen @ DefaultAddress { ip, reason, .. }) = chosen {
         let level = if chosen.is_doubtful {
             Level::Warn
@@ -235,18 +235,18 @@ fn log_start(journal: &mut Journal, node: &Node, chosen: Option<&DefaultAddress>
         let line = format_args!(
             "agent: Advertising {ip} ({reason}). Set 'interface' or 'advertise' for another one"
         );
-        journal.log(level, line);
+        logger.log(level, line);
     }
     if node.keys().len() == 0 && address::is_public(node.config().advertise.ip()) {
-        journal.warn(format_args!(
+        logger.warn(format_args!(
             "memberlist: Binding to public address without encryption!"
         ));
     }
 }
 
-fn warn_of_public_keyring(journal: &mut Journal, keyring: &KeptFile<[Key]>) {
+fn warn_of_public_keyring(logger: &mut Logger, keyring: &KeptFile<[Key]>) {
     let path = keyring.path.display();
-    journal.warn(format_args!(
+    logger.warn(format_args!(
         "agent: Every user of this host can read the keys in '{path}'. Give it the mode 0600."
     ));
 }

@@ -11,6 +11,7 @@ use villein_core::Config;
 use villein_core::config::Profile;
 use villein_core::io::{Persist, PersistId};
 use villein_core::log::Level;
+use villein_testing::settle;
 
 use super::*;
 use crate::driver::context::Context;
@@ -19,7 +20,6 @@ use crate::driver::options::{Options, StartError};
 use crate::driver::parts::{Setup, Startup};
 use crate::files::FileOptions;
 use crate::limits::SHUTDOWN_MAX;
-use villein_testing::settle;
 
 /// Parts whose clients and readers never take their data.
 struct Stuck;
@@ -28,7 +28,7 @@ impl Setup for Stuck {
     type Parts = Self;
     type Error = StartError;
 
-    fn prepare_log(&mut self, _: &mut Journal) {}
+    fn prepare_log(&mut self, _: &mut Logger) {}
 
     fn start(self, _: Startup<'_>) -> Result<Self, StartError> {
         Ok(self)
@@ -158,9 +158,9 @@ fn an_agent_ends_in_time_although_disk_clients_and_readers_are_all_stuck() {
     let (output, log) = villein_testing::stalled();
     let mut agent = agent();
     let disk = agent.with_stuck_record(&folder.path().join("snapshot"));
-    agent.journal = Journal::new(Box::new(log), Level::Err);
-    agent.journal.open_gate();
-    agent.journal.error(format_args!("agent: unread"));
+    agent.logger = Logger::new(Box::new(log), Level::Err);
+    agent.logger.open_gate();
+    agent.logger.error(format_args!("agent: unread"));
     let clock = Clock::start();
     assert_eq!(agent.shut_down(End::ABRUPT), Exit::Abrupt);
     // Disk, client, log and measurements each block for their full time.
@@ -196,8 +196,8 @@ fn an_agent_that_ends_waits_for_records_on_their_way_to_the_disk() {
     let disk = agent.with_stuck_record(&path);
     let text = Arc::default();
     // The first text is written by the shutdown.
-    agent.journal = Journal::new(Box::new(LetsGo(Some(disk), Arc::clone(&text))), Level::Info);
-    agent.journal.open_gate();
+    agent.logger = Logger::new(Box::new(LetsGo(Some(disk), Arc::clone(&text))), Level::Info);
+    agent.logger.open_gate();
     agent.shut_down(End::ABRUPT);
     let text = text.lock().expect("no panic");
     assert!(

@@ -37,7 +37,7 @@ use villein_core::{Activity, Cause, Request, Stimulus, Time};
 use crate::gossip::tcp::Streams;
 use crate::gossip::udp::Udp;
 use crate::limits::STREAM_BYTES_PER_TURN;
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::errors::os_error;
 use crate::os::listener::{Listener, accept_tcp};
 use crate::os::sockets::Gossip;
@@ -220,11 +220,11 @@ impl Network {
 
     /// Logs why datagrams could not be sent or connections accepted, and how many streams were
     /// closed because peers did not read. Returns what the core should know of the first two.
-    pub(crate) fn log_problems(&mut self, now: Time, journal: &mut Journal) -> Vec<Request> {
-        self.udp.log_refusals(now, journal);
+    pub(crate) fn log_problems(&mut self, now: Time, logger: &mut Logger) -> Vec<Request> {
+        self.udp.log_refusals(now, logger);
         let mut problems = Vec::new();
         if let Some(error) = self.accept_error.take() {
-            journal.error(format_args!(
+            logger.error(format_args!(
                 "memberlist: Error accepting TCP connection: {error}"
             ));
             let text = format!(
@@ -237,7 +237,7 @@ impl Network {
         let problem = format_args!(
             "memberlist: gave up {shed} streams: too much waits for peers that do not read"
         );
-        if *shed > 0 && journal.log_sum(Level::Warn, problem) {
+        if *shed > 0 && logger.log_sum(Level::Warn, problem) {
             *shed = 0;
         }
         for (to, error) in self.udp.refusals.take_unreported(now) {
@@ -267,12 +267,12 @@ impl Network {
         &mut self,
         now: Time,
         registry: &Registry,
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) -> Vec<Stimulus<'static>> {
         let feedback = self.udp.flush(now, registry);
         let dropped = self.udp.dropped;
         let problem = format_args!("memberlist: dropped {dropped} packets: the socket was full");
-        if dropped > 0 && journal.log_sum(Level::Warn, problem) {
+        if dropped > 0 && logger.log_sum(Level::Warn, problem) {
             self.udp.dropped = 0;
         }
         feedback

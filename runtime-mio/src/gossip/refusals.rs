@@ -12,7 +12,7 @@ use std::time::Duration;
 use villein_core::limits::PANEL_MAX;
 use villein_core::{Activity, SendError, Time};
 
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::errors::os_error;
 use crate::os::sys;
 
@@ -81,14 +81,14 @@ impl Refusals {
     }
 
     /// Logs the causes that are new. `from` is the address of the socket.
-    pub(super) fn log(&mut self, now: Time, from: SocketAddr, journal: &mut Journal) {
+    pub(super) fn log(&mut self, now: Time, from: SocketAddr, logger: &mut Logger) {
         for cause in self.causes.iter_mut().filter(|cause| cause.is_pending) {
             cause.is_pending = false;
             let is_new = cause.seen_at.is_none_or(|at| now.since(at) > QUIET);
             cause.seen_at = Some(now);
             if is_new {
                 let Cause { to, error, .. } = cause;
-                journal.error(format_args!(
+                logger.error(format_args!(
                         "memberlist: Failed to send ping: write udp {from}->{to}: sendto: {}. Check the network card, \
                          routes and firewall of this host",
                         os_error(error)
@@ -120,7 +120,7 @@ mod tests {
     #[cfg_attr(not(target_os = "linux"), ignore = "has Linux's error numbers")]
     #[test]
     fn each_cause_is_logged_once_while_it_lasts() {
-        let mut journal = Journal::new(Box::new(io::sink()), Level::Err);
+        let mut logger = Logger::new(Box::new(io::sink()), Level::Err);
         let (from, to) = (
             SocketAddr::from(([10, 0, 0, 1], 7946)),
             SocketAddr::from(([10, 0, 0, 2], 7946)),
@@ -130,9 +130,9 @@ mod tests {
             for activity in [Activity::Probe, Activity::Gossip, Activity::Probe] {
                 refusals.add(activity, to, io::Error::from_raw_os_error(errno));
             }
-            let next = journal.next();
-            refusals.log(Time::ZERO + Duration::from_secs(second), from, &mut journal);
-            journal
+            let next = logger.next();
+            refusals.log(Time::ZERO + Duration::from_secs(second), from, &mut logger);
+            logger
                 .since(next)
                 .map(|line| line.text.clone())
                 .collect::<Vec<_>>()

@@ -20,7 +20,7 @@ use villein_core::{Activity, Stimulus, Time};
 use crate::gossip::overflow::{self, Overflow};
 use crate::gossip::refusals::Refusals;
 use crate::limits::DATAGRAMS_QUEUED_MAX;
-use crate::log::Journal;
+use crate::log::Logger;
 use crate::os::address::canonical;
 
 /// Consecutive errors after which the loop serves its other sources.
@@ -97,9 +97,9 @@ impl Udp {
     }
 
     /// Logs why the system refuses datagrams.
-    pub(super) fn log_refusals(&mut self, now: Time, journal: &mut Journal) {
+    pub(super) fn log_refusals(&mut self, now: Time, logger: &mut Logger) {
         if let Ok(from) = self.socket.local_addr() {
-            self.refusals.log(now, canonical(from), journal);
+            self.refusals.log(now, canonical(from), logger);
         }
     }
 

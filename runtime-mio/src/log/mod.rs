@@ -4,14 +4,14 @@
 //! gone. Neither must stall the loop or exhaust memory. So a line passes these steps:
 //!
 //! 1. [`LogText`] escapes its control characters.
-//! 2. `pace.rs` applies its rate limit, and may hold it back until [`Journal::release`].
+//! 2. `pace.rs` applies its rate limit, and may hold it back until [`Logger::release`].
 //! 3. `recent.rs` keeps it in memory for `serf monitor`, whatever its level.
 //! 4. From the minimum level up, it goes to the [`Mirror`], and in a [`Format`] (`format.rs`) to the
 //!    output.
 //! 5. `outlet.rs` queues the output for a thread that writes it.
 //!
 //! As in Serf, the output has a *gate*: log lines are buffered during the start, so that the banner
-//! comes first. [`Journal::open_gate`] writes them.
+//! comes first. [`Logger::open_gate`] writes them.
 //!
 //! That buffer and the outlet's queue are bounded. Lines that do not fit are counted, and a warning
 //! reports their number once there is room.
@@ -41,7 +41,7 @@ use crate::os::local_time::Zone;
 pub use recent::Line;
 
 /// The log and its output.
-pub struct Journal {
+pub struct Logger {
     outlet: Outlet,
     /// Lines that did not fit into the outlet, since this was last reported.
     lost_lines: usize,
@@ -52,7 +52,7 @@ pub struct Journal {
     /// Every line is formatted here, so that it needs no buffer of its own.
     line_buffer: String,
     recent: RecentLines,
-    /// Exists until [`Journal::open_gate`].
+    /// Exists until [`Logger::open_gate`].
     startup_buffer: Option<StartupBuffer>,
     /// Set once the reader of the output has gone.
     is_broken: bool,
@@ -97,8 +97,8 @@ impl Timestamp {
     }
 }
 
-impl Journal {
-    /// Creates an empty log. Its output is held back until [`Journal::open_gate`].
+impl Logger {
+    /// Creates an empty log. Its output is held back until [`Logger::open_gate`].
     pub fn new(sink: Sink, level: Level) -> Self {
         Self {
             outlet: Outlet::new(sink),
@@ -173,14 +173,14 @@ impl Journal {
         self.log(Level::Debug, text);
     }
 
-    /// Same as [`Journal::log`], for text with line breaks of its own.
+    /// Same as [`Logger::log`], for text with line breaks of its own.
     #[track_caller]
     pub fn log_lines(&mut self, level: Level, breaks: Breaks, text: fmt::Arguments<'_>) {
         let limit = Pace::of_level(level).here();
         self.log_text(limit, level, 1, LogText(text, breaks), None);
     }
 
-    /// Same as [`Journal::log`], for a log record of the core.
+    /// Same as [`Logger::log`], for a log record of the core.
     /// A `reason` follows in brackets.
     pub fn log_record(&mut self, log: &Log, reason: Option<String>) {
         let record = WithReason(log, reason.as_deref());
@@ -191,7 +191,7 @@ impl Journal {
         self.log_text(limit, log.level(), 1, text, Some(log));
     }
 
-    /// Same as [`Journal::log`], with an explicit rate limit. `count` is the number of occurrences
+    /// Same as [`Logger::log`], with an explicit rate limit. `count` is the number of occurrences
     /// that the line reports: with 3, it ends in `(and 2 more like it)`.
     pub fn log_at(&mut self, limit: RateLimit, level: Level, count: u64, text: fmt::Arguments<'_>) {
         self.log_text(limit, level, count, LogText(text, Breaks::None), None);
@@ -229,7 +229,7 @@ impl Journal {
         self.limiter.has_room(limit, Clock::wall())
     }
 
-    /// Returns `true` if lines are held back until [`Journal::release`].
+    /// Returns `true` if lines are held back until [`Logger::release`].
     pub(crate) const fn is_holding(&self) -> bool {
         self.limiter.is_holding()
     }
@@ -383,7 +383,7 @@ impl Journal {
     }
 }
 
-impl Drop for Journal {
+impl Drop for Logger {
     fn drop(&mut self) {
         self.finish(|| OUTPUT_END_MAX);
     }

@@ -1,7 +1,5 @@
 //! Tests of which lines are kept and written, and in which order.
 
-use super::*;
-use crate::limits::{LOG_BYTES_MAX, LOG_LINES_MAX};
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -9,7 +7,8 @@ use std::sync::Mutex;
 use villein_core::types::GossipAddr;
 use villein_testing::untimed;
 
-use crate::limits::{LOG_LINE_BYTES_MAX, OUTPUT_TEXTS_MAX};
+use super::*;
+use crate::limits::{LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, OUTPUT_TEXTS_MAX};
 use crate::log::format::INDENT;
 
 #[derive(Clone, Default)]
@@ -24,26 +23,26 @@ impl Write for Shared {
     }
 }
 
-fn journal(level: Level) -> (Journal, impl Fn(&mut Journal) -> String) {
+fn logger(level: Level) -> (Logger, impl Fn(&mut Logger) -> String) {
     let shared = Shared::default();
-    let journal = Journal::new(Box::new(shared.clone()), level);
-    let text = move |journal: &mut Journal| {
-        journal.finish(|| OUTPUT_END_MAX);
+    let logger = Logger::new(Box::new(shared.clone()), level);
+    let text = move |logger: &mut Logger| {
+        logger.finish(|| OUTPUT_END_MAX);
         String::from_utf8(shared.0.lock().expect("no panic").clone()).expect("text")
     };
-    (journal, text)
+    (logger, text)
 }
 
 #[test]
 fn log_lines_wait_for_the_gate_and_other_lines_do_not() {
-    let (mut journal, text) = journal(Level::Info);
-    journal.info(format_args!("agent: early"));
-    journal.debug(format_args!("agent: quiet"));
-    journal.print(format_args!("==> Starting"));
-    assert_eq!(text(&mut journal), "==> Starting\n");
-    journal.open_gate();
-    journal.error(format_args!("agent: late"));
-    let text = text(&mut journal);
+    let (mut logger, text) = logger(Level::Info);
+    logger.info(format_args!("agent: early"));
+    logger.debug(format_args!("agent: quiet"));
+    logger.print(format_args!("==> Starting"));
+    assert_eq!(text(&mut logger), "==> Starting\n");
+    logger.open_gate();
+    logger.error(format_args!("agent: late"));
+    let text = text(&mut logger);
     let shown: Vec<_> = text
         .lines()
         .skip(1)
@@ -51,26 +50,26 @@ fn log_lines_wait_for_the_gate_and_other_lines_do_not() {
         .collect();
     assert_eq!(shown, ["[INFO] agent: early", "[ERR] agent: late"]);
     assert!(text.lines().skip(1).all(|line| line.starts_with("    2")));
-    assert_eq!(journal.since(0).count(), 3, "every level is kept");
+    assert_eq!(logger.since(0).count(), 3, "every level is kept");
 }
 
 #[test]
 fn the_ring_holds_the_last_lines_and_a_bounded_number_of_bytes() {
-    let (mut journal, _) = journal(Level::Err);
+    let (mut logger, _) = logger(Level::Err);
     for number in 0..=LOG_LINES_MAX {
-        journal.info(format_args!("{number}"));
+        logger.info(format_args!("{number}"));
     }
     assert_eq!(
-        (journal.first(), journal.next()),
+        (logger.first(), logger.next()),
         (1, LOG_LINES_MAX as u64 + 1)
     );
-    assert_eq!(journal.since(0).count(), LOG_LINES_MAX);
+    assert_eq!(logger.since(0).count(), LOG_LINES_MAX);
     assert!(
-        journal
-            .since(journal.next() - 1)
+        logger
+            .since(logger.next() - 1)
             .all(|line| line.text.ends_with(" 512"))
     );
-    assert_eq!(journal.since(u64::MAX).count(), 0);
+    assert_eq!(logger.since(u64::MAX).count(), 0);
 }
 
 /// Length of the time and level before the text of an INFO line.
@@ -82,33 +81,33 @@ fn line_of(bytes: usize) -> String {
 
 #[test]
 fn the_ring_holds_a_bounded_number_of_bytes() {
-    let (mut journal, _) = journal(Level::Err);
+    let (mut logger, _) = logger(Level::Err);
     let part = LOG_BYTES_MAX / LOG_LINE_BYTES_MAX;
     for _ in 0..part {
-        journal.info(format_args!("{}", line_of(LOG_LINE_BYTES_MAX)));
+        logger.info(format_args!("{}", line_of(LOG_LINE_BYTES_MAX)));
     }
     assert_eq!(
-        (journal.recent.bytes, journal.since(0).count()),
+        (logger.recent.bytes, logger.since(0).count()),
         (LOG_BYTES_MAX, part),
         "the limit is reached"
     );
-    journal.info(format_args!("x"));
-    assert_eq!(journal.since(0).count(), part);
+    logger.info(format_args!("x"));
+    assert_eq!(logger.since(0).count(), part);
     assert_eq!(
-        journal.recent.bytes,
+        logger.recent.bytes,
         LOG_BYTES_MAX - LOG_LINE_BYTES_MAX + STAMP_BYTES + 1
     );
 }
 
 #[test]
 fn a_line_that_is_too_long_is_cut_and_that_is_said() {
-    let (mut journal, text) = journal(Level::Info);
-    journal.open_gate();
-    journal.info(format_args!("{}", line_of(LOG_LINE_BYTES_MAX)));
-    journal.info(format_args!("{}", line_of(LOG_LINE_BYTES_MAX + 1)));
+    let (mut logger, text) = logger(Level::Info);
+    logger.open_gate();
+    logger.info(format_args!("{}", line_of(LOG_LINE_BYTES_MAX)));
+    logger.info(format_args!("{}", line_of(LOG_LINE_BYTES_MAX + 1)));
     // A character is never split.
-    journal.info(format_args!("{}\u{e4}xyz", line_of(LOG_LINE_BYTES_MAX - 1)));
-    let lines: Vec<_> = journal.since(0).map(|line| line.text.clone()).collect();
+    logger.info(format_args!("{}\u{e4}xyz", line_of(LOG_LINE_BYTES_MAX - 1)));
+    let lines: Vec<_> = logger.since(0).map(|line| line.text.clone()).collect();
     assert_eq!(lines[0].len(), LOG_LINE_BYTES_MAX);
     // The second can change between two lines.
     let [whole, cut] = [0, 1].map(|index| untimed(&lines[index], ""));
@@ -118,24 +117,24 @@ fn a_line_that_is_too_long_is_cut_and_that_is_said() {
         "{}",
         &lines[2][LOG_LINE_BYTES_MAX - 4..]
     );
-    let text = text(&mut journal);
+    let text = text(&mut logger);
     let shown: Vec<_> = text.lines().map(str::trim_start).collect();
     assert!(shown == lines, "what is put out is cut like what is kept");
 }
 
 #[test]
 fn a_flood_of_one_kind_is_counted_and_other_lines_are_not_touched() {
-    let (mut journal, text) = journal(Level::Info);
-    journal.open_gate();
+    let (mut logger, text) = logger(Level::Info);
+    logger.open_gate();
     for number in 0..1_000 {
-        journal.warn(format_args!("agent: complaint {number}"));
+        logger.warn(format_args!("agent: complaint {number}"));
         if number % 100 == 0 {
-            journal.info(format_args!("agent: news {number}"));
+            logger.info(format_args!("agent: news {number}"));
         }
     }
-    assert!(journal.is_holding());
-    journal.release(true);
-    let text = text(&mut journal);
+    assert!(logger.is_holding());
+    logger.release(true);
+    let text = text(&mut logger);
     let complaints: Vec<_> = text
         .lines()
         .filter(|line| line.contains("complaint"))
@@ -161,21 +160,21 @@ fn a_flood_of_one_kind_is_counted_and_other_lines_are_not_touched() {
 
 #[test]
 fn a_name_that_a_peer_chose_is_no_line_of_its_own() {
-    let (mut journal, text) = journal(Level::Info);
-    journal.open_gate();
+    let (mut logger, text) = logger(Level::Info);
+    logger.open_gate();
     let forged = "x\n    2026/11/23 06:07:53 [INFO] serf: EventMemberFailed: y\x1b[0m";
-    journal.log_record(&Log::MemberUpdate(forged.into()), None);
+    logger.log_record(&Log::MemberUpdate(forged.into()), None);
     // Only 10 warnings are written at once, so the last two are held back.
     for _ in 0..12 {
-        journal.warn(format_args!("agent: {forged}"));
+        logger.warn(format_args!("agent: {forged}"));
     }
-    journal.release(true);
-    let text = text(&mut journal);
+    logger.release(true);
+    let text = text(&mut logger);
     assert_eq!(text.lines().count(), 12, "{text}");
     let shown = r"x\n    2026/11/23 06:07:53 [INFO] serf: EventMemberFailed: y\x1b[0m";
     assert!(text.lines().all(|line| line.contains(shown)), "{text}");
     assert!(
-        journal
+        logger
             .since(0)
             .all(|line| line.text.contains(shown) && !line.text.contains(['\n', '\x1b']))
     );
@@ -184,23 +183,23 @@ fn a_name_that_a_peer_chose_is_no_line_of_its_own() {
 #[test]
 fn lines_that_find_no_room_are_counted_and_told_in_their_place() {
     let (reader, sink) = villein_testing::stalled();
-    let mut journal = Journal::new(Box::new(sink), Level::Info);
+    let mut logger = Logger::new(Box::new(sink), Level::Info);
     for number in 0..OUTPUT_TEXTS_MAX {
-        journal.print(format_args!("line {number}"));
+        logger.print(format_args!("line {number}"));
     }
-    journal.print(format_args!("lost\nlost"));
-    journal.info(format_args!("agent: held by the gate"));
-    journal.print(format_args!("lost"));
+    logger.print(format_args!("lost\nlost"));
+    logger.info(format_args!("agent: held by the gate"));
+    logger.print(format_args!("lost"));
     reader.read_on();
-    journal.outlet.wait_until_left(0);
+    logger.outlet.wait_until_left(0);
     assert_eq!(
         reader.text().lines().count(),
         OUTPUT_TEXTS_MAX,
         "nothing else comes"
     );
-    journal.print(format_args!("back"));
-    assert_eq!(journal.lost_lines, 0);
-    drop(journal);
+    logger.print(format_args!("back"));
+    assert_eq!(logger.lost_lines, 0);
+    drop(logger);
     let text = reader.text();
     let last: Vec<_> = text.lines().skip(OUTPUT_TEXTS_MAX - 1).collect();
     let (first, notice, back) = (&last[0], &last[1], &last[2]);
@@ -215,13 +214,13 @@ fn lines_that_find_no_room_are_counted_and_told_in_their_place() {
 #[test]
 fn lines_that_were_lost_before_the_end_are_told_at_the_end() {
     let (reader, sink) = villein_testing::stalled();
-    let mut journal = Journal::new(Box::new(sink), Level::Info);
+    let mut logger = Logger::new(Box::new(sink), Level::Info);
     for _ in 0..=OUTPUT_TEXTS_MAX {
-        journal.print(format_args!("line"));
+        logger.print(format_args!("line"));
     }
     reader.read_on();
-    journal.outlet.wait_until_left(0);
-    drop(journal);
+    logger.outlet.wait_until_left(0);
+    drop(logger);
     assert!(
         reader
             .text()
@@ -231,38 +230,38 @@ fn lines_that_were_lost_before_the_end_are_told_at_the_end() {
 
 #[test]
 fn what_the_gate_holds_is_bounded_and_the_rest_is_counted() {
-    let (mut journal, text) = journal(Level::Info);
+    let (mut logger, text) = logger(Level::Info);
     // Each line also gets an indent and a line break.
     let part = line_of(LOG_GATED_BYTES_MAX / 16 - INDENT.len() - 1);
     for _ in 0..16 {
-        journal.info(format_args!("{part}"));
+        logger.info(format_args!("{part}"));
     }
     assert_eq!(
-        journal
+        logger
             .startup_buffer
             .as_ref()
             .map(|gate| (gate.text.len(), gate.dropped)),
         Some((LOG_GATED_BYTES_MAX, 0))
     );
     for _ in 0..2 {
-        journal.info(format_args!("x"));
+        logger.info(format_args!("x"));
     }
-    journal.open_gate();
-    assert!(text(&mut journal).ends_with("[WARN] agent: 2 log lines of the start were dropped\n"));
+    logger.open_gate();
+    assert!(text(&mut logger).ends_with("[WARN] agent: 2 log lines of the start were dropped\n"));
 }
 
 #[test]
 fn a_member_that_changes_again_and_again_does_not_fill_the_log() {
-    let (mut journal, text) = journal(Level::Info);
-    journal.open_gate();
+    let (mut logger, text) = logger(Level::Info);
+    logger.open_gate();
     let addr = GossipAddr::from(SocketAddr::from(([10, 0, 0, 1], 7946)));
     for _ in 0..2_000 {
-        journal.log_record(&Log::MemberFailed("x".into(), addr), None);
-        journal.log_record(&Log::MemberJoin("x".into(), addr), None);
+        logger.log_record(&Log::MemberFailed("x".into(), addr), None);
+        logger.log_record(&Log::MemberJoin("x".into(), addr), None);
     }
-    journal.log_record(&Log::MemberJoin("n1".into(), addr), None);
-    journal.release(true);
-    let text = text(&mut journal);
+    logger.log_record(&Log::MemberJoin("n1".into(), addr), None);
+    logger.release(true);
+    let text = text(&mut logger);
     let lines = text.lines().count();
     assert!(lines < 250, "{lines} lines");
     assert!(

@@ -17,7 +17,7 @@ const SCRIPTS: [&str; 6] = [
     include_str!("model.js"),
     include_str!("canvas.js"),
     include_str!("charts.js"),
-    include_str!("clues.js"),
+    include_str!("causes.js"),
     include_str!("matrix.js"),
     include_str!("page.js"),
 ];
@@ -66,8 +66,9 @@ pub struct Page<'a, N> {
     pub changes: &'a [(u64, N, Change)],
     /// The causes of reports: time, node and member, the time and text of the packet, and the place
     /// in `blamed`.
-    pub clues: Vec<(u64, N, N, u64, &'a str, usize)>,
-    /// The faults that clues name, each with its start.
+    #[serde(rename = "clues")]
+    pub causes: Vec<(u64, N, N, u64, &'a str, usize)>,
+    /// The faults that causes name, each with its start.
     pub blamed: Vec<(u64, &'a str)>,
     /// Names of the processes on a host, from the first one that does not have the host's name.
     pub aliases: &'a [(u64, N, String)],

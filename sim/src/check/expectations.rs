@@ -13,7 +13,7 @@ use villein_core::node::MemberView;
 use villein_core::types::Name;
 use villein_core::{Command, Reply, RequestId, Time};
 
-use super::Observation;
+use super::Mismatch;
 use crate::describe::reply::ReplyLine;
 use crate::describe::words::printable;
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
@@ -32,9 +32,9 @@ pub struct Unmet {
     /// `true` if something expected did not happen, `false` if something forbidden did.
     pub missing: bool,
     /// The observed result.
-    pub(crate) seen: Observation,
+    pub(crate) seen: Mismatch,
     /// The event that first made a count too high.
-    pub(crate) excess: Option<Observation>,
+    pub(crate) excess: Option<Mismatch>,
     /// Set if a node lacks an expected reply, and has another one.
     pub(crate) closest_reply: Option<ClosestReply>,
 }
@@ -55,8 +55,8 @@ impl Unmet {
         }
     }
 
-    /// Returns the observation that says most about the failure.
-    pub(crate) fn evidence(&self) -> &Observation {
+    /// Returns the mismatch that says most about the failure.
+    pub(crate) fn evidence(&self) -> &Mismatch {
         self.excess.as_ref().unwrap_or(&self.seen)
     }
 }
@@ -79,7 +79,7 @@ impl Display for ClosestReply {
 #[derive(Clone)]
 pub(crate) struct Breach {
     pub(crate) at: Time,
-    pub(crate) seen: Observation,
+    pub(crate) seen: Mismatch,
 }
 
 /// Progress of one expectation.
@@ -134,7 +134,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Counts an event. `describe` is called only if it is the first one too many.
-    fn add(&mut self, now: Time, host: HostId, max: u64, describe: impl FnOnce() -> Observation) {
+    fn add(&mut self, now: Time, host: HostId, max: u64, describe: impl FnOnce() -> Mismatch) {
         self.counts[host.index()] += 1;
         if self.counts[host.index()] > max && self.covers(host) && now <= self.expect.by {
             self.excess.get_or_insert_with(|| Breach {
@@ -160,7 +160,7 @@ impl<'a> Watch<'a> {
         for &(member, standing) in forbidden {
             let member = &names[member.index()];
             if is_listed_as(member, standing) {
-                let seen = Observation::ForbiddenStatus {
+                let seen = Mismatch::ForbiddenStatus {
                     node: names[host.index()].clone(),
                     member: member.clone(),
                     standing,
@@ -270,7 +270,7 @@ impl<'a> Judge<'a> {
             now,
             host,
             is_counted,
-            || Observation::MemberEvent {
+            || Mismatch::MemberEvent {
                 node: self.names[host.index()].clone(),
                 member: member.clone(),
                 kind,
@@ -290,7 +290,7 @@ impl<'a> Judge<'a> {
             watch.was_possible[host.index()] = watch.counts[host.index()] > 1;
             let previous = std::mem::replace(&mut watch.last_event[host.index()], event.ltime);
             if watch.covers(host) && event.ltime < previous && watch.forbidden.is_none() {
-                let seen = Observation::OutOfOrder {
+                let seen = Mismatch::OutOfOrder {
                     node: self.names[host.index()].clone(),
                     ltime: event.ltime,
                     previous,
@@ -332,7 +332,7 @@ impl<'a> Judge<'a> {
             now,
             host,
             is_counted,
-            || Observation::Received {
+            || Mismatch::Received {
                 node: self.names[host.index()].clone(),
                 is_query,
                 name: String::from_utf8_lossy(name).into_owned(),
@@ -364,7 +364,7 @@ impl<'a> Judge<'a> {
                 now,
                 host,
                 is_counted,
-                || Observation::Response {
+                || Mismatch::Response {
                     node: self.names[host.index()].clone(),
                     from: from.clone(),
                 },
@@ -409,7 +409,7 @@ impl<'a> Judge<'a> {
             now,
             host,
             is_counted,
-            || Observation::Reply {
+            || Mismatch::Reply {
                 node: node.clone(),
                 line: line.to_owned(),
             },
@@ -426,7 +426,7 @@ impl<'a> Judge<'a> {
             now,
             host,
             is_counted,
-            || Observation::Logged {
+            || Mismatch::Logged {
                 node: self.names[host.index()].clone(),
                 line: line.to_string(),
             },
@@ -435,7 +435,7 @@ impl<'a> Judge<'a> {
 
     /// Records that a node asks to be stopped.
     pub(crate) fn on_shutdown(&mut self, now: Time, host: HostId) {
-        let describe = || Observation::ShutDown(self.names[host.index()].to_string());
+        let describe = || Mismatch::ShutDown(self.names[host.index()].to_string());
         for index in open(&self.windows, now) {
             let watch = &mut self.watches[index];
             if let Expectation::Shutdown(allowed) = &watch.expect.what {
@@ -517,7 +517,7 @@ fn count(
     now: Time,
     host: HostId,
     is_counted: impl Fn(&Counted) -> bool,
-    describe: impl Fn() -> Observation,
+    describe: impl Fn() -> Mismatch,
 ) {
     for index in open(windows, now) {
         let watch = &mut watches[index];

@@ -1,6 +1,6 @@
 //! What a run has shown instead of what an expectation asks for.
 //!
-//! Reports print an observation, and `sim shrink` compares two of them to decide whether a smaller
+//! Reports print a mismatch, and `sim shrink` compares two of them to decide whether a smaller
 //! scenario still fails in the same way (`is_alike` in `search/shrink/failure.rs`).
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::units::{Seconds, join};
 
 /// The reason why an expectation is not met. Hosts appear by their names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Observation {
+pub(crate) enum Mismatch {
     /// No process runs on this host, or on any.
     NoProcess(Option<String>),
     /// No command was answered on this host, or on any.
@@ -165,7 +165,7 @@ pub(crate) enum WrongReport {
     StillRemembered,
 }
 
-impl Observation {
+impl Mismatch {
     /// Returns the hosts and the members that it names.
     pub(crate) fn names(&self) -> Vec<Name> {
         let name = |text: &String| Name::from(text.as_str());
@@ -208,7 +208,7 @@ impl Observation {
     }
 }
 
-impl fmt::Display for Observation {
+impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoProcess(None) => f.write_str("no process runs"),

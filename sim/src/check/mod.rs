@@ -41,7 +41,7 @@ use crate::scenario::HostId;
 
 pub use self::healthy::{PRESENT_PROBES, Reach, UNDISTURBED_PROBES};
 pub(crate) use self::members::Revision;
-pub(crate) use self::mismatch::{Observation, Watcher};
+pub(crate) use self::mismatch::{Mismatch, Watcher};
 pub use self::own::Remembered;
 
 /// The rules that the world checks, too.

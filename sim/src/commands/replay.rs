@@ -34,7 +34,7 @@ pub(crate) struct Replay {
     /// Also write the incident as an HTML page.
     #[arg(long, value_name = "OUT.html", value_parser = super::report_path())]
     report: Option<PathBuf>,
-    /// Also write the incident as a scenario for `sim run`.
+    /// Also write the incident as a scenario for `sim process`.
     #[arg(long, value_name = "OUT.toml")]
     scenario: Option<PathBuf>,
     /// Begin the incident at this time in UTC, for example 05:58 or "2026-11-23 05:58:03". Without
@@ -81,21 +81,21 @@ impl Replay {
         }
         let progress = Progress::new(segments.len() as u64, "segments");
         let done = Cell::new(0);
-        let runs = replay(&plan, &segments, &|_| {
+        let processes = replay(&plan, &segments, &|_| {
             done.set(done.get() + 1);
             progress.reach(done.get());
         });
         progress.finish();
-        let (runs, skipped) = runs.map_err(|error| error.to_string())?;
-        if let Some(other_build) = skipped.first().filter(|_| runs.is_empty()) {
+        let (processes, skipped) = processes.map_err(|error| error.to_string())?;
+        if let Some(other_build) = skipped.first().filter(|_| processes.is_empty()) {
             list(&segments, self.until, |line| self.print_listed(&line))
                 .map_err(|error| error.to_string())?;
             return Err(other_build.to_string());
         }
-        for run in skipped {
-            eprintln!("skipped   {run}. Pass its segments alone to list their inputs");
+        for process in skipped {
+            eprintln!("skipped   {process}. Pass its segments alone to list their inputs");
         }
-        let incident = Incident::new(&runs, self.from, self.to)?;
+        let incident = Incident::new(&processes, self.from, self.to)?;
         let is_asked = self.paths.len() > 1 || self.from.or(self.to).is_some();
         if let Some(incident) = incident
             .as_ref()
@@ -106,20 +106,23 @@ impl Replay {
                 Format::Json => incident.json(),
             });
         }
-        for run in &runs {
+        for process in &processes {
             super::print(&match self.format {
-                Format::Text => self.text(run),
-                Format::Json => self.json(run),
+                Format::Text => self.text(process),
+                Format::Json => self.json(process),
             });
         }
         self.write_files(incident.as_ref())?;
-        let worst = runs.iter().map(|run| exit_code(&run.end)).max();
+        let worst = processes
+            .iter()
+            .map(|process| exit_code(&process.end))
+            .max();
         Ok(ExitCode::from(worst.unwrap_or_default()))
     }
 
     fn print_listed(&self, line: &Line<'_>) {
         let (text, json) = match line {
-            Line::Run {
+            Line::Process {
                 name,
                 build,
                 started,
@@ -198,67 +201,76 @@ impl Replay {
         Ok(())
     }
 
-    fn text(&self, run: &Replayed) -> String {
-        let Replayed { name, build, .. } = run;
+    fn text(&self, process: &Replayed) -> String {
+        let Replayed { name, build, .. } = process;
         let mut text = format!("node      {name}, recorded by villein {build}\n");
-        text += &format!("started   {} (Unix time)\n", Seconds::at(run.started));
-        for Segment { path, inputs } in &run.segments {
+        text += &format!("started   {} (Unix time)\n", Seconds::at(process.started));
+        for Segment { path, inputs } in &process.segments {
             text += &format!("segment   {}: {inputs} inputs\n", path.display());
         }
-        let span = Seconds(span(run));
-        text += &format!("replayed  {} inputs over {span}\n", run.inputs());
-        text.extend(self.shown(run).map(state));
+        let span = Seconds(span(process));
+        text += &format!("replayed  {} inputs over {span}\n", process.inputs());
+        text.extend(self.shown(process).map(state));
         if !self.set.is_empty() {
-            let before = run.recorded_events;
-            let after = run.changed_events;
+            let before = process.recorded_events;
+            let after = process.changed_events;
             text += &format!("what if   {}\n", self.set.join(", "));
             text +=
                 &format!("events    {before} member events as recorded, {after} with the change\n");
-            match &run.first {
+            match &process.first {
                 None => text += "          all outputs are equal\n",
                 Some(first) => {
-                    text += &difference_text(run, first, &["as recorded", "with the change"])
+                    text += &difference_text(process, first, &["as recorded", "with the change"])
                 }
             }
         }
-        let verdict = match &run.end {
+        let verdict = match &process.end {
             End::Equal => "replays exactly".to_owned(),
             End::Cut => "replays exactly, up to where the recording was cut off".to_owned(),
             End::Differs(at) => {
-                difference_text(run, at, &["replayed"]) + "DIFFERS from what was recorded"
+                difference_text(process, at, &["replayed"]) + "DIFFERS from what was recorded"
             }
-            End::Panicked(at) => difference_text(run, at, &[]) + "the core PANICKED at this input",
+            End::Panicked(at) => {
+                difference_text(process, at, &[]) + "the core PANICKED at this input"
+            }
             End::ChangedPanicked(at) => {
-                difference_text(run, at, &[])
+                difference_text(process, at, &[])
                     + "the core PANICKED at this input under the changed configuration"
             }
         };
-        format!("{text}digest    {}\n{verdict}\n\n", run.digest())
+        format!("{text}digest    {}\n{verdict}\n\n", process.digest())
     }
 
-    fn json(&self, run: &Replayed) -> String {
+    fn json(&self, process: &Replayed) -> String {
         let mut lines = vec![json!({
             "kind": "run",
-            "node": run.name,
-            "build": run.build,
-            "started_unix_ns": run.started.as_nanos(),
-            "inputs": run.inputs(),
-            "span_ns": nanos(span(run)),
+            "node": process.name,
+            "build": process.build,
+            "started_unix_ns": process.started.as_nanos(),
+            "inputs": process.inputs(),
+            "span_ns": nanos(span(process)),
         })];
-        for Segment { path, inputs } in &run.segments {
+        for Segment { path, inputs } in &process.segments {
             let path = path.to_string_lossy();
             lines.push(json!({ "kind": "segment", "path": path, "inputs": inputs }));
         }
-        lines.extend(self.shown(run).into_iter().flat_map(members));
+        lines.extend(self.shown(process).into_iter().flat_map(members));
         if !self.set.is_empty() {
-            lines.push(json!({ "kind": "what-if", "set": self.set, "events": [run.recorded_events, run.changed_events] }));
-            lines.extend(run.first.as_ref().map(|first| difference(run, first)));
+            lines.push(json!({ "kind": "what-if", "set": self.set, "events": [process.recorded_events, process.changed_events] }));
+            lines.extend(
+                process
+                    .first
+                    .as_ref()
+                    .map(|first| difference(process, first)),
+            );
         }
-        lines.push(json!({ "kind": "digest", "digest": run.digest().to_string() }));
-        if let End::Differs(found) | End::Panicked(found) | End::ChangedPanicked(found) = &run.end {
-            lines.push(difference(run, found));
+        lines.push(json!({ "kind": "digest", "digest": process.digest().to_string() }));
+        if let End::Differs(found) | End::Panicked(found) | End::ChangedPanicked(found) =
+            &process.end
+        {
+            lines.push(difference(process, found));
         }
-        let verdict = match run.end {
+        let verdict = match process.end {
             End::Equal => "equal",
             End::Cut => "cut",
             End::Differs(_) => "differs",
@@ -270,9 +282,9 @@ impl Replay {
     }
 
     /// Returns the node whose state is shown. After a panic it may be inconsistent, so it is not.
-    fn shown<'a>(&self, run: &'a Replayed) -> Option<&'a Node> {
-        let panicked = matches!(run.end, End::Panicked(_) | End::ChangedPanicked(_));
-        (self.print && !panicked).then(|| run.changed.as_ref().unwrap_or(&run.node))
+    fn shown<'a>(&self, process: &'a Replayed) -> Option<&'a Node> {
+        let panicked = matches!(process.end, End::Panicked(_) | End::ChangedPanicked(_));
+        (self.print && !panicked).then(|| process.changed.as_ref().unwrap_or(&process.node))
     }
 }
 
@@ -284,22 +296,23 @@ const fn exit_code(end: &End) -> u8 {
     }
 }
 
-fn span(run: &Replayed) -> Duration {
-    run.span
+fn span(process: &Replayed) -> Duration {
+    process
+        .span
         .map_or(Duration::ZERO, |span| span.last.since(span.first))
 }
 
 /// Returns the time from the first input to the difference.
-fn since(run: &Replayed, difference: &Difference) -> Duration {
+fn since(process: &Replayed, difference: &Difference) -> Duration {
     difference
         .at
-        .since(run.span.map_or(Time::ZERO, |span| span.first))
+        .since(process.span.map_or(Time::ZERO, |span| span.first))
 }
 
-fn difference_text(run: &Replayed, difference: &Difference, names: &[&str]) -> String {
+fn difference_text(process: &Replayed, difference: &Difference, names: &[&str]) -> String {
     let input = difference.input;
     let path = difference.path.display();
-    let at = Seconds(since(run, difference));
+    let at = Seconds(since(process, difference));
     let mut text = format!("differs   at {at}, input {input} of {path}\n");
     text += &format!("  input: {}\n", short(&difference.stimulus));
     if let Some([recorded, now]) = difference.hashes {
@@ -328,10 +341,10 @@ fn short(text: &str) -> String {
     }
 }
 
-fn difference(run: &Replayed, difference: &Difference) -> Value {
+fn difference(process: &Replayed, difference: &Difference) -> Value {
     json!({
         "kind": "difference",
-        "t_ns": nanos(since(run, difference)),
+        "t_ns": nanos(since(process, difference)),
         "segment": difference.path.display().to_string(),
         "input": difference.input,
         "stimulus": difference.stimulus,

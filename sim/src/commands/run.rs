@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein_core::Time;
-use villein_sim::play::{Plays, Records, panic_message, play_recorded};
+use villein_sim::play::{Collectors, Plays, panic_message, play_collecting};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
 use villein_sim::results::history::{History, NODES_MAX};
@@ -398,14 +398,14 @@ impl RunArgs {
             let history = history.as_mut();
             // On a terminal, the bar would appear between the lines of the JSON report.
             let is_shown = entries.is_none() || !std::io::stdout().is_terminal();
-            let records = Records {
+            let collectors = Collectors {
                 history,
                 entries,
-                tapes: None,
+                recordings: None,
             };
             with_progress(scenario, turn, |tick| {
                 let tick = if is_shown { tick } else { &|_| {} };
-                play_recorded(scenario, seed, self.plays(scenario), records, tick)
+                play_collecting(scenario, seed, self.plays(scenario), collectors, tick)
             })
         }));
         turn.wait();

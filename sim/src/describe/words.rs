@@ -199,7 +199,10 @@ pub(crate) fn all_names(names: &[&str]) -> String {
     let folded = String::from_utf8_lossy(&folded).into_owned();
     // `fold` tries only the first and the last number, so not the one that differs in
     // `ip-10-0-1-7.eu-west-1`. It would also escape the space between a member and its address.
-    let runs = join(ranges::runs(names, 3).iter().map(|run| &run.text), ",");
+    let runs = join(
+        ranges::consecutive(names, 3).iter().map(|run| &run.text),
+        ",",
+    );
     if runs.len() * 2 < folded.len() || folded.contains('\\') {
         runs
     } else {

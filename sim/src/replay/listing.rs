@@ -13,22 +13,22 @@ use super::{ReplayError, refused, words};
 #[derive(Debug)]
 pub enum Line<'a> {
     /// A process of the agent begins.
-    Run {
+    Process {
         /// The node's name, if the checkpoint can be read.
         name: Option<String>,
-        /// The build that recorded the run.
+        /// The build that recorded the process.
         build: &'a str,
         /// Start time of the process, in Unix time.
         started: Time,
     },
     /// A segment begins.
     Segment(&'a Path),
-    /// An input, with the time since the first input of its run.
+    /// An input, with the time since the first input of its process.
     Input(Duration, String),
 }
 
 /// Passes the lines of all segments that other builds recorded to `each`. Inputs later than `until`
-/// into their run are left out.
+/// into their process are left out.
 ///
 /// # Errors
 /// A segment cannot be read, or is damaged.
@@ -37,7 +37,7 @@ pub fn list(
     until: Option<Duration>,
     mut each: impl FnMut(Line<'_>),
 ) -> Result<(), ReplayError> {
-    let mut run = None;
+    let mut process = None;
     let mut first = None;
     for path in segments {
         let bytes = super::read_segment(path)?;
@@ -46,10 +46,10 @@ pub fn list(
         else {
             continue;
         };
-        if run.replace(head.run) != Some(head.run) {
+        if process.replace(head.run) != Some(head.run) {
             first = None;
             let node = Node::restore(&head.checkpoint, &[0; 32]);
-            each(Line::Run {
+            each(Line::Process {
                 name: node.ok().map(|node| node.config().name.to_string()),
                 build: &head.build,
                 started: Time::from_nanos(head.run),

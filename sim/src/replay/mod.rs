@@ -1,8 +1,8 @@
 //! Replays recordings of production agents (`serf agent -record`) and compares the hashes of their
 //! outputs. It can also show what another configuration would have changed.
 //!
-//! While an agent runs again, `observations.rs` notes what it sent, read and believed. `incident/` joins the
-//! notes of several agents, finds their faults, and writes the page and the scenario.
+//! While an agent runs again, `observations.rs` collects what it sent, read and believed. `incident/` joins the
+//! observations of several agents, finds their faults, and writes the page and the scenario.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,12 +22,12 @@ pub mod listing;
 mod observations;
 mod words;
 
-use observations::Notes;
+use observations::Observations;
 
 /// Options of a replay.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// Time after the first input of a run at which the replay stops; `None` if it replays
+    /// Time after the first input of a process at which the replay stops; `None` if it replays
     /// everything.
     pub until: Option<Duration>,
     /// Changed settings, as `key = value` of a scenario's `config`.
@@ -48,12 +48,12 @@ fn refused(path: &Path, problem: impl fmt::Display) -> ReplayError {
     ReplayError(format!("{}: {problem}", path.display()))
 }
 
-/// One run of an agent process, as far as its segments exist.
+/// One agent process, as far as its segments exist.
 #[derive(Debug)]
 pub struct Replayed {
     /// The node's name.
     pub name: String,
-    /// The build that recorded the run.
+    /// The build that recorded the process.
     pub build: String,
     /// Start time of the process, in Unix time.
     pub started: Time,
@@ -75,8 +75,8 @@ pub struct Replayed {
     pub changed_events: u64,
     /// `true` if the first segment is that with which the process began.
     is_from_start: bool,
-    notes: Notes,
-    /// Hash over all outputs of the run.
+    observations: Observations,
+    /// Hash over all outputs of the process.
     whole: OutputHash,
     /// Hash over the outputs of the current segment.
     hash: OutputHash,
@@ -101,7 +101,7 @@ impl Segment {
     }
 }
 
-/// The times of the first and the last input of a run, by its own clock.
+/// The times of the first and the last input of a process, by its own clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InputSpan {
     /// Time of the first input.
@@ -200,8 +200,8 @@ fn read_segment(path: &Path) -> Result<Vec<u8>, ReplayError> {
 
 /// Replays segments in the given order. `each` is called after every finished file.
 ///
-/// Each run of the agent's process is one [`Replayed`]. It ends where the process ended, or where a
-/// segment is missing. Runs that another build recorded are skipped, and the first segment of each
+/// Each agent process is one [`Replayed`]. It ends where the process ended, or where a
+/// segment is missing. Processes that another build recorded are skipped, and the first segment of each
 /// is returned with the reason.
 ///
 /// # Errors
@@ -211,10 +211,10 @@ pub fn replay(
     segments: &[PathBuf],
     each: &dyn Fn(&Path),
 ) -> Result<(Vec<Replayed>, Vec<ReplayError>), ReplayError> {
-    let mut runs: Vec<Replayed> = Vec::new();
+    let mut processes: Vec<Replayed> = Vec::new();
     let mut skipped: Vec<ReplayError> = Vec::new();
     let mut is_skipping = false;
-    // The run of the previous segment, and its number within that run.
+    // The process of the previous segment, and its number within that process.
     let mut last: Option<(u64, u64)> = None;
     for path in segments {
         let bytes = read_segment(path)?;
@@ -229,8 +229,8 @@ pub fn replay(
             },
             Ok(None) => {
                 // The process was killed while it started this segment.
-                if let Some(run) = runs.last_mut() {
-                    run.ends_torn(path);
+                if let Some(process) = processes.last_mut() {
+                    process.ends_torn(path);
                 }
                 continue;
             }
@@ -246,26 +246,29 @@ pub fn replay(
         };
         is_skipping = false;
         let follows =
-            last.is_some_and(|(run, number)| head.run == run && head.number == number + 1);
+            last.is_some_and(|(process, number)| head.run == process && head.number == number + 1);
         last = Some((head.run, head.number));
-        // The inputs after a cut are missing, so the next segment starts a new run.
-        match runs.last_mut().filter(|run| follows && run.end != End::Cut) {
-            None => runs.push(Replayed::begin(plan, path, &head)?),
-            Some(run) => run.begin_next_segment(path, &head),
+        // The inputs after a cut are missing, so the next segment starts a new process.
+        match processes
+            .last_mut()
+            .filter(|process| follows && process.end != End::Cut)
+        {
+            None => processes.push(Replayed::begin(plan, path, &head)?),
+            Some(process) => process.begin_next_segment(path, &head),
         }
-        if let Some(run) = runs.last_mut().filter(|run| !run.is_over) {
-            run.segments.push(Segment::new(path));
-            run.play(plan, path, &mut reader)?;
+        if let Some(process) = processes.last_mut().filter(|process| !process.is_over) {
+            process.segments.push(Segment::new(path));
+            process.play(plan, path, &mut reader)?;
         }
         each(path);
     }
-    let is_empty = runs.is_empty() && skipped.is_empty();
+    let is_empty = processes.is_empty() && skipped.is_empty();
     match segments.first().filter(|_| is_empty) {
         Some(path) => Err(refused(
             path,
             "cut off before its first checkpoint was complete, so there is nothing to replay",
         )),
-        None => Ok((runs, skipped)),
+        None => Ok((processes, skipped)),
     }
 }
 
@@ -295,7 +298,7 @@ impl Replayed {
             recorded_events: 0,
             changed_events: 0,
             is_from_start: head.number == 0,
-            notes: Notes::new(),
+            observations: Observations::new(),
             whole: OutputHash::new((0, 0)),
             hash: OutputHash::new((0, 0)),
             is_over: false,
@@ -404,15 +407,15 @@ impl Replayed {
             input: input.clone(),
             outputs: Vec::new(),
         };
-        // The notes use the core's decoder, too.
-        let noted = catch_unwind(AssertUnwindSafe(|| {
-            self.notes.input(&self.node, &input.as_input())
+        // The observations use the core's decoder, too.
+        let observed = catch_unwind(AssertUnwindSafe(|| {
+            self.observations.input(&self.node, &input.as_input())
         }));
-        let Some(outputs) = noted.ok().and_then(|()| handle(&mut self.node, &input)) else {
+        let Some(outputs) = observed.ok().and_then(|()| handle(&mut self.node, &input)) else {
             self.ends(End::Panicked(Box::new(last.difference(path, &[]))));
             return None;
         };
-        self.notes
+        self.observations
             .outputs(&self.node, input.as_input().at, &outputs);
         last.outputs = outputs;
         for output in &last.outputs {
@@ -532,8 +535,8 @@ mod tests {
             checkpoint: node.checkpoint_exact(),
         };
         let path = Path::new("x");
-        let mut run = Replayed::begin(&Plan::default(), path, &head).expect("a checkpoint");
-        run.segments.push(Segment::new(path));
+        let mut process = Replayed::begin(&Plan::default(), path, &head).expect("a checkpoint");
+        process.segments.push(Segment::new(path));
         // A node with a label of 300 bytes, which is too long, panics when it sends something.
         let place = head
             .checkpoint
@@ -543,7 +546,7 @@ mod tests {
         let before = &head.checkpoint[..place];
         let after = &head.checkpoint[place + 7..];
         let damaged = [before, &[0xac, 0x02], &[b'x'; 300], after].concat();
-        run.changed = Some(Node::restore_exact(&damaged).expect("a checkpoint"));
+        process.changed = Some(Node::restore_exact(&damaged).expect("a checkpoint"));
 
         let command = Command::Join {
             targets: vec![JoinTarget::from("10.0.0.2:7946")],
@@ -556,7 +559,7 @@ mod tests {
                 command,
             },
         };
-        let outputs = run
+        let outputs = process
             .input(path, Given::Input(join))
             .expect("nothing is sent yet")
             .outputs;
@@ -572,19 +575,20 @@ mod tests {
             event: StreamEvent::Connected,
         };
         assert!(
-            run.input(
-                path,
-                Given::Input(Input {
-                    at: Time::ZERO,
-                    stimulus
-                })
-            )
-            .is_none()
+            process
+                .input(
+                    path,
+                    Given::Input(Input {
+                        at: Time::ZERO,
+                        stimulus
+                    })
+                )
+                .is_none()
         );
         assert!(
-            matches!(&run.end, End::ChangedPanicked(found) if found.input == 2),
+            matches!(&process.end, End::ChangedPanicked(found) if found.input == 2),
             "{:?}",
-            run.end
+            process.end
         );
     }
 }

@@ -1,9 +1,6 @@
-//! What a replay notes about one *run*, the life of one recorded agent process: its packets, its
+//! What a replay observes of one recorded agent process: its packets, its
 //! connections, its pauses, and its view of each member (its *beliefs*). `incident/` combines the
-//! notes of several runs to infer faults.
-//!
-//! Neither word has its usual meaning in this project: this is no `serf run`, and a [`Note`] is not
-//! the core's.
+//! observations of several processes to infer faults.
 //!
 //! Times are those of the process's own clock.
 
@@ -30,7 +27,7 @@ const SMALL: usize = 16;
 /// Time per member between two comparisons in a larger one. Log lines are followed at once.
 const SCAN_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
 
-/// The other end of a packet or connection: an index into [`Notes::peers`].
+/// The other end of a packet or connection: an index into [`Observations::peers`].
 pub(super) type Peer = usize;
 
 /// A datagram that the agent has sent.
@@ -80,7 +77,7 @@ pub(super) enum Dial {
 
 /// Anything else that happened at the agent.
 #[derive(Clone, Debug)]
-pub(super) enum Note {
+pub(super) enum Observation {
     Belief(Name, MemberState),
     /// A log line about a member's status. A failure has its reason.
     Member(MemberEventKind, Name, Option<Reason>),
@@ -95,9 +92,9 @@ pub(super) enum Note {
     Written(usize),
 }
 
-/// The notes about one run. All lists are sorted by time.
+/// The observations about one process. All lists are sorted by time.
 #[derive(Debug)]
-pub(super) struct Notes {
+pub(super) struct Observations {
     /// Names and addresses. The name is empty if no member has the address.
     pub(super) peers: Vec<(Name, SocketAddr)>,
     pub(super) sent: Vec<Sent>,
@@ -106,7 +103,7 @@ pub(super) struct Notes {
     /// From the last input before each pause of the process to the first one after it.
     pub(super) pauses: Vec<Range<Time>>,
     /// Everything else, with its time.
-    pub(super) rest: Vec<(Time, Note)>,
+    pub(super) rest: Vec<(Time, Observation)>,
     /// The current peer at each address.
     current: BTreeMap<SocketAddr, Peer>,
     /// The index of each entry of `peers`.
@@ -126,7 +123,7 @@ pub(super) struct Notes {
     sniffer: Sniffer,
 }
 
-impl Notes {
+impl Observations {
     pub(super) fn new() -> Self {
         Self {
             peers: Vec::new(),
@@ -148,7 +145,7 @@ impl Notes {
         }
     }
 
-    /// Takes notes of an input before the node handles it.
+    /// Observes an input before the node handles it.
     pub(super) fn input(&mut self, node: &Node, input: &Input<'_>) {
         let at = input.at;
         if self.punctual.is_none() {
@@ -182,14 +179,14 @@ impl Notes {
                 | Command::ForceLeave { .. } = command
                 {
                     self.rest
-                        .push((at, Note::Command(Box::new(command.clone()))));
+                        .push((at, Observation::Command(Box::new(command.clone()))));
                 }
             }
             _ => {}
         }
     }
 
-    /// Takes notes of the outputs of an input, and of the node after it.
+    /// Observes the outputs of an input, and the node after it.
     pub(super) fn outputs(&mut self, node: &Node, at: Time, outputs: &[Output]) {
         // A member that has just joined may get a packet already.
         for output in outputs {
@@ -210,10 +207,14 @@ impl Notes {
                         self.streams.insert(*id, self.dials.len());
                         self.dials.push(dial);
                     }
-                    StreamAction::Write(bytes) => self.rest.push((at, Note::Written(bytes.len()))),
+                    StreamAction::Write(bytes) => {
+                        self.rest.push((at, Observation::Written(bytes.len())))
+                    }
                     StreamAction::Finish | StreamAction::Abort => _ = self.streams.remove(id),
                 },
-                Output::Event(event) => self.rest.extend(heard(event).map(|note| (at, note))),
+                Output::Event(event) => self
+                    .rest
+                    .extend(heard(event).map(|observation| (at, observation))),
                 _ => {}
             }
         }
@@ -226,7 +227,7 @@ impl Notes {
     ///
     /// Packets that waited during the pause are recorded with a time just before that deadline
     /// (ARCHITECTURE.md: the contract, 2). They were really read at the end of the pause, so their
-    /// notes are moved there. For example, with a deadline at 10.2 s:
+    /// observations are moved there. For example, with a deadline at 10.2 s:
     ///
     /// ```text
     /// 10.0 s           the last input before the pause
@@ -308,17 +309,17 @@ impl Notes {
     fn on_log(&mut self, node: &Node, at: Time, log: &Log) {
         if log.level() >= Level::Warn {
             self.rest
-                .push((at, Note::Warning(format!("[{}] {log}", log.level()))));
+                .push((at, Observation::Warning(format!("[{}] {log}", log.level()))));
         }
         let Some(name) = log.member() else {
             return;
         };
         self.set_view(at, name, node.member(name).as_ref());
-        let member = |kind, reason| Note::Member(kind, name.clone(), reason);
-        let note = match log {
+        let member = |kind, reason| Observation::Member(kind, name.clone(), reason);
+        let observation = match log {
             Log::MemberJoin(..) => member(MemberEventKind::Join, None),
             Log::MemberLeave(..) => member(MemberEventKind::Leave, None),
-            Log::MemberLeaveForced(..) => Note::Forced(name.clone()),
+            Log::MemberLeaveForced(..) => Observation::Forced(name.clone()),
             Log::MemberFailed(..) => {
                 let reason = node.failure(name).map(|failure| failure.reason);
                 member(MemberEventKind::Failed, reason)
@@ -327,10 +328,10 @@ impl Notes {
             Log::MemberReap(_) | Log::MemberReapForced(..) => member(MemberEventKind::Reap, None),
             _ => return,
         };
-        self.rest.push((at, note));
+        self.rest.push((at, observation));
     }
 
-    /// Compares the node's members and health with the notes.
+    /// Compares the node's members and health with the observations.
     fn scan(&mut self, node: &Node, at: Time) {
         let members = node.members();
         for member in &members {
@@ -341,7 +342,7 @@ impl Notes {
         }
         let health = node.stats().health_score;
         if std::mem::replace(&mut self.health, health) != health {
-            self.rest.push((at, Note::Health(health)));
+            self.rest.push((at, Observation::Health(health)));
         }
     }
 
@@ -351,7 +352,8 @@ impl Notes {
             return;
         }
         self.beliefs.insert(name.clone(), state);
-        self.rest.push((at, Note::Belief(name.clone(), state)));
+        self.rest
+            .push((at, Observation::Belief(name.clone(), state)));
         if let Some(member) = member {
             let addr = member.info.addr.socket_addr();
             let peer = self.peer(name.clone(), addr);
@@ -375,17 +377,17 @@ impl Notes {
     }
 }
 
-/// Returns the note about a user event or a query.
-fn heard(event: &Event) -> Option<Note> {
+/// Returns the observation about a user event or a query.
+fn heard(event: &Event) -> Option<Observation> {
     let text = String::from_utf8_lossy;
     Some(match event {
-        Event::User(event) => Note::Heard(
+        Event::User(event) => Observation::Heard(
             SpreadId::Event(event.ltime),
             words::event(&text(&event.name), ""),
         ),
         Event::Query(query) => {
             let id = SpreadId::Query(query.key.ltime, query.key.id);
-            Note::Heard(id, format!("query {}", text(&query.name)))
+            Observation::Heard(id, format!("query {}", text(&query.name)))
         }
         Event::Members { .. } | Event::Shutdown(_) => return None,
     })

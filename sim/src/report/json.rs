@@ -149,12 +149,12 @@ pub(crate) fn entry_json<'a>(
         Entry::Log { host, text } => ("log", host, "text", text),
     };
     let mut line = json!({ "t_ns": at, "kind": kind, "node": name_of(*host), key: text });
-    if let Entry::Member { place, clue, .. } = entry {
+    if let Entry::Member { place, cause, .. } = entry {
         if let Some(place) = place {
             line["addr"] = place.addr.to_string().into();
         }
-        if let Some(clue) = clue {
-            line["cause"] = clue.json();
+        if let Some(cause) = cause {
+            line["cause"] = cause.json();
         }
     }
     line

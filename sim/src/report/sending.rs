@@ -3,7 +3,7 @@
 
 use villein_core::{Command, Time};
 
-use crate::check::Observation;
+use crate::check::Mismatch;
 use crate::check::expectations::Unmet;
 use crate::describe::words;
 use crate::scenario::{Counted, Expectation, Scenario, Step, Verb};
@@ -27,7 +27,7 @@ pub(super) fn steps<'a>(scenario: &'a Scenario, unmet: &Unmet) -> Vec<&'a Step> 
         names.any(|name| Some(name) == asker.as_deref())
     };
     let counted = match (&unmet.seen, &expect.what) {
-        (Observation::MissedEvent { event, .. }, _) => {
+        (Mismatch::MissedEvent { event, .. }, _) => {
             // The label has only the beginnings of long texts.
             let is_exact =
                 |name: &str, payload: &str| name == event.name && payload == event.payload;
@@ -41,7 +41,7 @@ pub(super) fn steps<'a>(scenario: &'a Scenario, unmet: &Unmet) -> Vec<&'a Step> 
                 exact
             };
         }
-        (Observation::IncompleteQuery { at, query, .. }, _) => {
+        (Mismatch::IncompleteQuery { at, query, .. }, _) => {
             return last(at.previous(), &|verb| {
                 is_at_asker(verb) && sends_query(verb, Some(query))
             });

@@ -1,5 +1,5 @@
 //! Why a node has suspected a member or reported it as failed: the packet that was lost, and the
-//! fault that lost it. Reports show this [`Clue`] beside the failure.
+//! fault that lost it. Reports show this [`FailureCause`] beside the failure.
 //!
 //! To find it, pings and acks must be recognised among all packets, which `Sniffer` does.
 
@@ -12,7 +12,7 @@ use villein_core::wire::{Budget, Envelope, Incoming, Message, Ping};
 
 /// The reason why one member suspects or reports another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Clue {
+pub struct FailureCause {
     /// Time at which the packet was sent.
     pub at: Time,
     /// The packet and its fate: "the ping from a to b was lost".
@@ -24,18 +24,18 @@ pub struct Clue {
     /// The fault with long lists of nodes cut off, as JSON records have it.
     pub(crate) abbreviated: String,
     /// The fault as it continues a "because".
-    pub(crate) cause: String,
+    pub(crate) summary: String,
 }
 
-impl Clue {
-    /// Returns a clue whose fault is a whole clause.
+impl FailureCause {
+    /// Returns a cause whose fault is a whole clause.
     pub(crate) fn new(at: Time, packet: String, since: Time, fault: String) -> Self {
         Self {
             at,
             packet,
             since,
             abbreviated: fault.clone(),
-            cause: fault.clone(),
+            summary: fault.clone(),
             fault,
         }
     }
@@ -46,7 +46,7 @@ impl Clue {
     }
 }
 
-impl fmt::Display for Clue {
+impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.packet, self.fault)
     }

@@ -25,7 +25,7 @@ impl fmt::Display for Digest {
 }
 
 /// Computes the digest, and records what is needed to find where two plays diverge.
-pub(crate) struct Trace {
+pub(crate) struct RunHasher {
     hash: OutputHash,
     /// The digest at each whole second.
     marks: Vec<Digest>,
@@ -34,8 +34,8 @@ pub(crate) struct Trace {
     lines: Vec<String>,
 }
 
-impl Trace {
-    /// Creates a trace whose hash depends on `key`.
+impl RunHasher {
+    /// Creates a hasher whose hash depends on `key`.
     pub(crate) fn new(key: (u64, u64), window: Option<Range<Time>>) -> Self {
         Self {
             hash: OutputHash::new(key),
@@ -46,7 +46,7 @@ impl Trace {
     }
 
     /// Adds the outputs of one input.
-    pub(crate) fn record(&mut self, now: Time, host: HostId, outputs: &[Output]) {
+    pub(crate) fn add(&mut self, now: Time, host: HostId, outputs: &[Output]) {
         let nanos = now.as_nanos();
         while (self.marks.len() as u64) < nanos / 1_000_000_000 {
             self.marks.push(self.digest());
@@ -79,11 +79,11 @@ impl Trace {
         Time::ZERO + Duration::from_secs(seconds as u64)
     }
 
-    /// Returns the first outputs that differ within the window, one from each trace.
+    /// Returns the first outputs that differ within the window, one from each hasher.
     pub(crate) fn first_difference<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
         let longest = self.lines.len().max(other.lines.len());
-        let line = |trace: &'a Self, place: usize| {
-            trace.lines.get(place).map_or("nothing", String::as_str)
+        let line = |hasher: &'a Self, place: usize| {
+            hasher.lines.get(place).map_or("nothing", String::as_str)
         };
         (0..longest)
             .map(|place| (line(self, place), line(other, place)))
@@ -108,9 +108,9 @@ mod tests {
     #[test]
     fn every_part_of_an_output_counts() {
         let digest = |now, host, output: Output| {
-            let mut trace = Trace::new((1, 2), None);
-            trace.record(Time::from_nanos(now), HostId(host), &[output]);
-            trace.digest()
+            let mut hasher = RunHasher::new((1, 2), None);
+            hasher.add(Time::from_nanos(now), HostId(host), &[output]);
+            hasher.digest()
         };
         let one = digest(5, 0, datagram(1));
         assert_eq!(one, digest(5, 0, datagram(1)));
@@ -130,12 +130,12 @@ mod tests {
     #[test]
     fn the_second_and_the_output_at_which_two_plays_part_are_found() {
         let window = || Some(Time::from_millis(3_000)..Time::from_millis(4_000));
-        let mut one = Trace::new((1, 2), window());
-        let mut two = Trace::new((1, 2), window());
-        for (trace, byte) in [(&mut one, 7), (&mut two, 8)] {
+        let mut one = RunHasher::new((1, 2), window());
+        let mut two = RunHasher::new((1, 2), window());
+        for (hasher, byte) in [(&mut one, 7), (&mut two, 8)] {
             for second in 0..6_u64 {
                 let byte = if second == 3 { byte } else { 0 };
-                trace.record(
+                hasher.add(
                     Time::from_nanos(second * 1_000_000_000 + 5),
                     HostId(0),
                     &[datagram(byte)],

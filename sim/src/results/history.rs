@@ -1,7 +1,7 @@
 //! Data for the report page: each node's view of the members over time, health scores, traffic, and
 //! the spread of events.
 //!
-//! The world has a history only if a report is requested. Recording draws no random numbers and
+//! The world has a history only if a report is requested. Collecting it draws no random numbers and
 //! does not affect the run. The caller owns the history, so that it survives a panic of the core.
 //!
 //! The tuples in [`History`] are the rows that `villein-page` takes as they are. Each begins with a
@@ -20,7 +20,7 @@ use villein_core::wire::SwimState;
 pub use villein_page::NODES_MAX;
 use villein_page::{Belief, CHANGES_MAX, Change, Process, Traffic};
 
-use crate::results::cause::Clue;
+use crate::results::cause::FailureCause;
 use crate::results::story::Story;
 use crate::results::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario};
@@ -28,8 +28,8 @@ use crate::units::TimeExt;
 
 const ENTRIES_MAX: usize = 200_000;
 const HEALTH_MAX: usize = 500_000;
-/// Maximum number of clues. Each takes 60 bytes on the page.
-const CLUES_MAX: usize = 20_000;
+/// Maximum number of causes. Each takes 60 bytes on the page.
+const CAUSES_MAX: usize = 20_000;
 const SPREADS_MAX: usize = 1_000;
 const HEARD_MAX: usize = 500_000;
 /// Maximum number of traffic intervals on a page.
@@ -92,7 +92,7 @@ pub(crate) struct Explanation {
     pub(crate) at_ms: u64,
     pub(crate) node: HostId,
     pub(crate) member: HostId,
-    pub(crate) clue: Clue,
+    pub(crate) cause: FailureCause,
 }
 
 /// Numbers of records dropped because a limit was reached.
@@ -101,7 +101,7 @@ pub(crate) struct LeftOut {
     pub(crate) changes: u64,
     pub(crate) health: u64,
     pub(crate) heard: u64,
-    pub(crate) clues: u64,
+    pub(crate) causes: u64,
 }
 
 /// The history of a run. It stores times as the page has them, in milliseconds of the scenario's
@@ -117,7 +117,7 @@ pub struct History {
     pub(crate) health: Vec<(u64, HostId, u8)>,
     /// Names of the processes on a host, from the first one that does not have the host's name.
     pub(crate) aliases: Vec<(u64, HostId, String)>,
-    pub(crate) clues: Vec<Explanation>,
+    pub(crate) causes: Vec<Explanation>,
     pub(crate) traffic: Traffic,
     pub(crate) spreads: Vec<Spread>,
     /// The index in `spreads` of each user event or query, by its identity and its text.
@@ -154,7 +154,7 @@ impl History {
             changes: Vec::new(),
             health: Vec::new(),
             aliases: Vec::new(),
-            clues: Vec::new(),
+            causes: Vec::new(),
             traffic: Traffic {
                 interval,
                 ..Traffic::default()
@@ -310,17 +310,17 @@ impl History {
     }
 
     /// Records why a node suspects or reports a member.
-    pub(crate) fn explain(&mut self, now: Time, host: HostId, member: &Name, clue: Clue) {
+    pub(crate) fn explain(&mut self, now: Time, host: HostId, member: &Name, cause: FailureCause) {
         match self.places.get(member) {
-            Some(&of) if self.clues.len() < CLUES_MAX => {
-                self.clues.push(Explanation {
+            Some(&of) if self.causes.len() < CAUSES_MAX => {
+                self.causes.push(Explanation {
                     at_ms: now.whole_millis(),
                     node: host,
                     member: of,
-                    clue,
+                    cause,
                 });
             }
-            Some(_) => self.left_out.clues += 1,
+            Some(_) => self.left_out.causes += 1,
             None => {}
         }
     }
@@ -328,11 +328,11 @@ impl History {
     /// Adds a timeline entry.
     pub(crate) fn record(&mut self, now: Time, mut entry: Entry) {
         if let Entry::Member {
-            host, name, clue, ..
+            host, name, cause, ..
         } = &mut entry
-            && let Some(clue) = clue.take()
+            && let Some(cause) = cause.take()
         {
-            self.explain(now, *host, &Name::from(name.as_str()), *clue);
+            self.explain(now, *host, &Name::from(name.as_str()), *cause);
         }
         self.timeline.add(now, entry);
         self.end = self.end.max(now.whole_millis());

@@ -28,7 +28,7 @@ impl<'a> From<Stimulus<'a>> for Given<'a> {
 /// The recordings of a run. Each process gets one *segment*, the content of one recording file.
 /// Segments have no end marker, like that of a process that was killed.
 #[derive(Default)]
-pub struct Tapes {
+pub struct Recordings {
     /// The host and the bytes, in the order in which the processes started.
     pub segments: Vec<(HostId, Vec<u8>)>,
     /// How far the wall clocks of hosts are ahead.
@@ -38,12 +38,12 @@ pub struct Tapes {
 
 /// The segment of a host's latest process.
 struct OpenSegment {
-    /// Its index in [`Tapes::segments`].
+    /// Its index in [`Recordings::segments`].
     index: usize,
     writer: Writer,
 }
 
-impl Tapes {
+impl Recordings {
     /// Begins the segment of a process. `now` is the time of the simulated world, and `local` what
     /// the process's own clock shows then.
     pub(crate) fn begin(&mut self, host: HostId, node: &Node, now: Time, local: Time) {

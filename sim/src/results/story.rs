@@ -67,13 +67,13 @@ impl Topic {
                 kind,
                 name,
                 place,
-                clue,
+                cause,
             } => {
                 let topic = Self {
                     kind: Kind::Member(*kind),
                     text: place.as_ref().map_or(name, |place| &place.label).clone(),
                     member: Some(name.clone()),
-                    cause: clue.as_ref().map(|clue| clue.cause.clone()),
+                    cause: cause.as_ref().map(|cause| cause.summary.clone()),
                     step: None,
                 };
                 (*host, topic)

@@ -11,7 +11,7 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::Name;
 
 use crate::describe::words::{all_names, first_two, member_change, one_line, shutdown};
-use crate::results::cause::Clue;
+use crate::results::cause::FailureCause;
 use crate::scenario::{HostId, Scenario};
 use crate::units::{Clock, TimeExt};
 
@@ -61,7 +61,7 @@ pub enum Entry {
         /// Its address, if that is of interest.
         place: Option<Box<Place>>,
         /// The packet and the fault behind a failure.
-        clue: Option<Box<Clue>>,
+        cause: Option<Box<FailureCause>>,
     },
     /// A node receives a user event or a query.
     Received {
@@ -232,12 +232,12 @@ pub(crate) struct EntryGroup<'a> {
     /// The nodes. Empty for a step.
     pub(crate) hosts: Vec<HostId>,
     pub(crate) what: What<'a>,
-    /// One clue for each fault behind the failures.
-    clues: Vec<&'a Clue>,
+    /// One cause for each fault behind the failures.
+    causes: Vec<&'a FailureCause>,
 }
 
 impl EntryGroup<'_> {
-    /// Returns the line of the text report, and one for each clue.
+    /// Returns the line of the text report, and one for each cause.
     pub(crate) fn lines(&self, names: &[&str], clock: Clock) -> Vec<String> {
         let who = Vec::from_iter(self.hosts.iter().map(|host| names[host.index()]));
         let who = all_names(&who) + if who.is_empty() { "" } else { ": " };
@@ -250,12 +250,13 @@ impl EntryGroup<'_> {
         };
         let time = format!("{:>9}", clock.show(self.at));
         let margin = " ".repeat(time.len());
-        let because =
-            |clue: &&Clue| format!("{margin}    because at {} {clue}", clock.show(clue.at));
+        let because = |cause: &&FailureCause| {
+            format!("{margin}    because at {} {cause}", clock.show(cause.at))
+        };
         let line = format!("{time}  {who}{what}");
         [line]
             .into_iter()
-            .chain(self.clues.iter().map(because))
+            .chain(self.causes.iter().map(because))
             .collect()
     }
 
@@ -285,7 +286,7 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
         until,
         hosts,
         what,
-        clues: Vec::new(),
+        causes: Vec::new(),
     };
     let mut all = Vec::new();
     let mut single = |hosts, what| all.push(group(hosts, what));
@@ -305,19 +306,19 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
                 kind,
                 name,
                 place,
-                clue,
+                cause,
             } => {
                 let name = place.as_ref().map_or(name, |place| &place.label);
                 reports.add(Some(*kind), name, *host);
-                if let Some(clue) = clue {
-                    reports.clues.insert((name, *host), clue);
+                if let Some(cause) = cause {
+                    reports.causes.insert((name, *host), cause);
                 }
             }
         }
     }
     for shared in reports.take_shared() {
         all.push(EntryGroup {
-            clues: reports.clues_of(&shared),
+            causes: reports.causes_of(&shared),
             ..group(shared.hosts, What::Shared(shared.kind, shared.texts))
         });
     }
@@ -333,7 +334,7 @@ struct Reports<'a> {
     /// The events in the order of their first reports.
     order: Vec<(Option<MemberEventKind>, &'a str)>,
     /// By the member and the reporting node.
-    clues: BTreeMap<(&'a str, HostId), &'a Clue>,
+    causes: BTreeMap<(&'a str, HostId), &'a FailureCause>,
 }
 
 /// Events of one kind that the same nodes report.
@@ -376,21 +377,21 @@ impl<'a> Reports<'a> {
         all
     }
 
-    /// Returns one clue for each fault behind these events, if they are failures.
-    fn clues_of(&self, shared: &SharedEvents<'a>) -> Vec<&'a Clue> {
-        let mut clues: Vec<&Clue> = Vec::new();
+    /// Returns one cause for each fault behind these events, if they are failures.
+    fn causes_of(&self, shared: &SharedEvents<'a>) -> Vec<&'a FailureCause> {
+        let mut causes: Vec<&FailureCause> = Vec::new();
         if shared.kind != Some(MemberEventKind::Failed) {
-            return clues;
+            return causes;
         }
         for &name in &shared.texts {
             for &host in &shared.hosts {
-                if let Some(&clue) = self.clues.get(&(name, host))
-                    && clues.iter().all(|known| known.fault != clue.fault)
+                if let Some(&cause) = self.causes.get(&(name, host))
+                    && causes.iter().all(|known| known.fault != cause.fault)
                 {
-                    clues.push(clue);
+                    causes.push(cause);
                 }
             }
         }
-        clues
+        causes
     }
 }

@@ -7,12 +7,12 @@ use std::fmt::{self, Debug, Write as _};
 
 /// Steps and expectations in the order in which they were drawn.
 #[derive(Default)]
-pub(crate) struct Script {
+pub(crate) struct ScenarioWriter {
     steps: String,
     expects: String,
 }
 
-impl Script {
+impl ScenarioWriter {
     /// Adds a step at this time in milliseconds.
     pub(crate) fn step(&mut self, at: u64, verb: &str) {
         let _ = write!(self.steps, "\n[[step]]\nat = \"{at}ms\"\n{verb}\n");
@@ -54,7 +54,7 @@ impl Script {
     }
 }
 
-impl fmt::Display for Script {
+impl fmt::Display for ScenarioWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.steps, self.expects)
     }

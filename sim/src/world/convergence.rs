@@ -6,12 +6,12 @@ use villein_core::event::Status;
 use villein_core::node::MemberView;
 use villein_core::types::{GossipAddr, Name};
 
-use crate::check::{Observation, Watcher, is_invented};
+use crate::check::{Mismatch, Watcher, is_invented};
 use crate::scenario::{HostId, Route};
 use crate::world::hosts::Agent;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Returns `true` if a process runs and has not left. A node that left with `stay` still runs
     /// but is no member.
     fn is_member(&self, host: HostId) -> bool {
@@ -44,15 +44,15 @@ impl Scene<'_> {
     /// Returns the first disagreement, or `None` if the running nodes agree. Nodes that can reach
     /// each other must list the same members with the same statuses, and each other as alive
     /// (protocol.md 5.5).
-    pub(crate) fn disagreement(&self) -> Option<Observation> {
+    pub(crate) fn disagreement(&self) -> Option<Mismatch> {
         self.disagreement_with(&mut Agreement::default())
     }
 
     /// Same as [`Self::disagreement`], without repeating the comparisons that are `known`.
-    pub(super) fn disagreement_with(&self, known: &mut Agreement) -> Option<Observation> {
+    pub(super) fn disagreement_with(&self, known: &mut Agreement) -> Option<Mismatch> {
         let members = self.members();
         if members.is_empty() {
-            return Some(Observation::NoMember);
+            return Some(Mismatch::NoMember);
         }
         let first_of = self.first_of_partition(&members);
         // The first node of a partition comes before the others, which are compared with it.
@@ -89,7 +89,7 @@ impl Scene<'_> {
                     name: self.scenario.name(first).to_owned(),
                     host: None,
                 };
-                return Some(Observation::Status {
+                return Some(Mismatch::Status {
                     watcher,
                     member: member.clone(),
                     status,
@@ -102,10 +102,10 @@ impl Scene<'_> {
 
     /// Returns the first node that can reach a member, and does not list it with the tags that the
     /// member has now.
-    pub(crate) fn stale_tags(&self) -> Option<Observation> {
+    pub(crate) fn stale_tags(&self) -> Option<Mismatch> {
         let members = self.members();
         if members.is_empty() {
-            return Some(Observation::NoMember);
+            return Some(Mismatch::NoMember);
         }
         let first_of = self.first_of_partition(&members);
         for &owner in &members {
@@ -117,14 +117,14 @@ impl Scene<'_> {
                 match self.entry(host, owner) {
                     Some(listed) if listed.meta == own.meta || listed.tags() == own.tags() => {}
                     Some(listed) => {
-                        return Some(Observation::Tags {
+                        return Some(Mismatch::Tags {
                             watcher: watcher(),
                             member: member(),
                             tags: listed.tags(),
                         });
                     }
                     None => {
-                        return Some(Observation::NotListed {
+                        return Some(Mismatch::NotListed {
                             watcher: watcher(),
                             member: member(),
                         });
@@ -216,7 +216,7 @@ fn status(list: &MemberList, name: &Name) -> Status {
 }
 
 /// Returns the first difference between the member lists of two nodes.
-fn difference(nodes: [&str; 2], one: &MemberList, other: &MemberList) -> Option<Observation> {
+fn difference(nodes: [&str; 2], one: &MemberList, other: &MemberList) -> Option<Mismatch> {
     if one == other {
         return None;
     }
@@ -225,7 +225,7 @@ fn difference(nodes: [&str; 2], one: &MemberList, other: &MemberList) -> Option<
             [Status::Alive, Status::Alive] => {
                 let addrs = [one[member].addr, other[member].addr];
                 if addrs[0] != addrs[1] {
-                    return Some(Observation::AddressesDiffer {
+                    return Some(Mismatch::AddressesDiffer {
                         member: member.clone(),
                         nodes: nodes.map(str::to_owned),
                         addrs,
@@ -237,7 +237,7 @@ fn difference(nodes: [&str; 2], one: &MemberList, other: &MemberList) -> Option<
             | [Status::Left | Status::Failed, Status::None] => {}
             [here, there] if here == there => {}
             statuses => {
-                return Some(Observation::StatusesDiffer {
+                return Some(Mismatch::StatusesDiffer {
                     member: member.clone(),
                     nodes: nodes.map(str::to_owned),
                     statuses,

@@ -15,7 +15,7 @@ use crate::scenario::{
 };
 use crate::units::Delay;
 use crate::world::hosts::Host;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// Returns `true` if a reply says that its command has changed nothing.
 pub(super) fn is_refusal(reply: &Reply) -> bool {
@@ -28,7 +28,7 @@ pub(super) fn is_refusal(reply: &Reply) -> bool {
     }
 }
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Returns a warning if a step is about to change nothing.
     pub(super) fn useless_step(&self, step: &Step) -> Option<Warning> {
         let reason = if step.verb.changes_links() {
@@ -64,7 +64,7 @@ impl Scene<'_> {
         };
         Some(Warning::Step {
             line,
-            at: self.agenda.scenario_time(),
+            at: self.schedule.scenario_time(),
             problem,
         })
     }

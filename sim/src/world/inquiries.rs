@@ -58,13 +58,13 @@ impl World<'_> {
                 None => "no process runs".to_owned(),
             };
             let line = ReplyLine::plain(inquiry.name(), &problem);
-            return self.observer.record_reply(&self.agenda, host, line);
+            return self.observer.record_reply(&self.schedule, host, line);
         };
         let all = || node.members().into_iter().map(|it| it.info.name).collect();
         let survey = Survey {
             pending: members.map_or_else(all, <[Name]>::to_vec),
             results: BTreeMap::new(),
-            step: self.script.step.map(|it| it.series),
+            step: self.pending_commands.step.map(|it| it.series),
             requests: 0,
         };
         match inquiry {
@@ -80,7 +80,7 @@ impl World<'_> {
         let request = Inbound::Request(id, Box::new(Request::Ping(names.collect())));
         self.inquiries.pings.insert((host, id), survey);
         // The last result may come from an input whose other notes are still to be read.
-        self.agenda.arrive(host, Duration::ZERO, request);
+        self.schedule.arrive(host, Duration::ZERO, request);
     }
 
     pub(super) fn on_pinged(&mut self, host: HostId, id: RequestId, answered: &[Name]) {
@@ -114,7 +114,7 @@ impl World<'_> {
             let request = Request::AskReleases(survey.pending.clone());
             self.arrive(host, Inbound::from_driver(request));
         }
-        self.agenda
+        self.schedule
             .push_for(host, SURVEY_INTERVAL, ProcessEvent::Survey(survey));
     }
 
@@ -150,7 +150,7 @@ impl World<'_> {
         }
         let mut line = ReplyLine::of_members(inquiry.name(), &survey.results);
         line.step = survey.step;
-        self.observer.on_reply_line(&self.agenda, host, line);
+        self.observer.on_reply_line(&self.schedule, host, line);
     }
 }
 

@@ -3,15 +3,15 @@
 //!
 //! | Part | Owns |
 //! |---|---|
-//! | [`Agenda`] | the time and the events to come |
+//! | [`Schedule`] | the time and the events to come |
 //! | [`Hosts`] | processes, disks and clocks |
 //! | [`Network`] | links, streams, an attacker, and the trail of lost pings |
-//! | [`Script`] | the commands that wait for a reply |
+//! | [`PendingCommands`] | the commands that wait for a reply |
 //! | [`Runs`] | the runs of `serf run`, and their handlers |
 //! | [`Inquiries`] | the pings that wait for their result |
-//! | [`Observer`] | all checks and records |
+//! | [`Observer`] | all checks and results |
 //!
-//! A part that needs another gets it as a parameter. [`Scene`] is the read-only view that checks
+//! A part that needs another gets it as a parameter. [`WorldState`] is the read-only view that checks
 //! have. `start.rs` forms the cluster, `steps.rs` performs the steps of the scenario, and
 //! `outputs.rs` the outputs of the nodes.
 
@@ -58,11 +58,11 @@ use crate::world::hosts::{Down, Host, Hosts, Inbound};
 use crate::world::inquiries::Inquiries;
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
-use crate::world::pending_commands::Script;
+use crate::world::pending_commands::PendingCommands;
 use crate::world::rolling::Progress;
 use crate::world::runs::Runs;
-use crate::world::schedule::{Agenda, ProcessEvent, WorldEvent};
-use crate::world::state::Scene;
+use crate::world::schedule::{ProcessEvent, Schedule, WorldEvent};
+use crate::world::state::WorldState;
 
 pub use self::deliveries::Owed;
 #[cfg(test)]
@@ -89,10 +89,10 @@ const EVENTS_PER_TICK: u64 = 256;
 /// A run in progress.
 pub(crate) struct World<'a> {
     scenario: &'a Scenario,
-    agenda: Agenda,
+    schedule: Schedule,
     pub(crate) hosts: Hosts<'a>,
     pub(crate) network: Network<'a>,
-    script: Script<'a>,
+    pending_commands: PendingCommands<'a>,
     runs: Runs<'a>,
     inquiries: Inquiries,
     pub(crate) observer: Observer<'a>,
@@ -138,10 +138,10 @@ impl<'a> World<'a> {
     ) -> Self {
         Self {
             scenario,
-            agenda: Agenda::new(scenario.nodes.len()),
+            schedule: Schedule::new(scenario.nodes.len()),
             hosts: Hosts::new(scenario, seed, restores),
             network: Network::new(scenario, seed),
-            script: Script::new(scenario),
+            pending_commands: PendingCommands::new(scenario),
             runs: Runs::new(scenario),
             inquiries: Inquiries::default(),
             observer: Observer::new(scenario, seed, window, history),
@@ -209,7 +209,7 @@ impl<'a> World<'a> {
             faults: self.faults(),
             inputs: self.inputs(),
             views: if self.observer.narrates() {
-                self.scene().views()
+                self.state().views()
             } else {
                 Vec::new()
             },
@@ -221,12 +221,12 @@ impl<'a> World<'a> {
     }
 
     /// Runs the scenario, and returns the view that checks have at its end.
-    pub(crate) fn final_scene(&mut self, tick: &'a dyn Fn(Time)) -> Scene<'_> {
+    pub(crate) fn final_state(&mut self, tick: &'a dyn Fn(Time)) -> WorldState<'_> {
         self.tick = tick;
         if self.bring_up() {
             self.run_to_end();
         }
-        self.scene()
+        self.state()
     }
 
     /// Runs one second after the other, until the scenario ends or a rule is broken.
@@ -234,7 +234,8 @@ impl<'a> World<'a> {
         let mut until = Time::ZERO;
         loop {
             until = self.scenario.until.min(until + SECOND);
-            while self.observer.is_timed() && self.agenda.scenario_time() + POLL_INTERVAL < until {
+            while self.observer.is_timed() && self.schedule.scenario_time() + POLL_INTERVAL < until
+            {
                 self.run_for(POLL_INTERVAL);
                 self.observe(Observer::time_expectations);
             }
@@ -253,27 +254,27 @@ impl<'a> World<'a> {
     fn check_overdue(&mut self) {
         let now = self.now();
         let overdue = self
-            .script
+            .pending_commands
             .overdue(&self.hosts, now)
             .or_else(|| self.runs.overdue(&self.hosts, now));
         if let Some((host, broken)) = overdue {
-            self.observer.fail(&self.agenda, Some(host), broken);
+            self.observer.fail(&self.schedule, Some(host), broken);
         }
     }
 
     /// Returns the true time.
     pub(crate) const fn now(&self) -> Time {
-        self.agenda.now()
+        self.schedule.now()
     }
 
     /// Returns the true time at which the scenario's own time began.
     pub(crate) const fn zero(&self) -> Time {
-        self.agenda.zero()
+        self.schedule.zero()
     }
 
     /// Converts a time of the scenario to the true time.
     pub(crate) fn true_time(&self, scenario_time: Time) -> Time {
-        self.agenda.true_time(scenario_time)
+        self.schedule.true_time(scenario_time)
     }
 
     /// Returns the counts of all faults.
@@ -290,30 +291,30 @@ impl<'a> World<'a> {
     }
 
     /// Returns the view that checks have.
-    pub(crate) const fn scene(&self) -> Scene<'_> {
-        Scene {
+    pub(crate) const fn state(&self) -> WorldState<'_> {
+        WorldState {
             scenario: self.scenario,
             hosts: &self.hosts,
             network: &self.network,
-            agenda: &self.agenda,
+            schedule: &self.schedule,
         }
     }
 
     /// Shows the current state to the observer.
-    fn observe(&mut self, look: impl FnOnce(&mut Observer<'a>, Scene<'_>)) {
-        let scene = Scene {
+    fn observe(&mut self, look: impl FnOnce(&mut Observer<'a>, WorldState<'_>)) {
+        let world = WorldState {
             scenario: self.scenario,
             hosts: &self.hosts,
             network: &self.network,
-            agenda: &self.agenda,
+            schedule: &self.schedule,
         };
-        look(&mut self.observer, scene);
+        look(&mut self.observer, world);
     }
 
     /// Handles all events up to a true time. After a broken rule, only the time advances.
     pub(crate) fn run_until(&mut self, end: Time) {
         while self.observer.violation().is_none()
-            && let Some(event) = self.agenda.next(end)
+            && let Some(event) = self.schedule.next(end)
         {
             self.on_event(event);
             self.events += 1;
@@ -321,7 +322,7 @@ impl<'a> World<'a> {
                 (self.tick)(self.ticked);
             }
         }
-        self.agenda.reach(end);
+        self.schedule.reach(end);
     }
 
     /// Lets some time pass.
@@ -334,7 +335,7 @@ impl<'a> World<'a> {
             WorldEvent::Start(host) => self.start_first(host),
             WorldEvent::FirstJoin(host) => self.first_join(host),
             WorldEvent::Wake(host) => {
-                if let Some(at) = self.hosts.wake(host, &mut self.agenda) {
+                if let Some(at) = self.hosts.wake(host, &mut self.schedule) {
                     self.input(host, at, Stimulus::Tick);
                 }
             }
@@ -345,7 +346,7 @@ impl<'a> World<'a> {
             } => {
                 if let Some(datagram) =
                     self.network
-                        .deliver(route, source, bytes, &self.hosts, &self.agenda)
+                        .deliver(route, source, bytes, &self.hosts, &self.schedule)
                 {
                     self.arrive(route.to, datagram);
                 }
@@ -353,11 +354,11 @@ impl<'a> World<'a> {
             WorldEvent::Segment(sender) => {
                 let arrival = self
                     .network
-                    .on_segment(sender, &self.hosts, &mut self.agenda);
+                    .on_segment(sender, &self.hosts, &mut self.schedule);
                 if let Some(Arrival { host, input }) = arrival {
                     self.arrive(host, input);
                 }
-                self.network.after_segment(sender, &mut self.agenda);
+                self.network.after_segment(sender, &mut self.schedule);
             }
             WorldEvent::StreamBroken { connection, error } => {
                 for Arrival { host, input } in self.network.on_broken(connection, error) {
@@ -367,17 +368,17 @@ impl<'a> World<'a> {
             WorldEvent::Handler(index) => {
                 let news = self
                     .runs
-                    .advance_handler(index, &self.hosts, &mut self.agenda);
+                    .advance_handler(index, &self.hosts, &mut self.schedule);
                 if let Some(Arrival { host, input }) = news {
                     self.arrive(host, input);
                 }
             }
             WorldEvent::Step(index) => self.step(index),
             WorldEvent::WindowOpens(expect) => {
-                self.observe(|observer, scene| observer.scan_for_window(scene, expect));
+                self.observe(|observer, world| observer.scan_for_window(world, expect));
             }
-            WorldEvent::Verdict(expect) => {
-                self.observe(|observer, scene| observer.judge(scene, expect));
+            WorldEvent::ExpectCheck(expect) => {
+                self.observe(|observer, world| observer.judge(world, expect));
             }
             WorldEvent::Process { host, what, .. } => self.on_process_event(host, what),
         }
@@ -415,12 +416,12 @@ impl<'a> World<'a> {
                 };
                 self.arrive(host, Inbound::from_driver(last));
                 self.end_process(host, Down::Process, Exit::Orderly);
-                self.agenda.push_for(host, down, ProcessEvent::Revive);
+                self.schedule.push_for(host, down, ProcessEvent::Revive);
             }
             ProcessEvent::Stop { revives } => {
                 self.end_process(host, Down::Process, Exit::Orderly);
                 if revives {
-                    self.agenda
+                    self.schedule
                         .push_for(host, SUPERVISOR_DELAY, ProcessEvent::Revive);
                 }
             }
@@ -429,7 +430,7 @@ impl<'a> World<'a> {
 
     /// Passes an input to a process, or adds it to the backlog if the process cannot read it now.
     fn arrive(&mut self, host: HostId, input: Inbound) {
-        if let Some(input) = self.hosts.accept(host, input, &mut self.agenda) {
+        if let Some(input) = self.hosts.accept(host, input, &mut self.schedule) {
             let at = self.hosts[host].local(self.now());
             input.with(|given| self.input(host, at, given));
         }
@@ -443,7 +444,7 @@ impl<'a> World<'a> {
         }
         let now = self.hosts[host].local(self.now());
         // Reading a backlog counts as a fault of the host, because the process lags behind.
-        self.hosts.disturb(&[host], self.agenda.now());
+        self.hosts.disturb(&[host], self.schedule.now());
         for _ in 0..TURN_INPUTS_MAX {
             let state = &mut self.hosts[host];
             if !state.runs() || self.observer.violation().is_some() {
@@ -455,7 +456,7 @@ impl<'a> World<'a> {
             input.with(|given| self.input(host, at, given));
         }
         if self.hosts[host].drains_on() {
-            self.agenda.push_for(host, TURN_TIME, ProcessEvent::Drain);
+            self.schedule.push_for(host, TURN_TIME, ProcessEvent::Drain);
         }
         self.input(host, now, Stimulus::Tick);
     }
@@ -463,10 +464,10 @@ impl<'a> World<'a> {
     /// Handles the input that a slow processor has worked on, and begins the next one.
     fn work(&mut self, host: HostId) {
         let state = &mut self.hosts[host];
-        if !state.runs() || state.is_busy(self.agenda.now()) {
+        if !state.runs() || state.is_busy(self.schedule.now()) {
             return;
         }
-        let now = state.local(self.agenda.now());
+        let now = state.local(self.schedule.now());
         if state.reads_next(TURN_INPUTS_MAX)
             && let Some((at, input)) = state.read(now)
         {
@@ -475,9 +476,9 @@ impl<'a> World<'a> {
             self.input(host, now, Stimulus::Tick);
         }
         if self.hosts[host].drains_on() {
-            self.hosts.occupy(host, &mut self.agenda);
+            self.hosts.occupy(host, &mut self.schedule);
         }
-        self.hosts.plan_wake(host, &mut self.agenda);
+        self.hosts.plan_wake(host, &mut self.schedule);
     }
 
     /// Passes an input to a node at the current time.
@@ -490,8 +491,8 @@ impl<'a> World<'a> {
     fn input<'i>(&mut self, host: HostId, at: Time, given: impl Into<Given<'i>>) {
         let given = given.into();
         if !self.observer.measures() && self.observer.watches(host) {
-            let restored = self.hosts.restore_if_due(host, self.agenda.now());
-            self.observer.check(&self.agenda, host, restored);
+            let restored = self.hosts.restore_if_due(host, self.schedule.now());
+            self.observer.check(&self.schedule, host, restored);
         }
         if self.hosts[host].node().is_none() {
             return;
@@ -511,10 +512,10 @@ impl<'a> World<'a> {
         mut outputs: Vec<Output>,
     ) {
         if self.changes_keys {
-            self.hosts[host].note_keys(self.agenda.now());
+            self.hosts[host].note_keys(self.schedule.now());
         }
         let notes = self.hosts[host].notes().to_vec();
-        self.observe(|observer, scene| observer.on_outputs(scene, host, at, deadline, &outputs));
+        self.observe(|observer, world| observer.on_outputs(world, host, at, deadline, &outputs));
         for output in outputs.drain(..) {
             self.perform(host, output);
         }
@@ -522,8 +523,8 @@ impl<'a> World<'a> {
         for note in notes {
             self.on_note(host, at, note);
         }
-        self.observe(|observer, scene| observer.after_input(scene, host));
-        self.hosts.plan_wake(host, &mut self.agenda);
+        self.observe(|observer, world| observer.after_input(world, host));
+        self.hosts.plan_wake(host, &mut self.schedule);
     }
 
     /// Acts on a note of a node whose clock shows `at`.
@@ -536,11 +537,11 @@ impl<'a> World<'a> {
         }
         match self
             .runs
-            .on_note(host, at, note, &mut self.hosts, &mut self.agenda)
+            .on_note(host, at, note, &mut self.hosts, &mut self.schedule)
         {
-            Ok(Some(text)) => self.observer.on_reply_line(&self.agenda, host, text),
+            Ok(Some(text)) => self.observer.on_reply_line(&self.schedule, host, text),
             Ok(None) => {}
-            Err(broken) => self.observer.fail(&self.agenda, Some(host), broken),
+            Err(broken) => self.observer.fail(&self.schedule, Some(host), broken),
         }
     }
 }

@@ -14,7 +14,8 @@ use crate::world::{POLL_INTERVAL, World};
 
 impl World<'_> {
     pub(super) fn move_host(&mut self, host: HostId, keep_old: bool) {
-        self.hosts.switch_address(host, keep_old, self.agenda.now());
+        self.hosts
+            .switch_address(host, keep_old, self.schedule.now());
         self.follow_host(host);
     }
 
@@ -25,34 +26,36 @@ impl World<'_> {
             return;
         };
         let is_member = node.status(state.name()) == Status::Alive;
-        if !state.runs() || !is_member || self.script.is_ending(host) {
+        if !state.runs() || !is_member || self.pending_commands.is_ending(host) {
             return self
-                .agenda
+                .schedule
                 .push_for(host, POLL_INTERVAL, ProcessEvent::FollowHost);
         }
         self.abandon_work(host);
-        self.observer.before_move(&self.agenda, host);
+        self.observer.before_move(&self.schedule, host);
         let mut outputs = std::mem::take(&mut self.outputs);
-        let deadline = self.hosts.move_node(host, self.agenda.now(), &mut outputs);
+        let deadline = self
+            .hosts
+            .move_node(host, self.schedule.now(), &mut outputs);
         self.on_outputs(host, self.hosts[host].last_at(), deadline, outputs);
-        self.observe(|observer, scene| observer.begin_recording(scene, host));
+        self.observe(|observer, world| observer.begin_recording(world, host));
     }
 
     /// Ends all that only the old node could finish.
     fn abandon_work(&mut self, host: HostId) {
         self.network
-            .close_streams(host, Down::Process, &mut self.agenda);
-        self.agenda.take(host, |event| match event {
+            .close_streams(host, Down::Process, &mut self.schedule);
+        self.schedule.take(host, |event| match event {
             ProcessEvent::Arrive(input) => !input.outlasts_move(),
             ProcessEvent::LookupDone(..) => true,
             _ => false,
         });
-        let mut commands = self.script.forget(host);
+        let mut commands = self.pending_commands.forget(host);
         commands.extend(self.runs.forget_asked(host));
         commands.extend(self.inquiries.forget(host));
         for command in commands {
             let line = ReplyLine::plain(&command, "no reply, because the agent has moved");
-            self.observer.record_reply(&self.agenda, host, line);
+            self.observer.record_reply(&self.schedule, host, line);
         }
     }
 }

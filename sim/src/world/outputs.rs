@@ -27,7 +27,7 @@ const LOOKUP_SPREAD: Duration = Duration::from_millis(4);
 impl World<'_> {
     /// Performs one output of a node.
     pub(super) fn perform(&mut self, host: HostId, output: Output) {
-        let Some(output) = self.hosts.release(host, output, &mut self.agenda) else {
+        let Some(output) = self.hosts.release(host, output, &mut self.schedule) else {
             return;
         };
         match output {
@@ -40,20 +40,22 @@ impl World<'_> {
                 if let StreamAction::Write(bytes) = &action {
                     let is_open = self.network.has_stream(host, id);
                     self.observer
-                        .on_stream_write(&self.agenda, bytes.len(), is_open);
+                        .on_stream_write(&self.schedule, bytes.len(), is_open);
                 }
                 self.network
-                    .stream_action(host, id, action, &self.hosts, &mut self.agenda);
+                    .stream_action(host, id, action, &self.hosts, &mut self.schedule);
             }
             Output::Resolve { id, host: question } => {
-                let after = LOOKUP_MIN + self.hosts.schedule().duration_below(LOOKUP_SPREAD);
-                self.agenda
+                let after = LOOKUP_MIN + self.hosts.timing().duration_below(LOOKUP_SPREAD);
+                self.schedule
                     .push_for(host, after, ProcessEvent::LookupDone(id, question));
             }
             Output::Event(event) => self.on_node_event(host, *event),
             Output::Reply { id, reply } => self.on_reply(host, id, *reply),
-            Output::Persist { id, record } => self.hosts.write(host, id, record, &mut self.agenda),
-            Output::Log(log) => self.observe(|observer, scene| observer.on_log(scene, host, &log)),
+            Output::Persist { id, record } => {
+                self.hosts.write(host, id, record, &mut self.schedule)
+            }
+            Output::Log(log) => self.observe(|observer, world| observer.on_log(world, host, &log)),
         }
     }
 
@@ -67,23 +69,23 @@ impl World<'_> {
     ) {
         if self.network.links.is_unplugged(host) {
             self.network
-                .note_unsent(host, to, activity, &bytes, &self.hosts, &self.agenda);
+                .note_unsent(host, to, activity, &bytes, &self.hosts, &self.schedule);
             let error = Inbound::other(Stimulus::SendFailed { to, activity });
-            return self.agenda.arrive(host, Duration::ZERO, error);
+            return self.schedule.arrive(host, Duration::ZERO, error);
         }
         let may_be_large =
             || is_large_by_design(self.scenario, &self.hosts[host], activity, &bytes);
         self.observer
-            .on_datagram(&self.agenda, host, activity, &bytes, may_be_large);
+            .on_datagram(&self.schedule, host, activity, &bytes, may_be_large);
         self.network
-            .send(host, to, activity, bytes, &self.hosts, &mut self.agenda);
+            .send(host, to, activity, bytes, &self.hosts, &mut self.schedule);
     }
 
     /// Sends a datagram that no stateful filter takes for a reply. Ports are not modelled otherwise.
     pub(super) fn send_from_new_port(&mut self, host: HostId, to: SocketAddr, bytes: Box<[u8]>) {
         if !self
             .network
-            .drops_new_flow(host, to, &bytes, &self.hosts, &self.agenda)
+            .drops_new_flow(host, to, &bytes, &self.hosts, &self.schedule)
         {
             let activity = Activity::Serf;
             self.perform(
@@ -96,21 +98,24 @@ impl World<'_> {
             );
         }
         let sent = Inbound::from_driver(Request::SentFromNewPort(to));
-        self.agenda.arrive(host, Duration::ZERO, sent);
+        self.schedule.arrive(host, Duration::ZERO, sent);
     }
 
     /// Handles the reply to a command.
     fn on_reply(&mut self, host: HostId, id: RequestId, reply: Reply) {
-        self.observe(|observer, scene| observer.on_reply(scene, host, id, &reply));
+        self.observe(|observer, world| observer.on_reply(world, host, id, &reply));
         if reply == Reply::Rejoined {
-            self.hosts.disturb(&[host], self.agenda.now());
+            self.hosts.disturb(&[host], self.schedule.now());
         }
-        let Some(answered) = self.script.on_reply(host, id, &reply, self.agenda.now()) else {
+        let Some(answered) = self
+            .pending_commands
+            .on_reply(host, id, &reply, self.schedule.now())
+        else {
             return;
         };
         if is_refusal(&reply)
             && let Some(line) = answered.line
-            && let Some(warning) = self.scene().refused_step(line, host, &answered.reply.text)
+            && let Some(warning) = self.state().refused_step(line, host, &answered.reply.text)
         {
             self.warnings.entry(line).or_insert(warning);
         }
@@ -121,28 +126,28 @@ impl World<'_> {
         if reply == Reply::EventSent {
             // The nodes that receive the event add their own timeline entries.
             self.observer
-                .count_reply_line(&self.agenda, host, &answered.reply);
+                .count_reply_line(&self.schedule, host, &answered.reply);
         } else {
             self.observer
-                .on_reply_line(&self.agenda, host, answered.reply);
+                .on_reply_line(&self.schedule, host, answered.reply);
         }
     }
 
     /// Handles an event that a node reports.
     pub(super) fn on_node_event(&mut self, host: HostId, event: Event) {
         match event {
-            Event::Members { kind, members } => self.observe(|observer, scene| {
+            Event::Members { kind, members } => self.observe(|observer, world| {
                 for member in members {
-                    observer.on_member_event(scene, host, kind, member);
+                    observer.on_member_event(world, host, kind, member);
                 }
             }),
-            Event::User(event) => self.observer.on_user_event(&self.agenda, host, &event),
+            Event::User(event) => self.observer.on_user_event(&self.schedule, host, &event),
             Event::Query(query) => {
-                self.observe(|observer, scene| observer.on_query(scene, host, &query));
+                self.observe(|observer, world| observer.on_query(world, host, &query));
                 self.start_query_handler(host, &query);
             }
             Event::Shutdown(reason) => {
-                self.observe(|observer, scene| observer.on_shutdown(scene, host, reason));
+                self.observe(|observer, world| observer.on_shutdown(world, host, reason));
                 // Exit code 1 makes a supervisor restart the agent.
                 self.exit(host, self.scenario.has_attacker());
             }
@@ -163,14 +168,14 @@ impl World<'_> {
             payload: answer.payload.as_bytes().into(),
         };
         let respond = Invocation::new(format!("answer to {name}"), respond);
-        let after = answer.after.draw(self.hosts.schedule());
-        self.agenda
+        let after = answer.after.draw(self.hosts.timing());
+        self.schedule
             .push_for(host, after, ProcessEvent::Answer(Box::new(respond)));
     }
 
     /// Lets a process exit once its current outputs have been performed.
     fn exit(&mut self, host: HostId, revives: bool) {
-        self.agenda
+        self.schedule
             .push_for(host, Duration::ZERO, ProcessEvent::Stop { revives });
     }
 }

@@ -20,7 +20,7 @@ use crate::hashicorp::is_selected;
 use crate::scenario::{HostId, Scenario, Step};
 use crate::units::SECOND;
 use crate::world::hosts::{Agent, Hosts};
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// A command as an operator or a handler gives it.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ pub(super) struct Answered {
 }
 
 /// The commands of a run.
-pub(crate) struct Script<'a> {
+pub(crate) struct PendingCommands<'a> {
     scenario: &'a Scenario,
     pending: BTreeMap<(HostId, RequestId), Pending<'a>>,
     /// Number of commands that each host has received.
@@ -75,7 +75,7 @@ pub(crate) struct Script<'a> {
     pub(super) step: Option<&'a Step>,
 }
 
-impl<'a> Script<'a> {
+impl<'a> PendingCommands<'a> {
     pub(crate) const fn new(scenario: &'a Scenario) -> Self {
         Self {
             scenario,
@@ -249,7 +249,7 @@ const fn of_host(host: HostId) -> RangeInclusive<(HostId, RequestId)> {
     (host, RequestId(0))..=(host, RequestId(u64::MAX))
 }
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Returns the tally with which a query starts. It has the members that the asker lists and that
     /// have a handler, so that a report can say who has not responded.
     pub(super) fn addressees(&self, asker: HostId, query: &Question) -> QueryTally {

@@ -14,7 +14,7 @@ use crate::check::{Broken, PRESENT_PROBES};
 use crate::scenario::{HostId, NodeSpec, Scenario};
 use crate::units::TimeExt;
 use crate::world::reach::{ALL_PASSES, longest_suspicion};
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// Largest cluster in which all member lists are searched for missing members each second. In a
 /// larger one, the lists take turns.
@@ -36,12 +36,12 @@ const QUIET_FACTOR: u32 = 3;
 /// process as alive.
 pub(super) type Evictions = BTreeMap<(HostId, HostId), Time>;
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Checks that a member that has long been reachable, and that lists the node, is listed as
     /// alive. `evicted` keeps since when one is not. Such a pair is checked each second, however
     /// seldom it is its list's turn, so that the time is never that of two separate absences.
     pub(super) fn missing(&self, evicted: &mut Evictions) -> Option<(HostId, Broken)> {
-        let now = self.agenda.now();
+        let now = self.schedule.now();
         let is_small = self.hosts.len() <= PRESENT_HOSTS_MAX;
         let has_turn = |host: &HostId| is_small || *host == self.turn();
         for host in self.scenario.hosts().filter(has_turn) {
@@ -79,7 +79,7 @@ impl Scene<'_> {
 
     /// Returns the host whose turn it is in this second.
     fn turn(&self) -> HostId {
-        let seconds = self.agenda.now().since_start().as_secs();
+        let seconds = self.schedule.now().since_start().as_secs();
         HostId((seconds % self.hosts.len() as u64) as u32)
     }
 
@@ -149,7 +149,7 @@ impl Scene<'_> {
     fn is_impersonated(&self, host: HostId, other: HostId) -> bool {
         self.entry(host, other).is_some_and(|member| {
             self.network
-                .attacker_answers_at(member.addr.socket_addr(), self.agenda.now())
+                .attacker_answers_at(member.addr.socket_addr(), self.schedule.now())
         })
     }
 }

@@ -23,7 +23,7 @@ use crate::scenario::{Block, HostId, Link, NodeSpec, Route, Scenario};
 use crate::world::hosts::Host;
 use crate::world::network::CHECKSUM;
 use crate::world::presence::quiet_within;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// Number of probe intervals without a fault after which two nodes count as in touch with each
 /// other.
@@ -35,7 +35,7 @@ const PROBES_PASS: &[Block] = &[Block::Nothing, Block::Streams];
 /// The link filters that let a restarted member learn of all others, which takes a stream.
 pub(super) const ALL_PASSES: &[Block] = &[Block::Nothing];
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Returns how long a node and a member have been able to reach each other. Returns `None` if
     /// another process has the member's address, or if its host has moved on.
     pub(crate) fn reach(&self, host: HostId, member: &MemberInfo) -> Option<Reach> {
@@ -46,7 +46,7 @@ impl Scene<'_> {
         let directly = self.undisturbed(host, other, PROBES_PASS);
         // A forged report is checked within a second, which is too short to find the only relay
         // around a link that has just broken.
-        let through_others = if self.network.is_attacked(self.agenda.now()) {
+        let through_others = if self.network.is_attacked(self.schedule.now()) {
             None
         } else {
             self.undisturbed_through_others(host, other)
@@ -143,7 +143,7 @@ impl Scene<'_> {
         let needed = self.scenario.nodes[host.index()].swim.probe_interval * IN_TOUCH_PROBES;
         let is_in_touch = |&other: &HostId| {
             let joined_at = joined.and_then(|joined| joined.get(self.hosts[other].name()));
-            let is_new = joined_at.is_some_and(|&at| self.agenda.now().since(at) < needed);
+            let is_new = joined_at.is_some_and(|&at| self.schedule.now().since(at) < needed);
             !is_new
                 && self
                     .undisturbed(host, other, PROBES_PASS)
@@ -197,7 +197,7 @@ impl Scene<'_> {
         if self.is_forced_out(there.name()) {
             return None;
         }
-        Some(self.agenda.now().since(since.into_iter().max()?))
+        Some(self.schedule.now().since(since.into_iter().max()?))
     }
 
     /// Returns the time for which streams have passed between two undisturbed processes.
@@ -207,7 +207,7 @@ impl Scene<'_> {
         let route = Route::new(host, other);
         let since = since(route)?.max(since(route.reversed())?);
         let undisturbed = self.undisturbed(host, other, ALL_PASSES)?;
-        Some(undisturbed.min(self.agenda.now().since(since)))
+        Some(undisturbed.min(self.schedule.now().since(since)))
     }
 
     /// Returns the entry that a node has for the name of the process on another host.
@@ -225,7 +225,7 @@ impl Scene<'_> {
 
     /// Returns `true` if an operator has forced the member to leave.
     fn is_forced_out(&self, name: &Name) -> bool {
-        let now = self.agenda.scenario_time();
+        let now = self.schedule.scenario_time();
         let mut past = self.scenario.steps.iter().take_while(|step| step.at <= now);
         past.any(|step| matches!(step.verb.command(), Some(Command::ForceLeave { node, .. }) if node == name))
     }

@@ -11,7 +11,7 @@ use crate::scenario::{
     HostId, RestartProgress, Rolling, Scenario, StepProblem, Turn, Verb, Warning,
 };
 use crate::world::schedule::WorldEvent;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 use crate::world::{POLL_INTERVAL, World};
 
 /// The state of a rolling restart.
@@ -57,7 +57,7 @@ impl World<'_> {
                 progress.phase = Phase::Joining;
                 POLL_INTERVAL
             }
-            Phase::Joining if !self.scene().is_accepted(start.nodes()[0]) => POLL_INTERVAL,
+            Phase::Joining if !self.state().is_accepted(start.nodes()[0]) => POLL_INTERVAL,
             Phase::Joining => {
                 progress.turn += 1;
                 progress.phase = Phase::End;
@@ -66,7 +66,7 @@ impl World<'_> {
         };
         if progress.turn < rolling.turns.len() {
             self.rolling.insert(step, progress);
-            self.agenda.push(wait, WorldEvent::Step(step));
+            self.schedule.push(wait, WorldEvent::Step(step));
         }
     }
 
@@ -85,14 +85,14 @@ impl World<'_> {
                 },
             };
             let line = self.scenario.steps[step].line;
-            let at = self.agenda.scenario_time();
+            let at = self.schedule.scenario_time();
             self.warnings
                 .insert(line, Warning::Step { line, at, problem });
         }
     }
 }
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Returns `true` if a process is a member: it lists other running processes as alive, unless
     /// there are none, and each of them lists it as alive at its address.
     fn is_accepted(&self, host: HostId) -> bool {

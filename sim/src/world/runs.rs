@@ -21,7 +21,7 @@ use crate::scenario::{DiskFault, HandlerAnswer, HostId, Scenario, Series};
 use crate::world::handlers::{Exit, Handler, State};
 use crate::world::hosts::{Hosts, Inbound};
 use crate::world::network::Arrival;
-use crate::world::schedule::{Agenda, ProcessEvent, WorldEvent};
+use crate::world::schedule::{ProcessEvent, Schedule, WorldEvent};
 
 /// The runs that steps have started.
 pub(super) struct Runs<'a> {
@@ -106,7 +106,7 @@ impl<'a> Runs<'a> {
         &mut self,
         host: HostId,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Vec<Inbound> {
         if hosts[host].core().is_none() {
             self.has_legacy_agent = true;
@@ -123,9 +123,9 @@ impl<'a> Runs<'a> {
             if let Some(request) = handler.on_agent_start() {
                 requests.push(Inbound::from_driver(request));
             }
-            if handler.state == State::Adopted && handler.times_out_at <= agenda.now() {
+            if handler.state == State::Adopted && handler.times_out_at <= schedule.now() {
                 // Its timeout has passed while no agent was there to enforce it.
-                agenda.push(Duration::ZERO, WorldEvent::Handler(index));
+                schedule.push(Duration::ZERO, WorldEvent::Handler(index));
             }
         }
         requests
@@ -136,14 +136,14 @@ impl<'a> Runs<'a> {
         &mut self,
         index: usize,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Option<Arrival> {
         let handler = &mut self.handlers[index];
         if !handler.is_running() {
             return None;
         }
         let host = handler.host;
-        let news = handler.advance(agenda.now());
+        let news = handler.advance(schedule.now());
         if !handler.is_running() {
             self.rules.handler_ended(handler.run, &handler.member);
         }
@@ -151,7 +151,7 @@ impl<'a> Runs<'a> {
             && handler.has_succeeded()
             && hosts[host].node().is_some()
         {
-            agenda.push_for(
+            schedule.push_for(
                 host,
                 Duration::from_nanos(1),
                 ProcessEvent::Restart { down },
@@ -175,9 +175,9 @@ impl<'a> Runs<'a> {
         offer: &RunOffer,
         answer: &HandlerAnswer,
         hosts: &mut Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Result<(), Broken> {
-        let now = agenda.now();
+        let now = schedule.now();
         let member = hosts[host].name().clone();
         self.rules.started(offer.id, &member)?;
         let allowed = offer.until.since(hosts[host].local(now));
@@ -193,16 +193,16 @@ impl<'a> Runs<'a> {
             host,
             member,
             run: offer.id,
-            ends_at: now + answer.after.draw(hosts.schedule()),
+            ends_at: now + answer.after.draw(hosts.timing()),
             times_out_at: now + allowed,
             result: result_of(answer),
-            restart: answer.restart.map(|down| down.draw(hosts.schedule())),
+            restart: answer.restart.map(|down| down.draw(hosts.timing())),
             is_recorded: has_snapshot && hosts[host].disk_fault() != DiskFault::Full,
             state: State::Supervised,
             exits: Vec::new(),
         };
         for at in [handler.ends_at, handler.times_out_at] {
-            agenda.push_at(at, WorldEvent::Handler(self.handlers.len()));
+            schedule.push_at(at, WorldEvent::Handler(self.handlers.len()));
         }
         self.handlers.push(handler);
         Ok(())
@@ -269,7 +269,7 @@ impl<'a> Runs<'a> {
         now: Time,
         note: Note,
         hosts: &mut Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Result<Option<ReplyLine>, Broken> {
         let answers = &self.scenario.nodes[host.index()].answers;
         let answer = |offer: &RunOffer| answers.get(&*String::from_utf8_lossy(&offer.name));
@@ -283,12 +283,12 @@ impl<'a> Runs<'a> {
             }
             Note::RunConfirmed(offer) => {
                 let answer = answer(&offer).expect("only runs with a handler become ready");
-                self.start_handler(host, &offer, answer, hosts, agenda)?;
+                self.start_handler(host, &offer, answer, hosts, schedule)?;
                 return Ok(None);
             }
             _ => return Ok(None),
         };
-        agenda.arrive(host, Duration::ZERO, Inbound::from_driver(request));
+        schedule.arrive(host, Duration::ZERO, Inbound::from_driver(request));
         Ok(None)
     }
 

@@ -60,7 +60,7 @@ pub(crate) enum WorldEvent {
     /// The window of the expectation with this index opens.
     WindowOpens(usize),
     /// The verdict on the expectation with this index is due.
-    Verdict(usize),
+    ExpectCheck(usize),
 }
 
 /// An event for a running process.
@@ -95,7 +95,7 @@ const _: () = assert!(
 );
 
 /// The current time and the events to come.
-pub(crate) struct Agenda {
+pub(crate) struct Schedule {
     now: Time,
     /// The true time at which the scenario time began.
     zero: Time,
@@ -104,7 +104,7 @@ pub(crate) struct Agenda {
     lives: Vec<u32>,
 }
 
-impl Agenda {
+impl Schedule {
     pub(crate) fn new(hosts: usize) -> Self {
         Self {
             now: Time::ZERO,

@@ -30,7 +30,7 @@ impl World<'_> {
     pub(crate) fn bring_up(&mut self) -> bool {
         let hosts = self.scenario.hosts();
         for host in hosts.filter(|host| !self.scenario.nodes[host.index()].down) {
-            self.agenda.push(Duration::ZERO, WorldEvent::Start(host));
+            self.schedule.push(Duration::ZERO, WorldEvent::Start(host));
         }
         let formed = self.scenario.start != Start::Joined || self.form();
         if formed {
@@ -46,34 +46,37 @@ impl World<'_> {
         let joins_by_itself = self.scenario.nodes[host.index()].serf.retry_join.is_some();
         if self.scenario.start == Start::Join
             && !joins_by_itself
-            && self.scene().first_other(host).is_some()
+            && self.state().first_other(host).is_some()
         {
-            let after = self.hosts.schedule().duration_below(SECOND);
-            self.agenda.push(after, WorldEvent::FirstJoin(host));
+            let after = self.hosts.timing().duration_below(SECOND);
+            self.schedule.push(after, WorldEvent::FirstJoin(host));
         }
     }
 
     /// Starts the scenario's own time. From now on its network, steps and expectations apply.
     fn begin(&mut self) {
-        self.agenda.begin();
+        self.schedule.begin();
         self.faults = Faults::default();
         self.hosts.begin();
         self.observe(Observer::begin);
         self.network
             .links
-            .remember(self.agenda.now(), memory(self.scenario));
+            .remember(self.schedule.now(), memory(self.scenario));
         self.network.begin();
-        let agenda = &mut self.agenda;
+        let schedule = &mut self.schedule;
         // Scheduled before the steps, so that a verdict comes before a step of the same time.
         for (index, expect) in self.scenario.expects.iter().enumerate() {
-            agenda.push_at(
-                agenda.true_time(expect.from),
+            schedule.push_at(
+                schedule.true_time(expect.from),
                 WorldEvent::WindowOpens(index),
             );
-            agenda.push_at(agenda.true_time(expect.by), WorldEvent::Verdict(index));
+            schedule.push_at(
+                schedule.true_time(expect.by),
+                WorldEvent::ExpectCheck(index),
+            );
         }
         for (index, step) in self.scenario.steps.iter().enumerate() {
-            agenda.push_at(agenda.true_time(step.at), WorldEvent::Step(index));
+            schedule.push_at(schedule.true_time(step.at), WorldEvent::Step(index));
         }
     }
 
@@ -87,11 +90,11 @@ impl World<'_> {
             if self.observer.violation().is_some() {
                 return false;
             }
-            if self.scene().is_whole() && self.script.is_answered() {
+            if self.state().is_whole() && self.pending_commands.is_answered() {
                 return true;
             }
         }
-        let seen = match self.scene().disagreement() {
+        let seen = match self.state().disagreement() {
             Some(disagreement) => disagreement.to_string(),
             None => "not every node knows all others".to_owned(),
         };
@@ -99,7 +102,7 @@ impl World<'_> {
             rule: "the cluster forms before the scenario begins",
             seen,
         };
-        self.observer.fail(&self.agenda, None, broken);
+        self.observer.fail(&self.schedule, None, broken);
         false
     }
 

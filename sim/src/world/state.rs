@@ -3,22 +3,22 @@
 use villein_core::types::Name;
 
 use crate::check::Watcher;
-use crate::results::cause::Clue;
+use crate::results::cause::FailureCause;
 use crate::scenario::{HostId, Scenario};
 use crate::world::hosts::Hosts;
 use crate::world::network::Network;
-use crate::world::schedule::Agenda;
+use crate::world::schedule::Schedule;
 
 /// All that a check may look at.
 #[derive(Clone, Copy)]
-pub(crate) struct Scene<'w> {
+pub(crate) struct WorldState<'w> {
     pub(crate) scenario: &'w Scenario,
     pub(crate) hosts: &'w Hosts<'w>,
     pub(crate) network: &'w Network<'w>,
-    pub(crate) agenda: &'w Agenda,
+    pub(crate) schedule: &'w Schedule,
 }
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Returns a host's process as the observer in a failed expectation.
     pub(super) fn watcher(&self, host: HostId) -> Watcher {
         let (name, host) = (
@@ -30,9 +30,9 @@ impl Scene<'_> {
     }
 
     /// Returns the packet and the fault behind a host's suspicion or report of a member.
-    pub(crate) fn explain(&self, host: HostId, member: &Name) -> Option<Clue> {
+    pub(crate) fn explain(&self, host: HostId, member: &Name) -> Option<FailureCause> {
         self.network
-            .explain(self.agenda.scenario_time(), self.hosts, host, member)
+            .explain(self.schedule.scenario_time(), self.hosts, host, member)
     }
 
     /// Returns the first other host of the same cluster that runs a process.

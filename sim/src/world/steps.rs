@@ -22,12 +22,12 @@ impl World<'_> {
         if self.rolling.contains_key(&index) {
             return self.roll(index);
         }
-        if let Some(warning) = self.scene().useless_step(step) {
+        if let Some(warning) = self.state().useless_step(step) {
             self.warnings.entry(step.line).or_insert(warning);
         }
-        self.script.step = Some(step);
+        self.pending_commands.step = Some(step);
         self.act(&step.verb, Some(step.series));
-        self.script.step = None;
+        self.pending_commands.step = None;
         if let Verb::Rolling(_) = step.verb {
             self.roll(index);
         }
@@ -36,21 +36,22 @@ impl World<'_> {
     /// Shows the verb of a step in the timeline, and performs it.
     pub(super) fn act(&mut self, verb: &Verb, series: Option<Series>) {
         self.observer.note_change();
-        self.observer.on_step(&self.agenda, verb, series);
+        self.observer.on_step(&self.schedule, verb, series);
         if verb.changes_links() {
             self.network
                 .links
-                .remember(self.agenda.now(), memory(self.scenario));
+                .remember(self.schedule.now(), memory(self.scenario));
         }
         self.perform_verb(verb);
     }
 
     fn perform_verb(&mut self, verb: &Verb) {
-        let now = self.agenda.now();
+        let now = self.schedule.now();
         match verb {
             Verb::Cut { groups, reset } => self.partition(groups, *reset),
             Verb::CutOneWay { from, to } => {
-                self.network.cut(one_way(from, to), false, &mut self.agenda)
+                self.network
+                    .cut(one_way(from, to), false, &mut self.schedule)
             }
             Verb::Heal(None) => self.network.links.heal_all(),
             Verb::Heal(Some(groups)) => self.network.links.heal(across(groups)),
@@ -58,7 +59,7 @@ impl World<'_> {
             Verb::Dns(answers) => self.network.set_names(answers),
             Verb::Unplug(nodes) => {
                 self.hosts.disturb(nodes, now);
-                self.network.unplug(nodes, &mut self.agenda);
+                self.network.unplug(nodes, &mut self.schedule);
             }
             Verb::Plug(nodes) => {
                 self.hosts.disturb(nodes, now);
@@ -139,7 +140,7 @@ impl World<'_> {
             }
             Verb::Clock { nodes, forward } => {
                 for &host in nodes {
-                    self.hosts.set_forward(host, *forward, &mut self.agenda);
+                    self.hosts.set_forward(host, *forward, &mut self.schedule);
                 }
             }
             Verb::Disk { nodes, disk } => {
@@ -148,11 +149,11 @@ impl World<'_> {
                 }
             }
             Verb::Run { nodes, run } => {
-                let step = self.script.step.map(|it| it.series);
+                let step = self.pending_commands.step.map(|it| it.series);
                 for &host in nodes {
                     match self.runs.start(host, run, step, &self.hosts, now) {
                         Ok(request) => self.arrive(host, request),
-                        Err(text) => self.observer.on_reply_line(&self.agenda, host, text),
+                        Err(text) => self.observer.on_reply_line(&self.schedule, host, text),
                     }
                 }
             }
@@ -160,10 +161,10 @@ impl World<'_> {
                 for &host in nodes {
                     if *key {
                         self.network
-                            .forge(host, *count, &self.hosts, &mut self.agenda);
+                            .forge(host, *count, &self.hosts, &mut self.schedule);
                     } else {
                         self.network
-                            .replay(host, *count, &self.hosts, &mut self.agenda);
+                            .replay(host, *count, &self.hosts, &mut self.schedule);
                     }
                 }
             }
@@ -191,17 +192,17 @@ impl World<'_> {
     /// Cuts the links between the groups. Streams across the cut are reset if `reset` is set, and
     /// time out otherwise.
     pub(crate) fn partition(&mut self, groups: &[Vec<HostId>], reset: bool) {
-        self.network.cut(across(groups), reset, &mut self.agenda);
+        self.network.cut(across(groups), reset, &mut self.schedule);
     }
 
     /// Starts a process on a host.
     pub(super) fn start(&mut self, host: HostId) {
-        self.hosts.start(host, &mut self.agenda);
-        self.observe(|observer, scene| observer.on_start(scene, host));
+        self.hosts.start(host, &mut self.schedule);
+        self.observe(|observer, world| observer.on_start(world, host));
         self.input_now(host, Stimulus::Tick);
         for request in self
             .runs
-            .on_process_start(host, &self.hosts, &mut self.agenda)
+            .on_process_start(host, &self.hosts, &mut self.schedule)
         {
             self.arrive(host, request);
         }
@@ -228,15 +229,15 @@ impl World<'_> {
             }
             return;
         }
-        self.network.close_streams(host, down, &mut self.agenda);
+        self.network.close_streams(host, down, &mut self.schedule);
         if exit == Exit::Orderly {
-            self.hosts.finish_writes(host, &mut self.agenda);
+            self.hosts.finish_writes(host, &mut self.schedule);
         }
-        self.hosts.stop(host, down, &mut self.agenda);
-        self.script.forget(host);
+        self.hosts.stop(host, down, &mut self.schedule);
+        self.pending_commands.forget(host);
         self.inquiries.forget(host);
         self.runs.on_process_end(host, exit);
-        self.observe(|observer, scene| observer.on_stop(scene, host, exit));
+        self.observe(|observer, world| observer.on_stop(world, host, exit));
     }
 
     fn crash(&mut self, nodes: &[HostId], down: Down) {
@@ -244,7 +245,7 @@ impl World<'_> {
             self.faults.crashes += u64::from(self.hosts[host].node().is_some());
             self.stop(host, down);
             // A process that has exited is not restarted any more.
-            self.agenda
+            self.schedule
                 .take(host, |what| matches!(what, ProcessEvent::Revive));
         }
     }
@@ -275,7 +276,7 @@ impl World<'_> {
         for &host in nodes {
             if self.hosts[host].pause() {
                 self.faults.pauses += 1;
-                self.observe(|observer, scene| observer.record_process(scene, host));
+                self.observe(|observer, world| observer.record_process(world, host));
             }
         }
     }
@@ -284,7 +285,7 @@ impl World<'_> {
     pub(crate) fn resume(&mut self, nodes: &[HostId]) {
         for &host in nodes {
             if self.hosts[host].resume() {
-                self.observe(|observer, scene| observer.record_process(scene, host));
+                self.observe(|observer, world| observer.record_process(world, host));
                 self.drain(host);
             }
         }
@@ -312,7 +313,7 @@ impl World<'_> {
 
     /// Opens a gate, sends the output that it held back, and resumes the activity.
     fn open_gate(&mut self, host: HostId, activity: Activity) {
-        let opened = self.hosts[host].open_gate(activity, self.agenda.now());
+        let opened = self.hosts[host].open_gate(activity, self.schedule.now());
         for output in opened.held_back {
             self.perform(host, output);
         }
@@ -323,7 +324,7 @@ impl World<'_> {
 
     /// Joins a node to the first other host of its cluster that runs a process.
     pub(super) fn first_join(&mut self, host: HostId) {
-        if let Some(other) = self.scene().first_other(host) {
+        if let Some(other) = self.state().first_other(host) {
             let target = JoinTarget::from(self.hosts.addr(other).to_string().as_str());
             self.join(host, vec![target]);
         }
@@ -347,19 +348,19 @@ impl World<'_> {
     pub(crate) fn command(&mut self, host: HostId, invocation: Invocation) {
         if self.hosts[host].node().is_none() {
             let line = ReplyLine::plain(&invocation.text, "no process runs");
-            return self.observer.record_reply(&self.agenda, host, line);
+            return self.observer.record_reply(&self.schedule, host, line);
         }
         let tally = match &invocation.command {
             Command::Query(query) if self.observer.narrates() => {
-                self.scene().addressees(host, query)
+                self.state().addressees(host, query)
             }
             _ => QueryTally::default(),
         };
-        let id = self.script.give(
+        let id = self.pending_commands.give(
             host,
             &invocation,
             tally,
-            self.agenda.now(),
+            self.schedule.now(),
             self.network.addresses_max(),
         );
         let command = invocation.command;

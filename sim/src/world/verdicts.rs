@@ -11,16 +11,16 @@ use villein_core::keyring::Key;
 use villein_core::types::{Name, Tags};
 
 use crate::check::expectations::{ClosestReply, Judge, Unmet, Watch};
-use crate::check::{Observation, Watcher};
+use crate::check::{Mismatch, Watcher};
 use crate::describe::expected::{LISTED_MAX, expected};
 use crate::scenario::{Counted, Expect, Expectation, HostId, KeyOperation, Standing, Verb};
 use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// One expectation, with all that its verdict depends on.
-pub(crate) struct Verdict<'w> {
-    scene: Scene<'w>,
+pub(crate) struct ExpectCheck<'w> {
+    world: WorldState<'w>,
     index: usize,
     expect: &'w Expect,
     watch: &'w Watch<'w>,
@@ -33,22 +33,22 @@ pub(crate) struct Verdict<'w> {
 
 /// How a run differs from an expectation.
 struct Difference {
-    seen: Observation,
+    seen: Mismatch,
     /// `true` if something expected did not happen, `false` if something forbidden did.
     is_missing: bool,
 }
 
-impl<'w> Verdict<'w> {
+impl<'w> ExpectCheck<'w> {
     pub(crate) fn new(
-        scene: Scene<'w>,
+        world: WorldState<'w>,
         judge: &'w Judge<'w>,
         deliveries: &'w Deliveries,
         index: usize,
     ) -> Self {
         Self {
-            scene,
+            world,
             index,
-            expect: &scene.scenario.expects[index],
+            expect: &world.scenario.expects[index],
             watch: &judge.watches[index],
             members: &judge.names,
             deliveries,
@@ -84,13 +84,13 @@ impl<'w> Verdict<'w> {
         // If something has happened that must not, the failure has its time.
         let at = match excess.as_ref().or(forbidden.as_ref()) {
             Some(breach) => breach.at,
-            None => self.scene.agenda.scenario_time(),
+            None => self.world.schedule.scenario_time(),
         };
         Some(Unmet {
             index: self.index,
             line: self.expect.line,
             at,
-            expected: expected(self.scene.scenario, self.expect),
+            expected: expected(self.world.scenario, self.expect),
             missing: difference.is_missing && excess.is_none(),
             seen: difference.seen,
             excess: excess.as_ref().map(|breach| breach.seen.clone()),
@@ -104,9 +104,9 @@ impl<'w> Verdict<'w> {
             Expectation::Addresses(members) => self.wrong_address(members),
             Expectation::Tags(members) => self.wrong_tags(members),
             Expectation::Keys(words) => self.wrong_keys(words),
-            Expectation::TagsAgree => self.scene.stale_tags(),
-            Expectation::Converged => self.scene.disagreement(),
-            Expectation::Delivered => self.deliveries.problem(self.scene),
+            Expectation::TagsAgree => self.world.stale_tags(),
+            Expectation::Converged => self.world.disagreement(),
+            Expectation::Delivered => self.deliveries.problem(self.world),
             Expectation::NeverSees(_) | Expectation::Ordered => self.vacuous(),
             Expectation::Count { min, max, .. } => {
                 if let Some(seen) = self.wrong_counts(*min, *max) {
@@ -152,7 +152,7 @@ impl<'w> Verdict<'w> {
     /// Returns the reason why an expectation about a window could not fail, if there is one.
     /// Nothing that it counts was possible at a node that it names, or at any node if it names
     /// none.
-    fn vacuous(&self) -> Option<Observation> {
+    fn vacuous(&self) -> Option<Mismatch> {
         let was_possible = &self.watch.was_possible;
         let idle_host = match &self.expect.at {
             Some(hosts) => Some(self.name(*hosts.iter().find(|host| !was_possible[host.index()])?)),
@@ -160,9 +160,9 @@ impl<'w> Verdict<'w> {
             None => None,
         };
         Some(match &self.expect.what {
-            Expectation::Ordered => Observation::TooFewEvents(idle_host),
-            what if what.reply().is_some() => Observation::NoReply(idle_host),
-            _ => Observation::NoProcess(idle_host),
+            Expectation::Ordered => Mismatch::TooFewEvents(idle_host),
+            what if what.reply().is_some() => Mismatch::NoReply(idle_host),
+            _ => Mismatch::NoProcess(idle_host),
         })
     }
 
@@ -170,12 +170,12 @@ impl<'w> Verdict<'w> {
     /// default these are the running ones.
     fn check_nodes(
         &self,
-        check: impl Fn(&Watcher, &Agent) -> Option<Observation>,
-    ) -> Option<Observation> {
-        let hosts = self.scene.hosts;
+        check: impl Fn(&Watcher, &Agent) -> Option<Mismatch>,
+    ) -> Option<Mismatch> {
+        let hosts = self.world.hosts;
         let checked = self.expect.at.clone().unwrap_or_else(|| hosts.started());
         if checked.is_empty() {
-            return Some(Observation::NoProcess(None));
+            return Some(Mismatch::NoProcess(None));
         }
         checked
             .into_iter()
@@ -184,8 +184,8 @@ impl<'w> Verdict<'w> {
                     .is_none_or(|only| only.binary_search(host).is_ok())
             })
             .find_map(|host| match hosts[host].node() {
-                Some(node) => check(&self.scene.watcher(host), node),
-                None => Some(Observation::NoProcess(Some(self.name(host)))),
+                Some(node) => check(&self.world.watcher(host), node),
+                None => Some(Mismatch::NoProcess(Some(self.name(host)))),
             })
     }
 
@@ -193,14 +193,14 @@ impl<'w> Verdict<'w> {
     fn check_entries<T>(
         &self,
         wanted: &[(HostId, T)],
-        check: impl Fn(&Watcher, &T, MemberInfo) -> Option<Observation>,
-    ) -> Option<Observation> {
+        check: impl Fn(&Watcher, &T, MemberInfo) -> Option<Mismatch>,
+    ) -> Option<Mismatch> {
         self.check_nodes(|watcher, node| {
             wanted.iter().find_map(|(member, wanted)| {
                 let member = &self.members[member.index()];
                 match node.member(member) {
                     Some(view) => check(watcher, wanted, view.info),
-                    None => Some(Observation::NotListed {
+                    None => Some(Mismatch::NotListed {
                         watcher: watcher.clone(),
                         member: member.clone(),
                     }),
@@ -209,12 +209,12 @@ impl<'w> Verdict<'w> {
         })
     }
 
-    fn wrong_status(&self, sees: &[(HostId, Standing)]) -> Option<Observation> {
+    fn wrong_status(&self, sees: &[(HostId, Standing)]) -> Option<Mismatch> {
         self.check_nodes(|watcher, node| {
             for &(member, wanted) in sees {
                 let member = &self.members[member.index()];
                 if !wanted.fits(node.member(member).as_ref()) {
-                    return Some(Observation::Status {
+                    return Some(Mismatch::Status {
                         watcher: watcher.clone(),
                         member: member.clone(),
                         status: node.status(member),
@@ -230,28 +230,28 @@ impl<'w> Verdict<'w> {
         })
     }
 
-    fn wrong_address(&self, members: &[(HostId, HostId)]) -> Option<Observation> {
+    fn wrong_address(&self, members: &[(HostId, HostId)]) -> Option<Mismatch> {
         self.check_entries(members, |watcher, &wanted, member| {
             let seen = member.addr.socket_addr();
-            if seen == self.scene.hosts.addr(wanted) {
+            if seen == self.world.hosts.addr(wanted) {
                 return None;
             }
-            Some(Observation::Address {
+            Some(Mismatch::Address {
                 watcher: watcher.clone(),
                 member: member.name,
                 addr: seen,
-                host: self.scene.hosts.at(seen).map(|host| self.name(host)),
+                host: self.world.hosts.at(seen).map(|host| self.name(host)),
             })
         })
     }
 
-    fn wrong_tags(&self, members: &[(HostId, Tags)]) -> Option<Observation> {
+    fn wrong_tags(&self, members: &[(HostId, Tags)]) -> Option<Mismatch> {
         self.check_entries(members, |watcher, wanted, member| {
             let tags = member.tags();
             if tags == *wanted {
                 return None;
             }
-            Some(Observation::Tags {
+            Some(Mismatch::Tags {
                 watcher: watcher.clone(),
                 member: member.name,
                 tags,
@@ -259,7 +259,7 @@ impl<'w> Verdict<'w> {
         })
     }
 
-    fn wrong_keys(&self, wanted: &[String]) -> Option<Observation> {
+    fn wrong_keys(&self, wanted: &[String]) -> Option<Mismatch> {
         let named = self.named_keys(wanted);
         let name_of = |key: &Key| match named
             .iter()
@@ -275,7 +275,7 @@ impl<'w> Verdict<'w> {
             if has_all && keys.first() == wanted.first() {
                 return None;
             }
-            Some(Observation::Keys {
+            Some(Mismatch::Keys {
                 watcher: watcher.clone(),
                 keys,
             })
@@ -284,7 +284,7 @@ impl<'w> Verdict<'w> {
 
     /// Returns the keys that a node starts with, that a step installs, or that are `wanted`.
     fn named_keys<'k>(&'k self, wanted: &'k [String]) -> BTreeMap<&'k str, Key> {
-        let scenario = self.scene.scenario;
+        let scenario = self.world.scenario;
         let mut names = BTreeSet::from_iter(wanted);
         names.extend(scenario.nodes.iter().filter_map(|node| node.key.as_ref()));
         for step in &scenario.steps {
@@ -298,12 +298,12 @@ impl<'w> Verdict<'w> {
         }
         names
             .into_iter()
-            .map(|name| (name.as_str(), self.scene.hosts.key(name)))
+            .map(|name| (name.as_str(), self.world.hosts.key(name)))
             .collect()
     }
 
     /// Returns the first host whose count is out of range, or all that missed an event or a query.
-    fn wrong_counts(&self, min: u64, max: u64) -> Option<Observation> {
+    fn wrong_counts(&self, min: u64, max: u64) -> Option<Mismatch> {
         let names_all = matches!(
             self.expect.what,
             Expectation::Count {
@@ -324,25 +324,25 @@ impl<'w> Verdict<'w> {
         if by_count.is_empty() {
             None
         } else {
-            Some(Observation::Counts(by_count))
+            Some(Mismatch::Counts(by_count))
         }
     }
 
-    fn wrong_shutdown(&self, wanted: &[HostId]) -> Option<Observation> {
-        for host in self.scene.scenario.hosts() {
+    fn wrong_shutdown(&self, wanted: &[HostId]) -> Option<Mismatch> {
+        for host in self.world.scenario.hosts() {
             let has_shut_down = self.count(host) > 0;
             if has_shut_down && !wanted.contains(&host) {
-                return Some(Observation::ShutDown(self.name(host)));
+                return Some(Mismatch::ShutDown(self.name(host)));
             }
             if !has_shut_down && wanted.contains(&host) {
-                return Some(Observation::KeptRunning(self.name(host)));
+                return Some(Mismatch::KeptRunning(self.name(host)));
             }
         }
         None
     }
 
     fn counted_hosts(&self) -> Vec<HostId> {
-        let all = || self.scene.scenario.hosts().collect();
+        let all = || self.world.scenario.hosts().collect();
         self.expect.at.clone().unwrap_or_else(all)
     }
 
@@ -351,6 +351,6 @@ impl<'w> Verdict<'w> {
     }
 
     fn name(&self, host: HostId) -> String {
-        self.scene.scenario.name(host).to_owned()
+        self.world.scenario.name(host).to_owned()
     }
 }

@@ -9,9 +9,9 @@ use crate::describe::expected::shown;
 use crate::describe::words::nodes;
 use crate::scenario::HostId;
 use crate::world::hosts::Agent;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
-impl Scene<'_> {
+impl WorldState<'_> {
     /// Returns each running host, with the status that it lists for each name of the scenario.
     pub(crate) fn statuses(&self) -> Vec<(HostId, Vec<Status>)> {
         let view = |host| {

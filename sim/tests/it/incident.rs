@@ -5,10 +5,10 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use villein_sim::play::{Plays, Records, Verdict, play_once, play_recorded};
+use villein_sim::play::{Collectors, Plays, Verdict, play_collecting, play_once};
 use villein_sim::replay::incident::Incident;
 use villein_sim::replay::{End, Plan, replay};
-use villein_sim::results::recordings::Tapes;
+use villein_sim::results::recordings::Recordings;
 use villein_sim::scenario::{HostId, Scenario};
 
 /// A freeze, a lossy link and a kill.
@@ -28,16 +28,20 @@ pub(crate) const NIGHT: [(&str, &str); 5] = [
 
 /// Plays steps in a cluster of the members a to e, and writes the recordings of some into the
 /// directories of their names.
-pub(crate) fn record(steps: &[(&str, &str)], recorded: &str, mut tapes: Tapes) -> TempDir {
+pub(crate) fn record(
+    steps: &[(&str, &str)],
+    recorded: &str,
+    mut recordings: Recordings,
+) -> TempDir {
     let head = "[run]\nuntil = \"180s\"\nplays = 1\n[cluster]\nnodes = [\"a\", \"b\", \"c\", \"d\", \"e\"]\n\
                 encrypt = true\nconfig = { gossip_nodes = 4 }\n[link]\ndelay = \"0.2ms..2ms\"\n";
     let scenario = Scenario::parse("x.toml", &(head.to_owned() + &super::steps(steps)));
     let scenario = scenario.unwrap_or_else(|error| panic!("{error}"));
-    let records = Records {
-        tapes: Some(&mut tapes),
-        ..Records::default()
+    let records = Collectors {
+        recordings: Some(&mut recordings),
+        ..Collectors::default()
     };
-    super::met(&play_recorded(
+    super::met(&play_collecting(
         &scenario,
         scenario.seed,
         Plays::of(&scenario, 1),
@@ -45,7 +49,7 @@ pub(crate) fn record(steps: &[(&str, &str)], recorded: &str, mut tapes: Tapes) -
         &|_| {},
     ));
     let dir = tempfile::tempdir().expect("a directory");
-    for (number, (host, bytes)) in tapes.segments.iter().enumerate() {
+    for (number, (host, bytes)) in recordings.segments.iter().enumerate() {
         if recorded.contains(scenario.name(*host)) {
             let folder = dir.path().join(scenario.name(*host));
             std::fs::create_dir_all(&folder).expect("a directory");
@@ -110,16 +114,16 @@ fn faults(incident: &Incident<'_>) -> String {
 /// reports.
 #[track_caller]
 fn check(steps: &[(&str, &str)], recorded: &str, want: &str) {
-    let dir = record(steps, recorded, Tapes::default());
+    let dir = record(steps, recorded, Recordings::default());
     let folders = Vec::from_iter(
         recorded
             .chars()
             .map(|name| dir.path().join(name.to_string())),
     );
     let segments: Vec<PathBuf> = villein_sim::replay::segments(&folders).expect("segments");
-    let (runs, _) = replay(&Plan::default(), &segments, &|_| {}).expect("recordings");
-    assert!(runs.iter().all(|run| run.end == End::Cut));
-    let incident = Incident::new(&runs, None, None)
+    let (processes, _) = replay(&Plan::default(), &segments, &|_| {}).expect("recordings");
+    assert!(processes.iter().all(|process| process.end == End::Cut));
+    let incident = Incident::new(&processes, None, None)
         .expect("a window")
         .expect("inputs");
     assert_eq!(faults(&incident), want, "{}", incident.text());
@@ -247,8 +251,8 @@ fn a_lossy_host_and_a_rejecting_firewall_are_one_fault_each() {
 #[test]
 fn recordings_of_different_clusters_are_named_and_none_is_overwritten() {
     let (one, other) = (
-        record(&[], "a", Tapes::default()),
-        record(&NIGHT[..2], "c", Tapes::default()),
+        record(&[], "a", Recordings::default()),
+        record(&NIGHT[..2], "c", Recordings::default()),
     );
     std::fs::rename(other.path().join("c"), one.path().join("c")).expect("it moves");
     let (_, text) = sim(&one, "replay a c");
@@ -272,11 +276,11 @@ fn a_drifting_clock_and_a_replay_that_ends_early_invent_no_fault() {
         "1s",
         "clock = { nodes = [\"b\"], forward = \"100ms\" }\nevery = \"2s\"\ntimes = 80",
     )];
-    let (_, text) = sim(&record(&drift, "ab", Tapes::default()), "replay a b");
+    let (_, text) = sim(&record(&drift, "ab", Recordings::default()), "replay a b");
     assert!(text.contains("No fault was found"), "{text}");
     let restart = [("100s", r#"stop = "a""#), ("102s", r#"restart = "a""#)];
     let (_, text) = sim(
-        &record(&restart, "a", Tapes::default()),
+        &record(&restart, "a", Recordings::default()),
         "replay a --until=30s",
     );
     assert!(text.starts_with("node "), "{text}");
@@ -284,16 +288,19 @@ fn a_drifting_clock_and_a_replay_that_ends_early_invent_no_fault() {
 
 #[test]
 fn a_wrong_clock_is_corrected_and_named() {
-    let mut tapes = Tapes::default();
-    tapes
+    let mut recordings = Recordings::default();
+    recordings
         .ahead
         .insert(HostId(2), std::time::Duration::from_secs(95));
-    let (_, wrong) = sim(&record(&NIGHT, "abc", tapes), "replay a b c");
+    let (_, wrong) = sim(&record(&NIGHT, "abc", recordings), "replay a b c");
     assert!(
         wrong.contains("\nnote      The clock of c was 9") && wrong.contains(" s ahead."),
         "{wrong}"
     );
-    let (_, right) = sim(&record(&NIGHT, "abc", Tapes::default()), "replay a b c");
+    let (_, right) = sim(
+        &record(&NIGHT, "abc", Recordings::default()),
+        "replay a b c",
+    );
     let faults = |text: &str| {
         Vec::from_iter(
             text.lines()
@@ -306,7 +313,7 @@ fn a_wrong_clock_is_corrected_and_named() {
 
 #[test]
 fn the_story_has_each_report_with_its_packet_and_the_scenario_repeats_it() {
-    let dir = record(&NIGHT, "abc", Tapes::default());
+    let dir = record(&NIGHT, "abc", Recordings::default());
     let (code, text) = sim(&dir, "replay a b c a --scenario=x.toml");
     let (story, rest) = text
         .split_once("node      ")
@@ -337,7 +344,7 @@ fn the_story_has_each_report_with_its_packet_and_the_scenario_repeats_it() {
 
 #[test]
 fn from_and_to_select_a_part_of_the_recordings() {
-    let dir = record(&NIGHT, "ab", Tapes::default());
+    let dir = record(&NIGHT, "ab", Recordings::default());
     let (_, text) = sim(
         &dir,
         "replay a b --from=0:02:20 --to=00:02:50 --scenario=x.toml",

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
-use villein_sim::results::recordings::Tapes;
+use villein_sim::results::recordings::Recordings;
 
 use crate::browser::{self, has_chromium};
 use crate::incident;
@@ -315,7 +315,7 @@ fn the_page_follows_a_member_to_another_host() {
 
 #[test]
 fn the_page_of_recordings_shows_each_fault_in_wall_clock_time() {
-    let dir = incident::record(&incident::NIGHT, "abc", Tapes::default());
+    let dir = incident::record(&incident::NIGHT, "abc", Recordings::default());
     assert_eq!(incident::sim(&dir, "replay a b c --report=x.html").0, 0);
     if !has_chromium() {
         return;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use villein_sim::Seconds;
-use villein_sim::play::{Outcome, Plays, Records, Verdict, play_once, play_recorded};
+use villein_sim::play::{Collectors, Outcome, Plays, Verdict, play_collecting, play_once};
 use villein_sim::report::{self, JsonReport};
 use villein_sim::scenario::Scenario;
 
@@ -154,11 +154,11 @@ fn every_line_of_the_json_report_has_a_time_and_a_kind() {
         Scenario::parse("test.toml", &scenario).unwrap_or_else(|error| panic!("{error}"));
     let mut text = Vec::new();
     let mut report = JsonReport::begin(&scenario, scenario.seed, &mut text);
-    let records = Records {
+    let records = Collectors {
         entries: Some(report.sink()),
-        ..Records::default()
+        ..Collectors::default()
     };
-    let outcome = play_recorded(
+    let outcome = play_collecting(
         &scenario,
         scenario.seed,
         Plays::of(&scenario, 2),

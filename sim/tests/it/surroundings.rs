@@ -22,7 +22,7 @@ fn performed(outcome: &Outcome) -> Vec<(u64, &str)> {
 fn causes(outcome: &Outcome) -> String {
     let entries = outcome.timeline.entries().iter();
     let causes = entries.filter_map(|(_, entry)| match entry {
-        Entry::Member { clue, .. } => Some(format!("{}\n", clue.as_ref()?)),
+        Entry::Member { cause, .. } => Some(format!("{}\n", cause.as_ref()?)),
         _ => None,
     });
     causes.collect()

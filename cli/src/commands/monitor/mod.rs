@@ -11,7 +11,7 @@ use villein_daemon::rpc_protocol::Request;
 use self::literal::literal;
 use crate::client::{ClientCommand, Failure, exit_on_interrupt};
 use crate::mistakes::Operands;
-use crate::rpc::{Client, Record, RpcArgs};
+use crate::rpc::{Client, RpcArgs, StreamRecord};
 use crate::ui;
 
 /// Prints the agent's recent log lines, then streams new lines and events. The log level is
@@ -44,8 +44,8 @@ impl ClientCommand for Monitor {
             .map_err(|error| error.context("Error starting monitor"))?;
         while let Some(record) = client.next_record() {
             match record {
-                Record::Log(line) => ui::print(line),
-                Record::Event(fields) => ui::print(event_block(&fields)),
+                StreamRecord::Log(line) => ui::print(line),
+                StreamRecord::Event(fields) => ui::print(event_block(&fields)),
             }
         }
         Err(Failure::Error(AGENT_GONE.into()))

@@ -24,7 +24,7 @@ use villein_daemon::sys::Signal;
 
 use super::own_restart::{News, OwnRestart, Stop};
 use super::printer::Printer;
-use super::report::Report;
+use super::report::RunReport;
 use crate::client::stopwatch;
 use crate::rpc::Client;
 
@@ -269,7 +269,7 @@ impl<'a> Follower<'a> {
 
     /// Waits for the result of the asking member, whose agent has gone, or for a signal.
     fn await_own_restart(&mut self, own: &[u8], mut restart: OwnRestart) {
-        let Report { results, run, .. } = &self.printer.report;
+        let RunReport { results, run, .. } = &self.printer.report;
         restart.alive.retain(|name| !results.is_unreachable(name));
         let remaining = run.timeout.saturating_sub(results.running_for(own));
         restart.begin(results.handlers(own).cloned(), remaining, self.stop);

@@ -12,13 +12,13 @@ use villein_core::{Run, RunResult};
 use villein_daemon::json::escape;
 use villein_daemon::rpc_protocol::RunSelection;
 
-use super::report::Report;
+use super::report::RunReport;
 use super::results::{Details, Results};
 use crate::output::lossy;
 
 /// Writes the document one member at a time. Members with equal outputs share one copy in memory,
 /// and building the whole document first would duplicate it for each.
-pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn write_document(report: &RunReport<'_>, out: &mut dyn Write) -> io::Result<()> {
     let results = &report.results;
     writeln!(out, "{{")?;
     let fields = [
@@ -93,8 +93,8 @@ pub(super) fn result_line(name: &[u8], result: &RunResult) -> String {
     line("result", member(name, result, details))
 }
 
-pub(super) fn summary_line(report: &Report<'_>) -> String {
-    let Report { id, results, .. } = report;
+pub(super) fn summary_line(report: &RunReport<'_>) -> String {
+    let RunReport { id, results, .. } = report;
     let mut fields = json!({ "id": lossy(id), "summary": counts(results), "left": left(report) });
     if let Some((key, names)) = joined(results) {
         fields[key] = names;
@@ -120,7 +120,7 @@ fn names(names: &[Vec<u8>]) -> Value {
 /// Lists the members that match the filters but have left: before the run, or before their turn.
 /// The latter were selected, so they are also in `members`, as unreachable. With `-node` they appear
 /// only in `members`, because the user has asked for them by name.
-fn left(Report { run, results, .. }: &Report<'_>) -> Value {
+fn left(RunReport { run, results, .. }: &RunReport<'_>) -> Value {
     let mut all = Vec::from_iter(&results.left);
     if run.nodes.is_none() {
         all.extend(results.departed());

@@ -43,7 +43,7 @@ use villein_daemon::rpc_protocol::{self as rpc, RunSelection};
 use self::follow::{Follower, HEARTBEAT_LIMIT};
 use self::own_restart::{OwnRestart, alive_members};
 use self::printer::{Format, Printer};
-use self::report::{Report, left_line};
+use self::report::{RunReport, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
 use crate::client::explain::warn_without_contact;
@@ -188,7 +188,7 @@ fn start(
     let adopted = adopt_named(&mut selection);
     let capacity = selection.members.len() - not_alive(&selection, &alive).len();
     let restart = OwnRestart::new(args.rpc.clone(), run, &selection, alive);
-    let report = Report {
+    let report = RunReport {
         id: &selection.id,
         run,
         operands,

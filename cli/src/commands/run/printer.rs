@@ -13,7 +13,7 @@ use villein_daemon::rpc_protocol::RunSelection;
 use villein_daemon::sys;
 
 use super::json;
-use super::report::{Report, left_line};
+use super::report::{RunReport, left_line};
 use super::stdout::{BUFFER_BYTES, Stdout};
 use crate::client::stopwatch;
 use crate::output::shown;
@@ -92,7 +92,7 @@ pub(super) fn write_error(error: &io::Error) -> String {
 
 /// Collects the results of a run, and prints them.
 pub(super) struct Printer<'a> {
-    pub(super) report: Report<'a>,
+    pub(super) report: RunReport<'a>,
     stdout: Stdout,
     format: Format,
     is_verbose: bool,
@@ -116,7 +116,7 @@ struct ProgressLine {
 
 impl<'a> Printer<'a> {
     pub(super) fn new(
-        report: Report<'a>,
+        report: RunReport<'a>,
         stdout: Stdout,
         format: Format,
         is_verbose: bool,
@@ -142,7 +142,7 @@ impl<'a> Printer<'a> {
             pausing: None,
         };
         if format == Format::JsonLines {
-            let Report {
+            let RunReport {
                 id, run, results, ..
             } = &printer.report;
             printer.print_line(&json::selection_line(
@@ -273,7 +273,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Writes to standard output, or to standard error once that has failed.
-    fn print(&mut self, write: impl Fn(&Report<'_>, &mut dyn Write) -> io::Result<()>) {
+    fn print(&mut self, write: impl Fn(&RunReport<'_>, &mut dyn Write) -> io::Result<()>) {
         self.clear_progress();
         if self.failure.is_none() {
             self.stdout.has_written = false;

@@ -3,7 +3,7 @@
 use villein_testing::Folder;
 
 use crate::support::process::Agent;
-use crate::support::serf::{Run, serf};
+use crate::support::serf::{Finished, serf};
 
 const ADDRESSES: [&str; 6] = [
     "-node",
@@ -14,7 +14,7 @@ const ADDRESSES: [&str; 6] = [
     "127.0.77.21:7373",
 ];
 
-fn agent(words: &[&str]) -> Run {
+fn agent(words: &[&str]) -> Finished {
     let line: Vec<&str> = std::iter::once("agent")
         .chain(ADDRESSES)
         .chain(words.iter().copied())

@@ -5,7 +5,7 @@ use villein_testing::{KEY as OLD, THIRD_KEY as NEW, Value, map, text};
 
 use crate::support::fake_agent::{self, Answer, Step};
 use crate::support::scripted::{self, failure, member, success};
-use crate::support::serf::Run;
+use crate::support::serf::Finished;
 
 /// Sorts before the other keys.
 const INVENTED: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
@@ -66,7 +66,7 @@ fn with_lists(steps: Vec<Step>, n3: &[&str]) -> Vec<Step> {
 }
 
 /// Runs the command with all members alive, and returns the bodies of the other requests.
-fn against(steps: Vec<Step>, words: &[&str]) -> (Run, Vec<Value>) {
+fn against(steps: Vec<Step>, words: &[&str]) -> (Finished, Vec<Value>) {
     let (run, bodies) = scripted::against(with_lists(steps, &[]), words);
     (run, bodies.into_iter().step_by(2).collect())
 }
@@ -85,7 +85,7 @@ fn only_removal() -> Vec<Step> {
     ]
 }
 
-fn rotate(steps: Vec<Step>) -> Run {
+fn rotate(steps: Vec<Step>) -> Finished {
     scripted::against(
         steps,
         &["keys", "-rotate", NEW, "-grace=0s", "-patience=0s"],

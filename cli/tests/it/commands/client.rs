@@ -4,7 +4,7 @@ use villein_testing::{Value, map, text};
 
 use crate::support::fake_agent::{self, Answer, FakeAgent, Step};
 use crate::support::scripted::{against, failure, member, success};
-use crate::support::serf::{Run, command, serf, transcript};
+use crate::support::serf::{Finished, command, serf, transcript};
 
 fn members(members: Vec<Value>) -> Vec<Step> {
     vec![Step::body("members-filtered", fake_agent::members(members))]
@@ -365,7 +365,7 @@ fn a_token_is_given_after_the_handshake() {
         Step::ok("leave"),
     ]);
     let mut command = command(&["leave", "-rpc-addr", &agent.address]);
-    let run = Run::of(
+    let run = Finished::of(
         &["leave"],
         command
             .env("SERF_RPC_AUTH", "sekret")
@@ -385,7 +385,7 @@ fn a_flag_wins_over_the_environment_even_when_it_is_empty() {
     command
         .env("SERF_RPC_AUTH", "sekret")
         .env("SERF_RPC_ADDR", "127.0.0.1:1");
-    let run = Run::of(&["leave"], command.output().expect("the binary starts"));
+    let run = Finished::of(&["leave"], command.output().expect("the binary starts"));
     assert_eq!(success(run), "Graceful leave complete\n");
     agent.bodies();
 }
@@ -445,7 +445,7 @@ fn an_empty_variable_counts_as_unset() {
     let mut command = command(&words);
     // The default address may have an agent, so the output varies. Only the error for an empty
     // address must be absent.
-    let run = Run::of(
+    let run = Finished::of(
         &words,
         command
             .env("SERF_RPC_ADDR", "")
@@ -459,7 +459,7 @@ fn an_empty_variable_counts_as_unset() {
         Step::ok("handshake"),
         Step::refused("members-filtered", "no"),
     ]);
-    let run = Run::of(
+    let run = Finished::of(
         &words,
         command
             .env("SERF_RPC_ADDR", &agent.address)

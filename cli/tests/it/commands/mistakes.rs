@@ -3,9 +3,9 @@
 use villein_testing::{Folder, KEY};
 
 use crate::support::process::{Agent, three};
-use crate::support::serf::{Run, command, serf, without_hints};
+use crate::support::serf::{Finished, command, serf, without_hints};
 
-fn run(agent: &Agent, line: &str) -> Run {
+fn run(agent: &Agent, line: &str) -> Finished {
     agent.run(&Vec::from_iter(line.split(' ')))
 }
 
@@ -156,7 +156,7 @@ fn a_handler_in_the_working_directory_needs_its_path() {
             "-event-handler",
             handler,
         ];
-        Run::of(
+        Finished::of(
             &words,
             command(&words)
                 .current_dir(folder.path(""))

@@ -10,7 +10,7 @@ use villein_testing::{Value, map, text};
 use crate::support::fake_agent::{Answer, FakeAgent, Step, header};
 use crate::support::process::{Agent, Process, Program};
 use crate::support::scripted::member;
-use crate::support::serf::{Run, command, serf, transcript};
+use crate::support::serf::{Finished, command, serf, transcript};
 
 /// Sequence numbers of the command's requests. The handshake has 1.
 const STREAM: u64 = 2;
@@ -127,7 +127,7 @@ fn a_refused_stream_is_an_error() {
         Step::ok("handshake"),
         Step::refused("stream", "Authentication required"),
     ]);
-    let run: Run = serf(&["monitor", "-rpc-addr", &agent.address]);
+    let run: Finished = serf(&["monitor", "-rpc-addr", &agent.address]);
     assert_eq!(
         (run.code, run.stdout.as_str()),
         (Some(1), "Error starting stream: Authentication required\n")

@@ -288,7 +288,7 @@ fn members_that_fail_with_a_key_are_named() {
 }
 
 /// Runs `reachability` in a cluster of three members, one of which has failed.
-fn reachability(records: &[(&str, &str, &str)], words: &[&str]) -> crate::support::serf::Run {
+fn reachability(records: &[(&str, &str, &str)], words: &[&str]) -> crate::support::serf::Finished {
     let members = ["a", "b", "f"].map(|name| {
         let status = if name == "f" { "failed" } else { "alive" };
         member(name.as_bytes(), &[127, 0, 0, 1], status, &[])

@@ -110,7 +110,7 @@ fn a_report_that_cannot_be_written_goes_to_standard_error() {
         let read_only = (File::open("/dev/null").expect("it exists").into(), 4);
         for (stdout, code) in [closed, read_only].into_iter().chain(full) {
             let mut line = command(&["run", "-rpc-addr", &agent.rpc_addr, format, "x"]);
-            let ended = crate::support::serf::Run::of(
+            let ended = crate::support::serf::Finished::of(
                 &[],
                 line.stdout(stdout).output().expect("it starts"),
             );
@@ -397,7 +397,8 @@ fn sigterm_gets_past_a_blocked_or_slow_reader() {
             }
             reader
         });
-        let ended = crate::support::serf::Run::of(&[], child.wait_with_output().expect("it ends"));
+        let ended =
+            crate::support::serf::Finished::of(&[], child.wait_with_output().expect("it ends"));
         assert_eq!(
             (ended.code, ended.stderr.contains("99999")),
             (Some(143), true)
@@ -406,7 +407,7 @@ fn sigterm_gets_past_a_blocked_or_slow_reader() {
 }
 
 /// Runs the command against an agent that selects n1 as 0.2.0 does, sends these records, and exits.
-fn with_fake_agent(flag: &str, records: Vec<Packed>) -> (crate::support::serf::Run, Packed) {
+fn with_fake_agent(flag: &str, records: Vec<Packed>) -> (crate::support::serf::Finished, Packed) {
     let mut then = vec![map([("Members", Packed::Array(vec![text("n1")]))])];
     then.extend(
         records
@@ -417,7 +418,7 @@ fn with_fake_agent(flag: &str, records: Vec<Packed>) -> (crate::support::serf::R
     let agent = FakeAgent::start(vec![Step::ok("handshake"), reply]);
     let output = command(&["run", "-rpc-addr", &agent.address, "-batch=1", flag, "x"]).output();
     (
-        crate::support::serf::Run::of(&[], output.expect("it starts")),
+        crate::support::serf::Finished::of(&[], output.expect("it starts")),
         agent.bodies().remove(1),
     )
 }

@@ -113,7 +113,7 @@ fn a_payload_of_64_kib_comes_from_standard_input() {
         let output = command
             .stdin(Stdio::from(file.expect("it exists")))
             .output();
-        crate::support::serf::Run::of(&[], output.expect("it starts"))
+        crate::support::serf::Finished::of(&[], output.expect("it starts"))
     };
     assert!(
         send(65_536)

@@ -13,7 +13,7 @@ use villein_testing::{Folder, Value, map, poll, text, wait_until};
 use crate::support::fake_agent::{FakeAgent, Step};
 use crate::support::namespaces::{Namespace, not_permitted};
 use crate::support::process::{Agent, Net, Process, is_running};
-use crate::support::serf::{Run, command, command_of};
+use crate::support::serf::{Finished, command, command_of};
 
 const NAMES: &str = "{% for m in members %}{{ m.name }} {% endfor %}";
 const LIST: &str = "-tag=role=web -template=names.j2 -out=list";
@@ -80,11 +80,11 @@ impl Site {
     }
 }
 
-fn run_in(folder: &Folder, rpc_addr: &str, words: &[&str]) -> Run {
+fn run_in(folder: &Folder, rpc_addr: &str, words: &[&str]) -> Finished {
     let mut command = command(&[&["watch"], words].concat());
     command.env("SERF_RPC_ADDR", rpc_addr);
     let output = command.current_dir(folder.path("")).output();
-    Run::of(words, output.expect("the binary starts"))
+    Finished::of(words, output.expect("the binary starts"))
 }
 
 #[test]

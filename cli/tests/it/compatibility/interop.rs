@@ -4,10 +4,10 @@ use rustix::process::Signal;
 use villein_testing::Folder;
 
 use crate::support::process::{Agent, Net, Process, Program, original, wait_for_members};
-use crate::support::serf::{Run, transcript, without_encoding};
+use crate::support::serf::{Finished, transcript, without_encoding};
 
 /// Returns the exit code and output of a command, with sorted members and tags.
-fn shown(run: &Run) -> (Option<i32>, Vec<String>) {
+fn shown(run: &Finished) -> (Option<i32>, Vec<String>) {
     let tags_in_order = |line: &str| {
         let in_order = |word: &str| {
             let mut tags: Vec<&str> = word.split(',').collect();
@@ -55,7 +55,7 @@ fn both_show_the_same(
 }
 
 /// Returns the section names and keys of an `info` output.
-fn keys(run: &Run) -> Vec<String> {
+fn keys(run: &Finished) -> Vec<String> {
     run.stdout
         .lines()
         .map(|line| line.split(" = ").next().unwrap_or_default().to_owned())

@@ -4,7 +4,7 @@
 use villein_testing::{KEY, OTHER_KEY, side_by_side};
 
 use crate::support::process::{Agent, Net, Program, original};
-use crate::support::serf::{Run, without_encoding, without_help};
+use crate::support::serf::{Finished, without_encoding, without_help};
 
 /// Starts one agent of each program with the same options. They form no cluster.
 fn agents(original: &Program, net: Net, words: &[&str]) -> [Agent; 2] {
@@ -14,7 +14,7 @@ fn agents(original: &Program, net: Net, words: &[&str]) -> [Agent; 2] {
 }
 
 /// Returns the exit code and sorted output of a command, with `IP` for the agent's address.
-fn shown(run: &Run, agent: &Agent) -> (Option<i32>, Vec<String>) {
+fn shown(run: &Finished, agent: &Agent) -> (Option<i32>, Vec<String>) {
     let mut lines: Vec<String> = without_help(&run.stdout)
         .lines()
         .map(|line| without_encoding(line).replace(&agent.ip, "IP"))

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use villein_testing::{Folder, KEY};
 
 use crate::support::process::{Agent, Net, Process, Program};
-use crate::support::serf::Run;
+use crate::support::serf::Finished;
 
 fn start(net: Net, words: &[&str]) -> Process {
     let bind = net.ip(11);
@@ -115,11 +115,11 @@ fn token_file(folder: &Folder, mode: u32) -> String {
 }
 
 /// Runs `serf members` with these flags and environment variables.
-fn members(agent: &Agent, flags: &[&str], environment: &[(&str, &str)]) -> Run {
+fn members(agent: &Agent, flags: &[&str], environment: &[(&str, &str)]) -> Finished {
     let words = [&["members", "-rpc-addr", &agent.rpc_addr][..], flags].concat();
     let mut command = Program::Ours.command(&words);
     command.envs(environment.iter().copied());
-    Run::of(&words, command.output().expect("the binary starts"))
+    Finished::of(&words, command.output().expect("the binary starts"))
 }
 
 #[test]

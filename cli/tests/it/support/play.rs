@@ -8,7 +8,9 @@ use rustix::process::Signal;
 use villein_testing::Folder;
 
 use crate::support::process::{Net, Process, Program};
-use crate::support::serf::{Run, transcript, without_help, without_hints, without_own_commands};
+use crate::support::serf::{
+    Finished, transcript, without_help, without_hints, without_own_commands,
+};
 
 pub(crate) const MEMBER_JOIN: &str = "[INFO] agent: Received event: member-join\n";
 
@@ -188,7 +190,7 @@ impl Play {
     }
 
     /// Compares a command's stdout and stderr with the transcript.
-    fn check(&self, name: &str, run: &Run) {
+    fn check(&self, name: &str, run: &Finished) {
         let theirs = fs::exists(format!(
             "{}/tests/transcripts/{name}.err.txt",
             env!("CARGO_MANIFEST_DIR")

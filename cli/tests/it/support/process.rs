@@ -11,7 +11,7 @@ use std::{fs, io, thread};
 use rustix::process::{Pid, Signal, kill_process};
 use villein_testing::{Client, Output, hashicorp_serf, poll, untimed};
 
-use crate::support::serf::{Run, command_of};
+use crate::support::serf::{Finished, command_of};
 
 /// The program to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,9 +32,9 @@ impl Program {
     }
 
     /// Runs a command against the agent at `rpc_addr`, to its end.
-    pub(crate) fn client(&self, rpc_addr: &str, words: &[&str]) -> Run {
+    pub(crate) fn client(&self, rpc_addr: &str, words: &[&str]) -> Finished {
         let output = self.command(words).env("SERF_RPC_ADDR", rpc_addr).output();
-        Run::of(words, output.expect("the binary starts"))
+        Finished::of(words, output.expect("the binary starts"))
     }
 }
 
@@ -235,7 +235,7 @@ impl Agent {
     }
 
     /// Runs a command to its end.
-    pub(crate) fn run(&self, words: &[&str]) -> Run {
+    pub(crate) fn run(&self, words: &[&str]) -> Finished {
         Program::Ours.client(&self.rpc_addr, words)
     }
 

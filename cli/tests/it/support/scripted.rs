@@ -3,16 +3,16 @@
 use villein_testing::{Value, map, text};
 
 use crate::support::fake_agent::{Answer, FakeAgent, Step, header};
-use crate::support::serf::{Run, command, without_hints};
+use crate::support::serf::{Finished, command, without_hints};
 
 /// Runs a command against a fake agent that follows `steps` after the handshake. Returns the result
 /// and the request bodies.
-pub(crate) fn against(steps: Vec<Step>, words: &[&str]) -> (Run, Vec<Value>) {
+pub(crate) fn against(steps: Vec<Step>, words: &[&str]) -> (Finished, Vec<Value>) {
     let mut script = vec![Step::ok("handshake")];
     script.extend(steps);
     let agent = FakeAgent::start(script);
     let mut command = command(words);
-    let run = Run::of(
+    let run = Finished::of(
         words,
         command
             .env("SERF_RPC_ADDR", &agent.address)
@@ -22,7 +22,7 @@ pub(crate) fn against(steps: Vec<Step>, words: &[&str]) -> (Run, Vec<Value>) {
     (run, agent.bodies())
 }
 
-pub(crate) fn success(run: Run) -> String {
+pub(crate) fn success(run: Finished) -> String {
     assert_eq!(
         (run.code, run.stderr.as_str()),
         (Some(0), ""),
@@ -32,7 +32,7 @@ pub(crate) fn success(run: Run) -> String {
     run.stdout
 }
 
-pub(crate) fn failure(run: Run) -> String {
+pub(crate) fn failure(run: Finished) -> String {
     assert_eq!(
         (run.code, &*without_hints(&run.stderr)),
         (Some(1), ""),

@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use crate::support::process::Program;
 
 /// The result of a finished command.
-pub(crate) struct Run {
+pub(crate) struct Finished {
     line: String,
     pub(crate) code: Option<i32>,
     pub(crate) stdout: String,
@@ -31,11 +31,11 @@ pub(crate) fn command(words: &[&str]) -> Command {
 }
 
 /// Runs the binary to its end.
-pub(crate) fn serf(words: &[&str]) -> Run {
-    Run::of(words, command(words).output().expect("the binary starts"))
+pub(crate) fn serf(words: &[&str]) -> Finished {
+    Finished::of(words, command(words).output().expect("the binary starts"))
 }
 
-impl Run {
+impl Finished {
     pub(crate) fn of(words: &[&str], output: Output) -> Self {
         Self {
             line: words.join(" "),
@@ -102,7 +102,7 @@ pub(crate) fn without_encoding(line: &str) -> &str {
 }
 
 /// Formats everything a user can see, for snapshots.
-impl fmt::Display for Run {
+impl fmt::Display for Finished {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let code = self
             .code

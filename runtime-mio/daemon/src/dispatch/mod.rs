@@ -71,10 +71,10 @@ impl Dispatcher {
         if is_ending(context) {
             return self
                 .handlers
-                .add_late(event, &settings.event_handlers, context.journal);
+                .add_late(event, &settings.event_handlers, context.logger);
         }
         self.handlers
-            .add(event, &settings.event_handlers, context.journal);
+            .add(event, &settings.event_handlers, context.logger);
         self.handlers
             .hurry_own_leave(event, &context.node.config().name);
         self.start_scripts(context, settings);
@@ -96,7 +96,7 @@ impl Dispatcher {
                 self.handlers
                     .set_run_concurrency(NonZeroUsize::new(settings.run_concurrency));
                 self.handlers
-                    .offer(run, &settings.event_handlers, context.journal)
+                    .offer(run, &settings.event_handlers, context.logger)
             }
             Note::RunConfirmed(run) => self.handlers.confirm(run),
             Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
@@ -117,7 +117,7 @@ impl Dispatcher {
         while let Some(next) = self.handlers.next_script(
             &settings.event_handlers,
             NonZeroUsize::new(settings.event_handler_concurrency).unwrap_or(NonZeroUsize::MIN),
-            context.journal,
+            context.logger,
         ) {
             let config = context.node.config();
             let settings = ScriptSettings {
@@ -136,7 +136,7 @@ impl Dispatcher {
                 };
                 let line = &next.line;
                 let problem = format_args!("agent: Error invoking script '{line}': {reason}");
-                context.journal.error(problem);
+                context.logger.error(problem);
                 self.health.on_result(line, next.kind, Some(&reason));
             }
         }
@@ -177,16 +177,16 @@ impl Dispatcher {
         settings: &CheckedSettings,
         metrics: &mut Metrics,
     ) {
-        self.poll_check(context.journal);
+        self.poll_check(context.logger);
         self.health.report_congestion(&self.handlers, context);
         let late = self.handlers.late_output(context.now, context.buffer);
         let finished = self
             .handlers
-            .progress(context.now, context.buffer, context.journal);
+            .progress(context.now, context.buffer, context.logger);
         for LateOutput { invocation, output } in late {
             output::on_late_output(invocation, output, context);
         }
-        let has_adopted_ended = self.handlers.poll_adopted(context.now, context.journal);
+        let has_adopted_ended = self.handlers.poll_adopted(context.now, context.logger);
         let has_room = has_adopted_ended || !finished.is_empty();
         for Finished { invocation, ended } in finished {
             let line = &invocation.line;
@@ -210,8 +210,7 @@ impl Dispatcher {
 
     /// Lets running scripts outlive the agent.
     pub(super) fn hand_over(&mut self, context: &mut Context<'_>) {
-        self.handlers
-            .hand_over(context.clock.now(), context.journal);
+        self.handlers.hand_over(context.clock.now(), context.logger);
         self.report_runs(context);
     }
 

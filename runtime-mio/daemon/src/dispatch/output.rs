@@ -7,7 +7,7 @@
 //!
 //! A script that fails, or writes nothing, does not respond.
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::command::{Command, CommandError, Reply};
 use villein_core::escape::Breaks;
 use villein_core::log::Level;
@@ -32,7 +32,7 @@ impl Dispatcher {
         let invocation = &response.invocation;
         let is_too_long = matches!(error, CommandError::ResponseTooLong { .. });
         if is_too_long && let Some(shorter) = &response.shorter {
-            warn_if_truncated(invocation, shorter, context.journal);
+            warn_if_truncated(invocation, shorter, context.logger);
             return respond(invocation.clone(), shorter.clone(), context);
         }
         // One log line is enough for a process that goes on writing.
@@ -55,7 +55,7 @@ impl Dispatcher {
         let problem = format_args!(
             "agent: Failed to respond to query 'query: {query}': failed to respond to key query: {error}{remedy}"
         );
-        context.journal.warn(problem);
+        context.logger.warn(problem);
     }
 }
 
@@ -63,17 +63,17 @@ impl Dispatcher {
 pub(super) fn on_ended(invocation: Invocation, mut ended: Ended, context: &mut Context<'_>) {
     let line = &invocation.line;
     let seconds = ended.took.as_secs_f64();
-    context.journal.debug(format_args!(
+    context.logger.debug(format_args!(
         "agent: Script '{line}' ended after {seconds:.3} s"
     ));
-    trim_and_log(&invocation, &mut ended.output, context.journal);
+    trim_and_log(&invocation, &mut ended.output, context.logger);
     if let Some(problem) = ended.problem {
         let mut output = match ended.errors {
             Some(errors) if errors.total > 0 => errors,
             Some(_) | None => ended.output,
         };
         let detail = failure_detail(output.bytes.make_contiguous(), ended.hint);
-        context.journal.error(format_args!(
+        context.logger.error(format_args!(
             "agent: Error invoking script '{line}': {problem}{detail}"
         ));
     } else if ended.output.total > 0 {
@@ -83,35 +83,35 @@ pub(super) fn on_ended(invocation: Invocation, mut ended: Ended, context: &mut C
 
 /// Responds with what a background process has written after the end of its script.
 pub(super) fn on_late_output(invocation: Invocation, mut output: Tail, context: &mut Context<'_>) {
-    trim_and_log(&invocation, &mut output, context.journal);
+    trim_and_log(&invocation, &mut output, context.logger);
     respond(invocation, output, context);
 }
 
-fn warn_if_truncated(invocation: &Invocation, output: &Tail, journal: &mut Journal) {
+fn warn_if_truncated(invocation: &Invocation, output: &Tail, logger: &mut Logger) {
     if output.is_truncated() {
         let line = &invocation.line;
         let Tail { total, limit, .. } = output;
         let problem = format_args!(
             "agent: Script '{line}' generated {total} bytes of output, truncated to {limit}"
         );
-        journal.warn(problem);
+        logger.warn(problem);
     }
 }
 
 /// Logs a script's output. If it exceeds the limit of a query's response, it is first cut to the
 /// size that Serf keeps.
-fn trim_and_log(invocation: &Invocation, output: &mut Tail, journal: &mut Journal) {
+fn trim_and_log(invocation: &Invocation, output: &mut Tail, logger: &mut Logger) {
     if invocation.query.is_some() && output.is_truncated() {
         *output = output.shortened();
     }
-    warn_if_truncated(invocation, output, journal);
+    warn_if_truncated(invocation, output, logger);
     let bytes = output.bytes.make_contiguous();
     let start = bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX);
     let text = String::from_utf8_lossy(&bytes[start..]);
     let text = text.strip_suffix('\n').unwrap_or(&text);
     let kind = invocation.kind.as_str();
     let lines = format_args!("agent: Event '{kind}' script output: {text}");
-    journal.log_lines(Level::Debug, Breaks::None, lines);
+    logger.log_lines(Level::Debug, Breaks::None, lines);
 }
 
 /// Sends output as the response, if the script was run for a query.

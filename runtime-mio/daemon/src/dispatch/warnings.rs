@@ -4,7 +4,7 @@
 //! - A program that is missing or cannot be executed.
 //! - Tags whose names give the same environment variable, so that handlers see only one of them.
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::go::quoted::GoQuoted;
 use villein_core::types::Tags;
 
@@ -29,7 +29,7 @@ impl Dispatcher {
             .cloned()
             .collect();
         if !context.node.stats().encrypted {
-            warn_of_shells(&new, context.journal);
+            warn_of_shells(&new, context.logger);
         }
         // Missing programs are logged later, by `poll_check`.
         self.check.request(new);
@@ -46,22 +46,22 @@ impl Dispatcher {
         };
         if shared != self.shared_variables {
             for line in &shared {
-                context.journal.warn(format_args!("agent: {line}"));
+                context.logger.warn(format_args!("agent: {line}"));
             }
             self.shared_variables = shared;
         }
     }
 
     /// Warns about handlers whose program is missing or not executable.
-    pub(super) fn poll_check(&mut self, journal: &mut Journal) {
+    pub(super) fn poll_check(&mut self, logger: &mut Logger) {
         for problem in self.check.take() {
-            journal.warn(format_args!("agent: {problem}"));
+            logger.warn(format_args!("agent: {problem}"));
         }
     }
 }
 
 /// Warns about handlers that execute their input, because gossip is unencrypted.
-fn warn_of_shells(handlers: &[EventScript], journal: &mut Journal) {
+fn warn_of_shells(handlers: &[EventScript], logger: &mut Logger) {
     for handler in handlers.iter().filter(|handler| handler.runs_its_input()) {
         let problem = format_args!(
             "agent: Event handler '{}={}' executes its input and gossip is unencrypted: anyone who can reach this port can \
@@ -69,7 +69,7 @@ fn warn_of_shells(handlers: &[EventScript], journal: &mut Journal) {
             handler.filter(),
             handler.script
         );
-        journal.warn(problem);
+        logger.warn(problem);
     }
 }
 

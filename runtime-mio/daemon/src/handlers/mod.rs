@@ -56,7 +56,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
 use villein_core::{EventId, LamportTime, Request, RunId, RunOffer, RunStatus};
@@ -225,15 +225,15 @@ impl Handlers {
     }
 
     /// Queues an event if a script matches it.
-    pub(crate) fn add(&mut self, event: &Event, scripts: &[EventScript], journal: &mut Journal) {
+    pub(crate) fn add(&mut self, event: &Event, scripts: &[EventScript], logger: &mut Logger) {
         if let Some(event) = HandlerEvent::of(event) {
-            self.enqueue(event, scripts, journal);
+            self.enqueue(event, scripts, logger);
         }
     }
 
     /// Queues a run, or declines it.
-    pub(crate) fn offer(&mut self, run: &RunOffer, scripts: &[EventScript], journal: &mut Journal) {
-        self.enqueue(HandlerEvent::of_run(run), scripts, journal);
+    pub(crate) fn offer(&mut self, run: &RunOffer, scripts: &[EventScript], logger: &mut Logger) {
+        self.enqueue(HandlerEvent::of_run(run), scripts, logger);
     }
 
     /// Lets the scripts of a run start.
@@ -297,17 +297,17 @@ impl Handlers {
         }
     }
 
-    fn enqueue(&mut self, event: HandlerEvent, scripts: &[EventScript], journal: &mut Journal) {
+    fn enqueue(&mut self, event: HandlerEvent, scripts: &[EventScript], logger: &mut Logger) {
         if !scripts.iter().any(|script| event.matches(script)) {
             self.give_up(&event, RunStatus::NoHandler, "");
-            received::log(&event, journal);
-            return log_unmatched(&event, scripts, journal);
+            received::log(&event, logger);
+            return log_unmatched(&event, scripts, logger);
         }
         if self.lane_of(event.run_id()) == Lane::Runs {
             return self.runs.push_back(event);
         }
         for dropped in self.waiting.push(event) {
-            self.count_dropped(journal);
+            self.count_dropped(logger);
             self.drop_event(&dropped);
         }
     }
@@ -333,7 +333,7 @@ impl Handlers {
         mem::take(&mut self.handled)
     }
 
-    fn count_dropped(&mut self, journal: &mut Journal) {
+    fn count_dropped(&mut self, logger: &mut Logger) {
         self.unlogged_drops += 1;
         self.counts.dropped += 1;
         self.has_overflowed = true;
@@ -342,7 +342,7 @@ impl Handlers {
             let problem = format_args!(
                 "agent: event handlers lag behind: {count} events wait, new ones are dropped"
             );
-            journal.warn(problem);
+            logger.warn(problem);
         }
     }
 
@@ -371,12 +371,12 @@ impl Handlers {
         &mut self,
         scripts: &[EventScript],
         event_concurrency: NonZeroUsize,
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) -> Option<NextScript> {
         loop {
             let Some(index) = self.active.iter().position(ActiveEvent::is_idle) else {
                 let next = self.pop(event_concurrency)?;
-                self.activate(next, scripts, journal);
+                self.activate(next, scripts, logger);
                 continue;
             };
             let idle = &mut self.active[index];
@@ -393,17 +393,17 @@ impl Handlers {
     }
 
     /// Starts handling an event that has left its queue.
-    fn activate(&mut self, event: HandlerEvent, scripts: &[EventScript], journal: &mut Journal) {
+    fn activate(&mut self, event: HandlerEvent, scripts: &[EventScript], logger: &mut Logger) {
         if self.waiting.is_short() {
             self.has_overflowed = false;
         }
-        self.log_dropped(journal);
-        received::log(&event, journal);
+        self.log_dropped(logger);
+        received::log(&event, logger);
         let matching = scripts.iter().filter(|script| event.matches(script));
         let lines: VecDeque<_> = matching.map(|script| script.script.clone()).collect();
         // A reload may have removed the handlers while the event waited.
         if lines.is_empty() {
-            log_unmatched(&event, scripts, journal);
+            log_unmatched(&event, scripts, logger);
             self.give_up(&event, RunStatus::NoHandler, "");
             return;
         }
@@ -421,11 +421,11 @@ impl Handlers {
 
     /// Logs how many events were dropped. If the log's rate limit forbids it now, the count is kept
     /// for later.
-    fn log_dropped(&mut self, journal: &mut Journal) {
+    fn log_dropped(&mut self, logger: &mut Logger) {
         let dropped = self.unlogged_drops;
         let problem =
             format_args!("agent: {dropped} events were dropped: event handlers lagged behind");
-        if dropped > 0 && journal.log_sum(Level::Warn, problem) {
+        if dropped > 0 && logger.log_sum(Level::Warn, problem) {
             self.unlogged_drops = 0;
         }
     }
@@ -437,7 +437,7 @@ impl Handlers {
 }
 
 /// Logs that no handler is for an event. A name that differs only in case is probably a typo.
-fn log_unmatched(event: &HandlerEvent, scripts: &[EventScript], journal: &mut Journal) {
+fn log_unmatched(event: &HandlerEvent, scripts: &[EventScript], logger: &mut Logger) {
     let is_near = |script: &&EventScript| {
         script.event == event.kind
             && script.name.as_bytes().eq_ignore_ascii_case(&event.name)
@@ -445,10 +445,10 @@ fn log_unmatched(event: &HandlerEvent, scripts: &[EventScript], journal: &mut Jo
     };
     if let Some(near) = scripts.iter().find(is_near) {
         let near = near.filter();
-        journal.warn(format_args!(
+        logger.warn(format_args!(
             "agent: No handler for {event}: the filter '{near}' differs in case"
         ));
     } else if !scripts.is_empty() {
-        journal.debug(format_args!("agent: No handler for {event}"));
+        logger.debug(format_args!("agent: No handler for {event}"));
     }
 }

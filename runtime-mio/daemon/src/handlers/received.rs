@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 
 use crate::handlers::event_script::EventKind;
 use crate::handlers::invocation::HandlerEvent;
@@ -28,13 +28,13 @@ impl fmt::Display for HandlerEvent {
 /// Logs the start of handling as upstream does. Each kind has its own rate limit, so that a flood
 /// of one kind does not hide the others. The log is rate-limited per call site, hence the three
 /// identical arms.
-pub(super) fn log(event: &HandlerEvent, journal: &mut Journal) {
+pub(super) fn log(event: &HandlerEvent, logger: &mut Logger) {
     match event.kind {
         EventKind::Members(_) | EventKind::Any => {
-            journal.info(format_args!("{PREFIX}{event}"));
+            logger.info(format_args!("{PREFIX}{event}"));
         }
-        EventKind::User => journal.info(format_args!("{PREFIX}{event}")),
-        EventKind::Query => journal.info(format_args!("{PREFIX}{event}")),
+        EventKind::User => logger.info(format_args!("{PREFIX}{event}")),
+        EventKind::Query => logger.info(format_args!("{PREFIX}{event}")),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{io, mem};
 
 use mio::Registry;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
 use villein_core::types::{Name, Tags};
 use villein_core::{RunStatus, Time};
@@ -98,11 +98,11 @@ impl Handlers {
         &mut self,
         now: Time,
         buffer: &mut [u8],
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) -> Vec<Finished> {
         let reads = self.reads_per_script();
         if self.waiting.is_empty() {
-            self.log_dropped(journal);
+            self.log_dropped(logger);
         }
         let mut finished = Vec::new();
         for active in &mut self.active {
@@ -121,14 +121,14 @@ impl Handlers {
             if script.turns_slow(now) {
                 let line = &script.line;
                 let problem = format_args!("agent: Script '{line}' slow, execution exceeding 1s");
-                journal.warn(problem);
+                logger.warn(problem);
             }
             active.script = Some(script);
         }
         for Finished { invocation, ended } in &mut finished {
             self.counts.failures += u64::from(ended.problem.is_some());
             for pipe in mem::take(&mut ended.left_open) {
-                self.leave_open(pipe, invocation, ended, journal);
+                self.leave_open(pipe, invocation, ended, logger);
             }
         }
         finished
@@ -141,7 +141,7 @@ impl Handlers {
         pipe: OutputPipe,
         invocation: &Invocation,
         ended: &Ended,
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) {
         let may_answer = invocation.query.is_some() && ended.problem.is_none();
         let late = if may_answer {
@@ -160,7 +160,7 @@ impl Handlers {
                 "agent: Script '{}' and others left more than {OUTPUTS_LEFT_OPEN_MAX} outputs open: the oldest is closed",
                 invocation.line
             );
-            journal.warn(problem);
+            logger.warn(problem);
         }
     }
 
@@ -191,8 +191,8 @@ impl Handlers {
 
     /// Checks on the handlers adopted from the previous agent (`succession.rs`). Returns `true` if
     /// one has made room in its queue.
-    pub(crate) fn poll_adopted(&mut self, now: Time, journal: &mut Journal) -> bool {
-        self.succession.poll(now, journal)
+    pub(crate) fn poll_adopted(&mut self, now: Time, logger: &mut Logger) -> bool {
+        self.succession.poll(now, logger)
     }
 
     /// Handles a readiness event for a pipe.

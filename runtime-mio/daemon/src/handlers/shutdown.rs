@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::event::Event;
 use villein_core::{MemberEventKind, Name, Time};
 
@@ -57,25 +57,20 @@ impl Handlers {
     }
 
     /// Remembers a user event that is not handled because the agent is stopping.
-    pub(crate) fn add_late(
-        &mut self,
-        event: &Event,
-        scripts: &[EventScript],
-        journal: &mut Journal,
-    ) {
+    pub(crate) fn add_late(&mut self, event: &Event, scripts: &[EventScript], logger: &mut Logger) {
         let Some(event) = HandlerEvent::of(event).filter(|it| it.kind == EventKind::User) else {
             return;
         };
         if !scripts.iter().any(|script| event.matches(script)) {
             // This queues nothing, but logs the event and counts it as handled.
-            self.enqueue(event, scripts, journal);
+            self.enqueue(event, scripts, logger);
         } else if self.late.len() < EVENTS_WAITING_MAX {
             self.late.push(event);
         }
     }
 
     /// Logs the scripts that still run, and the events that were never handled.
-    pub(crate) fn log_unhandled(&self, journal: &mut Journal) {
+    pub(crate) fn log_unhandled(&self, logger: &mut Logger) {
         for script in self.scripts() {
             let line = &script.line;
             let fate = if script.has_timed_out() {
@@ -83,7 +78,7 @@ impl Handlers {
             } else {
                 "still runs"
             };
-            journal.info(format_args!("agent: Script '{line}' {fate} at shutdown"));
+            logger.info(format_args!("agent: Script '{line}' {fate} at shutdown"));
         }
         // The next agent does not get these events, because their first script would run twice.
         for ActiveEvent { event, lines, .. } in &self.active {
@@ -91,7 +86,7 @@ impl Handlers {
                 continue;
             }
             for line in lines {
-                journal.warn(format_args!(
+                logger.warn(format_args!(
                     "agent: Script '{line}' was not started for {event} before the shutdown"
                 ));
             }
@@ -102,7 +97,7 @@ impl Handlers {
             let problem = format_args!(
                 "agent: dropped {count} events at shutdown: their handlers had not started"
             );
-            journal.warn(problem);
+            logger.warn(problem);
         }
         for events in unstarted.chunks(EVENTS_NAMED_PER_LINE) {
             let names = Vec::from_iter(events.iter().map(|event| match event.ltime {
@@ -110,13 +105,13 @@ impl Handlers {
                 ltime => format!("{:.128} (LTime: {ltime})", event.to_string()),
             }));
             let names = names.join(", ");
-            journal.warn(format_args!("agent: Not handled at shutdown: {names}"));
+            logger.warn(format_args!("agent: Not handled at shutdown: {names}"));
         }
     }
 
     /// Lets running scripts, and the services that scripts have started, outlive the agent.
     /// Ends the runs that have no script to continue.
-    pub(crate) fn hand_over(&mut self, now: Time, journal: &mut Journal) {
+    pub(crate) fn hand_over(&mut self, now: Time, logger: &mut Logger) {
         for active in &mut self.active {
             if let Some(script) = &mut active.script {
                 script.await_launch();
@@ -126,12 +121,12 @@ impl Handlers {
             }
         }
         let own = self.active.iter().filter_map(|it| it.to_record(now));
-        self.succession.stop(own.collect(), journal);
+        self.succession.stop(own.collect(), logger);
         let scripts = self.active.drain(..).filter_map(|it| it.script);
         let services = self.left_open.drain(..).map(LeftOpen::hand_over);
         for result in scripts.map(Script::hand_over).chain(services) {
             if let Err(error) = result {
-                journal.warn(format_args!(
+                logger.warn(format_args!(
                     "agent: Failed to keep the output of a script open after shutdown: {error}"
                 ));
             }

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use villein::internal::files::durable::PRIVATE;
+use villein::internal::log::Logger;
+use villein::internal::os::errors::os_error;
+use villein::internal::os::threads::{self, Watched};
 use villein_core::{InheritedRun, RunId};
 
 use crate::handlers::identity::ProcessId;
 use crate::limits::HANDLER_STATE_BYTES_MAX;
 use crate::sys::files;
-use villein::internal::files::durable::PRIVATE;
-use villein::internal::log::Journal;
-use villein::internal::os::errors::os_error;
-use villein::internal::os::threads::{self, Watched};
 
 /// Stack size of the writing thread.
 const STACK_BYTES: usize = 128 << 10;
@@ -99,12 +99,12 @@ impl StateFile {
     }
 
     /// Reads the state of the previous agent.
-    pub(super) fn read(&self, journal: &mut Journal) -> State {
+    pub(super) fn read(&self, logger: &mut Logger) -> State {
         read(&self.path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 let path = self.path.display();
                 let error = os_error(&error);
-                journal.warn(format_args!(
+                logger.warn(format_args!(
                     "agent: Ignoring {path}, so handlers of the previous agent are not adopted: {error}"
                 ));
             }
@@ -128,11 +128,11 @@ impl StateFile {
         }
     }
 
-    pub(super) fn log_error(&self, journal: &mut Journal) {
+    pub(super) fn log_error(&self, logger: &mut Logger) {
         if let Some(error) = self.mailbox.lock().error.take() {
             let path = self.path.display();
             let error = os_error(&error);
-            journal.warn(format_args!(
+            logger.warn(format_args!(
                 "agent: Failed to write {path}, so the next agent cannot adopt running handlers: {error}"
             ));
         }

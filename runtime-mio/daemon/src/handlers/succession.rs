@@ -16,7 +16,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::os::sys::time_with_sleep;
 use villein_core::go::duration::GoDuration;
 use villein_core::limits::HANDLER_KILL_DELAY;
@@ -81,14 +81,14 @@ fn inherited(run: &InheritedRun) -> Request {
 
 impl Succession {
     /// Adopts the handlers that the previous agent has recorded beside its snapshot.
-    pub(crate) fn open(snapshot: Option<&Path>, journal: &mut Journal) -> Self {
+    pub(crate) fn open(snapshot: Option<&Path>, logger: &mut Logger) -> Self {
         let Some(file) = snapshot.and_then(StateFile::beside) else {
             return Self::default();
         };
         let Some(boot_id) = boot_id() else {
             return Self::default();
         };
-        let state = file.read(journal);
+        let state = file.read(logger);
         let is_same_boot = state.boot_id == boot_id;
         let mut succession = Self {
             file: Some(file),
@@ -107,17 +107,17 @@ impl Succession {
             } else if handler.process.has_started_this_agent() {
                 succession.runs.retain(|run| !is_awaiting(run, &handler));
             } else {
-                succession.adopt(handler, journal);
+                succession.adopt(handler, logger);
             }
         }
         succession.requests = succession.runs.iter().map(inherited).collect();
         succession
     }
 
-    fn adopt(&mut self, mut handler: Handler, journal: &mut Journal) {
+    fn adopt(&mut self, mut handler: Handler, logger: &mut Logger) {
         let line = &handler.line;
         let pid = handler.process.pid;
-        journal.info(format_args!(
+        logger.info(format_args!(
             "agent: Adopted script '{line}' (pid {pid}), which an earlier agent has started"
         ));
         let release = Limit::Release(uptime() + ADOPTED_WAIT_MAX);
@@ -141,9 +141,9 @@ impl Succession {
 
     /// Checks on the adopted handlers, and ends those that have timed out. Returns `true` if a place
     /// in a queue has become free.
-    pub(super) fn poll(&mut self, now: Time, journal: &mut Journal) -> bool {
+    pub(super) fn poll(&mut self, now: Time, logger: &mut Logger) -> bool {
         if let Some(file) = &self.file {
-            file.log_error(journal);
+            file.log_error(logger);
         }
         if self.deadline().is_none_or(|at| now < at) {
             return false;
@@ -153,7 +153,7 @@ impl Succession {
         let before = self.adopted.len();
         for mut adopted in std::mem::take(&mut self.adopted) {
             match adopted.poll() {
-                Some(fate) => self.end(&adopted.handler, fate, journal),
+                Some(fate) => self.end(&adopted.handler, fate, logger),
                 None => self.adopted.push(adopted),
             }
         }
@@ -168,20 +168,20 @@ impl Succession {
         Some(self.last_poll + POLL_INTERVAL)
     }
 
-    fn end(&mut self, handler: &Handler, fate: Fate, journal: &mut Journal) {
+    fn end(&mut self, handler: &Handler, fate: Fate, logger: &mut Logger) {
         let line = &handler.line;
         match fate {
-            Fate::Ended => journal.info(format_args!(
+            Fate::Ended => logger.info(format_args!(
                 "agent: Adopted script '{line}' has ended. Its exit code is unknown"
             )),
-            Fate::TimedOut => journal.error(format_args!(
+            Fate::TimedOut => logger.error(format_args!(
                 "agent: Adopted script '{line}' has timed out, and was ended"
             )),
-            Fate::Unstoppable => journal.error(format_args!(
+            Fate::Unstoppable => logger.error(format_args!(
                 "agent: Adopted script '{line}' (pid {}) has timed out, but this user cannot end it. It no longer delays other handlers",
                 handler.process.pid
             )),
-            Fate::Released => journal.warn(format_args!(
+            Fate::Released => logger.warn(format_args!(
                 "agent: Adopted script '{line}' still runs after {}, and no longer delays other handlers. Set event_handler_timeout to end such scripts",
                 GoDuration(ADOPTED_WAIT_MAX)
             )),
@@ -232,10 +232,10 @@ impl Succession {
     }
 
     /// Kills the adopted handlers that have timed out, and records the orderly stop.
-    pub(super) fn stop(&mut self, own: Vec<Handler>, journal: &mut Journal) {
+    pub(super) fn stop(&mut self, own: Vec<Handler>, logger: &mut Logger) {
         let overdue = self.adopted.extract_if(.., |it| it.kill_at.is_some());
         for adopted in Vec::from_iter(overdue) {
-            self.end(&adopted.handler, adopted.kill(), journal);
+            self.end(&adopted.handler, adopted.kill(), logger);
         }
         if !(own.is_empty() && self.adopted.is_empty() && self.runs.is_empty()) {
             self.write(own, true);
@@ -331,7 +331,7 @@ mod tests {
     /// A host on which an earlier agent has left a process running.
     struct Host {
         folder: Folder,
-        journal: Journal,
+        logger: Logger,
         child: Child,
         /// The process that [`Self::record`] names.
         pid: u32,
@@ -346,7 +346,7 @@ mod tests {
             Self {
                 pid: child.id(),
                 folder,
-                journal: Journal::new(Box::new(std::io::sink()), Level::Err),
+                logger: Logger::new(Box::new(std::io::sink()), Level::Err),
                 child,
             }
         }
@@ -368,11 +368,11 @@ mod tests {
 
         fn open(&mut self) -> Succession {
             let snapshot = self.folder.path("snapshot");
-            Succession::open(Some(Path::new(&snapshot)), &mut self.journal)
+            Succession::open(Some(Path::new(&snapshot)), &mut self.logger)
         }
 
         fn has_logged(&self, text: &str) -> bool {
-            self.journal.since(0).any(|line| line.text.contains(text))
+            self.logger.since(0).any(|line| line.text.contains(text))
         }
     }
 
@@ -423,9 +423,9 @@ mod tests {
         let mut second = host.open();
         assert_eq!(second.adopted[0].handler.limit, limit);
         assert!(!second.runs[0].is_orderly, "the first one has crashed");
-        assert!(!second.poll(Time::ZERO + POLL_INTERVAL, &mut host.journal));
+        assert!(!second.poll(Time::ZERO + POLL_INTERVAL, &mut host.logger));
         second.adopted[0].handler.limit = Some(Limit::Release(uptime()));
-        assert!(second.poll(Time::ZERO + 2 * POLL_INTERVAL, &mut host.journal));
+        assert!(second.poll(Time::ZERO + 2 * POLL_INTERVAL, &mut host.logger));
         assert!(matches!(host.child.try_wait(), Ok(None)));
     }
 
@@ -448,7 +448,7 @@ mod tests {
         for id in 100..200 {
             succession.on_run_end(RunId(id), &RunResult::new(RunStatus::Ok, ""));
         }
-        succession.stop(Vec::new(), &mut host.journal);
+        succession.stop(Vec::new(), &mut host.logger);
         succession.finish(villein_testing::PATIENCE);
         let ids = Vec::from_iter(host.open().runs.iter().map(|run| run.id.0));
         assert_eq!(

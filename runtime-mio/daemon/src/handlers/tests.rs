@@ -3,18 +3,20 @@
 use std::io;
 use std::time::Duration;
 
-use super::invocation::Invocation;
-use super::pipes::{OutputPipe, Tail};
-use super::process::Ended;
-use super::running::ScriptSettings;
-use super::*;
-use crate::limits::{EVENTS_WAITING_BYTES_MAX, USER_EVENTS_WAITING_MAX};
-use crate::limits::{EVENTS_WAITING_MAX, OUTPUTS_LEFT_OPEN_MAX};
 use mio::{Poll, Token};
 use villein_core::Time;
 use villein_core::event::UserEvent;
 use villein_core::lamport::LamportTime;
 use villein_core::types::Tags;
+
+use super::invocation::Invocation;
+use super::pipes::{OutputPipe, Tail};
+use super::process::Ended;
+use super::running::ScriptSettings;
+use super::*;
+use crate::limits::{
+    EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, OUTPUTS_LEFT_OPEN_MAX, USER_EVENTS_WAITING_MAX,
+};
 
 fn user(name: &str, payload: usize) -> Event {
     let payload = vec![b'\n'; payload].into();
@@ -26,13 +28,13 @@ fn user(name: &str, payload: usize) -> Event {
     })
 }
 
-fn make() -> (Handlers, Journal, Vec<EventScript>) {
+fn make() -> (Handlers, Logger, Vec<EventScript>) {
     let poll = Poll::new().expect("a poll");
     let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
-    let journal = Journal::new(Box::new(io::sink()), Level::Err);
+    let logger = Logger::new(Box::new(io::sink()), Level::Err);
     (
         Handlers::new(waker, Succession::default()),
-        journal,
+        logger,
         EventScript::parse("user:a=x").expect("reads"),
     )
 }
@@ -57,8 +59,8 @@ fn start_script(handlers: &mut Handlers, next: &NextScript, poll: &Poll) {
         .expect("starts");
 }
 
-fn lines(journal: &Journal, part: &str) -> usize {
-    journal
+fn lines(logger: &Logger, part: &str) -> usize {
+    logger
         .since(0)
         .filter(|line| line.text.contains(part))
         .count()
@@ -66,24 +68,24 @@ fn lines(journal: &Journal, part: &str) -> usize {
 
 #[test]
 fn an_event_without_a_handler_takes_no_place() {
-    let (mut handlers, mut journal, scripts) = make();
-    handlers.add(&user("b", 0), &scripts, &mut journal);
+    let (mut handlers, mut logger, scripts) = make();
+    handlers.add(&user("b", 0), &scripts, &mut logger);
     assert!(handlers.waiting.is_empty());
-    handlers.add(&user("a", 0), &scripts, &mut journal);
-    handlers.add(&user("b", 0), &scripts, &mut journal);
+    handlers.add(&user("a", 0), &scripts, &mut logger);
+    handlers.add(&user("b", 0), &scripts, &mut logger);
     assert_eq!(handlers.waiting.len(), 1);
 }
 
 #[test]
 fn a_filter_that_differs_in_case_is_named() {
-    let (mut handlers, mut journal, scripts) = make();
-    handlers.add(&user("A", 0), &scripts, &mut journal);
-    handlers.add(&user("b", 0), &scripts, &mut journal);
+    let (mut handlers, mut logger, scripts) = make();
+    handlers.add(&user("A", 0), &scripts, &mut logger);
+    handlers.add(&user("b", 0), &scripts, &mut logger);
     let near = "[WARN] agent: No handler for user-event: A: the filter 'user:a' differs in case";
     assert_eq!(
         (
-            lines(&journal, near),
-            lines(&journal, "[DEBUG] agent: No handler for user-event: b")
+            lines(&logger, near),
+            lines(&logger, "[DEBUG] agent: No handler for user-event: b")
         ),
         (1, 1)
     );
@@ -91,36 +93,36 @@ fn a_filter_that_differs_in_case_is_named() {
 
 #[test]
 fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
-    let (mut handlers, mut journal, scripts) = make();
+    let (mut handlers, mut logger, scripts) = make();
     for _ in 0..USER_EVENTS_WAITING_MAX {
-        handlers.add(&user("a", 0), &scripts, &mut journal);
+        handlers.add(&user("a", 0), &scripts, &mut logger);
     }
     assert_eq!(
-        (handlers.waiting.len(), lines(&journal, "lag behind")),
+        (handlers.waiting.len(), lines(&logger, "lag behind")),
         (USER_EVENTS_WAITING_MAX, 0)
     );
     for _ in 0..3 {
-        handlers.add(&user("a", 0), &scripts, &mut journal);
+        handlers.add(&user("a", 0), &scripts, &mut logger);
     }
     assert_eq!(
         (
             handlers.waiting.len(),
-            lines(&journal, "lag behind: 32768 events wait")
+            lines(&logger, "lag behind: 32768 events wait")
         ),
         (USER_EVENTS_WAITING_MAX, 1)
     );
     assert_eq!(
-        handlers.next_script(&scripts, NonZeroUsize::MIN, &mut journal),
+        handlers.next_script(&scripts, NonZeroUsize::MIN, &mut logger),
         Some(next(0, "x"))
     );
-    assert_eq!(lines(&journal, "agent: 3 events were dropped"), 1);
+    assert_eq!(lines(&logger, "agent: 3 events were dropped"), 1);
     // While the rate limit forbids the log line, the count is kept.
     let mut said = 0;
     for round in 1..=100 {
         handlers.unlogged_drops += round;
-        let before = lines(&journal, "events were dropped");
-        handlers.log_dropped(&mut journal);
-        let is_said = lines(&journal, "events were dropped") > before;
+        let before = lines(&logger, "events were dropped");
+        handlers.log_dropped(&mut logger);
+        let is_said = lines(&logger, "events were dropped") > before;
         assert_eq!(is_said, handlers.unlogged_drops == 0, "{round}");
         said += usize::from(is_said);
     }
@@ -129,12 +131,12 @@ fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
 
 #[test]
 fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
-    let (mut handlers, mut journal, mut scripts) = make();
+    let (mut handlers, mut logger, mut scripts) = make();
     scripts.extend(EventScript::parse("user:a=y").expect("reads"));
     let poll = Poll::new().expect("a poll");
     let two = NonZeroUsize::new(2).expect("is not zero");
     for _ in 0..3 {
-        handlers.add(&user("a", 0), &scripts, &mut journal);
+        handlers.add(&user("a", 0), &scripts, &mut logger);
     }
     // This line starts no shell and fails at once. The result does not matter here.
     let start = |handlers: &mut Handlers, at| {
@@ -142,14 +144,14 @@ fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
     };
     for at in [0, 1] {
         assert_eq!(
-            handlers.next_script(&scripts, two, &mut journal),
+            handlers.next_script(&scripts, two, &mut logger),
             Some(next(at, "x"))
         );
         start(&mut handlers, at);
     }
     assert_eq!(
         (
-            handlers.next_script(&scripts, two, &mut journal),
+            handlers.next_script(&scripts, two, &mut logger),
             handlers.waiting.len()
         ),
         (None, 1)
@@ -158,15 +160,15 @@ fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
     // event.
     handlers.active[1].script = None;
     assert_eq!(
-        handlers.next_script(&scripts, two, &mut journal),
+        handlers.next_script(&scripts, two, &mut logger),
         Some(next(1, "y"))
     );
     start(&mut handlers, 1);
-    assert_eq!(handlers.next_script(&scripts, two, &mut journal), None);
+    assert_eq!(handlers.next_script(&scripts, two, &mut logger), None);
     handlers.active[0].script = None;
     handlers.active[0].lines.clear();
     assert_eq!(
-        handlers.next_script(&scripts, two, &mut journal),
+        handlers.next_script(&scripts, two, &mut logger),
         Some(next(1, "x"))
     );
     assert_eq!((handlers.active.len(), handlers.waiting.len()), (2, 0));
@@ -178,13 +180,13 @@ fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
     let mut ended = Poll::new().expect("a poll");
     let waker = Waker::new(ended.registry(), Token(0)).expect("a waker");
     let mut handlers = Handlers::new(Arc::new(waker), Succession::default());
-    let mut journal = Journal::new(Box::new(io::sink()), Level::Err);
+    let mut logger = Logger::new(Box::new(io::sink()), Level::Err);
     let scripts = EventScript::parse("user:a=argv:/nonexistent").expect("reads");
     let poll = Poll::new().expect("a poll");
     for _ in 0..=HANDLER_CONCURRENCY_MAX {
-        handlers.add(&user("a", 0), &scripts, &mut journal);
+        handlers.add(&user("a", 0), &scripts, &mut logger);
     }
-    while let Some(line) = handlers.next_script(&scripts, NonZeroUsize::MAX, &mut journal) {
+    while let Some(line) = handlers.next_script(&scripts, NonZeroUsize::MAX, &mut logger) {
         start_script(&mut handlers, &line, &poll);
         // A script holds three more files until its thread has tried to start the process.
         villein_testing::wait_for_events(&mut ended, &mut mio::Events::with_capacity(1));
@@ -198,10 +200,10 @@ fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
 #[test]
 fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
     let _files = villein_testing::lock_many_files();
-    let (mut handlers, mut journal, _) = make();
+    let (mut handlers, mut logger, _) = make();
     let poll = Poll::new().expect("a poll");
     let mut writers = Vec::new();
-    let mut leave = |handlers: &mut Handlers, journal: &mut Journal| {
+    let mut leave = |handlers: &mut Handlers, logger: &mut Logger| {
         let (reader, writer) = crate::sys::process::pipe_from_child().expect("a pipe");
         let output =
             OutputPipe::new(writers.len() as u64, reader, poll.registry()).expect("registers");
@@ -223,18 +225,18 @@ fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
             query: None,
             is_late: false,
         };
-        handlers.leave_open(output, &cause, &ended, journal);
+        handlers.leave_open(output, &cause, &ended, logger);
     };
     for _ in 0..OUTPUTS_LEFT_OPEN_MAX {
-        leave(&mut handlers, &mut journal);
+        leave(&mut handlers, &mut logger);
     }
     assert_eq!(
-        (handlers.left_open.len(), lines(&journal, "outputs open")),
+        (handlers.left_open.len(), lines(&logger, "outputs open")),
         (OUTPUTS_LEFT_OPEN_MAX, 0)
     );
-    leave(&mut handlers, &mut journal);
+    leave(&mut handlers, &mut logger);
     assert_eq!(
-        (handlers.left_open.len(), lines(&journal, "outputs open")),
+        (handlers.left_open.len(), lines(&logger, "outputs open")),
         (OUTPUTS_LEFT_OPEN_MAX, 1)
     );
     let is_open = |handlers: &mut Handlers, pipe| {
@@ -250,13 +252,13 @@ fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
 
 #[test]
 fn events_that_wait_are_bounded_in_bytes_too() {
-    let (mut handlers, mut journal, scripts) = make();
+    let (mut handlers, mut logger, scripts) = make();
     handlers.add(
         &user("a", EVENTS_WAITING_BYTES_MAX - 1),
         &scripts,
-        &mut journal,
+        &mut logger,
     );
-    handlers.add(&user("a", 0), &scripts, &mut journal);
+    handlers.add(&user("a", 0), &scripts, &mut logger);
     assert_eq!((handlers.waiting.len(), handlers.unlogged_drops), (1, 1));
 }
 

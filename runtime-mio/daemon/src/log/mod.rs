@@ -74,7 +74,7 @@ fn with_priority(level: Level, output: &str) -> String {
 mod tests {
     use std::net::SocketAddr;
 
-    use villein::internal::log::Journal;
+    use villein::internal::log::Logger;
     use villein_core::escape::Breaks;
     use villein_core::log::Log;
     use villein_core::types::GossipAddr;
@@ -82,33 +82,30 @@ mod tests {
 
     use super::*;
 
-    fn journal(
-        format: LogFormat,
-        has_priorities: bool,
-    ) -> (Journal, impl Fn(&mut Journal) -> String) {
+    fn logger(format: LogFormat, has_priorities: bool) -> (Logger, impl Fn(&mut Logger) -> String) {
         let output = Output::default();
-        let mut journal = Journal::new(Box::new(output.clone()), Level::Debug);
-        journal.set_format(OutputFormat {
+        let mut logger = Logger::new(Box::new(output.clone()), Level::Debug);
+        logger.set_format(OutputFormat {
             format,
             has_priorities,
         });
-        let text = move |journal: &mut Journal| {
-            journal.finish(|| PATIENCE);
+        let text = move |logger: &mut Logger| {
+            logger.finish(|| PATIENCE);
             output.text()
         };
-        (journal, text)
+        (logger, text)
     }
 
     #[test]
     fn the_journal_of_systemd_gets_the_priority_of_each_line() {
-        let (mut journal, text) = journal(LogFormat::Text, true);
-        journal.open_gate();
-        journal.print(format_args!("==> Serf agent running!"));
+        let (mut logger, text) = logger(LogFormat::Text, true);
+        logger.open_gate();
+        logger.print(format_args!("==> Serf agent running!"));
         for level in [Level::Debug, Level::Info, Level::Warn] {
-            journal.log(level, format_args!("x"));
+            logger.log(level, format_args!("x"));
         }
-        journal.log_lines(Level::Err, Breaks::List, format_args!("failed:\n\n\t* y"));
-        let text = text(&mut journal);
+        logger.log_lines(Level::Err, Breaks::List, format_args!("failed:\n\n\t* y"));
+        let text = text(&mut logger);
         let starts: Vec<&str> = text.lines().map(|line| &line[..3]).collect();
         assert_eq!(
             starts,
@@ -116,33 +113,33 @@ mod tests {
             "{text}"
         );
         assert!(
-            journal.since(0).all(|line| line.text.starts_with('2')),
+            logger.since(0).all(|line| line.text.starts_with('2')),
             "serf monitor shows no priorities"
         );
     }
 
     #[test]
     fn the_journal_of_systemd_gets_the_priority_of_json_lines() {
-        let (mut journal, text) = journal(LogFormat::Json, true);
-        journal.open_gate();
-        journal.warn(format_args!("agent: slow"));
-        journal.error(format_args!("agent: stuck"));
-        let text = text(&mut journal);
+        let (mut logger, text) = logger(LogFormat::Json, true);
+        logger.open_gate();
+        logger.warn(format_args!("agent: slow"));
+        logger.error(format_args!("agent: stuck"));
+        let text = text(&mut logger);
         let starts: Vec<&str> = text.lines().map(|line| &line[..4]).collect();
         assert_eq!(starts, ["<4>{", "<3>{"], "{text}");
     }
 
     #[test]
     fn in_json_everything_is_one_object_per_line() {
-        let (mut journal, text) = journal(LogFormat::Json, false);
-        journal.print(format_args!(
+        let (mut logger, text) = logger(LogFormat::Json, false);
+        logger.print(format_args!(
             "==> Serf agent running!\n    Node name: 'n1'\n"
         ));
-        journal.open_gate();
+        logger.open_gate();
         let addr = GossipAddr::from(SocketAddr::from(([10, 0, 0, 1], 7946)));
-        journal.log_record(&Log::MemberFailed("n\n2".into(), addr), None);
-        journal.warn(format_args!("agent: slow"));
-        let text = text(&mut journal);
+        logger.log_record(&Log::MemberFailed("n\n2".into(), addr), None);
+        logger.warn(format_args!("agent: slow"));
+        let text = text(&mut logger);
         let lines: Vec<serde_json::Value> = text
             .lines()
             .map(|line| serde_json::from_str(line).expect("JSON"))
@@ -173,7 +170,7 @@ mod tests {
             ]
         );
         assert_eq!(lines[3]["event"], serde_json::Value::Null);
-        let kept: Vec<&str> = journal
+        let kept: Vec<&str> = logger
             .since(0)
             .map(|line| line.text.split_once(' ').map_or("", |(_, rest)| &rest[9..]))
             .collect();

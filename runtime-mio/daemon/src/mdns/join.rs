@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use mio::Waker;
 use villein::internal::driver::context::Asker;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::command::Reply;
 use villein_core::escape::Breaks;
 use villein_core::log::Level;
@@ -29,10 +29,10 @@ impl Joiner {
         options: MdnsOptions,
         node: &Node,
         waker: &Arc<Waker>,
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) -> Result<Self, StartError> {
         if let Some(interface) = &options.interface {
-            journal.info(format_args!(
+            logger.info(format_args!(
                 "agent: Starting mDNS listener on interface {interface}"
             ));
         }
@@ -47,7 +47,7 @@ impl Joiner {
         while let Ok(found) = self.discovery.found.try_recv() {
             match found {
                 Found::Problem(problem) => {
-                    context.journal.error(format_args!(
+                    context.logger.error(format_args!(
                         "agent.mdns: Failed to poll for new hosts: {problem}"
                     ));
                 }
@@ -96,10 +96,10 @@ impl Joiner {
         });
         if let Some(problem) = join_failure(reply) {
             let line = format_args!("agent.mdns: Failed to join: {problem}");
-            context.journal.log_lines(Level::Err, Breaks::List, line);
+            context.logger.log_lines(Level::Err, Breaks::List, line);
         } else if let Reply::Joined { contacted, .. } = reply {
             context
-                .journal
+                .logger
                 .info(format_args!("agent.mdns: Joined {contacted} hosts"));
         }
     }

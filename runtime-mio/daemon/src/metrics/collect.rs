@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use mio::Waker;
 use villein::internal::gossip::Arrival;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::log::outlet::{Outlet, Sink};
 use villein::internal::os::clock::Clock;
 use villein_core::event::{Event, MemberEventKind, Status};
@@ -198,7 +198,7 @@ impl Metrics {
     /// Reads periodic values, feeds the sinks, and logs why a dump could not be written.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         if let Some(error) = self.dump.failure() {
-            context.journal.warn(format_args!(
+            context.logger.warn(format_args!(
                 "agent: measurements cannot be written: {error}"
             ));
         }
@@ -209,12 +209,12 @@ impl Metrics {
     pub(crate) fn dump(&mut self, context: &mut Context<'_>) {
         self.telemetry.prepare_dump(context.now, context.node);
         let text = self.telemetry.dump(context.now);
-        self.put(&text, context.journal);
+        self.put(&text, context.logger);
     }
 
-    fn put(&mut self, text: &str, journal: &mut Journal) {
+    fn put(&mut self, text: &str, logger: &mut Logger) {
         if !self.dump.put(text) {
-            journal.warn(format_args!(
+            logger.warn(format_args!(
                 "agent: measurements cannot be written: output is blocked or too slow"
             ));
         }
@@ -264,12 +264,12 @@ mod tests {
         let waker = Arc::new(Waker::new(poll.registry(), mio::Token(0)).expect("a waker"));
         let (reader, sink) = villein_testing::stalled();
         let mut metrics = Metrics::new(&CheckedSettings::default(), Box::new(sink), &waker);
-        let mut journal = Journal::new(Box::new(std::io::sink()), Level::Err);
+        let mut logger = Logger::new(Box::new(std::io::sink()), Level::Err);
         let text = "x".repeat(OUTPUT_BYTES_MAX);
         let problem = "agent: measurements cannot be written: output is blocked or too slow";
         let problems = [(); 2].map(|()| {
-            metrics.put(&text, &mut journal);
-            journal
+            metrics.put(&text, &mut logger);
+            logger
                 .since(0)
                 .filter(|line| line.text.ends_with(problem))
                 .count()

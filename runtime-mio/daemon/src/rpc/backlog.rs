@@ -9,7 +9,7 @@
 //! [`RpcServer::limit_backlog`] updates the share of the one client that has got output. The total
 //! can therefore include bytes that have been written since, and is counted again before any drop.
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::log::pace::Pace;
 use villein_core::log::Level;
 
@@ -20,14 +20,14 @@ use crate::rpc::socket::Peer;
 impl RpcServer {
     /// Updates the size of the data queued for a client. If the total exceeds the limit, the client
     /// with the most queued data loses records. If none of its data can be dropped, it may be closed.
-    pub(crate) fn limit_backlog(&mut self, id: u64, journal: &mut Journal) {
+    pub(crate) fn limit_backlog(&mut self, id: u64, logger: &mut Logger) {
         if let Some(client) = self.clients.get_mut(&id) {
             let of_others = self.queued_bytes.saturating_sub(client.counted_bytes);
             client.counted_bytes = client.queued_bytes();
             self.queued_bytes = of_others.saturating_add(client.counted_bytes);
         }
         if self.queued_bytes > CLIENTS_BACKLOG_BYTES_MAX {
-            self.shrink_backlog(journal);
+            self.shrink_backlog(logger);
         }
     }
 
@@ -50,7 +50,7 @@ impl RpcServer {
             .sum();
     }
 
-    fn shrink_backlog(&mut self, journal: &mut Journal) {
+    fn shrink_backlog(&mut self, logger: &mut Logger) {
         self.recount_backlog();
         while self.queued_bytes > CLIENTS_BACKLOG_BYTES_MAX
             && let Some((&id, client)) = self
@@ -66,7 +66,7 @@ impl RpcServer {
             client.missed += dropped.events as u64;
             client.has_lost_lines |= dropped.lines > 0;
             if dropped.query_records > 0 {
-                log_dropped_query_records(client.peer, dropped.query_records as u64, journal);
+                log_dropped_query_records(client.peer, dropped.query_records as u64, logger);
             }
             self.queued_bytes -= before - client.counted_bytes;
             if client.counted_bytes < before {
@@ -76,15 +76,15 @@ impl RpcServer {
             if self.queued_bytes - client.counted_bytes <= CLIENTS_BACKLOG_BYTES_MAX {
                 return;
             }
-            self.evict(id, Eviction::Backlog, journal);
+            self.evict(id, Eviction::Backlog, logger);
         }
     }
 }
 
 /// Logs that `count` query records were dropped.
-pub(super) fn log_dropped_query_records(peer: Peer, count: u64, journal: &mut Journal) {
+pub(super) fn log_dropped_query_records(peer: Peer, count: u64, logger: &mut Logger) {
     let line = format_args!("agent.ipc: Dropping query record to ipc.client: {peer}");
-    journal.log_at(Pace::of_level(Level::Warn).here(), Level::Warn, count, line);
+    logger.log_at(Pace::of_level(Level::Warn).here(), Level::Warn, count, line);
 }
 
 #[cfg(test)]
@@ -130,7 +130,7 @@ mod tests {
         for _ in 0..4 {
             server
                 .rpc
-                .publish(&event(1 << 20), None, &mut server.journal);
+                .publish(&event(1 << 20), None, &mut server.logger);
         }
         let all = |server: &mut Server| {
             server
@@ -148,7 +148,7 @@ mod tests {
         for _ in 0..4 {
             server
                 .rpc
-                .publish(&event(1 << 20), None, &mut server.journal);
+                .publish(&event(1 << 20), None, &mut server.logger);
         }
         let held = all(&mut server);
         assert!(
@@ -183,7 +183,7 @@ mod tests {
                 },
             ],
         );
-        server.rpc.publish(&event(100), None, &mut server.journal);
+        server.rpc.publish(&event(100), None, &mut server.logger);
         assert!(
             server
                 .rpc
@@ -201,7 +201,7 @@ mod tests {
         let _peers = subscribers(&mut server, 3);
         let unsent = |server: &mut Server, id, bytes| {
             server.rpc.client(id).expect("is connected").unsent = Some(Unsent::new(vec![0; bytes]));
-            server.rpc.limit_backlog(id, &mut server.journal);
+            server.rpc.limit_backlog(id, &mut server.logger);
         };
         unsent(&mut server, 0, CLIENTS_BACKLOG_BYTES_MAX + 1);
         assert_eq!(server.rpc.ids(), [0, 1, 2], "one may be longer");
@@ -240,10 +240,10 @@ mod tests {
             from: b"n1".to_vec(),
             payload: Some(vec![b'x'; 1 << 20]),
         };
-        server.rpc.query_record(0, 7, &word, &mut server.journal);
+        server.rpc.query_record(0, 7, &word, &mut server.logger);
         server
             .rpc
-            .query_record(0, 7, &QueryRecord::Done, &mut server.journal);
+            .query_record(0, 7, &QueryRecord::Done, &mut server.logger);
         server.rpc.client(1).expect("is connected").unsent = Some(Unsent::new(vec![0; 1 << 19]));
         let client = server.rpc.client(0).expect("is connected");
         let before = client.session.queued_bytes();

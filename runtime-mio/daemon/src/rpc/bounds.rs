@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 
 use super::{Client, Eviction, RpcServer};
 use crate::limits::{CLIENT_REQUESTS_BYTES_MAX, CLIENTS_MAX, DESCRIPTORS_KEPT};
@@ -28,7 +28,7 @@ pub(super) fn clients_max(descriptors: Option<u64>) -> usize {
 pub(super) fn make_room(
     clients: &mut BTreeMap<u64, Client>,
     disconnected: &mut Vec<u64>,
-    journal: &mut Journal,
+    logger: &mut Logger,
 ) -> bool {
     let Some((&id, client)) = clients
         .iter()
@@ -39,7 +39,7 @@ pub(super) fn make_room(
     let peer = client.peer;
     let reason = Eviction::Unauthenticated;
     let count = clients.len();
-    journal.warn(format_args!(
+    logger.warn(format_args!(
         "agent.ipc: Closing client: {peer}: {reason}, and {count} are connected"
     ));
     clients.remove(&id);
@@ -50,7 +50,7 @@ pub(super) fn make_room(
 impl RpcServer {
     /// Closes the clients with the largest incomplete requests while the total exceeds
     /// [`CLIENT_REQUESTS_BYTES_MAX`].
-    pub(crate) fn limit_partial_requests(&mut self, journal: &mut Journal) {
+    pub(crate) fn limit_partial_requests(&mut self, logger: &mut Logger) {
         let mut total: usize = self
             .clients
             .values()
@@ -60,7 +60,7 @@ impl RpcServer {
             && let Some((&id, largest)) = self.clients.iter().max_by_key(|(_, it)| it.partial_bytes)
         {
             total -= largest.partial_bytes;
-            self.evict(id, Eviction::PartialRequests, journal);
+            self.evict(id, Eviction::PartialRequests, logger);
         }
     }
 }
@@ -101,14 +101,14 @@ mod tests {
         ] {
             receive(&mut server, id, bytes);
         }
-        server.rpc.limit_partial_requests(&mut server.journal);
+        server.rpc.limit_partial_requests(&mut server.logger);
         assert_eq!(
             (server.rpc.ids(), server.lines("Closing client")),
             (vec![0, 1, 2], 0),
             "it is the limit"
         );
         receive(&mut server, 0, 1);
-        server.rpc.limit_partial_requests(&mut server.journal);
+        server.rpc.limit_partial_requests(&mut server.logger);
         assert_eq!(
             (server.rpc.ids(), server.lines("there is no room")),
             (vec![0, 2], 1)
@@ -119,7 +119,7 @@ mod tests {
             .client(2)
             .expect("is connected")
             .on_request_read();
-        server.rpc.limit_partial_requests(&mut server.journal);
+        server.rpc.limit_partial_requests(&mut server.logger);
         assert_eq!(
             server.rpc.ids(),
             [0, 2],

@@ -7,7 +7,7 @@
 use std::mem;
 use std::time::Duration;
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::log::pace::{Kind, Pace, RateLimit};
 use villein_core::Time;
 use villein_core::log::Level;
@@ -38,11 +38,11 @@ impl MissedEvents {
         }
     }
 
-    fn log(self, journal: &mut Journal) {
+    fn log(self, logger: &mut Logger) {
         let Self { peer, count } = self;
         if count > 0 {
             let line = format_args!("agent.ipc: Dropping event to ipc.client: {peer}");
-            journal.log_at(RATE_LIMIT, Level::Warn, count, line);
+            logger.log_at(RATE_LIMIT, Level::Warn, count, line);
         }
     }
 }
@@ -50,32 +50,32 @@ impl MissedEvents {
 impl RpcServer {
     /// Logs how many events each client has missed, as far as the rate limit allows. Disconnected
     /// clients come first, the others take turns.
-    pub(crate) fn log_missed(&mut self, journal: &mut Journal) {
-        while journal.has_room(RATE_LIMIT)
+    pub(crate) fn log_missed(&mut self, logger: &mut Logger) {
+        while logger.has_room(RATE_LIMIT)
             && let Some(missed) = self.missed_by_disconnected.pop_front()
         {
-            missed.log(journal);
+            missed.log(logger);
         }
         let clients = self.clients.iter_mut();
         let mut waiting: Vec<_> = clients.filter(|(_, client)| client.missed > 0).collect();
         let next = waiting.partition_point(|(id, _)| **id <= self.missed_logged_last);
         waiting.rotate_left(next);
         for (&id, client) in waiting {
-            if !journal.has_room(RATE_LIMIT) {
+            if !logger.has_room(RATE_LIMIT) {
                 return;
             }
-            MissedEvents::take_from(client).log(journal);
+            MissedEvents::take_from(client).log(logger);
             self.missed_logged_last = id;
         }
     }
 
     /// Logs all missed events before the shutdown.
-    pub(crate) fn log_all_missed(&mut self, journal: &mut Journal) {
+    pub(crate) fn log_all_missed(&mut self, logger: &mut Logger) {
         for missed in self.missed_by_disconnected.drain(..) {
-            missed.log(journal);
+            missed.log(logger);
         }
         for client in self.clients.values_mut() {
-            MissedEvents::take_from(client).log(journal);
+            MissedEvents::take_from(client).log(logger);
         }
     }
 
@@ -133,15 +133,15 @@ mod tests {
         };
         let missed = 100;
         for _ in 0..rpc::RECORDS_MAX + missed {
-            server.rpc.publish(&event, None, &mut server.journal);
+            server.rpc.publish(&event, None, &mut server.logger);
         }
         let first = server.lines("Dropping event to ipc.client: ");
         assert!((60..70).contains(&first), "{first}");
         server.rpc.remove(1);
-        server.rpc.log_all_missed(&mut server.journal);
-        server.journal.release(true);
+        server.rpc.log_all_missed(&mut server.logger);
+        server.logger.release(true);
         let (mut lines, mut sum) = (0, 0);
-        for line in server.journal.since(0) {
+        for line in server.logger.since(0) {
             let Some((_, told)) = line
                 .text
                 .split_once("Dropping event to ipc.client: 127.0.0.1:")

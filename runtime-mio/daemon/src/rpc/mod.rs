@@ -42,7 +42,7 @@ use std::net::SocketAddr;
 use std::{fmt, mem};
 
 use mio::Registry;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein::internal::log::pace::Pace;
 use villein_core::Time;
 use villein_core::log::Level;
@@ -154,7 +154,7 @@ impl RpcServer {
     }
 
     /// Accepts the waiting clients and returns their number.
-    pub(crate) fn accept(&mut self, now: Time, registry: &Registry, journal: &mut Journal) -> u64 {
+    pub(crate) fn accept(&mut self, now: Time, registry: &Registry, logger: &mut Logger) -> u64 {
         let before = self.accepted;
         let clients = &mut self.clients;
         let clients_max = self.clients_max;
@@ -163,45 +163,45 @@ impl RpcServer {
                 let problem = format_args!(
                     "agent.ipc: Refused client: {peer}: neither root nor the agent's own user"
                 );
-                journal.warn(problem);
+                logger.warn(problem);
             }
             Ok((_, peer))
                 if clients.len() >= clients_max
-                    && !bounds::make_room(clients, &mut self.disconnected, journal) =>
+                    && !bounds::make_room(clients, &mut self.disconnected, logger) =>
             {
                 let problem =
                     format_args!("agent.ipc: Refused client: {peer}: {clients_max} are connected");
-                journal.warn(problem);
+                logger.warn(problem);
                 self.refused_at_limit = Some(clients_max);
             }
             Ok((mut socket, peer)) => {
                 if let Err(error) = Source::Client(self.accepted).watch(&mut socket, registry) {
-                    return journal
+                    return logger
                         .error(format_args!("agent.ipc: Failed to accept client: {error}"));
                 }
                 let line = format_args!("agent.ipc: Accepted client: {peer}");
-                journal.log_at(Pace::CONNECTION.here(), Level::Info, 1, line);
+                logger.log_at(Pace::CONNECTION.here(), Level::Info, 1, line);
                 clients.insert(self.accepted, Client::new(socket, peer, &self.auth, now));
                 self.accepted += 1;
             }
             Err(error) => {
-                journal.error(format_args!("agent.ipc: Failed to accept client: {error}"));
+                logger.error(format_args!("agent.ipc: Failed to accept client: {error}"));
             }
         });
         self.accepted - before
     }
 
     /// Closes a client that has reached the input limit without authenticating.
-    pub(crate) fn reject(&mut self, id: u64, journal: &mut Journal) {
-        self.evict(id, Eviction::Unauthenticated, journal);
+    pub(crate) fn reject(&mut self, id: u64, logger: &mut Logger) {
+        self.evict(id, Eviction::Unauthenticated, logger);
     }
 
     /// Removes a client and logs the reason. The log is rate-limited per call site, hence
     /// `track_caller`.
     #[track_caller]
-    fn evict(&mut self, id: u64, reason: Eviction, journal: &mut Journal) {
+    fn evict(&mut self, id: u64, reason: Eviction, logger: &mut Logger) {
         if let Some(Client { peer, .. }) = self.clients.get(&id) {
-            journal.warn(format_args!("agent.ipc: Closing client: {peer}: {reason}"));
+            logger.warn(format_args!("agent.ipc: Closing client: {peer}: {reason}"));
         }
         self.remove(id);
     }
@@ -248,18 +248,18 @@ impl RpcServer {
         id: u64,
         seq: u64,
         record: &QueryRecord,
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) {
         if let Some(client) = self.clients.get_mut(&id)
             && client.session.query_record(seq, record)
         {
-            backlog::log_dropped_query_records(client.peer, 1, journal);
+            backlog::log_dropped_query_records(client.peer, 1, logger);
         }
-        self.limit_backlog(id, journal);
+        self.limit_backlog(id, logger);
     }
 
     /// Writes queued data to the sockets, and removes clients that are finished, failed or stalled.
-    pub(crate) fn flush(&mut self, now: Time, journal: &mut Journal) {
+    pub(crate) fn flush(&mut self, now: Time, logger: &mut Logger) {
         let mut ended = Vec::new();
         for (&id, client) in &mut self.clients {
             // The system reports a socket as writable only when much of its buffer is free, which
@@ -279,7 +279,7 @@ impl RpcServer {
         }
         for (id, eviction) in ended {
             match eviction {
-                Some(reason) => self.evict(id, reason, journal),
+                Some(reason) => self.evict(id, reason, logger),
                 None => self.remove(id),
             }
         }

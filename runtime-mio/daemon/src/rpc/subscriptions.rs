@@ -8,7 +8,7 @@
 
 use std::mem;
 
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::event::QueryKey;
 use villein_core::limits::QUERIES_OPEN_MAX;
 
@@ -36,7 +36,7 @@ impl RpcServer {
         &mut self,
         event: &StreamEvent,
         query: Option<QueryKey>,
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) -> bool {
         let mut is_dropped = false;
         for id in self.ids_where(|client| client.session.is_subscribed()) {
@@ -44,32 +44,32 @@ impl RpcServer {
                 continue;
             };
             is_dropped |= client.publish(event, query);
-            self.limit_backlog(id, journal);
+            self.limit_backlog(id, logger);
         }
-        self.log_missed(journal);
+        self.log_missed(logger);
         is_dropped
     }
 
     /// Queues new log lines for the monitors.
-    pub(crate) fn feed_monitors(&mut self, journal: &mut Journal) {
+    pub(crate) fn feed_monitors(&mut self, logger: &mut Logger) {
         let mut to_warn_of = Vec::new();
         for id in self.ids_where(|client| client.next_log_line.is_some()) {
             let Some(client) = self.clients.get_mut(&id) else {
                 continue;
             };
-            let Some(from) = client.next_log_line.replace(journal.next()) else {
+            let Some(from) = client.next_log_line.replace(logger.next()) else {
                 continue;
             };
             let had_caught_up = !client.has_output();
-            // The journal keeps only its latest lines.
-            let mut has_lost = journal.first() > from;
-            for line in journal.since(from) {
+            // The logger keeps only its latest lines.
+            let mut has_lost = logger.first() > from;
+            for line in logger.since(from) {
                 has_lost |= client
                     .session
                     .log_line(Some(line.level), line.text.as_bytes());
             }
-            if from < journal.next() {
-                self.limit_backlog(id, journal);
+            if from < logger.next() {
+                self.limit_backlog(id, logger);
             }
             let Some(client) = self.clients.get_mut(&id) else {
                 continue;
@@ -85,7 +85,7 @@ impl RpcServer {
             }
         }
         for peer in to_warn_of {
-            journal.warn(format_args!(
+            logger.warn(format_args!(
                 "agent.ipc: Dropping logs to ipc.client: {peer}"
             ));
         }

@@ -18,7 +18,7 @@ use crate::rpc_protocol::{self as rpc, Request, SessionAction, StreamEvent};
 pub(super) struct Server {
     poll: Poll,
     pub(super) rpc: RpcServer,
-    pub(super) journal: Journal,
+    pub(super) logger: Logger,
 }
 
 impl Server {
@@ -26,8 +26,8 @@ impl Server {
         let poll = Poll::new().expect("a poll");
         let listener = RpcListener::open("127.0.0.1:0", poll.registry()).expect("listens");
         let rpc = RpcServer::new(listener, Vec::new());
-        let journal = Journal::new(Box::new(io::sink()), Level::Err);
-        Self { poll, rpc, journal }
+        let logger = Logger::new(Box::new(io::sink()), Level::Err);
+        Self { poll, rpc, logger }
     }
 
     /// Connects a client and accepts it.
@@ -37,12 +37,12 @@ impl Server {
         villein_testing::wait_for_events(&mut self.poll, &mut Events::with_capacity(8));
         self.rpc.listener_ready();
         self.rpc
-            .accept(Time::ZERO, self.poll.registry(), &mut self.journal);
+            .accept(Time::ZERO, self.poll.registry(), &mut self.logger);
         peer
     }
 
     pub(super) fn lines(&self, part: &str) -> usize {
-        self.journal
+        self.logger
             .since(0)
             .filter(|line| line.text.contains(part))
             .count()
@@ -161,7 +161,7 @@ fn who_does_not_say_who_it_is_must_go_and_who_did_may_be_silent() {
         (end, vec![0]),
         (end + CLIENT_STALL_MAX, vec![0]),
     ] {
-        server.rpc.flush(now, &mut server.journal);
+        server.rpc.flush(now, &mut server.logger);
         assert_eq!(server.rpc.ids(), left);
     }
     assert_eq!(server.lines("Closing client"), 1);
@@ -198,7 +198,7 @@ fn who_says_much_and_not_who_it_is_must_go() {
             (buffer.len(), "the end")
         ]
     );
-    server.rpc.reject(0, &mut server.journal);
+    server.rpc.reject(0, &mut server.logger);
     assert_eq!(
         (server.rpc.ids(), server.lines("it does not say who it is")),
         (vec![1], 1)
@@ -227,18 +227,18 @@ fn who_takes_nothing_for_long_must_go_and_who_takes_a_little_may_stay() {
     };
     let start = Time::from_millis(1);
     let written = fill(server.rpc.client(0).expect("is connected"));
-    server.rpc.flush(start, &mut server.journal);
+    server.rpc.flush(start, &mut server.logger);
     peer.read_exact(&mut vec![0; usize::try_from(written).expect("fits")])
         .expect("takes some");
     // The socket has room again once the peer's acknowledgements have arrived.
     villein_testing::wait_until(|| fill(server.rpc.client(0).expect("is connected")) > written);
     server
         .rpc
-        .flush(start + CLIENT_STALL_MAX, &mut server.journal);
+        .flush(start + CLIENT_STALL_MAX, &mut server.logger);
     assert_eq!(server.rpc.ids(), [0], "it has taken something");
     server.rpc.flush(
         start + CLIENT_STALL_MAX + CLIENT_STALL_MAX,
-        &mut server.journal,
+        &mut server.logger,
     );
     assert_eq!(
         (server.rpc.ids().len(), server.lines("it takes nothing")),
@@ -260,12 +260,12 @@ fn a_slow_monitor_loses_lines_and_that_is_said_once() {
             },
         ],
     );
-    client.start_monitor(server.journal.next());
+    client.start_monitor(server.logger.next());
     for round in 0..3 {
         for _ in 0..LOG_LINES_MAX - 2 {
-            server.journal.info(format_args!("agent: noise"));
+            server.logger.info(format_args!("agent: noise"));
         }
-        server.rpc.feed_monitors(&mut server.journal);
+        server.rpc.feed_monitors(&mut server.logger);
         assert_eq!(
             server.lines("Dropping logs to ipc.client: 127.0.0.1:"),
             usize::from(round > 0),
@@ -274,8 +274,8 @@ fn a_slow_monitor_loses_lines_and_that_is_said_once() {
     }
     let client = server.rpc.client(0).expect("is connected");
     while client.session.next_output().is_some() {}
-    server.journal.info(format_args!("agent: back"));
-    server.rpc.feed_monitors(&mut server.journal);
+    server.logger.info(format_args!("agent: back"));
+    server.rpc.feed_monitors(&mut server.logger);
     let client = server.rpc.client(0).expect("is connected");
     assert!(
         client.session.has_output() && !client.is_losing_lines,
@@ -307,7 +307,7 @@ fn a_slow_stream_loses_the_newest_events_and_each_is_said() {
         client.flush().expect("writes");
         client.writable = is_writable;
         for _ in 0..rpc::RECORDS_MAX + 2 {
-            server.rpc.publish(&event, None, &mut server.journal);
+            server.rpc.publish(&event, None, &mut server.logger);
         }
     }
     assert_eq!(server.lines("Dropping event to ipc.client: 127.0.0.1:"), 2);
@@ -322,11 +322,11 @@ fn a_slow_asker_loses_answers_but_not_the_end_and_each_is_said() {
         payload: Some(vec![b'x'; 1 << 20]),
     };
     for _ in 0..11 {
-        server.rpc.query_record(0, 7, &answer, &mut server.journal);
+        server.rpc.query_record(0, 7, &answer, &mut server.logger);
     }
     server
         .rpc
-        .query_record(0, 7, &QueryRecord::Done, &mut server.journal);
+        .query_record(0, 7, &QueryRecord::Done, &mut server.logger);
     assert_eq!(
         server.lines("Dropping query record to ipc.client: 127.0.0.1:"),
         2
@@ -363,7 +363,7 @@ fn ids_of_queries_are_remembered_up_to_a_bound() {
     for ltime in 1..=last {
         server
             .rpc
-            .publish(&event, Some(key(ltime)), &mut server.journal);
+            .publish(&event, Some(key(ltime)), &mut server.logger);
         let client = server.rpc.client(0).expect("is connected");
         while client.session.next_output().is_some() {}
     }
@@ -385,13 +385,13 @@ fn a_client_that_is_closed_gets_what_it_is_owed_and_not_for_ever() {
     assert_eq!(client.session.next_action(), None);
     client.close(Time::ZERO);
     client.writable = false;
-    server.rpc.flush(Time::ZERO, &mut server.journal);
+    server.rpc.flush(Time::ZERO, &mut server.logger);
     assert_eq!(
         server.rpc.deadline(Time::ZERO),
         Some(Time::ZERO + CLIENT_CLOSE_MAX)
     );
     server.rpc.client_ready(0, false, true);
-    server.rpc.flush(Time::ZERO, &mut server.journal);
+    server.rpc.flush(Time::ZERO, &mut server.logger);
     assert!(server.rpc.ids().is_empty());
     let mut reply = Vec::new();
     peer.read_to_end(&mut reply).expect("is sent");
@@ -406,6 +406,6 @@ fn a_client_that_is_closed_gets_what_it_is_owed_and_not_for_ever() {
     client.writable = false;
     server
         .rpc
-        .flush(Time::ZERO + CLIENT_CLOSE_MAX, &mut server.journal);
+        .flush(Time::ZERO + CLIENT_CLOSE_MAX, &mut server.logger);
     assert!(server.rpc.ids().is_empty());
 }

@@ -14,9 +14,8 @@ use villein_core::{Input, Node, Output, Request, RequestId, Time};
 
 use self::segments::{Job, Segments, segments};
 use self::writer::Writer;
-use crate::limits::SEGMENT_BYTES_MAX;
-use crate::limits::{DISK_END_MAX, RECORDING_WAITING_BYTES_MAX};
-use crate::log::Journal;
+use crate::limits::{DISK_END_MAX, RECORDING_WAITING_BYTES_MAX, SEGMENT_BYTES_MAX};
+use crate::log::Logger;
 use crate::os::clock::Clock;
 use crate::os::errors::os_error;
 
@@ -71,14 +70,14 @@ pub(crate) enum Notice {
 }
 
 impl Notice {
-    pub(crate) fn log(&self, journal: &mut Journal) {
+    pub(crate) fn log(&self, logger: &mut Logger) {
         match self {
-            Self::Interrupted(why) => journal.error(format_args!(
+            Self::Interrupted(why) => logger.error(format_args!(
                 "agent: The recording is interrupted, it cannot be written: {why}"
             )),
-            Self::Resumed => journal.info(format_args!("agent: Recording again")),
+            Self::Resumed => logger.info(format_args!("agent: Recording again")),
             Self::Warning(problem) => {
-                journal.warn(format_args!("agent: old part of the recording: {problem}"));
+                logger.warn(format_args!("agent: old part of the recording: {problem}"));
             }
         }
     }
@@ -109,13 +108,13 @@ impl Recorder {
     pub(crate) fn start(
         options: RecordOptions,
         node: &Node,
-        journal: &mut Journal,
+        logger: &mut Logger,
     ) -> Result<Self, String> {
         let directory = options.directory.display().to_string();
         let run = u64::try_from(Clock::wall_nanos()).unwrap_or_default();
         let recorder =
             Self::begin(options, run, node).map_err(|why| format!("{directory}: {why}"))?;
-        journal.warn(format_args!(
+        logger.warn(format_args!(
             "agent: Recording to {directory}: the files hold the gossip keys, the seed and everything that is said"
         ));
         Ok(recorder)

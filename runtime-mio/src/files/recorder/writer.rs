@@ -3,7 +3,7 @@
 //! The record of an input is *held* while the core handles it, and *settled* afterwards, when it is
 //! known whether a shorter form is enough. If the core hangs or panics meanwhile, the thread writes
 //! the held record by itself. After a failed write the queue is dropped, and the recorder learns of
-//! it from the next [`Report`].
+//! it from the next [`WriterStatus`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,12 +36,12 @@ struct State {
     /// Record of the input that the core is handling.
     current: Vec<u8>,
     is_closing: bool,
-    report: Report,
+    report: WriterStatus,
 }
 
 /// Results of the writing thread since the last report.
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct WriterStatus {
     /// Error of a failed write. Nothing is queued until this is taken.
     pub(super) failure: Option<io::Error>,
     /// `true` if a segment was started.
@@ -79,7 +79,7 @@ impl Writer {
     }
 
     /// Returns the report and the number of queued bytes.
-    pub(super) fn take_report(&self) -> (Report, usize) {
+    pub(super) fn take_report(&self) -> (WriterStatus, usize) {
         let mut state = self.0.lock();
         (mem::take(&mut state.report), state.appended)
     }

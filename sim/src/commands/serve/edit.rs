@@ -17,7 +17,7 @@ const RANGE_MIN: usize = 5;
 /// The action of a step.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Verb {
+pub(super) enum EditorAction {
     Cut,
     Heal,
     /// With the probability.
@@ -37,7 +37,7 @@ pub(super) fn step(
     scenario: &Scenario,
     at: Time,
     nodes: &[String],
-    verb: &Verb,
+    verb: &EditorAction,
 ) -> Result<String, Refusal> {
     let mut document = parse(text)?;
     insert(
@@ -91,7 +91,7 @@ fn parse(text: &str) -> Result<DocumentMut, Refusal> {
     DocumentMut::from_str(text).map_err(|error| Refusal::new(Status::Invalid, error.message()))
 }
 
-impl Verb {
+impl EditorAction {
     /// Returns the key and the value of the step.
     fn step(
         &self,

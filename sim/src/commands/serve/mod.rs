@@ -24,7 +24,7 @@ use villein_sim::report;
 use villein_sim::report::html::editor::{self, Progress};
 use villein_sim::scenario::Scenario;
 
-use self::edit::Verb;
+use self::edit::EditorAction;
 use self::file::File;
 use self::http::{Refusal, Reply, Request, Status, Token};
 use self::jobs::{Job, Jobs};
@@ -103,7 +103,7 @@ enum Call {
         text: String,
         at: u32,
         nodes: Vec<String>,
-        verb: Verb,
+        verb: EditorAction,
     },
     Expect {
         text: String,

@@ -88,7 +88,7 @@ fn chosen(seed: u64, count: u32) -> BTreeSet<HostId> {
 fn settle(world: &mut World<'_>) {
     while world.now() < world.zero() + LENGTH {
         world.run_for(SECOND);
-        if world.scene().is_whole() {
+        if world.state().is_whole() {
             return;
         }
     }
@@ -96,7 +96,7 @@ fn settle(world: &mut World<'_>) {
 
 fn sample(world: &World<'_>, hit: &BTreeSet<HostId>, begin: Time) -> Sample {
     let meter = world.observer.meter();
-    let place = world.scene().scenario.places();
+    let place = world.state().scenario.places();
     let mut sample = Sample {
         packets: world.network.faults().packets + meter.frames,
         bytes: meter.bytes,

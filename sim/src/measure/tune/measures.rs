@@ -219,7 +219,7 @@ fn partition(cluster: &Cluster<'_>) -> Findings {
     let begun = world.now();
     while world.now() < begun + HEALED_BY {
         world.run_for(SECOND / 10);
-        if world.scene().is_whole() {
+        if world.state().is_whole() {
             return Findings {
                 heal_ms: vec![millis(world.now().since(begun))],
                 ..Findings::default()

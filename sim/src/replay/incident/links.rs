@@ -51,11 +51,13 @@ struct RoundTrip {
 pub(super) fn slow(merged: &Merged<'_>) -> Vec<Fault> {
     let mut faults = Vec::new();
     for (&Route { from, to }, packets) in &merged.packets {
-        let runs = merged.runs(from).chain(merged.runs(to));
+        let processes = merged.processes(from).chain(merged.processes(to));
         let mut trips = Vec::new();
         for ping in packets {
             if let Some(answered) = ping.answered
-                && runs.clone().all(|run| run.pause_at(answered).is_none())
+                && processes
+                    .clone()
+                    .all(|process| process.pause_at(answered).is_none())
             {
                 trips.push(RoundTrip {
                     sent: ping.at,
@@ -154,18 +156,19 @@ impl Series<'_> {
         if smallest >= MTU_MIN && passed.iter().all(|packet| packet.bytes < smallest) {
             return Some(self.fault(FaultKind::Mtu(smallest as u64 - 1), packets));
         }
-        let around = |run: Range<usize>| [&packets[..run.start], &packets[run.end..]];
-        if let Some(run) = unlikely_run(packets, true) {
-            let cut = self.cut(&packets[run.clone()]);
+        let around = |streak: Range<usize>| [&packets[..streak.start], &packets[streak.end..]];
+        if let Some(streak) = unlikely_streak(packets, true) {
+            let cut = self.cut(&packets[streak.clone()]);
             // On a lossy link, many pings in a row get no answer while other packets arrive.
-            let is_doubtful = is_round_trip(packets) && !cut.both && run.len() < ONE_WAY_PINGS_MIN;
+            let is_doubtful =
+                is_round_trip(packets) && !cut.both && streak.len() < ONE_WAY_PINGS_MIN;
             if !is_doubtful || self.dials(&cut.span(), Dial::Refused) > 0 {
-                pending.extend(around(run));
+                pending.extend(around(streak));
                 return Some(cut);
             }
         }
-        if let Some(run) = unlikely_run(packets, false) {
-            pending.extend(around(run));
+        if let Some(streak) = unlikely_streak(packets, false) {
+            pending.extend(around(streak));
             return None;
         }
         // The burst was trimmed to begin and end with a loss, which overstates the rate. So one of
@@ -245,27 +248,27 @@ impl Series<'_> {
     }
 }
 
-/// Returns the longest run of consecutive packets that were all lost, or all delivered if `lost` is
+/// Returns the longest streak of consecutive packets that were all lost, or all delivered if `lost` is
 /// `false`. Returns `None` if chance could explain it. For example, 20 losses in a row are no
 /// chance if one in ten of the other packets was lost, but may be if nine in ten were.
-fn unlikely_run(packets: &[Packet], lost: bool) -> Option<Range<usize>> {
+fn unlikely_streak(packets: &[Packet], lost: bool) -> Option<Range<usize>> {
     let mut start = 0;
     let mut longest = 0..0;
     let mut alike = 0;
-    for run in packets.chunk_by(|one, next| is_lost(one) == is_lost(next)) {
-        if is_lost(&run[0]) == lost {
-            alike += run.len();
-            if run.len() > longest.len() {
-                longest = start..start + run.len();
+    for streak in packets.chunk_by(|one, next| is_lost(one) == is_lost(next)) {
+        if is_lost(&streak[0]) == lost {
+            alike += streak.len();
+            if streak.len() > longest.len() {
+                longest = start..start + streak.len();
             }
         }
-        start += run.len();
+        start += streak.len();
     }
-    // The probability of one such packet is estimated from those outside the run. One is added, so
+    // The probability of one such packet is estimated from those outside the streak. One is added, so
     // that a small sample without any does not give a probability of zero.
     let others = (packets.len() - longest.len()) as u64;
     let alike = (alike - longest.len()) as u64 + u64::from(others > 0);
-    // The expected number of such runs, in billionths.
+    // The expected number of such streaks, in billionths.
     let starts = packets.len().min(1_000) as u64 * BILLION;
     let expected = longest
         .clone()

@@ -1,10 +1,10 @@
-//! Joins the notes of several runs: one list of hosts, one clock, and the fate of each packet.
+//! Joins the observations of several processes: one list of hosts, one clock, and the fate of each packet.
 //!
 //! Each recording has only its own agent's clock and its own names for its peers. A packet is found
 //! again in its receiver's recording by the hash of its bytes. Such pairs show how far the clocks
 //! are apart, and a packet without a pair was lost. Times are in Unix time.
 //!
-//! A *run* is the life of one agent process, and its *notes* are what `replay/observations.rs` has
+//! The *observations* of a process are what `replay/observations.rs` has
 //! collected while replaying it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use villein_core::{Name, Time};
 
 use crate::describe::words;
-use crate::replay::observations::{Connection, Dial, Note, PacketKind};
+use crate::replay::observations::{Connection, Dial, Observation, PacketKind};
 use crate::replay::{InputSpan, Replayed};
 use crate::scenario::{HostId, Route};
 use crate::units::{SECOND, TimeExt};
@@ -31,9 +31,9 @@ const CLOCK_SET: Time = Time::from_millis(1_000_000_000_000);
 
 /// One recorded process with its host. Its times are corrected to the clock that all share.
 pub(super) struct Witness<'a> {
-    pub(super) run: &'a Replayed,
+    pub(super) replayed: &'a Replayed,
     pub(super) host: HostId,
-    /// The time at which the run's own clock showed zero.
+    /// The time at which the process's own clock showed zero.
     origin: Time,
     /// The first and the last input.
     pub(super) span: Range<Time>,
@@ -78,29 +78,29 @@ pub(super) struct Merged<'a> {
     pub(super) dials: BTreeMap<Route, Vec<(Time, Dial)>>,
     /// The times at which packets were read. Those that waited for a paused receiver are left out.
     pub(super) heard: BTreeMap<Route, Vec<Time>>,
-    /// All other notes, each with its time and the host that recorded it.
-    pub(super) notes: Vec<(Time, HostId, &'a Note)>,
+    /// All other observations, each with its time and the host that recorded it.
+    pub(super) observations: Vec<(Time, HostId, &'a Observation)>,
 }
 
 impl<'a> Merged<'a> {
-    /// Returns `None` if no run has an input.
-    pub(super) fn new(runs: &'a [Replayed]) -> Option<Self> {
+    /// Returns `None` if no process has an input.
+    pub(super) fn new(processes: &'a [Replayed]) -> Option<Self> {
         // The same recording may be named twice.
         let mut seen = BTreeSet::new();
-        let is_new = |run: &&'a Replayed| {
-            run.span.is_some() && seen.insert((&run.name, run.started, run.span))
+        let is_new = |process: &&'a Replayed| {
+            process.span.is_some() && seen.insert((&process.name, process.started, process.span))
         };
-        let mut runs: Vec<&Replayed> = runs.iter().filter(is_new).collect();
-        runs.sort_by_key(|run| (run.started, run.span));
-        let skews = skews(&runs);
+        let mut processes: Vec<&Replayed> = processes.iter().filter(is_new).collect();
+        processes.sort_by_key(|process| (process.started, process.span));
+        let skews = skews(&processes);
         let Hosts {
             names,
             places,
-            of_runs,
-        } = hosts(&runs);
+            of_processes,
+        } = hosts(&processes);
         let mut witnesses = Vec::new();
-        for ((run, host), &skew) in runs.iter().zip(of_runs).zip(&skews) {
-            witnesses.push(Witness::new(run, host, skew));
+        for ((process, host), &skew) in processes.iter().zip(of_processes).zip(&skews) {
+            witnesses.push(Witness::new(process, host, skew));
         }
         let spans = witnesses.iter().map(|witness| &witness.span);
         let mut merged = Self {
@@ -117,7 +117,7 @@ impl<'a> Merged<'a> {
             packets: BTreeMap::new(),
             dials: BTreeMap::new(),
             heard: BTreeMap::new(),
-            notes: Vec::new(),
+            observations: Vec::new(),
         };
         merged.collect();
         Some(merged)
@@ -140,8 +140,8 @@ impl<'a> Merged<'a> {
         (0..self.names.len() as u32).map(HostId)
     }
 
-    /// Returns the runs of a host.
-    pub(super) fn runs(&self, host: HostId) -> impl Iterator<Item = &Witness<'a>> + Clone {
+    /// Returns the processes of a host.
+    pub(super) fn processes(&self, host: HostId) -> impl Iterator<Item = &Witness<'a>> + Clone {
         self.witnesses
             .iter()
             .filter(move |witness| witness.host == host)
@@ -153,14 +153,14 @@ impl<'a> Merged<'a> {
             witness.span.start <= window.end && window.start <= witness.span.end
         };
         self.hosts()
-            .filter(|&host| self.runs(host).any(overlaps))
+            .filter(|&host| self.processes(host).any(overlaps))
             .collect()
     }
 
     /// Returns the host of a peer. The address tells two agents of one name apart.
     fn peer(&self, name: &Name, addr: &SocketAddr) -> Option<HostId> {
         let is_it = |witness: &&Witness<'_>| {
-            let config = witness.run.node.config();
+            let config = witness.replayed.node.config();
             config.advertise.socket_addr() == *addr
                 && (name.as_bytes().is_empty() || *name == config.name)
         };
@@ -185,20 +185,20 @@ impl<'a> Merged<'a> {
         self.heard.get(&link).map_or(&[], Vec::as_slice)
     }
 
-    /// Fills the lists from the notes of all runs.
+    /// Fills the lists from the observations of all processes.
     fn collect(&mut self) {
         // For each witness, the host of each of its peers.
         let mut peers: Vec<Vec<Option<HostId>>> = Vec::new();
         for witness in &self.witnesses {
-            let known = witness.run.notes.peers.iter();
+            let known = witness.replayed.observations.peers.iter();
             peers.push(known.map(|(name, addr)| self.peer(name, addr)).collect());
         }
         let reads = Reads::new(&self.witnesses, &peers);
-        self.collect_notes(&peers);
+        self.collect_observations(&peers);
         self.collect_packets(&peers, &reads);
         self.drop_contradicted_arrivals();
-        self.notes.sort_by_key(|&(at, ..)| at);
-        // Runs of one host can overlap if its clock was set back.
+        self.observations.sort_by_key(|&(at, ..)| at);
+        // Processes of one host can overlap if its clock was set back.
         for packets in self.packets.values_mut() {
             packets.sort_by_key(|packet| packet.at);
         }
@@ -211,11 +211,11 @@ impl<'a> Merged<'a> {
     }
 
     /// Collects what needs no comparison between recordings.
-    fn collect_notes(&mut self, peers: &[Vec<Option<HostId>>]) {
+    fn collect_observations(&mut self, peers: &[Vec<Option<HostId>>]) {
         for (witness, peers) in self.witnesses.iter().zip(peers) {
             let host = witness.host;
-            let notes = &witness.run.notes;
-            for read in &notes.read {
+            let observations = &witness.replayed.observations;
+            for read in &observations.read {
                 let at = witness.time(read.at);
                 if let Some(from) = peers[read.from]
                     && witness.pause_at(at).is_none()
@@ -226,14 +226,15 @@ impl<'a> Merged<'a> {
                         .push(at);
                 }
             }
-            for &Connection { at, to, dial } in &notes.dials {
+            for &Connection { at, to, dial } in &observations.dials {
                 if let Some(to) = peers[to] {
                     let dials = self.dials.entry(Route::new(host, to)).or_default();
                     dials.push((witness.time(at), dial));
                 }
             }
-            for (at, note) in &notes.rest {
-                self.notes.push((witness.time(*at), host, note));
+            for (at, observation) in &observations.rest {
+                self.observations
+                    .push((witness.time(*at), host, observation));
             }
         }
     }
@@ -241,15 +242,15 @@ impl<'a> Merged<'a> {
     /// Collects the sent packets, and looks for each in the recording of its receiver.
     fn collect_packets(&mut self, peers: &[Vec<Option<HostId>>], reads: &Reads) {
         for (witness, peers) in self.witnesses.iter().zip(peers) {
-            for sent in &witness.run.notes.sent {
+            for sent in &witness.replayed.observations.sent {
                 let Some(to) = peers[sent.to].filter(|&to| to != witness.host) else {
                     continue;
                 };
                 let at = witness.time(sent.at);
-                let is_covered = |run: &&Witness<'_>| {
-                    run.span.start + MARGIN <= at && at + MARGIN <= run.span.end
+                let is_covered = |process: &&Witness<'_>| {
+                    process.span.start + MARGIN <= at && at + MARGIN <= process.span.end
                 };
-                let arrival = match self.runs(to).find(is_covered) {
+                let arrival = match self.processes(to).find(is_covered) {
                     Some(receiver) => reads.arrival(witness.host, receiver, at, sent.hash),
                     None => Arrival::Unknown,
                 };
@@ -300,7 +301,7 @@ impl<'a> Merged<'a> {
     }
 }
 
-/// The packets that all runs have read and sent. The lists are sorted, so that a binary search
+/// The packets that all processes have read and sent. The lists are sorted, so that a binary search
 /// finds the entries that match in the first two fields and lie in a range of time.
 #[derive(Default)]
 struct Reads {
@@ -316,8 +317,8 @@ impl Reads {
     fn new(witnesses: &[Witness<'_>], peers: &[Vec<Option<HostId>>]) -> Self {
         let mut reads = Self::default();
         for (witness, peers) in witnesses.iter().zip(peers) {
-            let notes = &witness.run.notes;
-            for read in &notes.read {
+            let observations = &witness.replayed.observations;
+            for read in &observations.read {
                 let at = witness.time(read.at);
                 if let Some(hash) = read.hash {
                     reads.decoded.push((witness.host, hash, at));
@@ -325,7 +326,9 @@ impl Reads {
                     reads.undecoded.push((witness.host, from, at));
                 }
             }
-            reads.sent.extend(notes.sent.iter().map(|sent| sent.hash));
+            reads
+                .sent
+                .extend(observations.sent.iter().map(|sent| sent.hash));
         }
         reads.decoded.sort_unstable();
         reads.undecoded.sort_unstable();
@@ -367,22 +370,27 @@ impl Reads {
 }
 
 impl<'a> Witness<'a> {
-    /// `skew` is the number of nanoseconds by which the run's clock was ahead.
-    fn new(run: &'a Replayed, host: HostId, skew: i64) -> Self {
-        let origin = Time::from_nanos(run.started.as_nanos().saturating_add_signed(-skew));
+    /// `skew` is the number of nanoseconds by which the process's clock was ahead.
+    fn new(process: &'a Replayed, host: HostId, skew: i64) -> Self {
+        let origin = Time::from_nanos(process.started.as_nanos().saturating_add_signed(-skew));
         let on_common_clock = |pause: &Range<Time>| {
             origin + pause.start.since_start()..origin + pause.end.since_start()
         };
         Self {
-            run,
+            replayed: process,
             host,
             origin,
-            span: span(run, origin),
-            pauses: run.notes.pauses.iter().map(on_common_clock).collect(),
+            span: span(process, origin),
+            pauses: process
+                .observations
+                .pauses
+                .iter()
+                .map(on_common_clock)
+                .collect(),
         }
     }
 
-    /// Converts a time of the run's own clock.
+    /// Converts a time of the process's own clock.
     fn time(&self, at: Time) -> Time {
         self.origin + at.since_start()
     }
@@ -412,9 +420,9 @@ pub(super) fn median<T: Ord + Copy>(mut values: Vec<T>) -> Option<T> {
     values.get(values.len() / 2).copied()
 }
 
-/// Returns the Unix times of the first and the last input of a run whose clock showed zero at `origin`.
-fn span(run: &Replayed, origin: Time) -> Range<Time> {
-    let InputSpan { first, last } = run.span.unwrap_or_default();
+/// Returns the Unix times of the first and the last input of a process whose clock showed zero at `origin`.
+fn span(process: &Replayed, origin: Time) -> Range<Time> {
+    let InputSpan { first, last } = process.span.unwrap_or_default();
     origin + first.since_start()..origin + last.since_start()
 }
 
@@ -424,16 +432,16 @@ struct Hosts {
     names: Vec<String>,
     /// The host of each member.
     places: BTreeMap<Name, HostId>,
-    /// The host of each run.
-    of_runs: Vec<HostId>,
+    /// The host of each process.
+    of_processes: Vec<HostId>,
 }
 
 /// Numbers the hosts. An agent that runs beside another one of its name is a host of its own.
-fn hosts(runs: &[&Replayed]) -> Hosts {
-    let own = runs.iter().map(|run| &run.node.config().name);
-    let others = runs
+fn hosts(processes: &[&Replayed]) -> Hosts {
+    let own = processes.iter().map(|process| &process.node.config().name);
+    let others = processes
         .iter()
-        .flat_map(|run| &run.notes.peers)
+        .flat_map(|process| &process.observations.peers)
         .map(|(name, _)| name);
     let all = own.chain(others).filter(|name| !name.as_bytes().is_empty());
     let mut names: Vec<String> = Vec::new();
@@ -449,17 +457,18 @@ fn hosts(runs: &[&Replayed]) -> Hosts {
     let sorted = BTreeSet::from_iter(all).into_iter();
     let places = BTreeMap::from_iter(sorted.map(|name| (name.clone(), add(name.to_string()))));
     let mut doubles = BTreeMap::new();
-    let host = |(place, run): (usize, &&Replayed)| {
-        let name = &run.node.config().name;
-        let addr = run.node.config().advertise;
+    let host = |(place, process): (usize, &&Replayed)| {
+        let name = &process.node.config().name;
+        let addr = process.node.config().advertise;
         let is_rival = |earlier: &&Replayed| {
             let config = earlier.node.config();
-            let is_beside = span(earlier, earlier.started).end > span(run, run.started).start;
+            let is_beside =
+                span(earlier, earlier.started).end > span(process, process.started).start;
             config.name == *name
                 && config.advertise.socket_addr() != addr.socket_addr()
                 && is_beside
         };
-        if runs[..place].iter().any(is_rival) {
+        if processes[..place].iter().any(is_rival) {
             *doubles
                 .entry((name.clone(), addr))
                 .or_insert_with(|| add(format!("{name}@{addr}")))
@@ -467,48 +476,52 @@ fn hosts(runs: &[&Replayed]) -> Hosts {
             places[name]
         }
     };
-    let of_runs = runs.iter().enumerate().map(host).collect();
+    let of_processes = processes.iter().enumerate().map(host).collect();
     Hosts {
         names,
         places,
-        of_runs,
+        of_processes,
     }
 }
 
-/// Returns the nanoseconds by which the clock of each run is ahead of the median one. Pings and acks
+/// Returns the nanoseconds by which the clock of each process is ahead of the median one. Pings and acks
 /// seem to take longer towards a clock that is ahead, and shorter from it.
-fn skews(runs: &[&Replayed]) -> Vec<i64> {
+fn skews(processes: &[&Replayed]) -> Vec<i64> {
     // Signed nanoseconds, because a packet can seem to arrive before it was sent.
-    let time = |run: &Replayed, at: Time| (run.started + at.since_start()).as_nanos().cast_signed();
+    let time = |process: &Replayed, at: Time| {
+        (process.started + at.since_start())
+            .as_nanos()
+            .cast_signed()
+    };
     let mut senders = BTreeMap::new();
-    for (place, run) in runs.iter().enumerate() {
-        for sent in run
-            .notes
+    for (place, process) in processes.iter().enumerate() {
+        for sent in process
+            .observations
             .sent
             .iter()
             .filter(|sent| sent.kind != PacketKind::Other)
         {
             // Equal bytes that were sent twice show nothing.
             let sender = senders.entry(sent.hash).and_modify(|sender| *sender = None);
-            sender.or_insert_with(|| Some((place, time(run, sent.at))));
+            sender.or_insert_with(|| Some((place, time(process, sent.at))));
         }
     }
     let mut travels: BTreeMap<(usize, usize), Vec<i64>> = BTreeMap::new();
-    for (place, run) in runs.iter().enumerate() {
-        for read in &run.notes.read {
+    for (place, process) in processes.iter().enumerate() {
+        for read in &process.observations.read {
             if let Some(&Some((sender, at))) = read.hash.and_then(|hash| senders.get(&hash)) {
                 travels
                     .entry((sender, place))
                     .or_default()
-                    .push(time(run, read.at).saturating_sub(at));
+                    .push(time(process, read.at).saturating_sub(at));
             }
         }
     }
     // The fastest packet has waited least.
     let travel = |from, to| travels.get(&(from, to))?.iter().copied().min();
-    let mut skews: Vec<Option<i64>> = vec![None; runs.len()];
+    let mut skews: Vec<Option<i64>> = vec![None; processes.len()];
     while let Some(first) = skews.iter().position(Option::is_none) {
-        // The runs that have exchanged packets with the first one, directly or through others.
+        // The processes that have exchanged packets with the first one, directly or through others.
         let mut group = vec![(first, 0_i64)];
         skews[first] = Some(0);
         let mut next = 0;
@@ -532,15 +545,15 @@ fn skews(runs: &[&Replayed]) -> Vec<i64> {
             Vec::from_iter(
                 group
                     .iter()
-                    .filter(|&&(run, _)| runs[run].started >= start)
+                    .filter(|&&(process, _)| processes[process].started >= start)
                     .map(|&(_, skew)| skew),
             )
         };
         let usual = median(skews_from(CLOCK_SET))
             .or_else(|| median(skews_from(Time::ZERO)))
             .unwrap_or(0);
-        for (run, skew) in group {
-            skews[run] = Some(skew.saturating_sub(usual));
+        for (process, skew) in group {
+            skews[process] = Some(skew.saturating_sub(usual));
         }
     }
     skews.into_iter().flatten().collect()

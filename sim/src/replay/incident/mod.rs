@@ -28,10 +28,10 @@ pub use day::Moment;
 pub use rehearsal::Rehearsal;
 
 use super::Replayed;
-use super::observations::{Note, PacketKind};
+use super::observations::{Observation, PacketKind};
 use crate::describe::words::{self, counted};
 use crate::report::entry_json;
-use crate::results::cause::Clue;
+use crate::results::cause::FailureCause;
 use crate::results::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Route};
 use crate::units::{Clock, SECOND, TimeExt, join};
@@ -42,8 +42,8 @@ use merge::{Arrival, Merged, Packet, within};
 const LEAD: Duration = Duration::from_secs(30);
 const TAIL: Duration = Duration::from_secs(60);
 /// Longest time between a ping and a report that it explains, and the shortest.
-const CLUE_AGE_MAX: Duration = Duration::from_secs(60);
-const CLUE_AGE_MIN: Duration = Duration::from_millis(100);
+const CAUSE_AGE_MAX: Duration = Duration::from_secs(60);
+const CAUSE_AGE_MIN: Duration = Duration::from_millis(100);
 /// Shortest time without a recording at an end of the incident that is mentioned.
 const UNCOVERED: Duration = Duration::from_secs(10);
 /// Smallest difference between clocks that is mentioned.
@@ -57,11 +57,11 @@ pub struct Incident<'a> {
     /// All faults of the recordings, in the order of their beginnings.
     faults: Vec<Fault>,
     outages: Outages,
-    reports: Vec<Report>,
+    reports: Vec<FailureReport>,
 }
 
 /// A recorded agent has marked a member as failed.
-struct Report {
+struct FailureReport {
     at: Time,
     by: HostId,
     of: HostId,
@@ -97,16 +97,16 @@ struct LinkLoss {
 
 impl<'a> Incident<'a> {
     /// Finds the incident between two moments. Without any, it reaches from the first fault to the
-    /// last change. Returns `None` if no run has an input.
+    /// last change. Returns `None` if no process has an input.
     ///
     /// # Errors
     /// Nothing was recorded between the moments.
     pub fn new(
-        runs: &'a [Replayed],
+        processes: &'a [Replayed],
         from: Option<Moment>,
         to: Option<Moment>,
     ) -> Result<Option<Self>, String> {
-        let Some(merged) = Merged::new(runs) else {
+        let Some(merged) = Merged::new(processes) else {
             return Ok(None);
         };
         let slow = links::slow(&merged);
@@ -120,13 +120,18 @@ impl<'a> Incident<'a> {
             reports: Vec::new(),
             merged,
         };
-        let report = |&(at, by, note): &(Time, HostId, &Note)| match note {
-            Note::Member(MemberEventKind::Failed, name, _) => {
+        let report = |&(at, by, observation): &(Time, HostId, &Observation)| match observation {
+            Observation::Member(MemberEventKind::Failed, name, _) => {
                 Some(incident.report(at, by, incident.merged.host(name)?))
             }
             _ => None,
         };
-        incident.reports = incident.merged.notes.iter().filter_map(report).collect();
+        incident.reports = incident
+            .merged
+            .observations
+            .iter()
+            .filter_map(report)
+            .collect();
         incident.narrow(from, to)?;
         Ok(Some(incident))
     }
@@ -162,9 +167,9 @@ impl<'a> Incident<'a> {
     }
 
     /// Finds the packet and the fault behind a report.
-    fn report(&self, at: Time, by: HostId, of: HostId) -> Report {
+    fn report(&self, at: Time, by: HostId, of: HostId) -> FailureReport {
         let packets = self.merged.packets_on(Route::new(by, of));
-        let ages = at.earlier_by(CLUE_AGE_MAX)..at.earlier_by(CLUE_AGE_MIN);
+        let ages = at.earlier_by(CAUSE_AGE_MAX)..at.earlier_by(CAUSE_AGE_MIN);
         let is_missed = |ping: &&Packet| {
             ping.kind == PacketKind::Ping && ping.answered.is_none_or(|ack| ack > at)
         };
@@ -202,7 +207,7 @@ impl<'a> Incident<'a> {
             sent: ping.at,
             text: text(ping),
         });
-        Report {
+        FailureReport {
             at,
             by,
             of,
@@ -219,7 +224,7 @@ impl<'a> Incident<'a> {
         })
     }
 
-    fn reports(&self) -> &[Report] {
+    fn reports(&self) -> &[FailureReport] {
         within(
             &self.reports,
             &(self.window.start..self.window.end.next()),
@@ -242,7 +247,7 @@ impl<'a> Incident<'a> {
     }
 
     /// Returns all reports that one of the faults explains.
-    fn caused_by(&self, fault: &Fault) -> impl Iterator<Item = &Report> {
+    fn caused_by(&self, fault: &Fault) -> impl Iterator<Item = &FailureReport> {
         let is_it = move |place: usize| std::ptr::eq(&self.faults[place], fault);
         self.reports
             .iter()
@@ -277,7 +282,7 @@ impl<'a> Incident<'a> {
         )
     }
 
-    fn clue(&self, report: &Report) -> Clue {
+    fn cause(&self, report: &FailureReport) -> FailureCause {
         let fault = report.fault.map(|place| &self.faults[place]);
         let (at, packet) = match &report.ping {
             Some(ping) => (ping.sent, ping.text.clone()),
@@ -289,7 +294,7 @@ impl<'a> Incident<'a> {
                 )
             }
         };
-        Clue::new(
+        FailureCause::new(
             self.relative(at),
             packet,
             self.relative(fault.map_or(at, |fault| fault.span().start)),
@@ -322,15 +327,15 @@ impl<'a> Incident<'a> {
                 kind: MemberEventKind::Failed,
                 name: self.merged.name(report.of).to_owned(),
                 place: None,
-                clue: Some(Box::new(self.clue(report))),
+                cause: Some(Box::new(self.cause(report))),
             };
             entries.push((report.at, entry));
         }
-        let notes = within(&self.merged.notes, &self.window, |&(at, ..)| at);
+        let observations = within(&self.merged.observations, &self.window, |&(at, ..)| at);
         entries.extend(
-            notes
+            observations
                 .iter()
-                .filter_map(|&(at, host, note)| Some((at, self.entry(host, note)?))),
+                .filter_map(|&(at, host, observation)| Some((at, self.entry(host, observation)?))),
         );
         entries.sort_by_key(|&(at, _)| at);
         entries
@@ -339,7 +344,7 @@ impl<'a> Incident<'a> {
             .collect()
     }
 
-    fn entry(&self, host: HostId, note: &Note) -> Option<Entry> {
+    fn entry(&self, host: HostId, observation: &Observation) -> Option<Entry> {
         let member = |kind, name| {
             let of = self.merged.host(name).filter(|&of| of != host)?;
             let name = self.merged.name(of).to_owned();
@@ -348,25 +353,25 @@ impl<'a> Incident<'a> {
                 kind,
                 name,
                 place: None,
-                clue: None,
+                cause: None,
             })
         };
-        Some(match note {
-            Note::Member(MemberEventKind::Failed, ..)
-            | Note::Belief(..)
-            | Note::Health(_)
-            | Note::Written(_) => return None,
-            Note::Member(kind, name, _) => member(*kind, name)?,
-            Note::Forced(name) => member(MemberEventKind::Leave, name)?,
-            Note::Heard(_, text) => Entry::Received {
+        Some(match observation {
+            Observation::Member(MemberEventKind::Failed, ..)
+            | Observation::Belief(..)
+            | Observation::Health(_)
+            | Observation::Written(_) => return None,
+            Observation::Member(kind, name, _) => member(*kind, name)?,
+            Observation::Forced(name) => member(MemberEventKind::Leave, name)?,
+            Observation::Heard(_, text) => Entry::Received {
                 host,
                 text: words::printable(text),
             },
-            Note::Warning(text) => Entry::Log {
+            Observation::Warning(text) => Entry::Log {
                 host,
                 text: words::printable(text),
             },
-            Note::Command(command) => {
+            Observation::Command(command) => {
                 let text = match &**command {
                     Command::Join { targets, .. } => format!("join {}", join(targets, ",")),
                     Command::ForceLeave { node, .. } => format!("force-leave {node}"),
@@ -424,13 +429,13 @@ impl<'a> Incident<'a> {
     }
 
     /// Returns the limits of what is shown.
-    fn notes(&self) -> Vec<String> {
+    fn caveats(&self) -> Vec<String> {
         let recorded = self.merged.recorded(&self.window);
         let others = Vec::from_iter(self.merged.hosts().filter(|host| !recorded.contains(host)));
-        let mut notes = Vec::new();
+        let mut caveats = Vec::new();
         if !others.is_empty() {
             let names = self.merged.list(&others);
-            notes.push(format!("There is no recording of {names}. Faults there show only in the pings and connections of the others."));
+            caveats.push(format!("There is no recording of {names}. Faults there show only in the pings and connections of the others."));
         }
         for &(host, skew) in &self.merged.skews {
             let size = Duration::from_nanos(skew.unsigned_abs());
@@ -439,13 +444,13 @@ impl<'a> Incident<'a> {
             }
             let name = self.merged.name(host);
             let way = if skew > 0 { "ahead" } else { "behind" };
-            notes.push(format!(
+            caveats.push(format!(
                 "The clock of {name} was {} {way}. Its times are corrected.",
                 About(size)
             ));
         }
         for &host in &recorded {
-            let spans = self.merged.runs(host).map(|run| &run.span);
+            let spans = self.merged.processes(host).map(|process| &process.span);
             let first = spans
                 .clone()
                 .map(|span| span.start)
@@ -455,29 +460,29 @@ impl<'a> Incident<'a> {
             let is_late = first > self.window.start + UNCOVERED;
             let is_early = last + UNCOVERED < self.window.end
                 && self.outages.at(host, last + SECOND).is_none();
-            let mut note = |edge, at| {
+            let mut caveat = |edge, at| {
                 let at = Clock::Wall(Time::ZERO).show(at);
-                notes.push(format!(
+                caveats.push(format!(
                     "The recording of {} {edge} at {at}.",
                     self.merged.name(host)
                 ));
             };
             if is_late {
-                note("begins", first);
+                caveat("begins", first);
             }
             if is_early {
-                note("ends", last);
+                caveat("ends", last);
             }
         }
         if let Some(&Route { from, to }) = self.merged.mismatched.first() {
             let from = self.merged.name(from);
             let to = self.merged.name(to);
-            notes.push(format!(
+            caveats.push(format!(
                 "The recordings of {from} and {to} are probably from different clusters: {to} has answered pings that it has not recorded."
             ));
         }
-        notes.dedup();
-        notes
+        caveats.dedup();
+        caveats
     }
 
     /// Returns the time and the recorded members.
@@ -504,7 +509,7 @@ impl<'a> Incident<'a> {
         let is_before = |(_, entry): &(Time, Entry)| {
             !matches!(
                 entry,
-                Entry::Step { .. } | Entry::Member { clue: Some(_), .. }
+                Entry::Step { .. } | Entry::Member { cause: Some(_), .. }
             )
         };
         for (at, entry) in self.entries().into_iter().skip_while(is_before) {
@@ -525,7 +530,11 @@ impl<'a> Incident<'a> {
                 "lost      {lost} of {all} packets from {link}, over the whole time"
             ));
         }
-        lines.extend(self.notes().iter().map(|note| format!("note      {note}")));
+        lines.extend(
+            self.caveats()
+                .iter()
+                .map(|caveat| format!("note      {caveat}")),
+        );
         lines.join("\n").trim_end().to_owned() + "\n\n"
     }
 
@@ -536,7 +545,7 @@ impl<'a> Incident<'a> {
         let mut lines = vec![json!({
             "kind": "incident", "unix_ns": self.window.start.as_nanos(),
             "span_ns": self.relative(OPEN).as_nanos(), "members": self.merged.names,
-            "recorded": names(&self.merged.recorded(&self.window)), "notes": self.notes(),
+            "recorded": names(&self.merged.recorded(&self.window)), "notes": self.caveats(),
         })];
         lines.extend(self.faults().map(|fault| {
             let Range { start, end } = fault.span();

@@ -11,7 +11,7 @@ use super::fault::FaultKind;
 use super::merge::within;
 use super::{Incident, LostPacket};
 use crate::describe::words::counted;
-use crate::replay::observations::Note;
+use crate::replay::observations::Observation;
 use crate::report::html::with_history;
 use crate::results::history::History;
 use crate::scenario::HostId;
@@ -34,13 +34,13 @@ impl Incident<'_> {
         let findings = self.findings();
         let bars = self.bars();
         let lost = self.lost();
-        let mut notes = self.notes();
+        let mut caveats = self.caveats();
         for (count, most, what) in [
             (bars.len(), BARS_MAX, "faults"),
             (lost.len(), LOST_MAX, "lost packets"),
         ] {
             if count > most {
-                notes.push(format!(
+                caveats.push(format!(
                     "Only the first {most} of {count} {what} are drawn. --from and --to select a shorter time."
                 ));
             }
@@ -64,7 +64,7 @@ impl Incident<'_> {
             wall: Some(self.window.start.whole_millis()),
             nodes: self.merged.names.iter().map(String::as_str).collect(),
             findings,
-            notes,
+            notes: caveats,
             counters: losses
                 .iter()
                 .map(|loss| (loss.link.as_str(), loss.lost as u64))
@@ -91,8 +91,8 @@ impl Incident<'_> {
             if report.fault.is_none() {
                 let by = self.merged.name(report.by);
                 let of = self.merged.name(report.of);
-                let clue = self.clue(report);
-                let text = format!("{by} reported {of} as failed, because {clue}.");
+                let cause = self.cause(report);
+                let text = format!("{by} reported {of} as failed, because {cause}.");
                 findings.push((self.millis(report.at), text));
             }
         }
@@ -123,34 +123,39 @@ impl Incident<'_> {
         let name = |host| Name::from(merged.name(host));
         let places = merged.hosts().map(|host| (name(host), host)).collect();
         let mut history = History::of(places, self.relative(Time::MAX))?;
-        // Without a note, the state of the host's process may change. That comes first.
+        // Without an observation, the state of the host's process may change. That comes first.
         let edges = |host| {
             let faults = self.outages.of(host).iter().map(|outage| &outage.time);
-            let times = faults.chain(merged.runs(host).map(|run| &run.span));
+            let times = faults.chain(merged.processes(host).map(|process| &process.span));
             let edges = times
                 .flat_map(|time| [time.start, time.end.next()])
                 .chain([Time::ZERO]);
             edges.map(move |at| (at, host, None))
         };
-        let notes = merged
-            .notes
+        let observations = merged
+            .observations
             .iter()
-            .map(|&(at, host, note)| (at, host, Some(note)));
-        let mut all = Vec::from_iter(merged.hosts().flat_map(edges).chain(notes));
+            .map(|&(at, host, observation)| (at, host, Some(observation)));
+        let mut all = Vec::from_iter(merged.hosts().flat_map(edges).chain(observations));
         all.sort_by_key(|&(at, ..)| at);
-        for &(at, host, note) in within(&all, &(Time::ZERO..self.window.end), |&(at, ..)| at) {
+        for &(at, host, observation) in within(&all, &(Time::ZERO..self.window.end), |&(at, ..)| at)
+        {
             let now = self.relative(at);
             let is_shown = at >= self.window.start;
-            match note {
+            match observation {
                 None => history.process(now, host, &name(host), self.process(host, at)),
-                Some(Note::Belief(of, state)) => {
+                Some(Observation::Belief(of, state)) => {
                     if let Some(of) = merged.host(of) {
                         history.set_view(now, host, of.0, *state);
                     }
                 }
-                Some(Note::Health(score)) => history.health(now, host, *score),
-                Some(Note::Heard(id, text)) if is_shown => history.hear(now, host, *id, text),
-                Some(Note::Written(bytes)) if is_shown => history.stream_written(now, *bytes),
+                Some(Observation::Health(score)) => history.health(now, host, *score),
+                Some(Observation::Heard(id, text)) if is_shown => {
+                    history.hear(now, host, *id, text)
+                }
+                Some(Observation::Written(bytes)) if is_shown => {
+                    history.stream_written(now, *bytes)
+                }
                 Some(_) => {}
             }
         }
@@ -168,7 +173,10 @@ impl Incident<'_> {
 
     fn process(&self, host: HostId, at: Time) -> Process {
         let covers = |span: &Range<Time>| span.start <= at && at <= span.end;
-        let is_recorded = self.merged.runs(host).any(|run| covers(&run.span));
+        let is_recorded = self
+            .merged
+            .processes(host)
+            .any(|process| covers(&process.span));
         match self
             .outages
             .at(host, at)

@@ -14,7 +14,7 @@ use villein_page::Belief;
 
 use super::fault::{Fault, FaultKind, OPEN};
 use super::merge::{MARGIN, Merged, Packet, within};
-use crate::replay::observations::{Dial, Note, PAUSE_MIN, PacketKind};
+use crate::replay::observations::{Dial, Observation, PAUSE_MIN, PacketKind};
 use crate::scenario::{HostId, Route};
 use crate::units::TimeExt;
 
@@ -34,11 +34,13 @@ const PAUSES_APART: Duration = Duration::from_secs(10);
 pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
     let mut all = Vec::new();
     let recorded = merged.recorded(&merged.span);
-    let mut notes = notes_by_host(merged);
+    let mut observations = observations_by_host(merged);
     for host in merged.hosts() {
-        let notes = notes.remove(&host).unwrap_or_default();
-        let signs = Signs::new(merged, slow, host, &recorded, &notes);
-        let pauses = merged.runs(host).flat_map(|run| run.pauses.clone());
+        let observations = observations.remove(&host).unwrap_or_default();
+        let signs = Signs::new(merged, slow, host, &recorded, &observations);
+        let pauses = merged
+            .processes(host)
+            .flat_map(|process| process.pauses.clone());
         let mut faults: Vec<Fault> = pauses
             .map(|time| Fault::of_host(FaultKind::Frozen, host, time))
             .collect();
@@ -57,20 +59,23 @@ pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
     all
 }
 
-/// Returns the commands that each host got, and what the recorded agents noted about it.
-fn notes_by_host<'m>(merged: &Merged<'m>) -> BTreeMap<HostId, Vec<(Time, &'m Note)>> {
-    let mut notes = BTreeMap::<_, Vec<_>>::new();
-    for &(at, witness, note) in &merged.notes {
-        let host = match note {
-            Note::Command(_) => Some(witness),
-            Note::Member(_, name, _) | Note::Belief(name, _) => merged.host(name),
+/// Returns the commands that each host got, and what the recorded agents observed about it.
+fn observations_by_host<'m>(merged: &Merged<'m>) -> BTreeMap<HostId, Vec<(Time, &'m Observation)>> {
+    let mut observations = BTreeMap::<_, Vec<_>>::new();
+    for &(at, witness, observation) in &merged.observations {
+        let host = match observation {
+            Observation::Command(_) => Some(witness),
+            Observation::Member(_, name, _) | Observation::Belief(name, _) => merged.host(name),
             _ => None,
         };
         if let Some(host) = host {
-            notes.entry(host).or_default().push((at, note));
+            observations
+                .entry(host)
+                .or_default()
+                .push((at, observation));
         }
     }
-    notes
+    observations
 }
 
 /// All that the recordings have about one host. The lists are sorted by time.
@@ -93,7 +98,7 @@ impl<'m> Signs<'m> {
         slow: &[Fault],
         host: HostId,
         recorded: &[HostId],
-        notes: &[(Time, &Note)],
+        observations: &[(Time, &Observation)],
     ) -> Self {
         let mut signs = Self {
             merged,
@@ -109,7 +114,7 @@ impl<'m> Signs<'m> {
         }
         signs.pings.sort_by_key(|ping| ping.at);
         signs.complete_life();
-        signs.add_notes(notes);
+        signs.add_observations(observations);
         signs.dials.sort_by_key(|&(at, _)| at);
         signs
     }
@@ -123,7 +128,11 @@ impl<'m> Signs<'m> {
                 .filter(|fault| fault.separates(other, host, fault.span().start)),
         );
         let is_telling = |packet: &&Packet| {
-            let waited = |at| merged.runs(other).any(|run| run.pause_at(at).is_some());
+            let waited = |at| {
+                merged
+                    .processes(other)
+                    .any(|process| process.pause_at(at).is_some())
+            };
             let is_slow = slow
                 .iter()
                 .any(|fault| fault.separates(other, host, packet.at));
@@ -154,36 +163,38 @@ impl<'m> Signs<'m> {
                 self.life.push(at..at);
             }
         }
-        let runs = self.merged.runs(self.host);
+        let processes = self.merged.processes(self.host);
         // The last packets of a process arrive after its recording has ended.
         let is_echo = |at: Time| {
-            runs.clone()
-                .any(|run| run.span.start < at + MARGIN && at < run.span.end + MARGIN)
+            processes
+                .clone()
+                .any(|process| process.span.start < at + MARGIN && at < process.span.end + MARGIN)
         };
         self.life.retain(|time| !is_echo(time.start));
-        self.life.extend(runs.map(|run| run.span.clone()));
+        self.life
+            .extend(processes.map(|process| process.span.clone()));
         self.life.sort_by_key(|time| time.start);
     }
 
-    fn add_notes(&mut self, notes: &[(Time, &Note)]) {
-        for &(at, note) in notes {
-            match note {
-                Note::Command(command) => match **command {
+    fn add_observations(&mut self, observations: &[(Time, &Observation)]) {
+        for &(at, observation) in observations {
+            match observation {
+                Observation::Command(command) => match **command {
                     Command::Leave => self.endings.push((at, FaultKind::Left)),
                     Command::Stop => self.endings.push((at, FaultKind::Stopped)),
                     _ => {}
                 },
-                Note::Member(MemberEventKind::Leave, _, _) => {
+                Observation::Member(MemberEventKind::Leave, _, _) => {
                     self.endings.push((at, FaultKind::Left));
                 }
-                Note::Member(_, _, Some(Reason::Stopped)) => {
+                Observation::Member(_, _, Some(Reason::Stopped)) => {
                     self.endings.push((at, FaultKind::Stopped));
                 }
                 // The connection may have been that of a member without a recording.
-                Note::Member(_, _, Some(Reason::Refused)) => {
+                Observation::Member(_, _, Some(Reason::Refused)) => {
                     self.dials.push((at, Dial::Refused));
                 }
-                Note::Belief(_, state)
+                Observation::Belief(_, state)
                     if matches!(state.belief, Belief::Alive | Belief::Suspect) =>
                 {
                     self.was_alive |= at < self.merged.span.start + ENDING;
@@ -220,17 +231,17 @@ impl<'m> Signs<'m> {
     /// Returns the fault in a gap. Most gaps have none: nobody had a reason to talk.
     fn explain(&self, gap: Range<Time>) -> Option<Fault> {
         let fault = |kind, from| Fault::of_host(kind, self.host, from..gap.end);
-        let runs = self.merged.runs(self.host);
-        let is_started = runs
+        let processes = self.merged.processes(self.host);
+        let is_started = processes
             .clone()
-            .any(|run| run.span.start == gap.end && run.run.is_from_start);
+            .any(|process| process.span.start == gap.end && process.replayed.is_from_start);
         if gap.start == Time::ZERO && (is_started || !self.was_alive) {
             return Some(fault(FaultKind::Absent, Time::ZERO));
         }
         // A replay that was ended early shows nothing about the end of the process.
-        let ended = runs
+        let ended = processes
             .clone()
-            .find(|run| run.span.end == gap.start && !run.run.is_over);
+            .find(|process| process.span.end == gap.start && !process.replayed.is_over);
         let is_restarted = ended.is_some() && is_started;
         let pings = within(&self.pings, &gap, |ping| ping.at);
         let dials = within(&self.dials, &gap, |&(at, _)| at);

@@ -12,9 +12,9 @@ use villein_core::{Command, Config, Profile, Time, Wire};
 
 use super::fault::{Fault, FaultKind};
 use super::merge::{median, within};
-use super::{Incident, Report, day};
+use super::{FailureReport, Incident, day};
 use crate::play::{Verdict, play_caught};
-use crate::replay::observations::Note;
+use crate::replay::observations::Observation;
 use crate::scenario::{HostId, Scenario};
 use crate::units::{Length, MILLISECOND, SECOND, Seconds, TimeExt, join};
 
@@ -103,13 +103,13 @@ impl Incident<'_> {
     /// Returns the members with their settings, and the usual delay of the links.
     fn cluster(&self) -> String {
         let merged = &self.merged;
-        let first = merged.witnesses[0].run.node.config();
+        let first = merged.witnesses[0].replayed.node.config();
         let profile = Profile::ALL
             .into_iter()
             .min_by_key(|&profile| changes(first, |row| row.default(profile)).len());
         let profile = profile.unwrap_or(Profile::Lan);
         let all = Vec::from_iter(merged.hosts());
-        let encrypt = !first.keys.is_empty() || merged.witnesses[0].run.node.stats().encrypted;
+        let encrypt = !first.keys.is_empty() || merged.witnesses[0].replayed.node.stats().encrypted;
         let mut text = format!(
             "\n[cluster]\nnodes = {}\nstart = \"joined\"\nprofile = \"{profile}\"\nwire = \"auto\"\nencrypt = {encrypt}\n{}",
             self.nodes(&all),
@@ -118,7 +118,7 @@ impl Incident<'_> {
         let members = merged
             .witnesses
             .iter()
-            .flat_map(|witness| witness.run.node.members());
+            .flat_map(|witness| witness.replayed.node.members());
         let foreign = BTreeSet::from_iter(
             members
                 .filter(|member| !member.native)
@@ -131,9 +131,9 @@ impl Incident<'_> {
                 ""
             });
             match merged
-                .runs(host)
+                .processes(host)
                 .last()
-                .map(|witness| witness.run.node.config())
+                .map(|witness| witness.replayed.node.config())
             {
                 Some(own) => {
                     keys += if own.wire == Wire::Memberlist {
@@ -194,8 +194,10 @@ impl Incident<'_> {
                 });
             }
         }
-        for &(at, host, note) in within(&self.merged.notes, &self.window, |&(at, ..)| at) {
-            if let Note::Command(command) = note
+        for &(at, host, observation) in
+            within(&self.merged.observations, &self.window, |&(at, ..)| at)
+        {
+            if let Observation::Command(command) = observation
                 && let Command::ForceLeave { node, prune } = &**command
                 && let Some(target) = self.merged.host(node)
             {
@@ -313,7 +315,7 @@ impl Incident<'_> {
             }
             // A member that is down from the beginning is not listed in the simulation.
             let is_listed =
-                |report: &&&Report| self.start(member).is_none_or(|start| start < report.at);
+                |report: &&&FailureReport| self.start(member).is_none_or(|start| start < report.at);
             let reports = Vec::from_iter(reports.iter().filter(is_listed));
             for burst in reports.chunk_by(|one, next| next.at.since(one.at) <= EARLY + LATE) {
                 let from = self.relative(burst[0].at);

@@ -12,7 +12,7 @@ use villein_core::{Status, Time};
 
 use super::{Ending, content};
 use crate::play::{
-    Outcome, Plays, Records, panic_message, play_for_packets, play_for_statuses, play_recorded,
+    Collectors, Outcome, Plays, panic_message, play_collecting, play_for_packets, play_for_statuses,
 };
 use crate::results::history::History;
 use crate::results::packet::Packet;
@@ -54,11 +54,11 @@ pub fn run(mut scenario: Scenario, progress: Progress<'_>) -> Option<Value> {
     scenario.plays = 1;
     let mut history = History::new(&scenario)?;
     let played = stoppable(scenario.until, progress, |tick| {
-        let records = Records {
+        let collectors = Collectors {
             history: Some(&mut history),
-            ..Records::default()
+            ..Collectors::default()
         };
-        play_recorded(&scenario, scenario.seed, Plays::Once, records, tick)
+        play_collecting(&scenario, scenario.seed, Plays::Once, collectors, tick)
     })?;
     let ending = match &played {
         Ok(outcome) => Ending::Played(outcome),
@@ -117,14 +117,14 @@ pub fn views(
 
 /// The verdict on an `[[expect]]`.
 #[derive(Serialize)]
-struct Verdict {
+struct ExpectResult {
     line: usize,
     at: u64,
     /// `None` if the run has ended before.
     met: Option<bool>,
 }
 
-fn verdicts(scenario: &Scenario, outcome: Option<&Outcome>) -> Vec<Verdict> {
+fn verdicts(scenario: &Scenario, outcome: Option<&Outcome>) -> Vec<ExpectResult> {
     let tables = scenario
         .expects
         .chunk_by(|one, next| one.table == next.table);
@@ -134,7 +134,7 @@ fn verdicts(scenario: &Scenario, outcome: Option<&Outcome>) -> Vec<Verdict> {
         let unmet = unmet.find(|it| scenario.expects[it.index].table == first.table);
         let is_checked =
             outcome.is_some_and(|it| it.broken.as_ref().is_none_or(|it| it.at > first.by));
-        Verdict {
+        ExpectResult {
             line: first.line,
             at: unmet.map_or(first.by, |it| it.at).whole_millis(),
             met: unmet.map(|_| false).or_else(|| is_checked.then_some(true)),

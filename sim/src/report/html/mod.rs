@@ -77,21 +77,21 @@ pub(crate) fn with_history<'a>(
         at_ms,
         node,
         member,
-        clue,
-    } in &history.clues
+        cause,
+    } in &history.causes
     {
-        let fault = (clue.since.whole_millis(), clue.fault.as_str());
+        let fault = (cause.since.whole_millis(), cause.fault.as_str());
         let place = page.blamed.iter().rposition(|known| *known == fault);
         let place = place.unwrap_or_else(|| {
             page.blamed.push(fault);
             page.blamed.len() - 1
         });
-        page.clues.push((
+        page.causes.push((
             *at_ms,
             *node,
             *member,
-            clue.at.whole_millis(),
-            &clue.packet,
+            cause.at.whole_millis(),
+            &cause.packet,
             place,
         ));
     }
@@ -184,7 +184,7 @@ fn notes(history: &History) -> Vec<String> {
             "deliveries of events and queries are not shown",
         ),
         (
-            left_out.clues,
+            left_out.causes,
             "causes of reports are not shown: their cells show that of another node",
         ),
         (

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::ranges::{natural_order, runs};
+use villein_core::ranges::{consecutive, natural_order};
 
 use super::Style;
 use super::fold::{Coverage, Group};
@@ -68,7 +68,7 @@ pub(super) fn what(
     };
     let is_cut = kind == Kind::Received
         && style == Style::Timeline
-        && runs(&subjects, RUN_MIN).len() > RUNS_MAX;
+        && consecutive(&subjects, RUN_MIN).len() > RUNS_MAX;
     if is_cut || (group.coverage == Coverage::Some && kind != Kind::Suspicion) {
         ending += "; --timeline=full shows which";
     }
@@ -88,7 +88,7 @@ fn members(scenario: &Scenario, group: &Group<'_>, names: &[&str], verb: &str) -
 }
 
 fn events(group: &Group<'_>, texts: &[&str], style: Style) -> Vec<String> {
-    let runs = runs(texts, RUN_MIN);
+    let runs = consecutive(texts, RUN_MIN);
     if style == Style::Snapshot {
         return runs.into_iter().map(|run| run.text).collect();
     }

@@ -1,7 +1,7 @@
 //! The second half of a random scenario, after the faults of `faults.rs`. In this *calm phase*
 //! every fault ends and every member returns, so the cluster must converge and then deliver events
 //! without further warnings. Times are in milliseconds. Steps and expectations are written as TOML
-//! through a `Script`.
+//! through a `ScenarioWriter`.
 
 use super::{ProcessState, Profile, RandomScenario, SPARE, Start, others};
 
@@ -13,13 +13,13 @@ impl RandomScenario {
         self.end_faults(at);
         let at = self.repair_keys(at, profile);
         self.join_the_lost(at + 1_000);
-        self.script.expect("converged = true");
-        self.script.expect("tags_agree = true");
-        self.script.expect("shutdown = []");
-        self.script.expect("delivered = true");
+        self.writer.expect("converged = true");
+        self.writer.expect("tags_agree = true");
+        self.writer.expect("shutdown = []");
+        self.writer.expect("delivered = true");
         let converged = at + profile.converges;
         if !self.falsely_reported {
-            self.script.expect_by(converged, "converged = true");
+            self.writer.expect_by(converged, "converged = true");
         }
         let mut quiet = (at + profile.calm / 2).max(converged + 15_000);
         if self.operations.chance(10) {
@@ -29,14 +29,14 @@ impl RandomScenario {
         }
         self.operations_in_calm(quiet);
         self.rotate_in_calm(quiet);
-        let script = &mut self.script;
+        let writer = &mut self.writer;
         let hosts = &self.final_hosts;
-        script.with(quiet, "event", [&hosts[0]], "name = \"calm\"");
+        writer.with(quiet, "event", [&hosts[0]], "name = \"calm\"");
         let events = "events = { kind = \"user\", name = \"calm\", count = 1 }";
-        script.expect_from(quiet, &format!("at = {hosts:?}\n{events}"));
+        writer.expect_from(quiet, &format!("at = {hosts:?}\n{events}"));
         for line in ["no acks received", "but other probes failed"] {
             let logs = format!("logs = {{ contains = {line:?}, count = 0 }}");
-            script.expect_from(quiet, &logs);
+            writer.expect_from(quiet, &logs);
         }
         quiet + profile.calm / 2
     }
@@ -48,32 +48,32 @@ impl RandomScenario {
         let node = self
             .draw
             .one_of(&self.all(|state| state != ProcessState::Moved));
-        let script = &mut self.script;
+        let writer = &mut self.writer;
         let name = &self.names[node];
         let others = others(&self.final_hosts, std::slice::from_ref(name));
-        script.on(at, "crash", [name]);
+        writer.on(at, "crash", [name]);
         if self.spare {
             self.final_hosts[node] = SPARE.to_owned();
             let back = at + self.draw.below(10_000);
-            script.restart_as(back, SPARE, name);
+            writer.restart_as(back, SPARE, name);
             let tags = format!("at = {others:?}\ntags = {{ {name} = {{ host = {SPARE:?} }} }}");
-            script.expect_by(back + profile.moves, &tags);
+            writer.expect_by(back + profile.moves, &tags);
             back + profile.moves
         } else {
-            script.on(at + self.draw.below(2_000), "restart", [name]);
+            writer.on(at + self.draw.below(2_000), "restart", [name]);
             let events = format!("{{ kind = \"member-failed\", of = [{name:?}], count = 0 }}");
-            script.expect_from(at, &format!("at = {others:?}\nevents = {events}"));
+            writer.expect_from(at, &format!("at = {others:?}\nevents = {events}"));
             at + 2_000
         }
     }
 
     fn end_faults(&mut self, at: u64) {
-        self.script.on(at, "heal", "all");
+        self.writer.on(at, "heal", "all");
         let perfect = "delay = \"1ms..5ms\", loss = \"0%\", duplicate = \"0%\", reorder = \"0%\", corrupt = \"0%\", \
             truncate = \"0%\", refuse = \"0%\", reset = \"0%\", mtu = \"none\", clog = \"0s\", block = \"none\"";
-        self.script.table(at, "link", perfect);
+        self.writer.table(at, "link", perfect);
         for verb in ["plug", "resume", "unstall", "disk_freed"] {
-            self.script.on(at, verb, "*");
+            self.writer.on(at, verb, "*");
         }
         if self.named {
             self.answer(at, &format!("{:?}", [self.address(0), self.address(1)]));
@@ -82,18 +82,18 @@ impl RandomScenario {
             match self.processes[node] {
                 ProcessState::Moved => (),
                 ProcessState::Running if !self.rejoined[node] => (),
-                ProcessState::Down if self.seeded => self.script.on(at + 500, "restart", [name]),
+                ProcessState::Down if self.seeded => self.writer.on(at + 500, "restart", [name]),
                 // By default it would join the first host that runs. That may be a member whose
                 // stalled leave has yet to end, and which is restarted next.
                 ProcessState::Down => {
                     let keys = format!("join = [{:?}]", self.address(self.join_target()));
-                    self.script.with(at + 500, "restart", [name], &keys);
+                    self.writer.with(at + 500, "restart", [name], &keys);
                 }
                 ProcessState::Running | ProcessState::Out => {
                     // A process that was paused starts its leave only now, and refuses to rejoin
                     // until it is complete.
                     for later in [500, 9_000] {
-                        self.script.on(at + later, "rejoin", [name]);
+                        self.writer.on(at + later, "rejoin", [name]);
                     }
                 }
             }
@@ -108,7 +108,7 @@ impl RandomScenario {
         let lost: Vec<&String> = lost.map(|node| &self.final_hosts[node]).collect();
         if !lost.is_empty() {
             let keys = format!("targets = [{:?}]", self.address(target));
-            self.script.with(at, "join", lost, &keys);
+            self.writer.with(at, "join", lost, &keys);
         }
     }
 

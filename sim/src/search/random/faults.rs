@@ -1,7 +1,7 @@
 //! The first half of a random scenario: each call of `fault` adds the steps of one random fault or
 //! command. A fault that does not end by itself lasts until the *calm phase* (`calm.rs`), in which
 //! the cluster must recover. Times are in milliseconds. Steps and expectations are written as TOML
-//! through a `Script`.
+//! through a `ScenarioWriter`.
 
 use super::{LASTS, ProcessState, RandomScenario, SEEDS, SPARE, others};
 
@@ -11,7 +11,7 @@ impl RandomScenario {
             0..3 => self.cut(at),
             3 => {
                 let ends = self.ends();
-                self.script.table(at, "cut_one_way", &ends);
+                self.writer.table(at, "cut_one_way", &ends);
                 self.heal_later(at);
             }
             4..6 => self.crash(at),
@@ -24,7 +24,7 @@ impl RandomScenario {
             15 => self.force_leave(at),
             16 => {
                 let link = self.link().trim_end().replace('\n', ", ");
-                self.script.table(at, "link", &link);
+                self.writer.table(at, "link", &link);
             }
             17..19 => self.command(at, "event", 20, |more| {
                 format!("name = \"storm\", payload = \"{{}}\", count = {}", 1 + more)
@@ -43,7 +43,7 @@ impl RandomScenario {
                 self.falsely_reported |= key;
                 self.attacked |= key;
                 let keys = format!("count = {count}, key = {key}");
-                self.script.with(at, "forge", some, &keys);
+                self.writer.with(at, "forge", some, &keys);
             }
             27..29 => self.misdirect(at),
             29..32 => self.short_cut(at),
@@ -56,7 +56,7 @@ impl RandomScenario {
     fn command(&mut self, at: u64, verb: &str, count: u64, keys: fn(u64) -> String) {
         if let Some(node) = self.one(ProcessState::Running) {
             let keys = keys(self.draw.below(count));
-            self.script.with(at, verb, [&self.names[node]], &keys);
+            self.writer.with(at, verb, [&self.names[node]], &keys);
         }
     }
 
@@ -64,7 +64,7 @@ impl RandomScenario {
     fn afflict(&mut self, at: u64, verb: &str, key: &str, values: &[&str]) {
         let some = self.some();
         let keys = format!("{key} = {:?}", self.draw.one_of(values));
-        self.script.with(at, verb, some, &keys);
+        self.writer.with(at, verb, some, &keys);
     }
 
     /// Draws the senders and receivers of some links.
@@ -77,9 +77,9 @@ impl RandomScenario {
         let groups = self.groups();
         if self.draw.chance(30) {
             let keys = format!("groups = {groups:?}, reset = true");
-            self.script.table(at, "cut", &keys);
+            self.writer.table(at, "cut", &keys);
         } else {
-            self.script.on(at, "cut", groups);
+            self.writer.on(at, "cut", groups);
         }
         self.heal_later(at);
     }
@@ -88,7 +88,7 @@ impl RandomScenario {
     pub(super) fn heal_later(&mut self, at: u64) {
         if self.draw.chance(50) {
             let at = at + self.draw.below(20_000);
-            self.script.on(at, "heal", "all");
+            self.writer.on(at, "heal", "all");
         }
     }
 
@@ -97,9 +97,9 @@ impl RandomScenario {
     fn short_cut(&mut self, at: u64) {
         let one = vec![self.draw.one_of(&self.names)];
         let groups = [&one, &others(&self.names, &one)];
-        self.script.on(at, "cut", groups);
+        self.writer.on(at, "cut", groups);
         let lasts = 500 + self.draw.below(3_500);
-        self.script.on(at + lasts, "heal", groups);
+        self.writer.on(at + lasts, "heal", groups);
     }
 
     /// A firewall between two groups rejects everything for a while: datagrams are dropped,
@@ -109,7 +109,7 @@ impl RandomScenario {
         let lasts = 1_000 + self.draw.below(LASTS - 1_000);
         for (at, block, refuse) in [(at, "udp", "100%"), (at + lasts, "none", "0%")] {
             let keys = format!("{ends}, both = true, block = {block:?}, refuse = {refuse:?}");
-            self.script.table(at, "link", &keys);
+            self.writer.table(at, "link", &keys);
         }
     }
 
@@ -120,7 +120,7 @@ impl RandomScenario {
             return at;
         };
         let groups = self.groups();
-        self.script.on(at, "cut", groups);
+        self.writer.on(at, "cut", groups);
         // Most members are marked failed within 30 s of the cut. They are removed at most 5 s after
         // the timeout.
         at + timeout + 40_000
@@ -132,10 +132,10 @@ impl RandomScenario {
         let kind = self.draw.one_of(&["udp", "tcp"]);
         let both = self.draw.chance(50);
         let keys = |kind| format!("{ends}, both = {both}, block = \"{kind}\"");
-        self.script.table(at, "link", &keys(kind));
+        self.writer.table(at, "link", &keys(kind));
         if self.draw.chance(50) {
             let at = at + self.draw.below(20_000);
-            self.script.table(at, "link", &keys("none"));
+            self.writer.table(at, "link", &keys("none"));
         }
     }
 
@@ -146,8 +146,8 @@ impl RandomScenario {
         let most = (LASTS / (period * 2)).min(5);
         for round in 0..2 + self.draw.below(most - 1) {
             let at = at + round * period * 2;
-            self.script.on(at, "cut", &sides);
-            self.script.on(at + period, "heal", "all");
+            self.writer.on(at, "cut", &sides);
+            self.writer.on(at + period, "heal", "all");
         }
     }
 
@@ -162,25 +162,25 @@ impl RandomScenario {
         if self.draw.chance(50) {
             self.final_hosts[node] = SPARE.to_owned();
             let power = self.draw.chance(50);
-            self.script
+            self.writer
                 .with(at, "crash", [name], &format!("power = {power}"));
             let most = self.draw.one_of(&[2_000, LASTS]);
             let at = at + self.draw.below(most);
-            self.script.restart_as(at, SPARE, name);
+            self.writer.restart_as(at, SPARE, name);
         } else if self.draw.chance(50) {
             self.final_hosts[node] = SPARE.to_owned();
-            self.script.with(at, "leave", [name], "stay = false");
+            self.writer.with(at, "leave", [name], "stay = false");
             // A paused process has not left yet when the spare host takes its name, and would keep
             // it.
             for later in [0, LASTS / 2] {
-                self.script.on(at + later, "resume", [name]);
+                self.writer.on(at + later, "resume", [name]);
             }
-            self.script.on(at + LASTS, "crash", [name]);
-            self.script.restart_as(at + LASTS, SPARE, name);
+            self.writer.on(at + LASTS, "crash", [name]);
+            self.writer.restart_as(at + LASTS, SPARE, name);
         } else {
-            self.script.on(at, "crash", [name]);
+            self.writer.on(at, "crash", [name]);
             let at = at + self.draw.below(LASTS);
-            self.script.restart_as(at, name, SPARE);
+            self.writer.restart_as(at, name, SPARE);
             self.final_names[node] = SPARE.to_owned();
         }
     }
@@ -197,16 +197,16 @@ impl RandomScenario {
     }
 
     pub(super) fn answer(&mut self, at: u64, answer: &str) {
-        self.script
+        self.writer
             .table(at, "dns", &format!("{SEEDS:?} = {answer}"));
     }
 
     fn for_a_while(&mut self, at: u64, begin: &str, end: &str) {
         let some = self.some();
-        self.script.on(at, begin, &some);
+        self.writer.on(at, begin, &some);
         if self.draw.chance(80) {
             let at = at + self.draw.one_of(&[20, 300, 2_000, 10_000]) + self.draw.below(1_000);
-            self.script.on(at, end, &some);
+            self.writer.on(at, end, &some);
         }
     }
 
@@ -217,10 +217,10 @@ impl RandomScenario {
         let power = self.draw.chance(50);
         if power && self.draw.chance(50) {
             // A slow disk has writes in progress when the power fails, so that they are torn.
-            self.script
+            self.writer
                 .with(at - 3_000, "disk_slow", [name], "by = \"1s..5s\"");
         }
-        self.script
+        self.writer
             .with(at, "crash", [name], &format!("power = {power}"));
     }
 
@@ -241,7 +241,7 @@ impl RandomScenario {
             _ => "",
         };
         let keys = format!("nodes = [{name:?}]{disk}{wire}");
-        self.script.table(at, "restart", &keys);
+        self.writer.table(at, "restart", &keys);
     }
 
     fn leave(&mut self, at: u64) {
@@ -252,7 +252,7 @@ impl RandomScenario {
             self.processes[node] = ProcessState::Running;
             self.rejoined[node] = true;
             let name = &self.names[node];
-            return self.script.on(at, "rejoin", [name]);
+            return self.writer.on(at, "rejoin", [name]);
         }
         let Some(node) = self.victim() else { return };
         let stay = self.draw.chance(40);
@@ -265,7 +265,7 @@ impl RandomScenario {
         // nobody.
         self.gone[node] = true;
         let keys = format!("stay = {stay}");
-        self.script.with(at, "leave", [&self.names[node]], &keys);
+        self.writer.with(at, "leave", [&self.names[node]], &keys);
     }
 
     fn force_leave(&mut self, at: u64) {
@@ -280,7 +280,7 @@ impl RandomScenario {
             let place = self.names.iter().position(|name| name == target);
             self.gone[place.unwrap_or_default()] = true;
             let keys = format!("target = {target:?}, prune = {prune}");
-            self.script.with(at, "force_leave", [name], &keys);
+            self.writer.with(at, "force_leave", [name], &keys);
         }
     }
 }

@@ -43,7 +43,7 @@ impl RandomScenario {
             // A first join that fails is not repeated: the links stay perfect until all have
             // joined.
             let link = link.trim_end().replace('\n', ", ");
-            self.script.table(BEGIN, "link", &link);
+            self.writer.table(BEGIN, "link", &link);
         } else {
             let _ = write!(text, "\n[link]\n{link}");
         }
@@ -65,7 +65,7 @@ impl RandomScenario {
         }
         if self.start == Start::Islands {
             let islands = self.groups();
-            self.script.on(0, "cut", islands);
+            self.writer.on(0, "cut", islands);
             self.heal_later(10_000);
         }
         // Agents without `bind` announce their address in another form. Which ones do is not drawn,

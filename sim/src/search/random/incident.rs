@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use super::{SPARE, others, traffic};
 use crate::draw::{Draw, Purpose};
-use crate::scenario::writer::Script;
+use crate::scenario::writer::ScenarioWriter;
 
 /// Time of the first step, in milliseconds.
 const BEGIN: u64 = 10_000;
@@ -51,7 +51,7 @@ struct Incident {
     names: Vec<String>,
     /// `true` if the cluster has a spare host.
     spare: bool,
-    script: Script,
+    writer: ScenarioWriter,
 }
 
 /// Returns the text of the incident for `seed`.
@@ -63,16 +63,16 @@ pub(super) fn scenario(seed: u64) -> String {
         draw,
         names,
         spare: false,
-        script: Script::default(),
+        writer: ScenarioWriter::default(),
     };
     let mut head = incident.head();
     let (title, draw_steps) = incident.draw.one_of(&KINDS);
     let until = draw_steps(&mut incident);
     let mut hosts = incident.names;
-    let mut script = incident.script;
+    let mut writer = incident.writer;
     traffic::some_events(
         seed,
-        &mut script,
+        &mut writer,
         &hosts,
         BEGIN,
         BEGIN + (until - BEGIN) / 4,
@@ -83,7 +83,7 @@ pub(super) fn scenario(seed: u64) -> String {
     }
     format!(
         "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
-        [cluster]\nnodes = {hosts:?}\nstart = \"joined\"\n{head}{script}"
+        [cluster]\nnodes = {hosts:?}\nstart = \"joined\"\n{head}{writer}"
     )
 }
 
@@ -109,22 +109,22 @@ impl Incident {
         for _ in 0..1 + self.draw.below(6) {
             for name in &self.some(self.names.len().div_ceil(4)) {
                 let back = at + self.draw.below(RESTART_MAX);
-                self.script.on(at, "stop", [name]);
-                self.script.on(back, "restart", [name]);
+                self.writer.on(at, "stop", [name]);
+                self.writer.on(back, "restart", [name]);
             }
             at += RESTART_MAX + 3_000 + self.draw.below(5_000);
         }
         // A member that joined while another one was suspected learns of it by an early push/pull.
         at += 4_000;
-        self.script
+        self.writer
             .expect_by(at, "never_events = [\"member-failed\"]");
-        self.script.expect_by(at, "converged = true");
+        self.writer.expect_by(at, "converged = true");
         let killed = self.some(1);
-        self.script.on(at, "crash", &killed);
+        self.writer.on(at, "crash", &killed);
         let others = others(&self.names, &killed);
         let killed = &killed[0];
         let sees = format!("at = {others:?}\nsees = {{ {killed} = \"failed\" }}");
-        self.script.expect(&sees);
+        self.writer.expect(&sees);
         // Gossip may miss one of many members, which then learns it by push/pull.
         let is_large = self.names.len() > 20;
         at + if is_large { 120_000 } else { 25_000 }
@@ -135,7 +135,7 @@ impl Incident {
     fn removed_in_an_outage(&mut self) -> u64 {
         let one = self.some(self.names.len() - 1);
         let other = others(&self.names, &one);
-        self.script.on(BEGIN, "cut", [&one, &other]);
+        self.writer.on(BEGIN, "cut", [&one, &other]);
         // By then, both sides list the other as failed.
         let at = BEGIN + 60_000 + self.draw.below(30_000);
         let all = self.draw.chance(50);
@@ -150,11 +150,11 @@ impl Incident {
             for name in &there[..removed] {
                 let at = at + self.draw.below(3_000);
                 let keys = format!("target = {name:?}");
-                self.script.with(at, "force_leave", [&by], &keys);
+                self.writer.with(at, "force_leave", [&by], &keys);
             }
         }
         let heals = at + 5_000 + self.draw.below(60_000);
-        self.script.on(heals, "heal", "all");
+        self.writer.on(heals, "heal", "all");
         self.converges_by(heals + SETTLES)
     }
 
@@ -171,13 +171,13 @@ impl Incident {
         let back = replaced + 5_000 + self.draw.below(60_000);
         let keys = format!("as = {:?}, join = [{target:?}]", old[0]);
         if is_cut {
-            self.script.on(BEGIN, "cut", [old, others]);
-            self.script.with(replaced, "restart", [SPARE], &keys);
-            self.script.on(back, "heal", "all");
+            self.writer.on(BEGIN, "cut", [old, others]);
+            self.writer.with(replaced, "restart", [SPARE], &keys);
+            self.writer.on(back, "heal", "all");
         } else {
-            self.script.on(BEGIN, "pause", &old);
-            self.script.with(replaced, "restart", [SPARE], &keys);
-            self.script.on(back, "resume", &old);
+            self.writer.on(BEGIN, "pause", &old);
+            self.writer.with(replaced, "restart", [SPARE], &keys);
+            self.writer.on(back, "resume", &old);
         }
         self.converges_by(back + SETTLES)
     }
@@ -198,20 +198,20 @@ impl Incident {
         for (number, (one, other)) in pairs.into_iter().enumerate() {
             if number == sure || self.draw.chance(50) {
                 let at = BEGIN + self.draw.below(10_000);
-                self.script.on(at, "cut", [&sites[one], &sites[other]]);
+                self.writer.on(at, "cut", [&sites[one], &sites[other]]);
             }
         }
         let heals = BEGIN + 30_000 + self.draw.below(90_000);
-        self.script.on(heals, "heal", "all");
-        self.script.expect("never_events = [\"member-failed\"]");
+        self.writer.on(heals, "heal", "all");
+        self.writer.expect("never_events = [\"member-failed\"]");
         self.converges_by(heals + SETTLES)
     }
 
     /// Expects that the cluster has converged at this time, and stays so. Returns the end of the
     /// run.
     fn converges_by(&mut self, at: u64) -> u64 {
-        self.script.expect_by(at, "converged = true");
-        self.script.expect("converged = true");
+        self.writer.expect_by(at, "converged = true");
+        self.writer.expect("converged = true");
         at + 10_000
     }
 

@@ -34,7 +34,7 @@ impl RandomScenario {
                 if self.operations.chance(20) {
                     asker = self.operations.one_of(&self.names);
                 }
-                self.script.with(at, "key", [&asker], &operation);
+                self.writer.with(at, "key", [&asker], &operation);
                 self.key_operations += 1;
                 at += self.operations.below(gap);
             }
@@ -50,7 +50,7 @@ impl RandomScenario {
         // A frozen agent starts its operations only now, and each can take a whole timeout.
         let at = at + 10_000 + self.key_operations * profile.query_timeout;
         for operation in ["install = \"first\"", "use = \"first\""] {
-            self.script.with(at, "key", &self.final_hosts, operation);
+            self.writer.with(at, "key", &self.final_hosts, operation);
         }
         at + 2 * profile.query_timeout
     }
@@ -67,12 +67,12 @@ impl RandomScenario {
         for (number, (operation, key)) in (0..).zip(steps) {
             let keys = format!("{operation} = {key:?}");
             for _ in 0..ATTEMPTS {
-                self.script.with(at + number * 5_000, "key", &asker, &keys);
+                self.writer.with(at + number * 5_000, "key", &asker, &keys);
             }
             let reply = format!("keys {operation} {key}: {count} of {count} nodes answered");
             let replies = format!("at = {asker:?}\nreplies = {{ exactly = {reply:?} }}");
-            self.script.expect_from(at, &replies);
+            self.writer.expect_from(at, &replies);
         }
-        self.script.expect("keys = [\"last\"]");
+        self.writer.expect("keys = [\"last\"]");
     }
 }

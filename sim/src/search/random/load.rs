@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use super::others;
 use crate::draw::{Draw, Purpose};
-use crate::scenario::writer::Script;
+use crate::scenario::writer::ScenarioWriter;
 
 /// Time of the first event, in milliseconds.
 const BEGIN: u64 = 5_000;
@@ -32,7 +32,7 @@ pub(super) struct Stream<'a> {
 
 impl Stream<'_> {
     /// Draws the number and the rate of the events, and adds their step. Returns their number.
-    pub(super) fn add_to(&self, script: &mut Script, draw: &mut Draw) -> u64 {
+    pub(super) fn add_to(&self, writer: &mut ScenarioWriter, draw: &mut Draw) -> u64 {
         let Self {
             at,
             sender,
@@ -47,7 +47,7 @@ impl Stream<'_> {
         let payload = format!("{{}} {}", "x".repeat(payload_bytes));
         let keys = format!("name = {name:?}, count = {count}, coalesce = {coalesce}");
         let event = format!("event = {{ nodes = [{sender:?}], {keys}, payload = {payload:?} }}");
-        script.step(
+        writer.step(
             at,
             &format!("every = \"{every}ms\"\ntimes = {times}\n{event}"),
         );
@@ -59,7 +59,7 @@ impl Stream<'_> {
 struct Load {
     draw: Draw,
     names: Vec<String>,
-    script: Script,
+    writer: ScenarioWriter,
     /// The name and the number of the events of each stream that is not coalesced.
     streams: Vec<(String, u64)>,
 }
@@ -71,7 +71,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut load = Load {
         draw,
         names: (1..=count).map(|number| format!("n{number}")).collect(),
-        script: Script::default(),
+        writer: ScenarioWriter::default(),
         streams: Vec::new(),
     };
     let (title, has_loss, until) = match load.draw.below(20) {
@@ -83,11 +83,11 @@ pub(super) fn scenario(seed: u64) -> String {
         _ => ("more load than members remember", false, load.overflow()),
     };
     let head = load.head(has_loss);
-    load.script.expect("delivered = true");
+    load.writer.expect("delivered = true");
     format!(
         "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
         [cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
-        load.names, load.script
+        load.names, load.writer
     )
 }
 
@@ -128,7 +128,7 @@ impl Load {
             events_max,
             payload_bytes,
         };
-        let count = stream.add_to(&mut self.script, &mut self.draw);
+        let count = stream.add_to(&mut self.writer, &mut self.draw);
         if !coalesce {
             self.streams.push((name, count));
         }
@@ -148,7 +148,7 @@ impl Load {
     fn expect_all(&mut self, members: &[String]) {
         for (name, count) in &self.streams {
             let events = format!("{{ kind = \"user\", name = {name:?}, count = {count} }}");
-            self.script
+            self.writer
                 .expect(&format!("at = {members:?}\nevents = {events}"));
         }
     }
@@ -167,15 +167,15 @@ impl Load {
         for _ in 0..self.draw.below(20) {
             let at = BEGIN + self.draw.below(LASTS);
             let asker = self.draw.one_of(&names);
-            self.script.with(at, "query", [asker], "name = \"load\"");
+            self.writer.with(at, "query", [asker], "name = \"load\"");
         }
         let at = BEGIN + self.draw.below(LASTS);
         let asker = [self.draw.one_of(&names)];
-        self.script
+        self.writer
             .with(at, "run", &asker, "name = \"restart\", batch = \"50%\"");
         let reply = format!("at = {asker:?}\nreplies = \": {} ok\"", names.len());
-        self.script.expect(&reply);
-        self.script.expect("never_events = [\"member-failed\"]");
+        self.writer.expect(&reply);
+        self.writer.expect("never_events = [\"member-failed\"]");
         self.expect_all(&names);
         BEGIN + 2 * LASTS + 10_000
     }
@@ -190,16 +190,16 @@ impl Load {
         let mut complete = self.names.clone();
         match self.draw.below(3) {
             0 => {
-                self.script.on(at, "pause", &one);
-                self.script.on(back, "resume", &one);
+                self.writer.on(at, "pause", &one);
+                self.writer.on(back, "resume", &one);
             }
             1 => {
-                self.script.on(at, "cut", [&one, &others]);
-                self.script.on(back, "heal", "all");
+                self.writer.on(at, "cut", [&one, &others]);
+                self.writer.on(back, "heal", "all");
             }
             _ => {
-                self.script.on(at, "crash", &one);
-                self.script.with(back, "restart", &one, "join = []");
+                self.writer.on(at, "crash", &one);
+                self.writer.with(back, "restart", &one, "join = []");
                 complete = others;
             }
         }
@@ -213,8 +213,8 @@ impl Load {
         let (one, other) = names.split_at(1 + self.draw.index(names.len() - 1));
         let at = BEGIN - 1_000 + self.draw.below(LASTS);
         let heals = at + self.draw.below(60_000);
-        self.script.on(at, "cut", [one, other]);
-        self.script.on(heals, "heal", "all");
+        self.writer.on(at, "cut", [one, other]);
+        self.writer.on(heals, "heal", "all");
         self.send(BEGIN, &one[0], false);
         self.send_some(other);
         self.expect_all(&names);
@@ -225,7 +225,7 @@ impl Load {
     fn in_order(&mut self) -> u64 {
         let names = self.names.clone();
         let (one, other) = names.split_at(1 + self.draw.index(names.len() - 1));
-        self.script.on(BEGIN - 1_000, "cut", [one, other]);
+        self.writer.on(BEGIN - 1_000, "cut", [one, other]);
         self.send(BEGIN, &one[0], false);
         // Events of the other side make them share Lamport times.
         if self.draw.chance(50) {
@@ -235,10 +235,10 @@ impl Load {
         // because each waits for its streams. Those still to be sent would overtake the others.
         let (_, events) = self.streams[0];
         let heals = BEGIN + LASTS + if events <= 40 { 90_000 } else { 50_000 };
-        self.script.on(heals, "heal", "all");
+        self.writer.on(heals, "heal", "all");
         if events > 1 {
             let in_order = format!("at = {other:?}\nin_order = true");
-            self.script.expect_from(heals, &in_order);
+            self.writer.expect_from(heals, &in_order);
         }
         self.expect_all(&names);
         heals + SETTLES
@@ -250,8 +250,8 @@ impl Load {
         let (count, bytes) = self.draw.one_of(&[(3_000, 10), (1_000, 400), (20, 3_000)]);
         let payload = "x".repeat(bytes);
         let keys = format!("name = \"last\", count = {count}, payload = {payload:?}");
-        self.script.with(BEGIN, "event", &one, &keys);
-        self.script.on(BEGIN + self.draw.below(20), "leave", &one);
+        self.writer.with(BEGIN, "event", &one, &keys);
+        self.writer.on(BEGIN + self.draw.below(20), "leave", &one);
         self.streams.push(("last".to_owned(), count));
         self.expect_all(&others);
         BEGIN + SETTLES
@@ -265,17 +265,17 @@ impl Load {
         let payload = "x".repeat(bytes);
         let keys = format!("name = \"load\", count = {count}, payload = {payload:?}");
         let event = format!("event = {{ nodes = [{:?}], {keys} }}", others[0]);
-        self.script.on(BEGIN, "cut", [&one, &others]);
-        self.script.step(
+        self.writer.on(BEGIN, "cut", [&one, &others]);
+        self.writer.step(
             BEGIN + 30_000,
             &format!("every = \"30s\"\ntimes = 10\n{event}"),
         );
         // Each large event takes two round trips.
         let heals = BEGIN + 30_000 + 450_000;
-        self.script.on(heals, "heal", "all");
+        self.writer.on(heals, "heal", "all");
         self.streams.push(("load".to_owned(), 10 * count));
         self.expect_all(&others);
-        self.script
+        self.writer
             .expect(&format!("at = {one:?}\nlogs = \"Missed user events\""));
         heals + SETTLES
     }

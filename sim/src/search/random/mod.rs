@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::draw::{Draw, Purpose};
-use crate::scenario::writer::Script;
+use crate::scenario::writer::ScenarioWriter;
 
 mod calm;
 mod faults;
@@ -167,7 +167,7 @@ struct RandomScenario {
     /// Members that the others do not try to reach again: they have left, were forced to leave, or
     /// have a new address.
     gone: Vec<bool>,
-    script: Script,
+    writer: ScenarioWriter,
 }
 
 /// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load or a rollout, even
@@ -219,7 +219,7 @@ pub fn scenario(seed: u64) -> String {
     let run = format!("[run]\ntitle = \"any faults\"\nseed = {seed}\nuntil = \"{until}ms\"\n");
     format!(
         "# Drawn by `sim sweep`, seed {seed}.\n{run}\n{head}{}",
-        random.script
+        random.writer
     )
 }
 
@@ -266,7 +266,7 @@ impl RandomScenario {
             attacked: false,
             spare: false,
             named: false,
-            script: Script::default(),
+            writer: ScenarioWriter::default(),
         }
     }
 

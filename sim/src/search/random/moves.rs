@@ -43,7 +43,7 @@ impl RandomScenario {
         let (host, name) = (self.final_hosts[node].clone(), &self.final_names[node]);
         let followed = at + profile.converges;
         let addresses = format!("addresses = {{ {name} = {host:?} }}");
-        self.script.expect_by(followed, &addresses);
+        self.writer.expect_by(followed, &addresses);
         self.switch(at, &[host]);
         followed + 15_000
     }
@@ -60,7 +60,7 @@ impl RandomScenario {
 
     fn switch(&mut self, at: u64, hosts: &[String]) {
         let keep_old = self.operations.chance(40);
-        self.script
+        self.writer
             .with(at, "move", hosts, &format!("keep_old = {keep_old}"));
         for host in hosts {
             if !self.at_second.remove(host) {

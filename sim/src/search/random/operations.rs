@@ -23,38 +23,38 @@ impl RandomScenario {
                 self.large_message(at, &host);
                 continue;
             }
-            let script = &mut self.script;
+            let writer = &mut self.writer;
             match self.operations.below(11) {
-                0 => script.with(
+                0 => writer.with(
                     at,
                     "tags",
                     some,
                     &format!("set = {{ \"check.app\" = {role:?} }}"),
                 ),
-                1 => script.with(at, "tags", some, &format!("set = {{ role = {role:?} }}")),
-                2 => script.with(
+                1 => writer.with(at, "tags", some, &format!("set = {{ role = {role:?} }}")),
+                2 => writer.with(
                     at,
                     "tags",
                     host,
                     &format!("set = {{ role = {role:?}, v = \"{at}\" }}"),
                 ),
-                3 => script.with(at, "tags", some, "delete = [\"role\", \"v\"]"),
-                4 => script.with(at, "query", host, &format!("{query}, for = {some:?}")),
+                3 => writer.with(at, "tags", some, "delete = [\"role\", \"v\"]"),
+                4 => writer.with(at, "query", host, &format!("{query}, for = {some:?}")),
                 5 => {
                     let filter = format!("tags = {{ role = \"^({role}|db)$\" }}");
-                    script.with(at, "query", host, &format!("{query}, {filter}"));
+                    writer.with(at, "query", host, &format!("{query}, {filter}"));
                 }
                 6 => {
                     let filters = format!("for = {some:?}, tags = {{ role = {role:?} }}");
-                    script.with(at, "query", host, &format!("{query}, {filters}"));
+                    writer.with(at, "query", host, &format!("{query}, {filters}"));
                 }
-                7 => script.on(at, "ping", host),
-                8 => script.on(at, "releases", host),
-                9 => script.on(at, "why", host),
+                7 => writer.on(at, "ping", host),
+                8 => writer.on(at, "releases", host),
+                9 => writer.on(at, "why", host),
                 _ => {
                     let name = self.operations.one_of(&["restart", "unhandled"]);
                     let filter = format!("tags = {{ role = \"{role}|web\" }}, exclude = {host:?}");
-                    script.with(
+                    writer.with(
                         at,
                         "run",
                         host,
@@ -80,7 +80,7 @@ impl RandomScenario {
             2 => ("query", format!("name = \"dump\", relay_factor = {relays}")),
             _ => ("run", "name = \"dump\", timeout = \"8s\"".to_owned()),
         };
-        self.script.with(at, verb, host, &keys);
+        self.writer.with(at, verb, host, &keys);
     }
 
     /// Tags some members of a healthy cluster, and asks them by their tags and by their names.
@@ -91,14 +91,14 @@ impl RandomScenario {
         let members = self.final_hosts.iter().zip(&self.final_names);
         let names = members.filter(|(host, _)| targets.contains(host));
         let names = Vec::from_iter(names.map(|(_, name)| name));
-        let script = &mut self.script;
-        script.with(at, "tags", &targets, "set = { role = \"calm\" }");
+        let writer = &mut self.writer;
+        writer.with(at, "tags", &targets, "set = { role = \"calm\" }");
         let asked = at + TAGS_SPREAD;
         for (query, filter) in [
             ("by-tag", "tags = { role = \"^ca.m$\" }".to_owned()),
             ("by-name", format!("for = {names:?}")),
         ] {
-            script.with(
+            writer.with(
                 asked,
                 "query",
                 &asker,
@@ -106,15 +106,15 @@ impl RandomScenario {
             );
             for (hosts, count) in [(&targets, 1), (&rest, 0)] {
                 let events = format!("{{ kind = \"query\", name = {query:?}, count = {count} }}");
-                script.expect(&format!("at = {hosts:?}\nevents = {events}"));
+                writer.expect(&format!("at = {hosts:?}\nevents = {events}"));
             }
         }
         let all = &self.final_names;
         for (inquiry, result) in [("ping", "answered"), ("releases", "villein")] {
-            script.with(asked, inquiry, &asker, &format!("for = {all:?}"));
+            writer.with(asked, inquiry, &asker, &format!("for = {all:?}"));
             let reply = format!("{inquiry}: {} {result}", all.len());
             let replies = format!("at = {asker:?}\nreplies = {{ exactly = {reply:?} }}");
-            script.expect_from(asked, &replies);
+            writer.expect_from(asked, &replies);
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::others;
 use crate::draw::{Draw, Purpose};
-use crate::scenario::writer::Script;
+use crate::scenario::writer::ScenarioWriter;
 
 /// Time of the first event, in milliseconds.
 const BEGIN: u64 = 5_000;
@@ -23,7 +23,7 @@ const SETTLES: u64 = 60_000;
 struct Restarts {
     draw: Draw,
     names: Vec<String>,
-    script: Script,
+    writer: ScenarioWriter,
 }
 
 /// Returns the text of the scenario for `seed`.
@@ -33,7 +33,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut restarts = Restarts {
         draw,
         names: (1..=count).map(|number| format!("n{number}")).collect(),
-        script: Script::default(),
+        writer: ScenarioWriter::default(),
     };
     let head = restarts.head();
     restarts.send();
@@ -42,11 +42,11 @@ pub(super) fn scenario(seed: u64) -> String {
     } else {
         ("restarts under load", restarts.short_absences())
     };
-    restarts.script.expect("delivered = true");
+    restarts.writer.expect("delivered = true");
     format!(
         "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
         [cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
-        restarts.names, restarts.script
+        restarts.names, restarts.writer
     )
 }
 
@@ -72,17 +72,17 @@ impl Restarts {
             let keys = format!("name = \"s{number}\", payload = \"{{}}\", coalesce = {coalesce}");
             let event = format!("event = {{ nodes = [{sender:?}], {keys} }}");
             let step = format!("every = \"{every}ms\"\ntimes = {times}\n{event}");
-            self.script.step(BEGIN + self.draw.below(40), &step);
+            self.writer.step(BEGIN + self.draw.below(40), &step);
         }
     }
 
     /// Ends a member's process in any way.
     fn end(&mut self, at: u64, name: &str) {
         match self.draw.below(6) {
-            0..2 => self.script.on(at, "leave", [name]),
-            2..4 => self.script.on(at, "stop", [name]),
-            4 => self.script.on(at, "crash", [name]),
-            _ => self.script.with(at, "crash", [name], "power = true"),
+            0..2 => self.writer.on(at, "leave", [name]),
+            2..4 => self.writer.on(at, "stop", [name]),
+            4 => self.writer.on(at, "crash", [name]),
+            _ => self.writer.with(at, "crash", [name], "power = true"),
         }
     }
 
@@ -90,8 +90,8 @@ impl Restarts {
     fn cut(&mut self, from: u64, until: u64) {
         let one = self.names[..1 + self.draw.index(self.names.len() - 1)].to_vec();
         let other = others(&self.names, &one);
-        self.script.on(from, "cut", [one, other]);
-        self.script.on(until, "heal", "all");
+        self.writer.on(from, "cut", [one, other]);
+        self.writer.on(until, "heal", "all");
     }
 
     /// Members restart, senders included, perhaps during a partition. Nothing expires, so only an
@@ -102,7 +102,7 @@ impl Restarts {
             for _ in 0..self.draw.below(3) {
                 self.end(at, &name);
                 at += 1 + self.draw.below(12_000);
-                self.script.on(at, "restart", [&name]);
+                self.writer.on(at, "restart", [&name]);
                 at += 1 + self.draw.below(10_000);
             }
         }
@@ -124,13 +124,13 @@ impl Restarts {
             self.cut(at, back);
         } else {
             self.end(at, &away);
-            self.script.on(back, "restart", [&away]);
+            self.writer.on(back, "restart", [&away]);
         }
         if self.draw.chance(50) {
             let name = self.draw.one_of(&others(&self.names, &[away]));
             let at = BEGIN + self.draw.below(back);
             self.end(at, &name);
-            self.script.on(at + 5_000, "restart", [name]);
+            self.writer.on(at + 5_000, "restart", [name]);
         }
         back + EXPIRES + SETTLES
     }

@@ -6,7 +6,7 @@
 
 use super::traffic;
 use crate::draw::{Draw, Purpose};
-use crate::scenario::writer::Script;
+use crate::scenario::writer::ScenarioWriter;
 
 /// Time of the first run, in milliseconds.
 const BEGIN: u64 = 2_000;
@@ -22,7 +22,7 @@ struct Rollout {
     draw: Draw,
     /// The first member asks, and is the others' join target.
     names: Vec<String>,
-    script: Script,
+    writer: ScenarioWriter,
 }
 
 /// Returns the text of the scenario for `seed`.
@@ -32,7 +32,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut rollout = Rollout {
         draw,
         names: (1..=count).map(|number| format!("n{number}")).collect(),
-        script: Script::default(),
+        writer: ScenarioWriter::default(),
     };
     let head = rollout.head();
     let mut starts = vec![BEGIN];
@@ -50,7 +50,7 @@ pub(super) fn scenario(seed: u64) -> String {
     }
     traffic::some_events(
         seed,
-        &mut rollout.script,
+        &mut rollout.writer,
         &rollout.names,
         BEGIN,
         BEGIN + LASTS,
@@ -59,7 +59,7 @@ pub(super) fn scenario(seed: u64) -> String {
     format!(
         "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = \"a rollout with restarts\"\nseed = {seed}\n\
         until = \"{until}ms\"\n\n[cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
-        rollout.names, rollout.script
+        rollout.names, rollout.writer
     )
 }
 
@@ -95,7 +95,7 @@ impl Rollout {
             "name = {name:?}, exclude = [\"n1\"], batch = {batch}, max_errors = {max_errors}, \
             timeout = \"20s\", pause = {pause:?}{wait}"
         );
-        self.script.with(at, "run", ["n1"], &keys);
+        self.writer.with(at, "run", ["n1"], &keys);
     }
 
     /// Ends and restarts the agent of a member up to three times.
@@ -105,17 +105,17 @@ impl Rollout {
         let mut at = self.draw.one_of(starts) + self.draw.below(span);
         for _ in 0..=self.draw.below(3) {
             match self.draw.below(6) {
-                0..2 => self.script.on(at, "leave", nodes),
-                2..4 => self.script.on(at, "stop", nodes),
-                4 => self.script.on(at, "crash", nodes),
-                _ => self.script.with(at, "crash", nodes, "power = true"),
+                0..2 => self.writer.on(at, "leave", nodes),
+                2..4 => self.writer.on(at, "stop", nodes),
+                4 => self.writer.on(at, "crash", nodes),
+                _ => self.writer.with(at, "crash", nodes, "power = true"),
             }
             let down = self.draw.one_of(&[500, 5_000, 15_000]);
             at += 1 + self.draw.below(down);
             if self.draw.chance(10) {
-                self.script.with(at, "restart", nodes, "disk = \"lost\"");
+                self.writer.with(at, "restart", nodes, "disk = \"lost\"");
             } else if self.draw.chance(95) {
-                self.script.on(at, "restart", nodes);
+                self.writer.on(at, "restart", nodes);
             } else {
                 return;
             }
@@ -131,8 +131,8 @@ impl Rollout {
         let one = others.remove(side);
         let span = self.draw.one_of(&[1_000, LASTS / 2]);
         let at = BEGIN + self.draw.below(span);
-        self.script.on(at, "cut", [vec![one], others]);
-        self.script
+        self.writer.on(at, "cut", [vec![one], others]);
+        self.writer
             .on(at + 1 + self.draw.below(30_000), "heal", "all");
     }
 }

@@ -3,21 +3,27 @@
 
 use super::{RandomScenario, load};
 use crate::draw::{Draw, Purpose};
-use crate::scenario::writer::Script;
+use crate::scenario::writer::ScenarioWriter;
 
 /// The address of the load balancer.
 pub(super) const BALANCER: &str = "10.9.9.9";
 
 /// Adds a few events between the times `from` and `until`, and expects that they are delivered.
-pub(super) fn some_events(seed: u64, script: &mut Script, names: &[String], from: u64, until: u64) {
+pub(super) fn some_events(
+    seed: u64,
+    writer: &mut ScenarioWriter,
+    names: &[String],
+    from: u64,
+    until: u64,
+) {
     let mut draw = Draw::new(!seed, Purpose::RandomScenario);
     for number in 0..=draw.below(3) {
         let at = from + draw.below(until - from);
         let sender = [draw.one_of(names)];
         let keys = format!("name = \"notice\", payload = \"{number}\"");
-        script.with(at, "event", sender, &keys);
+        writer.with(at, "event", sender, &keys);
     }
-    script.expect("delivered = true");
+    writer.expect("delivered = true");
 }
 
 impl RandomScenario {
@@ -35,7 +41,7 @@ impl RandomScenario {
             events_max,
             payload_bytes,
         };
-        stream.add_to(&mut self.script, &mut self.traffic);
+        stream.add_to(&mut self.writer, &mut self.traffic);
     }
 
     /// Sends events, queries and runs around the fault with this number. Some come from a host whose
@@ -53,13 +59,13 @@ impl RandomScenario {
                 let keys = format!(
                     "name = \"restart\", batch = {batch:?}, max_errors = 2, timeout = \"8s\"{more}"
                 );
-                self.script.with(at, "run", sender, &keys);
+                self.writer.with(at, "run", sender, &keys);
             } else if self.traffic.chance(70) {
                 let keys = format!("name = \"deploy\", payload = \"{fault}.{number}\"");
-                self.script.with(at, "event", sender, &keys);
+                self.writer.with(at, "event", sender, &keys);
             } else {
                 let keys = format!("name = \"load\", ack = {}", self.traffic.chance(70));
-                self.script.with(at, "query", sender, &keys);
+                self.writer.with(at, "query", sender, &keys);
             }
         }
     }

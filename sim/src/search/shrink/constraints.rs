@@ -4,7 +4,7 @@
 //! without its `event`, no event arrives. So a smaller scenario may have no fault left at the end that
 //! the larger one has not, and must keep the steps that could meet the expectation.
 //!
-//! A [`Story`] has these faults and steps for one scenario, and the shrinker compares two of them.
+//! [`Constraints`] has these faults and steps for one scenario, and the shrinker compares two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::world::network::Links;
 
 /// A scenario at the time of its failure. It has names instead of indices, so that it can be
 /// compared with a smaller one.
-pub(super) struct Story {
+pub(super) struct Constraints {
     /// `true` if something expected did not happen, `false` if something forbidden did.
     is_missing: bool,
     faults: BTreeSet<Fault>,
@@ -91,7 +91,7 @@ struct State {
     links: Links,
 }
 
-impl Story {
+impl Constraints {
     pub(super) fn of(scenario: &Scenario, unmet: &Unmet) -> Self {
         // A deadline is checked before the steps of its time.
         let end = if unmet.missing {

@@ -10,7 +10,7 @@ use std::mem::discriminant;
 use villein_core::types::Tags;
 use villein_core::{Status, Time};
 
-use crate::check::Observation;
+use crate::check::Mismatch;
 use crate::check::expectations::Unmet;
 use crate::check::mismatch::EventLabel;
 use crate::play::{self, play_caught};
@@ -31,7 +31,7 @@ pub(super) enum Failure {
 
 /// How often a scenario is played to find its failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Plays {
+pub(super) enum PlayCount {
     Once,
     /// The second play restores nodes from checkpoints at other times, and must give the same
     /// outputs.
@@ -40,8 +40,8 @@ pub(super) enum Plays {
 
 impl Failure {
     /// Plays a scenario once or twice. Returns the failure with its text, or `None` if it passes.
-    pub(super) fn of(scenario: &Scenario, plays: Plays) -> Option<(Self, String)> {
-        let twice = plays == Plays::Twice;
+    pub(super) fn of(scenario: &Scenario, plays: PlayCount) -> Option<(Self, String)> {
+        let twice = plays == PlayCount::Twice;
         let Some(outcome) = play_caught(scenario, scenario.seed, twice) else {
             return Some((Self::Panicked, "the core panicked".to_owned()));
         };
@@ -56,10 +56,10 @@ impl Failure {
 
     /// Returns the plays that it takes to see this failure again. A difference needs two, and a
     /// panic may happen only in the second.
-    pub(super) const fn plays_needed(&self) -> Plays {
+    pub(super) const fn plays_needed(&self) -> PlayCount {
         match self {
-            Self::Differs | Self::Panicked => Plays::Twice,
-            Self::Broken(..) | Self::Unmet(_) => Plays::Once,
+            Self::Differs | Self::Panicked => PlayCount::Twice,
+            Self::Broken(..) | Self::Unmet(_) => PlayCount::Once,
         }
     }
 
@@ -94,8 +94,8 @@ impl Failure {
 /// Returns `true` if two observations are the same apart from their nodes and numbers. "a sees b
 /// left" is thus like "c sees a left", and unlike "a sees b failed". `names` has the words of which
 /// the names of nodes consist.
-fn is_alike(one: &Observation, other: &Observation, names: &BTreeSet<&str>) -> bool {
-    use Observation as O;
+fn is_alike(one: &Mismatch, other: &Mismatch, names: &BTreeSet<&str>) -> bool {
+    use Mismatch as O;
     let same_words = |a: &str, b: &str| plain_words(a, names) == plain_words(b, names);
     let same_event = |a: &EventLabel, b: &EventLabel| {
         same_words(&a.name, &b.name) && same_words(&a.payload, &b.payload)
@@ -154,27 +154,27 @@ fn is_alike(one: &Observation, other: &Observation, names: &BTreeSet<&str>) -> b
     }
 }
 
-/// Returns the statuses other than alive in an observation about statuses. Where a small cluster
+/// Returns the statuses other than alive in a mismatch about statuses. Where a small cluster
 /// shows "a sees b left", a large one shows "a sees b left, c sees it alive".
-fn wrong_statuses(observation: &Observation) -> Option<BTreeSet<Status>> {
-    let mut statuses = match observation {
-        Observation::Status { status, .. } => BTreeSet::from([*status]),
-        Observation::StatusesDiffer { statuses, .. } => BTreeSet::from(*statuses),
+fn wrong_statuses(mismatch: &Mismatch) -> Option<BTreeSet<Status>> {
+    let mut statuses = match mismatch {
+        Mismatch::Status { status, .. } => BTreeSet::from([*status]),
+        Mismatch::StatusesDiffer { statuses, .. } => BTreeSet::from(*statuses),
         _ => return None,
     };
     statuses.remove(&Status::Alive);
     Some(statuses)
 }
 
-/// Returns `true` if the observation was made by a *guest*, a process that runs under another name
+/// Returns `true` if the mismatch was seen by a *guest*, a process that runs under another name
 /// than that of its host.
-const fn is_seen_by_guest(observation: &Observation) -> bool {
-    match observation {
-        Observation::NotListed { watcher, .. }
-        | Observation::Status { watcher, .. }
-        | Observation::Address { watcher, .. }
-        | Observation::Tags { watcher, .. }
-        | Observation::Keys { watcher, .. } => watcher.host.is_some(),
+const fn is_seen_by_guest(mismatch: &Mismatch) -> bool {
+    match mismatch {
+        Mismatch::NotListed { watcher, .. }
+        | Mismatch::Status { watcher, .. }
+        | Mismatch::Address { watcher, .. }
+        | Mismatch::Tags { watcher, .. }
+        | Mismatch::Keys { watcher, .. } => watcher.host.is_some(),
         _ => false,
     }
 }
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn observations_are_alike_apart_from_nodes_and_numbers() {
         let is_alike = |one, other| is_alike(&one, &other, &BTreeSet::from(["a", "b", "c"]));
-        let sees = |node: &str, member: &str, status| Observation::Status {
+        let sees = |node: &str, member: &str, status| Mismatch::Status {
             watcher: Watcher {
                 name: node.to_owned(),
                 host: None,
@@ -223,14 +223,14 @@ mod tests {
         let left = || sees("a", "b", Status::Left);
         assert!(is_alike(left(), sees("c", "a", Status::Left)));
         assert!(!is_alike(left(), sees("a", "b", Status::Failed)));
-        assert!(!is_alike(left(), Observation::NoMember));
-        let differ = Observation::StatusesDiffer {
+        assert!(!is_alike(left(), Mismatch::NoMember));
+        let differ = Mismatch::StatusesDiffer {
             member: Name::from("b"),
             nodes: ["c", "a"].map(str::to_owned),
             statuses: [Status::Alive, Status::Left],
         };
         assert!(is_alike(left(), differ));
-        let logged = |line: &str| Observation::Logged {
+        let logged = |line: &str| Mismatch::Logged {
             node: Name::from("a"),
             line: line.to_owned(),
         };

@@ -14,7 +14,7 @@
 //!   has one, the same variant of the candidate must meet the expectation too.
 //! - The `Baseline` is the scenario without its faults. If that meets the expectation, so must
 //!   the candidate without its faults.
-//! - The `Story` has the faults in effect at the failure, and the steps that could meet the
+//! - The `Constraints` have the faults in effect at the failure, and the steps that could meet the
 //!   expectation. The candidate may have no new lasting fault, and must keep those steps.
 //!   With a witness, fewer of these rules are needed.
 //!
@@ -39,9 +39,9 @@ use villein_core::time::nanos;
 use crate::scenario::{Counted, Expectation, Scenario, ScenarioError};
 use crate::units::{SECOND, TimeExt};
 use baseline::Baseline;
-use constraints::Story;
+use constraints::Constraints;
 use document::Document;
-use failure::{Failure, Plays};
+use failure::{Failure, PlayCount};
 use nodes::Removal;
 use witness::Witness;
 
@@ -98,10 +98,10 @@ pub fn shrink(
     settings::write(&mut document, settings, &wanted);
     let scenario = Scenario::parse(file, &document.to_string()).map_err(ShrinkError::Scenario)?;
     // A second play doubles the cost of every candidate, so it is used only if one does not fail.
-    let failure =
-        Failure::of(&scenario, Plays::Once).or_else(|| Failure::of(&scenario, Plays::Twice));
+    let failure = Failure::of(&scenario, PlayCount::Once)
+        .or_else(|| Failure::of(&scenario, PlayCount::Twice));
     let (failure, summary) = failure.ok_or(ShrinkError::Passes)?;
-    if failure.plays_needed() == Plays::Twice {
+    if failure.plays_needed() == PlayCount::Twice {
         // With `plays = 1`, `sim run` might not show the failure of the result.
         document.remove(&["run", "plays"]);
     }
@@ -219,10 +219,10 @@ impl Shrinker<'_> {
         }
         let unmet = self.failure.unmet().iter().zip(failure.unmet());
         for ((before, now), witness) in unmet.zip(&self.witnesses) {
-            let story = Story::of(&self.scenario, before);
-            let smaller = Story::of(&scenario, now);
+            let constraints = Constraints::of(&self.scenario, before);
+            let smaller = Constraints::of(&scenario, now);
             let passes = |witness: Witness| witness.passes(&document.to_string(), &scenario, now);
-            if !story.allows(&smaller, witness.is_some()) || !witness.is_none_or(passes) {
+            if !constraints.allows(&smaller, witness.is_some()) || !witness.is_none_or(passes) {
                 return false;
             }
         }

@@ -15,7 +15,7 @@ use villein_core::{Command, Output, Reply, RequestId, Time, UserEvent};
 use crate::check::mismatch::EventLabel;
 use crate::scenario::{HostId, Scenario, Verb};
 use crate::units::TimeExt;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// The identity of a user event. Ids sort in Lamport order.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,7 +100,7 @@ impl Accepted {
     /// Records the events that one input has accepted, and returns them.
     pub(super) fn on_outputs(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         sender: HostId,
         outputs: &[Output],
     ) -> Vec<EventId> {
@@ -117,8 +117,8 @@ impl Accepted {
             return Vec::new();
         }
         // A reply does not give the Lamport time. Each event has taken the next one of the clock.
-        let is_from_serf = scene.hosts[sender].core().is_none();
-        let clock = scene.hosts[sender].node().map_or(0, |it| it.event_clock());
+        let is_from_serf = world.hosts[sender].core().is_none();
+        let clock = world.hosts[sender].node().map_or(0, |it| it.event_clock());
         let mut accepted = Vec::new();
         for (
             Offered {
@@ -136,7 +136,7 @@ impl Accepted {
             };
             let acceptance = Acceptance {
                 handled_by: Cell::new(0),
-                at: scene.agenda.now(),
+                at: world.schedule.now(),
                 sender,
                 coalesce,
                 is_from_serf,
@@ -179,16 +179,16 @@ impl Accepted {
 /// Returns the most time by which a member can overrate the age of an event that was sent at `since`,
 /// because its clock has made jumps that are too short to notice. A node notices only a timer that is
 /// [`PAUSE_MIN`] late, and its next timer can be a probe interval away.
-pub(super) fn unnoticed_jumps(scene: Scene<'_>, since: Time) -> Duration {
-    let now = scene.agenda.scenario_time();
-    let times = now.earlier_by(scene.agenda.now().since(since))..=now;
+pub(super) fn unnoticed_jumps(world: WorldState<'_>, since: Time) -> Duration {
+    let now = world.schedule.scenario_time();
+    let times = now.earlier_by(world.schedule.now().since(since))..=now;
     let mut by_host = BTreeMap::<HostId, Duration>::new();
-    for step in &scene.scenario.steps {
+    for step in &world.scenario.steps {
         if let Verb::Clock { nodes, forward } = &step.verb
             && times.contains(&step.at)
         {
             for &host in nodes {
-                if *forward < PAUSE_MIN + scene.scenario.nodes[host.index()].swim.probe_interval {
+                if *forward < PAUSE_MIN + world.scenario.nodes[host.index()].swim.probe_interval {
                     *by_host.entry(host).or_default() += *forward;
                 }
             }

@@ -22,12 +22,12 @@ use self::accepted::{Accepted, EventId};
 pub use self::owed::Owed;
 use self::queries::Queries;
 use self::receiver::{Direction, Handled, Receiver};
-use crate::check::Observation;
+use crate::check::Mismatch;
 use crate::scenario::{Expectation, HostId, Scenario, Verb};
 use crate::units::TimeExt;
 use crate::world::handlers::Exit;
 use crate::world::hosts::Agent;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// A crash may repeat the events of this last stretch of time.
 const REPEATED_AFTER_CRASH: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub(crate) struct Deliveries {
     /// Set if the current input has bytes of a stream.
     stream: Option<Direction>,
     /// The first wrong delivery, wrong report or incomplete query.
-    mistake: Option<Observation>,
+    mistake: Option<Mismatch>,
 }
 
 impl Deliveries {
@@ -60,26 +60,26 @@ impl Deliveries {
     }
 
     /// Returns the first mistake, or else the first event that hosts have missed.
-    pub(crate) fn problem(&self, scene: Scene<'_>) -> Option<Observation> {
+    pub(crate) fn problem(&self, world: WorldState<'_>) -> Option<Mismatch> {
         // An attacker with the key sends events that nobody has accepted, and forges clocks.
         if self.mistake.is_some() && !self.has_keyed_attacker {
             return self.mistake.clone();
         }
-        self.audit(scene).first_missed
+        self.audit(world).first_missed
     }
 
     /// Records a mistake, unless there is an earlier one.
-    fn note(&mut self, mistake: Observation) {
+    fn note(&mut self, mistake: Mismatch) {
         self.mistake.get_or_insert(mistake);
     }
 
     /// Records that a process starts.
-    pub(crate) fn on_start(&mut self, scene: Scene<'_>, host: HostId) {
+    pub(crate) fn on_start(&mut self, world: WorldState<'_>, host: HostId) {
         if !self.is_expected {
             return;
         }
-        self.queries.on_start(scene, host);
-        let state = &scene.hosts[host];
+        self.queries.on_start(world, host);
+        let state = &world.hosts[host];
         let Some(node) = state.node() else { return };
         let file = state.disk().snapshot();
         let has_members = node.config().serf.snapshot.is_some_and(|config| {
@@ -95,19 +95,19 @@ impl Deliveries {
             .receivers
             .keys()
             .filter(|&&other| other != host)
-            .filter_map(|&other| scene.hosts[other].core())
+            .filter_map(|&other| world.hosts[other].core())
             .all(|other| other.member(state.name()).is_some());
         let receiver = self.receivers.entry(host).or_default();
-        receiver.start(scene.agenda.now(), node.event_clock(), has_members, file);
+        receiver.start(world.schedule.now(), node.event_clock(), has_members, file);
         receiver.process.was_known = was_known;
     }
 
     /// Records that a process has ended.
-    pub(crate) fn on_stop(&mut self, scene: Scene<'_>, host: HostId, exit: Exit) {
+    pub(crate) fn on_stop(&mut self, world: WorldState<'_>, host: HostId, exit: Exit) {
         if let Some(receiver) = self.receivers.get_mut(&host) {
             receiver.end(
-                scene.hosts[host].disk().snapshot(),
-                saved_until(scene, host, exit),
+                world.hosts[host].disk().snapshot(),
+                saved_until(world, host, exit),
             );
         }
     }
@@ -148,13 +148,13 @@ impl Deliveries {
     }
 
     /// Records the outputs of that input.
-    pub(crate) fn on_outputs(&mut self, scene: Scene<'_>, host: HostId, outputs: &[Output]) {
+    pub(crate) fn on_outputs(&mut self, world: WorldState<'_>, host: HostId, outputs: &[Output]) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
-        let own = self.accepted.on_outputs(scene, host, outputs);
+        let own = self.accepted.on_outputs(world, host, outputs);
         receiver.process.held.extend(own);
-        let Some(node) = scene.hosts[host].core() else {
+        let Some(node) = world.hosts[host].core() else {
             // No rule applies to the model of HashiCorp's agent.
             for output in outputs {
                 if let Output::Event(event) = output
@@ -168,14 +168,14 @@ impl Deliveries {
             return;
         };
         if let Some(direction) = self.stream {
-            self.after_stream(scene, host, node, direction);
+            self.after_stream(world, host, node, direction);
         }
         for output in outputs {
-            self.on_output(scene, host, node, output);
+            self.on_output(world, host, node, output);
         }
         for note in node.notes() {
             if let Note::Missed(missed) = note {
-                self.on_missed(scene, host, missed);
+                self.on_missed(world, host, missed);
             }
         }
         if let Some(receiver) = self.receivers.get_mut(&host) {
@@ -184,19 +184,25 @@ impl Deliveries {
     }
 
     /// Handles bytes of a stream, which may have ended a push/pull.
-    fn after_stream(&mut self, scene: Scene<'_>, host: HostId, node: &Node, direction: Direction) {
+    fn after_stream(
+        &mut self,
+        world: WorldState<'_>,
+        host: HostId,
+        node: &Node,
+        direction: Direction,
+    ) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
-        let replay = scene.scenario.nodes[host.index()].options.replay;
+        let replay = world.scenario.nodes[host.index()].options.replay;
         let is_first_contact = node.has_contact() && !receiver.process.has_contact;
-        receiver.after_stream(scene.agenda.now(), node, replay, direction);
+        receiver.after_stream(world.schedule.now(), node, replay, direction);
         if is_first_contact && !receiver.process.has_history {
             receiver.cluster_clock = if self.accepted.has_jumps {
                 // A clock that jumps makes later events look older than this contact.
                 u64::MAX
             } else {
-                scene
+                world
                     .hosts
                     .nodes()
                     .map(Agent::event_clock)
@@ -210,17 +216,17 @@ impl Deliveries {
         }
     }
 
-    fn on_output(&mut self, scene: Scene<'_>, host: HostId, node: &Node, output: &Output) {
+    fn on_output(&mut self, world: WorldState<'_>, host: HostId, node: &Node, output: &Output) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
         match output {
             Output::Event(event) => match &**event {
                 Event::User(event) => {
-                    if let Err(reason) = receiver.on_event(scene.agenda.now(), event, node) {
-                        self.note(Observation::WrongDelivery {
-                            at: scene.agenda.scenario_time(),
-                            host: scene.scenario.name(host).to_owned(),
+                    if let Err(reason) = receiver.on_event(world.schedule.now(), event, node) {
+                        self.note(Mismatch::WrongDelivery {
+                            at: world.schedule.scenario_time(),
+                            host: world.scenario.name(host).to_owned(),
                             event: EventId::of(event).label(),
                             reason,
                         });
@@ -229,12 +235,12 @@ impl Deliveries {
                 Event::Members {
                     kind: MemberEventKind::Reap,
                     members,
-                } => self.on_forgotten(scene, members),
+                } => self.on_forgotten(world, members),
                 _ => {}
             },
             Output::Reply { id, reply } => {
                 receiver.process.joins.remove(id);
-                if let Some(incomplete) = self.queries.on_reply(scene, host, *id, reply) {
+                if let Some(incomplete) = self.queries.on_reply(world, host, *id, reply) {
                     self.note(incomplete);
                 }
             }
@@ -244,11 +250,11 @@ impl Deliveries {
     }
 
     /// Records that a node has forgotten these members.
-    fn on_forgotten(&mut self, scene: Scene<'_>, members: &[MemberInfo]) {
+    fn on_forgotten(&mut self, world: WorldState<'_>, members: &[MemberInfo]) {
         for (&host, receiver) in &mut self.receivers {
             if members
                 .iter()
-                .any(|member| member.name == *scene.hosts[host].name())
+                .any(|member| member.name == *world.hosts[host].name())
             {
                 receiver.process.was_known = false;
             }
@@ -256,14 +262,14 @@ impl Deliveries {
     }
 
     /// Checks a report of missed events.
-    fn on_missed(&mut self, scene: Scene<'_>, host: HostId, missed: &Missed) {
+    fn on_missed(&mut self, world: WorldState<'_>, host: HostId, missed: &Missed) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
-        if let Err(reason) = receiver.on_report(scene.agenda.now(), missed, &self.accepted) {
-            self.note(Observation::WrongReport {
-                at: scene.agenda.scenario_time(),
-                host: scene.scenario.name(host).to_owned(),
+        if let Err(reason) = receiver.on_report(world.schedule.now(), missed, &self.accepted) {
+            self.note(Mismatch::WrongReport {
+                at: world.schedule.scenario_time(),
+                host: world.scenario.name(host).to_owned(),
                 first: missed.first,
                 last: missed.last,
                 reason,
@@ -274,19 +280,19 @@ impl Deliveries {
 
 /// Returns the true time until which the snapshot of a process that ends now must have all events
 /// that it has handled.
-fn saved_until(scene: Scene<'_>, host: HostId, exit: Exit) -> Time {
+fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
     // These faults can keep a process from writing its snapshot for any time.
     let prevents_writes = |verb: &Verb| match verb {
         Verb::Disk { .. } => true,
         Verb::Pause(_) | Verb::Cpu { .. } | Verb::Stall { .. } => exit != Exit::Orderly,
         _ => false,
     };
-    let mut verbs = scene.scenario.verbs();
+    let mut verbs = world.scenario.verbs();
     if verbs.any(|verb| prevents_writes(verb) && verb.nodes().contains(&host)) {
         Time::ZERO
     } else if exit == Exit::Orderly {
-        scene.agenda.now()
+        world.schedule.now()
     } else {
-        scene.agenda.now().earlier_by(REPEATED_AFTER_CRASH)
+        world.schedule.now().earlier_by(REPEATED_AFTER_CRASH)
     }
 }

@@ -10,13 +10,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use villein_core::Status;
 
-use crate::check::Observation;
+use crate::check::Mismatch;
 use crate::scenario::HostId;
 use crate::units::join;
 use crate::world::deliveries::Deliveries;
 use crate::world::deliveries::accepted::{Acceptance, EventId};
 use crate::world::deliveries::receiver::{Receiver, Skipped};
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// For this long an event may still be in flight or in a coalescing window.
 const IN_FLIGHT: Duration = Duration::from_secs(5);
@@ -112,7 +112,7 @@ impl Owed {
 pub(crate) struct Audit {
     pub(crate) owed: Owed,
     /// The first event that hosts still owe, with all of these hosts.
-    pub(crate) first_missed: Option<Observation>,
+    pub(crate) first_missed: Option<Mismatch>,
 }
 
 /// What an audit needs for many events or hosts. It runs ten times a second, so each is found once.
@@ -128,18 +128,18 @@ struct Facts {
 
 impl Deliveries {
     /// Compares each accepted event with what each host has handled.
-    pub(crate) fn audit(&self, scene: Scene<'_>) -> Audit {
+    pub(crate) fn audit(&self, world: WorldState<'_>) -> Audit {
         let events = &self.accepted.events;
         // Ids sort in Lamport order, so the last one of each name stays.
         let newest = BTreeMap::from_iter(events.keys().map(|id| (&id.name, id.ltime)));
         let mut facts = Facts {
-            kept_since: self.accepted.kept_since(scene.agenda.now()),
-            members: scene
+            kept_since: self.accepted.kept_since(world.schedule.now()),
+            members: world
                 .scenario
                 .hosts()
-                .map(|host| is_member(scene, host))
+                .map(|host| is_member(world, host))
                 .collect(),
-            in_touch: vec![OnceCell::new(); scene.hosts.len()],
+            in_touch: vec![OnceCell::new(); world.hosts.len()],
             holders: OnceCell::new(),
         };
         let mut owed = Owed::default();
@@ -151,7 +151,7 @@ impl Deliveries {
             }
             acceptance.handled_by.set(0);
             facts.holders.take();
-            let is_in_flight = self.is_in_flight(scene, id, acceptance);
+            let is_in_flight = self.is_in_flight(world, id, acceptance);
             let is_replaced = acceptance.coalesce && newest[&id.name] > id.ltime;
             let mut hosts = Vec::new();
             for (&host, receiver) in &self.receivers {
@@ -160,21 +160,21 @@ impl Deliveries {
                     owed.count += 1;
                     continue;
                 }
-                let coalesces = scene.scenario.nodes[host.index()].serf.coalesce.is_some();
+                let coalesces = world.scenario.nodes[host.index()].serf.coalesce.is_some();
                 if is_in_flight {
                     continue;
                 }
                 owed.count += 1;
                 let coalesced = (is_replaced && coalesces).then_some(Exemption::Coalesced);
-                match coalesced.or_else(|| self.exemption(scene, host, id, acceptance, &facts)) {
+                match coalesced.or_else(|| self.exemption(world, host, id, acceptance, &facts)) {
                     Some(exemption) => {
                         *owed.excused.entry(exemption.name().to_owned()).or_default() += 1
                     }
-                    None => hosts.push(scene.scenario.name(host).to_owned()),
+                    None => hosts.push(world.scenario.name(host).to_owned()),
                 }
             }
             if first_missed.is_none() && !hosts.is_empty() {
-                first_missed = Some(Observation::MissedEvent {
+                first_missed = Some(Mismatch::MissedEvent {
                     hosts,
                     event: id.label(),
                 });
@@ -185,18 +185,18 @@ impl Deliveries {
 
     /// Returns `true` if a recent event has reached no other host yet, or may wait in a coalescing
     /// window.
-    fn is_in_flight(&self, scene: Scene<'_>, id: &EventId, acceptance: &Acceptance) -> bool {
+    fn is_in_flight(&self, world: WorldState<'_>, id: &EventId, acceptance: &Acceptance) -> bool {
         let has_arrived = |(&host, it): (&HostId, &Receiver)| {
             host != acceptance.sender && it.handled.contains_key(id)
         };
-        scene.agenda.now().since(acceptance.at) < IN_FLIGHT
+        world.schedule.now().since(acceptance.at) < IN_FLIGHT
             && (acceptance.coalesce || !self.receivers.iter().any(has_arrived))
     }
 
     /// Returns the first exemption that applies to an event that `host` has not handled.
     fn exemption(
         &self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         id: &EventId,
         acceptance: &Acceptance,
@@ -206,10 +206,10 @@ impl Deliveries {
         if self.has_keyed_attacker {
             return Some(Exemption::Attacker);
         }
-        if scene.hosts[host].node().is_some() && scene.hosts[host].core().is_none() {
+        if world.hosts[host].node().is_some() && world.hosts[host].core().is_none() {
             return Some(Exemption::OlderAgent);
         }
-        match receiver.skips(scene, id.ltime, acceptance.at) {
+        match receiver.skips(world, id.ltime, acceptance.at) {
             Some(Skipped::SentBefore) => return Some(Exemption::Past),
             Some(Skipped::LooksOlder) => return Some(Exemption::JoinedMeanwhile),
             None => {}
@@ -253,9 +253,9 @@ impl Deliveries {
         {
             return Some(Exemption::ForgottenSharedGap);
         }
-        let is_mutual = |other| scene.lists(host, other) && scene.lists(other, host);
+        let is_mutual = |other| world.lists(host, other) && world.lists(other, host);
         let peers = facts.in_touch[host.index()]
-            .get_or_init(|| scene.scenario.hosts().map(is_mutual).collect());
+            .get_or_init(|| world.scenario.hosts().map(is_mutual).collect());
         let mut in_touch = holders.iter().filter(|it| peers[it.index()]).peekable();
         if in_touch.peek().is_none() {
             return Some(Exemption::Unreachable);
@@ -263,7 +263,7 @@ impl Deliveries {
         // A holder that skips the event as a past one leaves it out of its summaries and fetches.
         let skips_it = |holder| {
             self.receivers[holder]
-                .skips(scene, id.ltime, acceptance.at)
+                .skips(world, id.ltime, acceptance.at)
                 .is_some()
         };
         if in_touch.all(skips_it) {
@@ -285,8 +285,8 @@ impl Deliveries {
 }
 
 /// Returns `true` if a Villein process runs on `host`, and has not begun to leave.
-fn is_member(scene: Scene<'_>, host: HostId) -> bool {
-    let state = &scene.hosts[host];
+fn is_member(world: WorldState<'_>, host: HostId) -> bool {
+    let state = &world.hosts[host];
     let is_alive = |node: &villein_core::Node| node.status(state.name()) == Status::Alive;
     state.runs() && state.core().is_some_and(is_alive)
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Time, Wire};
 
-use crate::check::Observation;
+use crate::check::Mismatch;
 use crate::scenario::HostId;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// Room in a datagram for all but the name and the payload of a query or a response.
 const OVERHEAD_BYTES: usize = 200;
@@ -42,10 +42,10 @@ struct Asked {
 }
 
 impl Queries {
-    pub(super) fn on_start(&mut self, scene: Scene<'_>, host: HostId) {
+    pub(super) fn on_start(&mut self, world: WorldState<'_>, host: HostId) {
         self.forget_asked(host);
-        match scene.hosts[host].core() {
-            Some(_) => self.started.insert(host, scene.agenda.now()),
+        match world.hosts[host].core() {
+            Some(_) => self.started.insert(host, world.schedule.now()),
             None => self.started.remove(&host),
         };
     }
@@ -77,28 +77,28 @@ impl Queries {
     /// Records a reply. Returns the mistake if it ends an incomplete query.
     pub(super) fn on_reply(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         id: RequestId,
         reply: &Reply,
-    ) -> Option<Observation> {
+    ) -> Option<Mismatch> {
         match reply {
             // A process that is paused while it reads a query takes it for an older one.
             Reply::Failed(CommandError::PastDeadline) => self.excuse(host, |_| true),
             Reply::QueryStarted => {
-                let responders = self.responders(scene, host);
+                let responders = self.responders(world, host);
                 let asked = self.asked.get_mut(&(host, id))?;
-                asked.started = scene.agenda.now();
-                asked.waited = scene.hosts[host].local(asked.started).since(asked.given_at);
+                asked.started = world.schedule.now();
+                asked.waited = world.hosts[host].local(asked.started).since(asked.given_at);
                 asked.missing = responders;
-                asked.clock = scene.hosts[host].core()?.stats().query_time.0;
+                asked.clock = world.hosts[host].core()?.stats().query_time.0;
             }
             Reply::QueryResponse { from, .. } => {
                 self.asked.get_mut(&(host, id))?.missing.remove(from);
             }
             Reply::QueryDone => {
                 let asked = self.asked.remove(&(host, id))?;
-                return self.incomplete(scene, host, asked);
+                return self.incomplete(world, host, asked);
             }
             _ => {}
         }
@@ -117,32 +117,32 @@ impl Queries {
     /// Returns the members that an asker lists, unless its query clock was behind theirs before this
     /// query advanced it. They may reject the query as old then. A process that has only
     /// memberlist's encoding may be unable to read the query until it has told the others so.
-    fn responders(&self, scene: Scene<'_>, asker: HostId) -> BTreeMap<Name, HostId> {
-        let clock = |host: HostId| scene.hosts[host].core().map(|it| it.stats().query_time);
+    fn responders(&self, world: WorldState<'_>, asker: HostId) -> BTreeMap<Name, HostId> {
+        let clock = |host: HostId| world.hosts[host].core().map(|it| it.stats().query_time);
         let can_read = |it: &Node| it.has_contact() || it.config().wire != Wire::Memberlist;
         let hosts = self.started.keys().copied();
-        let hosts = hosts.filter(|&host| scene.hosts[host].core().is_some_and(can_read));
+        let hosts = hosts.filter(|&host| world.hosts[host].core().is_some_and(can_read));
         hosts
-            .filter(|&host| host != asker && scene.lists(asker, host) && clock(host) < clock(asker))
-            .map(|host| (scene.hosts[host].name().clone(), host))
+            .filter(|&host| host != asker && world.lists(asker, host) && clock(host) < clock(asker))
+            .map(|host| (world.hosts[host].name().clone(), host))
             .collect()
     }
 
     /// Names the members that had to respond to a query that has ended, and have not.
-    fn incomplete(&self, scene: Scene<'_>, asker: HostId, asked: Asked) -> Option<Observation> {
+    fn incomplete(&self, world: WorldState<'_>, asker: HostId, asked: Asked) -> Option<Mismatch> {
         let mut missing = Vec::new();
         for (name, &host) in &asked.missing {
-            if self.had_to_respond(scene, asker, &asked, name, host) {
+            if self.had_to_respond(world, asker, &asked, name, host) {
                 missing.push(name.clone());
             }
         }
         if missing.is_empty() {
             return None;
         }
-        Some(Observation::IncompleteQuery {
-            at: scene.agenda.scenario_time(),
+        Some(Mismatch::IncompleteQuery {
+            at: world.schedule.scenario_time(),
             query: asked.name,
-            asker: scene.scenario.name(asker).to_owned(),
+            asker: world.scenario.name(asker).to_owned(),
             missing,
         })
     }
@@ -151,34 +151,34 @@ impl Queries {
     /// older than the query, and the asker could reach it during the second half of the query.
     fn had_to_respond(
         &self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         asker: HostId,
         asked: &Asked,
         name: &Name,
         host: HostId,
     ) -> bool {
-        let Some(answer) = scene.scenario.nodes[host.index()].answers.get(&asked.name) else {
+        let Some(answer) = world.scenario.nodes[host.index()].answers.get(&asked.name) else {
             return false;
         };
-        let Some(member) = scene.hosts[asker].core().and_then(|node| node.member(name)) else {
+        let Some(member) = world.hosts[asker].core().and_then(|node| node.member(name)) else {
             return false;
         };
-        let took = scene.agenda.now().since(asked.started);
+        let took = world.schedule.now().since(asked.started);
         let is_quick = answer.exit == 0 && answer.after.longest() < took / 8;
         let is_old = self
             .started
             .get(&host)
             .is_some_and(|&at| at + asked.waited + (asked.waited + took) / 2 <= asked.started);
-        let is_reached = scene
+        let is_reached = world
             .reach(asker, &member.info)
             .is_some_and(|reach| reach.directly >= took / 2);
         // A large message takes a stream, which is slow to recover from a fault.
         let bytes = asked.name.len() + asked.payload_bytes.max(answer.payload.len());
         let fits = |host: HostId| {
-            bytes + OVERHEAD_BYTES <= scene.scenario.nodes[host.index()].swim.packet_bytes
+            bytes + OVERHEAD_BYTES <= world.scenario.nodes[host.index()].swim.packet_bytes
         };
         let has_transport =
-            (fits(asker) && fits(host)) || scene.streams_pass_for(asker, host) >= Some(took);
-        is_quick && is_old && is_reached && has_transport && scene.lists(asker, host)
+            (fits(asker) && fits(host)) || world.streams_pass_for(asker, host) >= Some(took);
+        is_quick && is_old && is_reached && has_transport && world.lists(asker, host)
     }
 }

@@ -14,7 +14,7 @@ use villein_core::{Command, Log, Loss, Missed, Node, RequestId, Time, UserEvent}
 
 use crate::check::mismatch::{WrongDelivery, WrongReport};
 use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// One host. A `Time` is a true time, and a plain number a Lamport time.
 #[derive(Default)]
@@ -326,10 +326,10 @@ impl Receiver {
     }
 
     /// Returns why the host may leave out an event that was accepted `at` this time, if it may.
-    pub(super) fn skips(&self, scene: Scene<'_>, ltime: u64, at: Time) -> Option<Skipped> {
+    pub(super) fn skips(&self, world: WorldState<'_>, ltime: u64, at: Time) -> Option<Skipped> {
         if self
             .skips_before
-            .is_some_and(|start| at < start + unnoticed_jumps(scene, at))
+            .is_some_and(|start| at < start + unnoticed_jumps(world, at))
         {
             return Some(Skipped::SentBefore);
         }

@@ -15,7 +15,7 @@ use villein_core::{Node, Output, Request, RequestId, Stimulus, Time};
 use super::{Host, Hosts};
 use crate::results::recordings::Given;
 use crate::scenario::HostId;
-use crate::world::schedule::{Agenda, ProcessEvent};
+use crate::world::schedule::{ProcessEvent, Schedule};
 
 /// Socket buffer of a frozen process, and the overhead per datagram in it, both in bytes.
 const BUFFER_BYTES: usize = 2 << 20;
@@ -208,12 +208,12 @@ impl Hosts<'_> {
         &mut self,
         host: HostId,
         input: Inbound,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Option<Inbound> {
         let state = &self.list[host.index()];
         state.node.as_ref()?;
         let is_gated = state.is_gated(&input);
-        if state.can_read() && !is_gated && !self.occupy(host, agenda) {
+        if state.can_read() && !is_gated && !self.occupy(host, schedule) {
             return Some(input);
         }
         let state = &mut self.list[host.index()];
@@ -230,7 +230,7 @@ impl Hosts<'_> {
         &mut self,
         host: HostId,
         output: Output,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Option<Output> {
         let state = &mut self.list[host.index()];
         let activity = match activity_of(&output) {
@@ -238,7 +238,7 @@ impl Hosts<'_> {
             Some(_) | None => return Some(output),
         };
         if state.gates[activity.index()] == Gate::Closed {
-            agenda.push_for(host, Duration::ZERO, ProcessEvent::Stalled(activity));
+            schedule.push_for(host, Duration::ZERO, ProcessEvent::Stalled(activity));
         }
         self.faults.stalled += 1;
         state.held_back.push(output);

@@ -5,7 +5,7 @@ use villein_core::Time;
 use super::{Host, Hosts};
 use crate::scenario::HostId;
 use crate::units::Delay;
-use crate::world::schedule::{Agenda, ProcessEvent};
+use crate::world::schedule::{ProcessEvent, Schedule};
 
 /// A processor that is slow.
 #[derive(Clone, Copy)]
@@ -63,7 +63,7 @@ impl Hosts<'_> {
 
     /// Begins the work on an input, if the processor is slow and the process runs. Returns `false`
     /// if not. The input is handled when the work is done.
-    pub(crate) fn occupy(&mut self, host: HostId, agenda: &mut Agenda) -> bool {
+    pub(crate) fn occupy(&mut self, host: HostId, schedule: &mut Schedule) -> bool {
         let state = &mut self.list[host.index()];
         if !state.runs() {
             return false;
@@ -71,10 +71,10 @@ impl Hosts<'_> {
         let Some(cpu) = &mut state.cpu else {
             return false;
         };
-        let cost = cpu.cost.draw(&mut self.schedule);
-        cpu.busy_until = agenda.now() + cost;
+        let cost = cpu.cost.draw(&mut self.timing);
+        cpu.busy_until = schedule.now() + cost;
         state.draining = true;
-        agenda.push_for(host, cost, ProcessEvent::Drain);
+        schedule.push_for(host, cost, ProcessEvent::Drain);
         self.faults.slow_inputs += 1;
         true
     }

@@ -1,6 +1,6 @@
 //! The files of an agent, which outlive its process, and the faults of their disk.
 //!
-//! A write takes some milliseconds, and is an event in the agenda until then. So what a process
+//! A write takes some milliseconds, and is an event in the schedule until then. So what a process
 //! leaves behind depends on how it ends: an orderly exit completes its writes, a crash drops them,
 //! and a loss of power may also leave a part of the first one.
 
@@ -14,7 +14,7 @@ use villein_core::{Config, Saved, Time};
 use super::{Down, Host, Hosts};
 use crate::draw::Draw;
 use crate::scenario::{DiskFault, HostId};
-use crate::world::schedule::{Agenda, ProcessEvent};
+use crate::world::schedule::{ProcessEvent, Schedule};
 
 /// A write takes this time, and up to the next constant more.
 const WRITE_MIN: Duration = Duration::from_millis(1);
@@ -157,17 +157,17 @@ impl Hosts<'_> {
         host: HostId,
         id: PersistId,
         record: Box<Persist>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         let disk = &mut self.list[host.index()].disk;
-        let mut takes = WRITE_MIN + self.schedule.duration_below(WRITE_SPREAD);
+        let mut takes = WRITE_MIN + self.timing.duration_below(WRITE_SPREAD);
         if let DiskFault::Slow(by) = disk.fault {
-            takes += by.draw(&mut self.schedule);
+            takes += by.draw(&mut self.timing);
             self.faults.slow_writes += 1;
         }
-        let now = agenda.now();
+        let now = schedule.now();
         disk.busy_until = disk.busy_until.max(now + takes);
-        agenda.push_for(
+        schedule.push_for(
             host,
             disk.busy_until.since(now),
             ProcessEvent::Stored(id, record),
@@ -186,30 +186,30 @@ impl Hosts<'_> {
     }
 
     /// Completes the pending writes, as the runtime does before an orderly exit.
-    pub(crate) fn finish_writes(&mut self, host: HostId, agenda: &mut Agenda) {
-        for record in take_writes(host, agenda) {
+    pub(crate) fn finish_writes(&mut self, host: HostId, schedule: &mut Schedule) {
+        for record in take_writes(host, schedule) {
             _ = self.store(host, record);
         }
     }
 
     /// Drops the writes that have not reached the disk. After a loss of power a part of the first
     /// one may be on the disk.
-    pub(super) fn drop_writes(&mut self, host: HostId, down: Down, agenda: &mut Agenda) {
-        let records = take_writes(host, agenda);
+    pub(super) fn drop_writes(&mut self, host: HostId, down: Down, schedule: &mut Schedule) {
+        let records = take_writes(host, schedule);
         self.faults.lost_writes += records.len() as u64;
         if down == Down::Power
             && let Some(first) = records.first()
-            && self.list[host.index()].disk.tear(first, &mut self.schedule)
+            && self.list[host.index()].disk.tear(first, &mut self.timing)
         {
             self.faults.torn_writes += 1;
         }
     }
 }
 
-/// Removes the pending writes of a host from the agenda, and returns their records in order.
-fn take_writes(host: HostId, agenda: &mut Agenda) -> Vec<Persist> {
+/// Removes the pending writes of a host from the schedule, and returns their records in order.
+fn take_writes(host: HostId, schedule: &mut Schedule) -> Vec<Persist> {
     let mut records = Vec::new();
-    for event in agenda.take(host, |event| matches!(event, ProcessEvent::Stored(..))) {
+    for event in schedule.take(host, |event| matches!(event, ProcessEvent::Stored(..))) {
         if let ProcessEvent::Stored(_, record) = event {
             records.push(*record);
         }

@@ -39,7 +39,7 @@ use self::disk::Disk;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
 use crate::scenario::{Address, HostId, Like, Scenario};
-use crate::world::schedule::Agenda;
+use crate::world::schedule::Schedule;
 
 pub(crate) use self::agent::Agent;
 pub(crate) use self::backlog::{Gate, Inbound};
@@ -271,7 +271,7 @@ pub(crate) struct Hosts<'a> {
     /// The files that the last process of each name has left, if disks follow names.
     volumes: BTreeMap<Name, Disk>,
     /// Times that lookups, writes, handlers and first joins take.
-    schedule: Draw,
+    timing: Draw,
     /// Times of the restores.
     restores: Draw,
     /// Number of restores that have come due.
@@ -316,7 +316,7 @@ impl<'a> Hosts<'a> {
             seed,
             interner: Interner::default(),
             volumes: BTreeMap::new(),
-            schedule: Draw::new(seed, Purpose::Schedule),
+            timing: Draw::new(seed, Purpose::Schedule),
             restores: Draw::new(seed, restores),
             restores_due: 0,
             restore_every: if matches!(restores, Purpose::RestoreSecond) {
@@ -368,8 +368,8 @@ impl<'a> Hosts<'a> {
     }
 
     /// Returns the random numbers for the times that the work of hosts takes.
-    pub(crate) const fn schedule(&mut self) -> &mut Draw {
-        &mut self.schedule
+    pub(crate) const fn timing(&mut self) -> &mut Draw {
+        &mut self.timing
     }
 
     /// Gives the next process of a host another name.
@@ -396,12 +396,12 @@ impl<'a> Hosts<'a> {
     }
 
     /// Sets a clock forward, and wakes the process for timers that are now due.
-    pub(crate) fn set_forward(&mut self, host: HostId, by: Duration, agenda: &mut Agenda) {
+    pub(crate) fn set_forward(&mut self, host: HostId, by: Duration, schedule: &mut Schedule) {
         let state = &mut self.list[host.index()];
         state.clock.set_forward(by);
         state.wake_at = Time::MAX;
-        state.steady_since = agenda.now();
+        state.steady_since = schedule.now();
         self.faults.clock_steps += 1;
-        self.plan_wake(host, agenda);
+        self.plan_wake(host, schedule);
     }
 }

@@ -11,7 +11,7 @@ use super::{Agent, Down, Gate, Host, Hosts};
 use crate::hashicorp::Model;
 use crate::results::recordings::Given;
 use crate::scenario::{HostId, Like, Start, config, gossip_addr, model_draw, seed};
-use crate::world::schedule::{Agenda, WorldEvent};
+use crate::world::schedule::{Schedule, WorldEvent};
 
 impl Host {
     /// Passes an input to the node. Returns the node's next deadline.
@@ -74,8 +74,8 @@ impl Host {
 
 impl Hosts<'_> {
     /// Starts a process.
-    pub(crate) fn start(&mut self, host: HostId, agenda: &mut Agenda) {
-        let now = agenda.now();
+    pub(crate) fn start(&mut self, host: HostId, schedule: &mut Schedule) {
+        let now = schedule.now();
         let first_restore = self.draw_first_restore();
         let mut config = config(self.scenario, host, self.seed);
         config.advertise = gossip_addr(&self.scenario.nodes[host.index()], self.announced(host));
@@ -83,7 +83,7 @@ impl Hosts<'_> {
         config.name = state.name.clone();
         config.wire = state.wire();
         let at = state.clock.local(now);
-        let life = agenda.change_process(host);
+        let life = schedule.change_process(host);
         let saved = state.disk.load(&mut config);
         state.node = Some(match state.like {
             Like::Villein => {
@@ -108,31 +108,31 @@ impl Hosts<'_> {
     }
 
     /// Ends a process.
-    pub(crate) fn stop(&mut self, host: HostId, down: Down, agenda: &mut Agenda) {
-        self.drop_writes(host, down, agenda);
+    pub(crate) fn stop(&mut self, host: HostId, down: Down, schedule: &mut Schedule) {
+        self.drop_writes(host, down, schedule);
         self.unmount(host);
-        agenda.change_process(host);
+        schedule.change_process(host);
         self.list[host.index()].stop(down);
     }
 
     /// Handles a wake-up. Returns the time on the host's clock if the node's deadline has passed.
-    pub(crate) fn wake(&mut self, host: HostId, agenda: &mut Agenda) -> Option<Time> {
+    pub(crate) fn wake(&mut self, host: HostId, schedule: &mut Schedule) -> Option<Time> {
         let state = &mut self.list[host.index()];
-        if state.wake_at != agenda.now() {
+        if state.wake_at != schedule.now() {
             return None;
         }
         state.wake_at = Time::MAX;
         if state.paused || state.draining {
             return None;
         }
-        let at = state.clock.local(agenda.now());
+        let at = state.clock.local(schedule.now());
         let deadline = state.node.as_ref().and_then(Agent::next_deadline)?;
         if deadline > at {
-            self.plan_wake(host, agenda);
+            self.plan_wake(host, schedule);
             return None;
         }
         // A slow processor fires the timers when its work is done.
-        if self.occupy(host, agenda) {
+        if self.occupy(host, schedule) {
             None
         } else {
             Some(at)
@@ -140,15 +140,15 @@ impl Hosts<'_> {
     }
 
     /// Schedules a wake-up at the node's next deadline, unless an earlier one is scheduled.
-    pub(crate) fn plan_wake(&mut self, host: HostId, agenda: &mut Agenda) {
+    pub(crate) fn plan_wake(&mut self, host: HostId, schedule: &mut Schedule) {
         let state = &mut self.list[host.index()];
         let Some(deadline) = state.node.as_ref().and_then(Agent::next_deadline) else {
             return;
         };
-        let at = state.clock.true_time(deadline).max(agenda.now());
+        let at = state.clock.true_time(deadline).max(schedule.now());
         if at < state.wake_at && !state.paused && !state.draining {
             state.wake_at = at;
-            agenda.push_at(at, WorldEvent::Wake(host));
+            schedule.push_at(at, WorldEvent::Wake(host));
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::check::invented_name;
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{FORGED_NAME, HostId, Scenario, addr};
 use crate::world::hosts::{Hosts, Inbound};
-use crate::world::schedule::Agenda;
+use crate::world::schedule::Schedule;
 
 /// Number of members that the attacker invents. Half of them are enough to outvote a small cluster.
 const INVENTED_MAX: u64 = 16;
@@ -77,19 +77,19 @@ impl Network<'_> {
         host: HostId,
         count: u64,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         let Some(attacker) = &mut self.attacker else {
             return;
         };
-        attacker.responds_until = agenda.now() + RESPONDS_FOR;
+        attacker.responds_until = schedule.now() + RESPONDS_FOR;
         let victim = Victim::new(host, self.scenario, hosts);
         let mut packets = Vec::new();
         for _ in 0..count {
             let message = attacker.false_message(self.scenario, hosts);
             packets.push(attacker.seal(&victim, &message, true));
         }
-        self.attack(host, Duration::ZERO, packets, hosts, agenda);
+        self.attack(host, Duration::ZERO, packets, hosts, schedule);
     }
 
     /// Sends `count` recorded packets to a node again, if any were recorded.
@@ -98,7 +98,7 @@ impl Network<'_> {
         host: HostId,
         count: u64,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         let Some(attacker) = &mut self.attacker else {
             return;
@@ -109,7 +109,7 @@ impl Network<'_> {
         let packets = (0..count)
             .map(|_| attacker.draw.one_of(&attacker.recorded))
             .collect();
-        self.attack(host, Duration::ZERO, packets, hosts, agenda);
+        self.attack(host, Duration::ZERO, packets, hosts, schedule);
     }
 
     /// Delivers packets of the attacker to a node `after` some time.
@@ -119,15 +119,15 @@ impl Network<'_> {
         after: Duration,
         packets: Vec<Box<[u8]>>,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         let from = attackers_addr(self.scenario.nodes.len());
         for bytes in packets {
             self.faults.forged += 1;
             if let Some(capture) = self.capture() {
-                capture.on_forged(agenda.scenario_time(), host, after, &bytes, hosts);
+                capture.on_forged(schedule.scenario_time(), host, after, &bytes, hosts);
             }
-            agenda.arrive(host, after, Inbound::Datagram(from, bytes));
+            schedule.arrive(host, after, Inbound::Datagram(from, bytes));
         }
     }
 
@@ -150,9 +150,9 @@ impl Network<'_> {
         to: SocketAddr,
         bytes: &[u8],
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
-        if !self.attacker_answers_at(to, agenda.now()) {
+        if !self.attacker_answers_at(to, schedule.now()) {
             return;
         }
         let Some(attacker) = &mut self.attacker else {
@@ -186,7 +186,7 @@ impl Network<'_> {
                 packets.push(attacker.seal(&victim, &answer, false));
             }
         }
-        self.attack(host, RESPONSE_TIME, packets, hosts, agenda);
+        self.attack(host, RESPONSE_TIME, packets, hosts, schedule);
     }
 }
 

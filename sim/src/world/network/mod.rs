@@ -27,11 +27,11 @@ use self::links::Fate;
 use self::streams::Streams;
 use self::trail::{LossCause, Trail};
 use crate::faults::Faults;
-use crate::results::cause::Clue;
+use crate::results::cause::FailureCause;
 use crate::results::packet::Packets;
 use crate::scenario::{Address, Answer, HostId, Link, LinkProperty, Route, Scenario};
 use crate::world::hosts::{Hosts, Inbound};
-use crate::world::schedule::{Agenda, WorldEvent};
+use crate::world::schedule::{Schedule, WorldEvent};
 
 pub(crate) use self::links::Links;
 pub(crate) use self::streams::{ConnectionId, Endpoint};
@@ -115,7 +115,7 @@ impl<'a> Network<'a> {
         hosts: &Hosts<'_>,
         host: HostId,
         member: &Name,
-    ) -> Option<Clue> {
+    ) -> Option<FailureCause> {
         self.trail
             .as_ref()?
             .explain(self.scenario, now, hosts, host, member)
@@ -129,16 +129,16 @@ impl<'a> Network<'a> {
         bytes: &[u8],
         fate: &Fate,
         hosts: &Hosts<'_>,
-        agenda: &Agenda,
+        schedule: &Schedule,
     ) {
         // Gossip has no ping or ack, and takes long to decode.
         if let Some(trail) = &mut self.trail
             && activity != Activity::Gossip
         {
-            trail.note(agenda.scenario_time(), route, bytes, fate, hosts);
+            trail.note(schedule.scenario_time(), route, bytes, fate, hosts);
         }
         if let Some(capture) = self.capture() {
-            capture.on_datagram(agenda.scenario_time(), route, bytes, fate, hosts);
+            capture.on_datagram(schedule.scenario_time(), route, bytes, fate, hosts);
         }
     }
 
@@ -155,7 +155,7 @@ impl<'a> Network<'a> {
         to: SocketAddr,
         bytes: &[u8],
         hosts: &Hosts<'_>,
-        agenda: &Agenda,
+        schedule: &Schedule,
     ) -> bool {
         let Some(to) = self.receiver(to) else {
             return false;
@@ -165,7 +165,7 @@ impl<'a> Network<'a> {
         if is_dropped && let Some(capture) = self.capture() {
             let fate = Fate::lost(LossCause::Dropped(LinkProperty::Block));
             capture.on_datagram(
-                agenda.scenario_time(),
+                schedule.scenario_time(),
                 Route { from, to },
                 bytes,
                 &fate,
@@ -183,20 +183,20 @@ impl<'a> Network<'a> {
         activity: Activity,
         mut bytes: Box<[u8]>,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         let Some(receiver) = self.receiver(to) else {
             self.faults.undeliverable += 1;
             if let Some(capture) = self.capture() {
-                capture.on_stray_datagram(agenda.scenario_time(), from, to, &bytes, hosts);
+                capture.on_stray_datagram(schedule.scenario_time(), from, to, &bytes, hosts);
             }
-            return self.answer_as_attacker(from, to, &bytes, hosts, agenda);
+            return self.answer_as_attacker(from, to, &bytes, hosts, schedule);
         };
         if let Some(attacker) = &mut self.attacker {
             attacker.capture(&bytes);
         }
         let route = Route::new(from, receiver);
-        let now = agenda.now();
+        let now = schedule.now();
         self.links.note_flow(route, now);
         let fate = if self.is_unmapped(route, to, now) {
             self.faults.unmapped += 1;
@@ -207,7 +207,7 @@ impl<'a> Network<'a> {
         } else {
             self.links.packet(route, bytes.len(), now, &mut self.faults)
         };
-        self.note_datagram(route, activity, &bytes, &fate, hosts, agenda);
+        self.note_datagram(route, activity, &bytes, &fate, hosts, schedule);
         let source = hosts[from].address();
         let packet = |bytes| WorldEvent::Packet {
             route,
@@ -215,11 +215,11 @@ impl<'a> Network<'a> {
             bytes,
         };
         if let Some(travel_time) = fate.duplicate {
-            agenda.push(travel_time, packet(bytes.clone()));
+            schedule.push(travel_time, packet(bytes.clone()));
         }
         if let Ok(flight) = fate.original {
             self.links.damage(flight, &mut bytes, &mut self.faults);
-            agenda.push(flight.travel_time, packet(bytes));
+            schedule.push(flight.travel_time, packet(bytes));
         }
     }
 
@@ -237,12 +237,12 @@ impl<'a> Network<'a> {
         activity: Activity,
         bytes: &[u8],
         hosts: &Hosts<'_>,
-        agenda: &Agenda,
+        schedule: &Schedule,
     ) {
         self.faults.unsent += 1;
         if let Some(to) = self.scenario.host_with(to) {
             let fate = Fate::lost(LossCause::Unplugged);
-            self.note_datagram(Route { from, to }, activity, bytes, &fate, hosts, agenda);
+            self.note_datagram(Route { from, to }, activity, bytes, &fate, hosts, schedule);
         }
     }
 
@@ -253,10 +253,10 @@ impl<'a> Network<'a> {
         source: Address,
         bytes: Box<[u8]>,
         hosts: &Hosts<'_>,
-        agenda: &Agenda,
+        schedule: &Schedule,
     ) -> Option<Inbound> {
         if let Some(capture) = self.capture() {
-            capture.on_delivery(agenda.scenario_time(), route, &bytes, hosts);
+            capture.on_delivery(schedule.scenario_time(), route, &bytes, hosts);
         }
         if hosts[route.to].node().is_none() {
             self.faults.undeliverable += 1;
@@ -271,25 +271,25 @@ impl<'a> Network<'a> {
         &mut self,
         routes: impl Iterator<Item = Route>,
         reset: bool,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         self.links.cut(routes);
-        self.apply_cut(reset, agenda);
+        self.apply_cut(reset, schedule);
     }
 
     /// Takes network interfaces down.
-    pub(crate) fn unplug(&mut self, hosts: &[HostId], agenda: &mut Agenda) {
+    pub(crate) fn unplug(&mut self, hosts: &[HostId], schedule: &mut Schedule) {
         self.links.set_unplugged(hosts, true);
-        self.apply_cut(false, agenda);
+        self.apply_cut(false, schedule);
     }
 
     /// Drops packets in flight on links that have just been cut.
-    fn apply_cut(&mut self, reset: bool, agenda: &mut Agenda) {
-        self.faults.cut += agenda.drop_packets(|route| self.links.is_cut(route));
+    fn apply_cut(&mut self, reset: bool, schedule: &mut Schedule) {
+        self.faults.cut += schedule.drop_packets(|route| self.links.is_cut(route));
         if let Some(capture) = &mut self.capture {
-            capture.on_cut(agenda.scenario_time(), &self.links);
+            capture.on_cut(schedule.scenario_time(), &self.links);
         }
-        self.cut_streams(reset, agenda);
+        self.cut_streams(reset, schedule);
     }
 
     /// Changes responses of the name server.

@@ -9,7 +9,7 @@
 //! receive a timeout. Corruption does not affect streams, because TCP has a checksum.
 //!
 //! Invariants:
-//! - Segments arrive in order. Only the oldest one of a queue has an event in the agenda.
+//! - Segments arrive in order. Only the oldest one of a queue has an event in the schedule.
 //! - A connection is forgotten once both ends are closed and nothing is in flight.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,7 +24,7 @@ use super::trail::LossCause;
 use super::{Arrival, Network};
 use crate::scenario::{Address, HostId, LinkProperty, Route, addr};
 use crate::world::hosts::{Down, Hosts, Inbound};
-use crate::world::schedule::{Agenda, WorldEvent};
+use crate::world::schedule::{Schedule, WorldEvent};
 
 /// Time until a segment is sent again for the first time.
 const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
@@ -82,7 +82,7 @@ struct End {
     last_due: Time,
     /// Number of times that the oldest segment was sent again.
     retransmissions: u32,
-    /// `true` if the agenda has an event for the oldest segment.
+    /// `true` if the schedule has an event for the oldest segment.
     is_scheduled: bool,
 }
 
@@ -241,14 +241,14 @@ impl Streams {
     }
 
     /// Schedules the arrival of the oldest segment of an end, unless that has been done.
-    fn schedule(&mut self, sender: Endpoint, agenda: &mut Agenda) {
+    fn schedule(&mut self, sender: Endpoint, schedule: &mut Schedule) {
         let Some(end) = self.end(sender) else { return };
         if !end.is_scheduled
             && let Some(oldest) = end.in_flight.front()
         {
             end.is_scheduled = true;
             // A segment behind one that was sent again arrives right after it.
-            agenda.push_at(agenda.now().max(oldest.due), WorldEvent::Segment(sender));
+            schedule.push_at(schedule.now().max(oldest.due), WorldEvent::Segment(sender));
         }
     }
 
@@ -281,10 +281,10 @@ impl Network<'_> {
         id: StreamId,
         action: StreamAction,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         if let StreamAction::Connect(to) = action {
-            return self.connect(host, id, to, hosts, agenda);
+            return self.connect(host, id, to, hosts, schedule);
         }
         let Some(&endpoint) = self.streams.usable.get(&(host, id)) else {
             return;
@@ -292,14 +292,14 @@ impl Network<'_> {
         match action {
             StreamAction::Connect(_) => {}
             StreamAction::Write(bytes) => {
-                self.capture_write(endpoint, &bytes, hosts, agenda);
-                self.write(endpoint, &bytes, agenda);
+                self.capture_write(endpoint, &bytes, hosts, schedule);
+                self.write(endpoint, &bytes, schedule);
             }
             StreamAction::Finish => {
                 self.streams.close(endpoint, State::Finished);
-                self.send_segment(endpoint, Segment::Fin, agenda);
+                self.send_segment(endpoint, Segment::Fin, schedule);
             }
-            StreamAction::Abort => self.abort(endpoint, agenda),
+            StreamAction::Abort => self.abort(endpoint, schedule),
         }
         self.streams.forget_if_over(endpoint.connection);
     }
@@ -310,7 +310,7 @@ impl Network<'_> {
         id: StreamId,
         to: SocketAddr,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) {
         self.faults.streams += 1;
         let failed = |error| Inbound::stream(id, StreamEvent::Failed(error));
@@ -318,17 +318,17 @@ impl Network<'_> {
         if (is_unplugged || server.is_none())
             && let Some(capture) = self.capture()
         {
-            capture.on_unreachable(agenda.scenario_time(), host, to, is_unplugged);
+            capture.on_unreachable(schedule.scenario_time(), host, to, is_unplugged);
         }
         if is_unplugged {
-            return agenda.arrive(
+            return schedule.arrive(
                 host,
                 Duration::ZERO,
                 failed(StreamError::NetworkUnreachable),
             );
         }
         let Some(server) = server else {
-            return agenda.arrive(host, NO_ROUTE_TIMEOUT, failed(StreamError::HostUnreachable));
+            return schedule.arrive(host, NO_ROUTE_TIMEOUT, failed(StreamError::HostUnreachable));
         };
         let client = Endpoint {
             connection: ConnectionId(self.streams.opened),
@@ -343,8 +343,8 @@ impl Network<'_> {
             .connections
             .insert(client.connection, connection);
         self.streams.usable.insert((host, id), client);
-        self.capture_write(client, &[], hosts, agenda);
-        self.send_segment(client, Segment::Syn, agenda);
+        self.capture_write(client, &[], hosts, schedule);
+        self.send_segment(client, Segment::Syn, schedule);
     }
 
     fn capture_write(
@@ -352,13 +352,13 @@ impl Network<'_> {
         sender: Endpoint,
         bytes: &[u8],
         hosts: &Hosts<'_>,
-        agenda: &Agenda,
+        schedule: &Schedule,
     ) {
         if let Some(capture) = &mut self.capture
             && self.has_begun
             && let Some(route) = self.streams.route(sender)
         {
-            capture.on_write(agenda.scenario_time(), sender, route, bytes, hosts);
+            capture.on_write(schedule.scenario_time(), sender, route, bytes, hosts);
         }
     }
 
@@ -377,36 +377,36 @@ impl Network<'_> {
     }
 
     /// Splits written bytes at random places, so that the reader meets every possible boundary.
-    fn write(&mut self, sender: Endpoint, bytes: &[u8], agenda: &mut Agenda) {
+    fn write(&mut self, sender: Endpoint, bytes: &[u8], schedule: &mut Schedule) {
         let mut rest = bytes;
         while !rest.is_empty() {
             let length = self.links.segment_length(rest.len().min(READ_BYTES));
-            self.send_segment(sender, Segment::Data(rest[..length].into()), agenda);
+            self.send_segment(sender, Segment::Data(rest[..length].into()), schedule);
             rest = &rest[length..];
         }
     }
 
     /// Closes an end, and resets the other one.
-    fn abort(&mut self, endpoint: Endpoint, agenda: &mut Agenda) {
+    fn abort(&mut self, endpoint: Endpoint, schedule: &mut Schedule) {
         self.streams.close(endpoint, State::Gone);
-        self.send_segment(endpoint, Segment::Rst, agenda);
+        self.send_segment(endpoint, Segment::Rst, schedule);
     }
 
-    fn send_segment(&mut self, sender: Endpoint, segment: Segment, agenda: &mut Agenda) {
+    fn send_segment(&mut self, sender: Endpoint, segment: Segment, schedule: &mut Schedule) {
         let Some(route) = self.streams.route(sender) else {
             return;
         };
         if matches!(segment, Segment::Data(_)) && self.links.resets(route) {
-            return self.break_off(sender.connection, StreamError::Reset, agenda);
+            return self.break_off(sender.connection, StreamError::Reset, schedule);
         }
         let travel_time = self.links.segment_travel_time(route, &mut self.faults);
         let Some(end) = self.streams.end(sender) else {
             return;
         };
-        let due = end.last_due.max(agenda.now() + travel_time);
+        let due = end.last_due.max(schedule.now() + travel_time);
         end.last_due = due;
         end.in_flight.push_back(InFlight { due, segment });
-        self.streams.schedule(sender, agenda);
+        self.streams.schedule(sender, schedule);
     }
 
     /// Lets the oldest segment of an end arrive, if it can. Returns the event for the process at the
@@ -415,9 +415,9 @@ impl Network<'_> {
         &mut self,
         sender: Endpoint,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Option<Arrival> {
-        let now = agenda.now();
+        let now = schedule.now();
         let route = self.streams.route(sender)?;
         let end = self.streams.end(sender)?;
         end.is_scheduled = false;
@@ -431,20 +431,20 @@ impl Network<'_> {
         let moved = moved.then_some(LossCause::Moved);
         if let Some(cause) = self.stops_segment(route, opens, hosts, now).or(moved) {
             if let Some(capture) = self.capture() {
-                capture.on_stopped(agenda.scenario_time(), sender, route, cause);
+                capture.on_stopped(schedule.scenario_time(), sender, route, cause);
             }
-            self.retransmit(sender, agenda);
+            self.retransmit(sender, schedule);
             return None;
         }
         let end = self.streams.end(sender)?;
         end.retransmissions = 0;
         let segment = end.in_flight.pop_front()?.segment;
-        self.receive(sender.peer(), route, segment, hosts, agenda)
+        self.receive(sender.peer(), route, segment, hosts, schedule)
     }
 
     /// Schedules the next segment of an end, or forgets a connection that is over.
-    pub(crate) fn after_segment(&mut self, sender: Endpoint, agenda: &mut Agenda) {
-        self.streams.schedule(sender, agenda);
+    pub(crate) fn after_segment(&mut self, sender: Endpoint, schedule: &mut Schedule) {
+        self.streams.schedule(sender, schedule);
         self.streams.forget_if_over(sender.connection);
     }
 
@@ -467,14 +467,14 @@ impl Network<'_> {
     }
 
     /// Sends the oldest segment of an end again later, or gives the connection up.
-    fn retransmit(&mut self, sender: Endpoint, agenda: &mut Agenda) {
+    fn retransmit(&mut self, sender: Endpoint, schedule: &mut Schedule) {
         let Some(end) = self.streams.end(sender) else {
             return;
         };
         if end.retransmissions == RETRANSMISSIONS_MAX {
-            return self.break_off(sender.connection, StreamError::TimedOut, agenda);
+            return self.break_off(sender.connection, StreamError::TimedOut, schedule);
         }
-        let due = agenda.now() + retransmission_timeout(end.retransmissions);
+        let due = schedule.now() + retransmission_timeout(end.retransmissions);
         end.in_flight[0].due = due;
         end.last_due = end.last_due.max(due);
         end.retransmissions += 1;
@@ -488,7 +488,7 @@ impl Network<'_> {
         route: Route,
         segment: Segment,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Option<Arrival> {
         let end = self.streams.end(receiver)?;
         let is_open = end.state == State::Open;
@@ -506,7 +506,7 @@ impl Network<'_> {
             && let Some(bytes) = segment.captured_bytes()
         {
             capture.on_segment(
-                agenda.scenario_time(),
+                schedule.scenario_time(),
                 receiver.peer(),
                 route,
                 bytes,
@@ -518,28 +518,28 @@ impl Network<'_> {
             Segment::Syn => {
                 if refusal.is_some() {
                     self.streams.close(receiver, State::Gone);
-                    self.send_segment(receiver, Segment::Refuse, agenda);
+                    self.send_segment(receiver, Segment::Refuse, schedule);
                 } else {
-                    self.send_segment(receiver, Segment::SynAck, agenda);
+                    self.send_segment(receiver, Segment::SynAck, schedule);
                 }
                 None
             }
             Segment::SynAck if end.state == State::Opening => {
                 end.state = State::Open;
                 let connected = end.event(StreamEvent::Connected);
-                self.send_segment(receiver, Segment::Ack, agenda);
+                self.send_segment(receiver, Segment::Ack, schedule);
                 Some(connected)
             }
             // The client has given up meanwhile.
             Segment::SynAck => {
-                self.send_segment(receiver, Segment::Rst, agenda);
+                self.send_segment(receiver, Segment::Rst, schedule);
                 None
             }
             Segment::Refuse => {
                 self.faults.refused += 1;
                 self.streams.fail(receiver, StreamError::Refused)
             }
-            Segment::Ack => self.accept(receiver, route, hosts, agenda),
+            Segment::Ack => self.accept(receiver, route, hosts, schedule),
             Segment::Data(bytes) if is_open => Some(Arrival {
                 host: end.host,
                 input: Inbound::Bytes(end.id, bytes),
@@ -548,7 +548,7 @@ impl Network<'_> {
             Segment::Data(_) => {
                 let last_sent = end.in_flight.back().map(|last| &last.segment);
                 if !matches!(last_sent, Some(Segment::Rst)) {
-                    self.send_segment(receiver, Segment::Rst, agenda);
+                    self.send_segment(receiver, Segment::Rst, schedule);
                 }
                 None
             }
@@ -567,10 +567,10 @@ impl Network<'_> {
         server: Endpoint,
         route: Route,
         hosts: &Hosts<'_>,
-        agenda: &mut Agenda,
+        schedule: &mut Schedule,
     ) -> Option<Arrival> {
         if hosts[route.to].node().is_none() {
-            self.abort(server, agenda);
+            self.abort(server, schedule);
             return None;
         }
         // The client's port differs from the agent's port, and from stream to stream.
@@ -586,7 +586,7 @@ impl Network<'_> {
     }
 
     /// Breaks a stream: drops all segments and schedules an error for both ends.
-    fn break_off(&mut self, connection: ConnectionId, error: StreamError, agenda: &mut Agenda) {
+    fn break_off(&mut self, connection: ConnectionId, error: StreamError, schedule: &mut Schedule) {
         if error == StreamError::TimedOut {
             self.faults.timeouts += 1;
         } else {
@@ -600,7 +600,7 @@ impl Network<'_> {
         server.in_flight.clear();
         // The error is delivered later, because this can run while the outputs of one end are being
         // performed.
-        agenda.push(
+        schedule.push(
             Duration::ZERO,
             WorldEvent::StreamBroken { connection, error },
         );
@@ -625,14 +625,14 @@ impl Network<'_> {
 
     /// Closes the streams of a process that ends. Its kernel resets them, unless the whole host is
     /// down.
-    pub(crate) fn close_streams(&mut self, host: HostId, down: Down, agenda: &mut Agenda) {
+    pub(crate) fn close_streams(&mut self, host: HostId, down: Down, schedule: &mut Schedule) {
         let of_host = self
             .streams
             .usable
             .range((host, StreamId(0))..=(host, StreamId(u64::MAX)));
         for endpoint in Vec::from_iter(of_host.map(|(_, endpoint)| *endpoint)) {
             match down {
-                Down::Process => self.abort(endpoint, agenda),
+                Down::Process => self.abort(endpoint, schedule),
                 Down::Power => {
                     self.streams.close(endpoint, State::Gone);
                     if let Some(end) = self.streams.end(endpoint) {
@@ -649,8 +649,8 @@ impl Network<'_> {
 
     /// Applies a new cut to the streams. Segments in flight are sent again, or the streams are
     /// reset at once if `reset` is set.
-    pub(super) fn cut_streams(&mut self, reset: bool, agenda: &mut Agenda) {
-        let again = agenda.now() + FIRST_RETRANSMISSION;
+    pub(super) fn cut_streams(&mut self, reset: bool, schedule: &mut Schedule) {
+        let again = schedule.now() + FIRST_RETRANSMISSION;
         let mut to_reset = Vec::new();
         for (&id, Connection { client, server }) in &mut self.streams.connections {
             let route = Route::new(client.host, server.host);
@@ -667,7 +667,7 @@ impl Network<'_> {
             }
         }
         for id in to_reset {
-            self.break_off(id, StreamError::Reset, agenda);
+            self.break_off(id, StreamError::Reset, schedule);
         }
     }
 }

@@ -16,7 +16,7 @@ use villein_core::{Activity, Time};
 use super::capture;
 use super::links::Fate;
 use crate::describe::words;
-use crate::results::cause::{Clue, Probe, Sniffer};
+use crate::results::cause::{FailureCause, Probe, Sniffer};
 use crate::scenario::{HostId, LinkProperty, Route, Scenario, Step, Verb};
 use crate::units::{Chance, TimeExt};
 use crate::world::hosts::{Agent, Host, Hosts};
@@ -172,7 +172,7 @@ impl Trail {
         hosts: &Hosts<'_>,
         host: HostId,
         member: &Name,
-    ) -> Option<Clue> {
+    ) -> Option<FailureCause> {
         let node = hosts[host].node()?;
         let addr = node.member(member)?.info.addr.socket_addr();
         let Some(target) = scenario.host_with(addr) else {
@@ -185,9 +185,9 @@ impl Trail {
             }
             let from = scenario.name(host);
             let packet = format!("the pings from {from} to {member} reached no host");
-            return Some(Clue {
-                cause: format!("{member} advertises {addr}"),
-                ..Clue::new(now, packet, Time::ZERO, format!("it advertises {addr}"))
+            return Some(FailureCause {
+                summary: format!("{member} advertises {addr}"),
+                ..FailureCause::new(now, packet, Time::ZERO, format!("it advertises {addr}"))
             });
         };
         let mut age_max = node.config().swim.probe_interval * INTERVALS;
@@ -203,7 +203,7 @@ impl Trail {
         let is_relevant =
             |miss: &&Miss| miss.at >= since && !(has_followed && miss.cause == LossCause::Moved);
         let miss = self.miss(scenario, hosts, [host, target], is_relevant)?;
-        Some(miss.clue(scenario))
+        Some(miss.cause(scenario))
     }
 
     /// Returns the relevant miss that best explains why `host` doubts `target`. Without one of
@@ -282,7 +282,7 @@ impl Miss {
         }
     }
 
-    fn clue(&self, scenario: &Scenario) -> Clue {
+    fn cause(&self, scenario: &Scenario) -> FailureCause {
         let mut cause = self.cause;
         let mut origin = cause.origin(scenario, self.at, self.route);
         // Of two faults that each suffice, the earlier one is the cause.
@@ -296,11 +296,11 @@ impl Miss {
         let kind = if self.is_ack { "ack" } else { "ping" };
         let from = scenario.name(self.route.from);
         let to = scenario.name(self.route.to);
-        Clue {
+        FailureCause {
             at: self.at,
             packet: format!("the {kind} from {from} to {to} {}", cause.outcome()),
             since: origin.since,
-            cause: match origin.is_shutdown {
+            summary: match origin.is_shutdown {
                 true => "the process had shut down, or was never started".to_owned(),
                 false => format!("of {}", origin.text),
             },

@@ -18,19 +18,19 @@ use crate::results::history::SpreadId;
 use crate::results::timeline::{Entry, Place};
 use crate::scenario::HostId;
 use crate::world::meter::{Delivery, MemberReport};
-use crate::world::schedule::Agenda;
-use crate::world::state::Scene;
+use crate::world::schedule::Schedule;
+use crate::world::state::WorldState;
 
 impl Observer<'_> {
     /// Records a log record of a node.
-    pub(crate) fn on_log(&mut self, scene: Scene<'_>, host: HostId, log: &Log) {
+    pub(crate) fn on_log(&mut self, world: WorldState<'_>, host: HostId, log: &Log) {
         // In a large cluster, the next check of this node may never come.
         if let Log::Defect(_) = log {
             let broken = Broken {
                 rule: INVARIANTS_HOLD,
                 seen: log.to_string(),
             };
-            self.fail(scene.agenda, Some(host), broken);
+            self.fail(world.schedule, Some(host), broken);
         }
         if let Some(meter) = &mut self.meter {
             meter.suspicions += u64::from(matches!(log, Log::Suspect(_)));
@@ -38,58 +38,59 @@ impl Observer<'_> {
         }
         // A suspicion has no member event.
         if let Log::Suspect(member) = log {
-            self.on_suspicion(scene, host, member);
+            self.on_suspicion(world, host, member);
         }
-        self.on_change_of_member(scene, host, log);
-        self.on_log_line(scene, host, log.level(), log);
-        self.narrate_log(scene, host, log);
+        self.on_change_of_member(world, host, log);
+        self.on_log_line(world, host, log.level(), log);
+        self.narrate_log(world, host, log);
     }
 
-    fn on_suspicion(&mut self, scene: Scene<'_>, host: HostId, member: &Name) {
-        let now = scene.agenda.scenario_time();
+    fn on_suspicion(&mut self, world: WorldState<'_>, host: HostId, member: &Name) {
+        let now = world.schedule.scenario_time();
         if self.judge.wants_view(now, host)
-            && let Some(node) = scene.hosts[host].node()
+            && let Some(node) = world.hosts[host].node()
         {
             self.judge
                 .view_member(now, host, member, node.member(member).as_ref());
         }
         if let Some(history) = &mut self.history
-            && let Some(clue) = scene.explain(host, member)
+            && let Some(cause) = world.explain(host, member)
         {
-            history.explain(now, host, member, clue);
+            history.explain(now, host, member, cause);
         }
     }
 
     /// Records a line of a node's log.
     pub(super) fn on_log_line(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         level: Level,
         line: &dyn Display,
     ) {
-        self.judge.on_log(scene.agenda.scenario_time(), host, line);
+        self.judge
+            .on_log(world.schedule.scenario_time(), host, line);
         if self.scenario.logs.is_some_and(|least| level >= least) {
-            let text = match scene.hosts[host].ahead() {
+            let text = match world.hosts[host].ahead() {
                 0 => format!("[{level}] {line}"),
                 ahead => format!("(its clock {}) [{level}] {line}", words::jump(ahead)),
             };
-            self.record(scene.agenda, Entry::Log { host, text });
+            self.record(world.schedule, Entry::Log { host, text });
         }
     }
 
     /// Records and checks a member event.
     pub(crate) fn on_member_event(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         kind: MemberEventKind,
         member: MemberInfo,
     ) {
-        let agenda = scene.agenda;
+        let schedule = world.schedule;
         if let Some(meter) = &mut self.meter {
             let report = MemberReport {
-                at: agenda.now(),
+                at: schedule.now(),
                 by: host,
                 kind,
                 member: member.name,
@@ -97,48 +98,48 @@ impl Observer<'_> {
             return meter.member_events.push(report);
         }
         if self.watches(host) && !self.is_model[host.index()] {
-            self.check_member_event(scene, host, kind, &member);
+            self.check_member_event(world, host, kind, &member);
         }
         let name = &member.name;
         if kind == MemberEventKind::Join && self.scenario.has_attacker() {
             self.joined
                 .entry(host)
                 .or_default()
-                .insert(name.clone(), agenda.now());
+                .insert(name.clone(), schedule.now());
         }
-        let now = agenda.scenario_time();
-        let is_own = name == scene.hosts[host].name();
+        let now = schedule.scenario_time();
+        let is_own = name == world.hosts[host].name();
         self.judge.on_member_event(now, host, kind, name, is_own);
-        if let (Some(history), Some(node)) = (&mut self.history, scene.hosts[host].node()) {
+        if let (Some(history), Some(node)) = (&mut self.history, world.hosts[host].node()) {
             history.member(now, host, name, node.member(name).as_ref());
         }
         if !is_own {
-            self.record_member_event(scene, host, kind, &member);
+            self.record_member_event(world, host, kind, &member);
         }
     }
 
     fn check_member_event(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         kind: MemberEventKind,
         member: &MemberInfo,
     ) {
         if kind == MemberEventKind::Failed
-            && let Some(reach) = scene.reach_for_report(host, member)
+            && let Some(reach) = world.reach_for_report(host, member)
         {
             let interval = self.scenario.nodes[host.index()].swim.probe_interval;
             let checked = self.checkers.failed(&member.name, reach, interval);
-            self.check(scene.agenda, host, checked);
+            self.check(world.schedule, host, checked);
         }
         let checked = self.checkers.event(host, kind, &member.name, member.status);
-        self.check(scene.agenda, host, checked);
+        self.check(world.schedule, host, checked);
     }
 
     /// Adds a member event to the timeline.
     fn record_member_event(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         kind: MemberEventKind,
         member: &MemberInfo,
@@ -148,9 +149,9 @@ impl Observer<'_> {
             return self.timeline.leave_out();
         }
         let name = &member.name;
-        let mut clue = None;
+        let mut cause = None;
         if kind == MemberEventKind::Failed {
-            clue = scene.explain(host, name).map(Box::new);
+            cause = world.explain(host, name).map(Box::new);
         }
         let mut place = None;
         if self.movers.contains(name) {
@@ -165,40 +166,40 @@ impl Observer<'_> {
             kind,
             name: name.to_string(),
             place,
-            clue,
+            cause,
         };
-        self.record(scene.agenda, entry);
+        self.record(world.schedule, entry);
     }
 
     /// Records and checks a user event that a node receives.
-    pub(crate) fn on_user_event(&mut self, agenda: &Agenda, host: HostId, event: &UserEvent) {
+    pub(crate) fn on_user_event(&mut self, schedule: &Schedule, host: HostId, event: &UserEvent) {
         if let Some(meter) = &mut self.meter {
             return meter.deliveries.push(Delivery {
-                at: agenda.now(),
+                at: schedule.now(),
                 host,
                 ltime: event.ltime,
             });
         }
         let checked = self.checkers.user_event(host, event);
-        self.check(agenda, host, checked);
+        self.check(schedule, host, checked);
         self.judge
-            .on_user_event(agenda.scenario_time(), host, event);
+            .on_user_event(schedule.scenario_time(), host, event);
         let [name, payload] = [&*event.name, &*event.payload].map(String::from_utf8_lossy);
         let text = words::event(&name, &payload);
-        self.record_received(agenda, host, SpreadId::Event(event.ltime), text);
+        self.record_received(schedule, host, SpreadId::Event(event.ltime), text);
     }
 
     /// Records and checks a query that a node receives.
-    pub(crate) fn on_query(&mut self, scene: Scene<'_>, host: HostId, query: &QueryEvent) {
-        let agenda = scene.agenda;
-        self.check_filters(scene, host, query);
+    pub(crate) fn on_query(&mut self, world: WorldState<'_>, host: HostId, query: &QueryEvent) {
+        let schedule = world.schedule;
+        self.check_filters(world, host, query);
         let checked = self.checkers.asked(host, query.key);
-        self.check(agenda, host, checked);
+        self.check(schedule, host, checked);
         self.judge
-            .on_query(agenda.scenario_time(), host, &query.name);
+            .on_query(schedule.scenario_time(), host, &query.name);
         let text = format!("query {}", String::from_utf8_lossy(&query.name));
         self.record_received(
-            agenda,
+            schedule,
             host,
             SpreadId::Query(query.key.ltime, query.key.id),
             text,
@@ -206,44 +207,50 @@ impl Observer<'_> {
     }
 
     /// Adds a user event or a query to the history and the timeline.
-    fn record_received(&mut self, agenda: &Agenda, host: HostId, id: SpreadId, text: String) {
+    fn record_received(&mut self, schedule: &Schedule, host: HostId, id: SpreadId, text: String) {
         if let Some(history) = &mut self.history {
-            history.hear(agenda.scenario_time(), host, id, &text);
+            history.hear(schedule.scenario_time(), host, id, &text);
         }
-        self.record(agenda, Entry::Received { host, text });
+        self.record(schedule, Entry::Received { host, text });
     }
 
     /// Records that a node asks to be stopped. Expectations do not count it if an attacker can be
     /// the reason, but then the node must have been out of touch with most members.
-    pub(crate) fn on_shutdown(&mut self, scene: Scene<'_>, host: HostId, reason: ShutdownReason) {
+    pub(crate) fn on_shutdown(
+        &mut self,
+        world: WorldState<'_>,
+        host: HostId,
+        reason: ShutdownReason,
+    ) {
         if self.scenario.has_attacker() {
-            let checked = scene.outvoted(host, self.joined.get(&host));
-            self.check(scene.agenda, host, checked);
+            let checked = world.outvoted(host, self.joined.get(&host));
+            self.check(world.schedule, host, checked);
         } else {
-            self.judge.on_shutdown(scene.agenda.scenario_time(), host);
+            self.judge.on_shutdown(world.schedule.scenario_time(), host);
         }
-        self.record(scene.agenda, Entry::Shutdown { host, reason });
+        self.record(world.schedule, Entry::Shutdown { host, reason });
     }
 
     /// Checks a reply to a command. Acknowledged tags must be on the disk. That is skipped during a
     /// backlog, because the node may not have read yet that newer tags were stored.
     pub(crate) fn on_reply(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         id: RequestId,
         reply: &Reply,
     ) {
-        let agenda = scene.agenda;
-        let state = &scene.hosts[host];
+        let schedule = world.schedule;
+        let state = &world.hosts[host];
         if let (Some(meter), Reply::Why(diagnosis)) = (&mut self.meter, reply) {
             meter.diagnosis = Some(diagnosis.clone());
         }
-        self.judge.on_reply(agenda.scenario_time(), host, id, reply);
+        self.judge
+            .on_reply(schedule.scenario_time(), host, id, reply);
         let checked = self.checkers.reply(host, id, reply);
-        self.check(agenda, host, checked);
-        for counted in self.keys.on_reply(host, id, reply, agenda.now()) {
-            self.check_keys(scene, counted);
+        self.check(schedule, host, checked);
+        for counted in self.keys.on_reply(host, id, reply, schedule.now()) {
+            self.check_keys(world, counted);
         }
         if !state.has_backlog()
             && let Some(node) = state.core()
@@ -251,18 +258,19 @@ impl Observer<'_> {
             let checked = self
                 .checkers
                 .tags_set(reply, &node.tags(), state.disk().tags());
-            self.check(agenda, host, checked);
+            self.check(schedule, host, checked);
         }
     }
 
     /// Records the line with a command and its last reply.
-    pub(crate) fn on_reply_line(&mut self, agenda: &Agenda, host: HostId, line: ReplyLine) {
-        self.count_reply_line(agenda, host, &line);
-        self.record_reply(agenda, host, line);
+    pub(crate) fn on_reply_line(&mut self, schedule: &Schedule, host: HostId, line: ReplyLine) {
+        self.count_reply_line(schedule, host, &line);
+        self.record_reply(schedule, host, line);
     }
 
     /// Shows such a line to the expectations only.
-    pub(crate) fn count_reply_line(&mut self, agenda: &Agenda, host: HostId, line: &ReplyLine) {
-        self.judge.on_reply_line(agenda.scenario_time(), host, line);
+    pub(crate) fn count_reply_line(&mut self, schedule: &Schedule, host: HostId, line: &ReplyLine) {
+        self.judge
+            .on_reply_line(schedule.scenario_time(), host, line);
     }
 }

@@ -15,11 +15,11 @@ use super::Observer;
 use crate::check::{Broken, Remembered, Revision};
 use crate::scenario::{Expectation, HostId};
 use crate::world::hosts::Host;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 impl Observer<'_> {
     /// Notes the member that a log record is about, if its entry has changed.
-    pub(super) fn on_change_of_member(&mut self, scene: Scene<'_>, host: HostId, log: &Log) {
+    pub(super) fn on_change_of_member(&mut self, world: WorldState<'_>, host: HostId, log: &Log) {
         let (Log::MemberJoin(name, _)
         | Log::MemberLeave(name, _)
         | Log::MemberLeaveForced(name, _)
@@ -36,7 +36,7 @@ impl Observer<'_> {
             return;
         }
         // The same input can bring the member back, so its old entry ends now.
-        let at = scene.hosts[host].last_at();
+        let at = world.hosts[host].last_at();
         if !is_pruned {
             let serf = &self.scenario.nodes[host.index()].serf;
             let remembered = Remembered {
@@ -44,40 +44,40 @@ impl Observer<'_> {
                 left: serf.tombstone_timeout,
             };
             let checked = self.checkers.reaped(host, at, name, remembered);
-            self.check(scene.agenda, host, checked);
+            self.check(world.schedule, host, checked);
         }
         let checked = self.checkers.entry(host, at, name, None);
-        self.check(scene.agenda, host, checked);
+        self.check(world.schedule, host, checked);
     }
 
     /// Scans a node after an input if that is due, and otherwise reads the entries that have changed.
-    pub(crate) fn after_input(&mut self, scene: Scene<'_>, host: HostId) {
+    pub(crate) fn after_input(&mut self, world: WorldState<'_>, host: HostId) {
         if self.measures() {
             return;
         }
-        self.follow_keys(scene, host);
-        if scene.hosts[host].inputs().is_multiple_of(self.scan_every) {
+        self.follow_keys(world, host);
+        if world.hosts[host].inputs().is_multiple_of(self.scan_every) {
             self.changed.clear();
             if self.is_model[host.index()] {
-                self.scan_model(scene, host);
+                self.scan_model(world, host);
             } else {
-                self.scan_core(scene, host);
+                self.scan_core(world, host);
             }
             return;
         }
-        self.read_changed_entries(scene, host);
-        self.search_brief_statuses(scene, host);
+        self.read_changed_entries(world, host);
+        self.search_brief_statuses(world, host);
         if let Some(history) = &self.history
-            && history.is_due(scene.agenda.now(), host)
+            && history.is_due(world.schedule.now(), host)
         {
-            self.record_view(scene, host);
+            self.record_view(world, host);
         }
     }
 
     /// Shows the entries whose change was logged to the safety rules and the expectations.
-    fn read_changed_entries(&mut self, scene: Scene<'_>, host: HostId) {
-        let state = &scene.hosts[host];
-        let now = scene.agenda.scenario_time();
+    fn read_changed_entries(&mut self, world: WorldState<'_>, host: HostId) {
+        let state = &world.hosts[host];
+        let now = world.schedule.scenario_time();
         let is_checked = self.watches(host) && !self.is_model[host.index()];
         while let Some(name) = self.changed.pop() {
             let wants_view = self.judge.wants_view(now, host);
@@ -88,42 +88,48 @@ impl Observer<'_> {
             self.judge.view_member(now, host, &name, member.as_ref());
             if is_checked {
                 let checked = self.checkers.entry(host, state.last_at(), &name, member);
-                self.check(scene.agenda, host, checked);
+                self.check(world.schedule, host, checked);
             }
         }
     }
 
     /// Shows the expectations the statuses that begin and end without a log line.
-    fn search_brief_statuses(&mut self, scene: Scene<'_>, host: HostId) {
-        let state = &scene.hosts[host];
+    fn search_brief_statuses(&mut self, world: WorldState<'_>, host: HostId) {
+        let state = &world.hosts[host];
         let Some(node) = state.node().filter(|_| self.judge.forbids_brief_status) else {
             return;
         };
         let revision = state.core().map(|node| revision(state, node));
         let last = std::mem::replace(&mut self.searched[host.index()], revision);
         if revision.is_none() || revision != last {
-            let now = scene.agenda.scenario_time();
+            let now = world.schedule.scenario_time();
             self.judge
                 .view_brief_statuses(now, host, |name| node.member(name));
         }
     }
 
     /// Shows the member list of a model to the expectations and the history.
-    fn scan_model(&mut self, scene: Scene<'_>, host: HostId) {
-        let now = scene.agenda.scenario_time();
+    fn scan_model(&mut self, world: WorldState<'_>, host: HostId) {
+        let now = world.schedule.scenario_time();
         if self.judge.wants_view(now, host)
-            && let Some(node) = scene.hosts[host].node()
+            && let Some(node) = world.hosts[host].node()
         {
             self.judge.view(now, host, &node.members());
         }
-        self.record_view(scene, host);
+        self.record_view(world, host);
     }
 
     /// Checks a node of Villein, and shows its member list to the expectations and the history.
-    fn scan_core(&mut self, Scene { hosts, agenda, .. }: Scene<'_>, host: HostId) {
+    fn scan_core(
+        &mut self,
+        WorldState {
+            hosts, schedule, ..
+        }: WorldState<'_>,
+        host: HostId,
+    ) {
         let state = &hosts[host];
         let Some(node) = state.core() else { return };
-        let now = agenda.scenario_time();
+        let now = schedule.scenario_time();
         let is_watched = self.watches(host);
         let wants_view = self.history.is_some() || self.judge.wants_view(now, host);
         if !is_watched && !wants_view {
@@ -133,13 +139,13 @@ impl Observer<'_> {
             .checkers
             .invariants(host, node, state.last_at(), state.restores())
         {
-            return self.fail(agenda, Some(host), broken);
+            return self.fail(schedule, Some(host), broken);
         }
         let revision = revision(state, node);
         let stats = node.stats();
         if is_watched {
             let checked = self.check_state(host, state, node, revision, &stats);
-            self.check(agenda, host, checked);
+            self.check(schedule, host, checked);
         }
         if !wants_view {
             return;
@@ -184,14 +190,14 @@ impl Observer<'_> {
 
     /// Shows the running processes and their member lists to an expectation whose window opens or
     /// closes. Without this, it would miss a state that does not change within the window.
-    pub(crate) fn scan_for_window(&mut self, scene: Scene<'_>, expect: usize) {
-        let now = scene.agenda.scenario_time();
+    pub(crate) fn scan_for_window(&mut self, world: WorldState<'_>, expect: usize) {
+        let now = world.schedule.scenario_time();
         let wants_views = matches!(
             self.scenario.expects[expect].what,
             Expectation::NeverSees(_)
         );
         for host in self.scenario.hosts() {
-            let Some(node) = scene.hosts[host].node() else {
+            let Some(node) = world.hosts[host].node() else {
                 continue;
             };
             self.judge.watches[expect].on_running(host);
@@ -203,34 +209,34 @@ impl Observer<'_> {
 
     /// Records every process and its member list, so that the history matches a verdict of this
     /// moment.
-    pub(crate) fn record_all_views(&mut self, scene: Scene<'_>) {
+    pub(crate) fn record_all_views(&mut self, world: WorldState<'_>) {
         if let Some(history) = &mut self.history {
-            history.reach(scene.agenda.scenario_time());
+            history.reach(world.schedule.scenario_time());
             for host in self.scenario.hosts() {
-                self.record_process(scene, host);
-                self.record_view(scene, host);
+                self.record_process(world, host);
+                self.record_view(world, host);
             }
         }
     }
 
     /// Records the state of a process in the history.
-    pub(crate) fn record_process(&mut self, scene: Scene<'_>, host: HostId) {
+    pub(crate) fn record_process(&mut self, world: WorldState<'_>, host: HostId) {
         if let Some(history) = &mut self.history {
-            let state = &scene.hosts[host];
+            let state = &world.hosts[host];
             let process = match (state.node(), state.runs()) {
                 (None, _) => Process::Down,
                 (Some(_), true) => Process::Up,
                 (Some(_), false) => Process::Frozen,
             };
-            history.process(scene.agenda.scenario_time(), host, state.name(), process);
+            history.process(world.schedule.scenario_time(), host, state.name(), process);
         }
     }
 
     /// Records the member list of a node in the history.
-    fn record_view(&mut self, scene: Scene<'_>, host: HostId) {
-        if let (Some(history), Some(node)) = (&mut self.history, scene.hosts[host].node()) {
+    fn record_view(&mut self, world: WorldState<'_>, host: HostId) {
+        if let (Some(history), Some(node)) = (&mut self.history, world.hosts[host].node()) {
             history.view(
-                scene.agenda.scenario_time(),
+                world.schedule.scenario_time(),
                 host,
                 &node.members(),
                 node.health(),

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`Checkers`], [`Deliveries`] | what safety rules and `delivered` are about |
 //! | [`Judge`] | what expectations count or forbid |
-//! | [`Trace`], [`Tapes`] | all outputs, and all inputs |
+//! | [`RunHasher`], [`Recordings`] | all outputs, and all inputs |
 //! | [`Timeline`], [`Narration`], [`History`] | what the reports show |
 //! | [`Meter`] | counts for a measurement, which replace nearly all of the above |
 //!
@@ -39,9 +39,9 @@ use crate::check::expectations::{Judge, Unmet};
 use crate::check::keys::KeyRules;
 use crate::check::{Broken, Checkers, Revision, Violation};
 use crate::draw::{Draw, Purpose};
-use crate::results::digest::Trace;
+use crate::results::digest::RunHasher;
 use crate::results::history::History;
-use crate::results::recordings::{Given, Tapes};
+use crate::results::recordings::{Given, Recordings};
 use crate::results::timeline::{EntrySink, Timeline};
 use crate::scenario::{Expectation, HostId, Scenario};
 use crate::world::convergence::Agreement;
@@ -50,9 +50,9 @@ use crate::world::handlers::Exit;
 use crate::world::meter::Meter;
 use crate::world::network::CHECKSUM;
 use crate::world::presence::Evictions;
-use crate::world::schedule::Agenda;
-use crate::world::state::Scene;
-use crate::world::verdicts::Verdict;
+use crate::world::schedule::Schedule;
+use crate::world::state::WorldState;
+use crate::world::verdicts::ExpectCheck;
 
 /// Largest cluster in which every member list is checked after every input.
 const SMALL_CLUSTER_MAX: usize = 16;
@@ -65,7 +65,7 @@ const WATCHED_ENTRIES_MAX: usize = 655_360;
 /// Sees all that happens and changes nothing.
 pub(crate) struct Observer<'a> {
     scenario: &'a Scenario,
-    trace: Trace,
+    hasher: RunHasher,
     checkers: Checkers,
     keys: KeyRules,
     query_filters: QueryFilters<'a>,
@@ -81,7 +81,7 @@ pub(crate) struct Observer<'a> {
     /// Receives each timeline entry as it is added.
     entries: Option<EntrySink<'a>>,
     /// Set if recordings of the processes are requested.
-    tapes: Option<&'a mut Tapes>,
+    recordings: Option<&'a mut Recordings>,
     /// A node is scanned after every n-th of its inputs.
     scan_every: u64,
     /// The members whose change the current input has logged.
@@ -124,7 +124,7 @@ impl<'a> Observer<'a> {
         let mut key = Draw::new(seed, Purpose::Digest);
         Self {
             scenario,
-            trace: Trace::new((key.next(), key.next()), window),
+            hasher: RunHasher::new((key.next(), key.next()), window),
             checkers: Checkers::new(&judge.names),
             keys: KeyRules::default(),
             query_filters: query_filters(scenario),
@@ -135,7 +135,7 @@ impl<'a> Observer<'a> {
             narration: None,
             history,
             entries: None,
-            tapes: None,
+            recordings: None,
             scan_every: if count <= SMALL_CLUSTER_MAX {
                 1
             } else {
@@ -173,8 +173,8 @@ impl<'a> Observer<'a> {
     }
 
     /// Records each process that starts from now on.
-    pub(crate) fn record_to(&mut self, tapes: Option<&'a mut Tapes>) {
-        self.tapes = tapes;
+    pub(crate) fn record_to(&mut self, recordings: Option<&'a mut Recordings>) {
+        self.recordings = recordings;
     }
 
     /// Counts for a measurement from now on, and checks nothing. Returns the counts so far.
@@ -193,7 +193,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Forgets what happened before the scenario's own time.
-    pub(crate) fn begin(&mut self, scene: Scene<'_>) {
+    pub(crate) fn begin(&mut self, world: WorldState<'_>) {
         self.timeline.clear();
         self.narration = self.narration.take().map(|_| Narration::default());
         self.judge.clear();
@@ -202,7 +202,7 @@ impl<'a> Observer<'a> {
         }
         if let Some(history) = &mut self.history {
             history.begin();
-            self.record_all_views(scene);
+            self.record_all_views(world);
         }
     }
 
@@ -217,23 +217,23 @@ impl<'a> Observer<'a> {
     }
 
     /// Records a broken rule, which ends the run. Only the first one counts.
-    pub(crate) fn fail(&mut self, agenda: &Agenda, host: Option<HostId>, broken: Broken) {
-        let at = agenda.scenario_time();
+    pub(crate) fn fail(&mut self, schedule: &Schedule, host: Option<HostId>, broken: Broken) {
+        let at = schedule.scenario_time();
         self.violation.get_or_insert(Violation { at, host, broken });
     }
 
     /// Records the broken rule that a check of a node has found.
-    pub(crate) fn check(&mut self, agenda: &Agenda, host: HostId, checked: Result<(), Broken>) {
+    pub(crate) fn check(&mut self, schedule: &Schedule, host: HostId, checked: Result<(), Broken>) {
         if let Err(broken) = checked
             && !self.is_model[host.index()]
         {
-            self.fail(agenda, Some(host), broken);
+            self.fail(schedule, Some(host), broken);
         }
     }
 
     /// Records that a process starts.
-    pub(crate) fn on_start(&mut self, scene: Scene<'_>, host: HostId) {
-        let state = &scene.hosts[host];
+    pub(crate) fn on_start(&mut self, world: WorldState<'_>, host: HostId) {
+        let state = &world.hosts[host];
         let node = &self.scenario.nodes[host.index()];
         self.checkers.start(
             host,
@@ -248,43 +248,43 @@ impl<'a> Observer<'a> {
             Some(&owner) if owner != host => self.guests.insert(host, owner),
             Some(_) | None => self.guests.remove(&host),
         };
-        self.judge.on_running(scene.agenda.scenario_time(), host);
-        self.deliveries.on_start(scene, host);
-        self.keep_process(scene.agenda, host, Some(state.name()));
+        self.judge.on_running(world.schedule.scenario_time(), host);
+        self.deliveries.on_start(world, host);
+        self.keep_process(world.schedule, host, Some(state.name()));
         self.keys
-            .on_process_change(host, state.name(), scene.agenda.now());
-        self.record_process(scene, host);
-        self.begin_recording(scene, host);
+            .on_process_change(host, state.name(), world.schedule.now());
+        self.record_process(world, host);
+        self.begin_recording(world, host);
     }
 
     /// Records that a move is about to replace the node of a process.
-    pub(crate) fn before_move(&mut self, agenda: &Agenda, host: HostId) {
+    pub(crate) fn before_move(&mut self, schedule: &Schedule, host: HostId) {
         self.checkers.forget_commands(host);
-        self.keys.forget_operations(host, agenda.now());
+        self.keys.forget_operations(host, schedule.now());
         self.deliveries.before_move(host);
         self.note_change();
-        if let Some(tapes) = &mut self.tapes {
-            tapes.interrupt(host);
+        if let Some(recordings) = &mut self.recordings {
+            recordings.interrupt(host);
         }
     }
 
     /// Begins the recording of a new node, if recordings are wanted.
-    pub(crate) fn begin_recording(&mut self, scene: Scene<'_>, host: HostId) {
-        let state = &scene.hosts[host];
-        if let (Some(tapes), Some(node)) = (&mut self.tapes, state.core()) {
-            tapes.begin(host, node, scene.agenda.now(), state.last_at());
+    pub(crate) fn begin_recording(&mut self, world: WorldState<'_>, host: HostId) {
+        let state = &world.hosts[host];
+        if let (Some(recordings), Some(node)) = (&mut self.recordings, state.core()) {
+            recordings.begin(host, node, world.schedule.now(), state.last_at());
         }
     }
 
     /// Records that a process ends.
-    pub(crate) fn on_stop(&mut self, scene: Scene<'_>, host: HostId, exit: Exit) {
-        self.deliveries.on_stop(scene, host, exit);
-        self.keep_process(scene.agenda, host, None);
+    pub(crate) fn on_stop(&mut self, world: WorldState<'_>, host: HostId, exit: Exit) {
+        self.deliveries.on_stop(world, host, exit);
+        self.keep_process(world.schedule, host, None);
         self.note_change();
         self.keys
-            .on_process_change(host, scene.hosts[host].name(), scene.agenda.now());
+            .on_process_change(host, world.hosts[host].name(), world.schedule.now());
         self.joined.remove(&host);
-        self.record_process(scene, host);
+        self.record_process(world, host);
     }
 
     /// Records an input before a node handles it.
@@ -302,15 +302,15 @@ impl<'a> Observer<'a> {
             }
         }
         self.deliveries.on_input(host, at, stimulus);
-        if let Some(tapes) = &mut self.tapes {
-            tapes.input(host, at, given);
+        if let Some(recordings) = &mut self.recordings {
+            recordings.input(host, at, given);
         }
     }
 
     /// Records the outputs of a node for one input.
     pub(crate) fn on_outputs(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         host: HostId,
         at: Time,
         deadline: Option<Time>,
@@ -319,26 +319,26 @@ impl<'a> Observer<'a> {
         if self.measures() {
             return;
         }
-        let notes = scene.hosts[host].notes();
+        let notes = world.hosts[host].notes();
         let checked = self.checkers.deadline(at, deadline);
-        self.check(scene.agenda, host, checked);
-        self.trace.record(scene.agenda.now(), host, outputs);
+        self.check(world.schedule, host, checked);
+        self.hasher.add(world.schedule.now(), host, outputs);
         self.note_outputs(outputs);
-        if let Some(tapes) = &mut self.tapes {
-            tapes.outputs(host, outputs, notes);
+        if let Some(recordings) = &mut self.recordings {
+            recordings.outputs(host, outputs, notes);
         }
-        self.deliveries.on_outputs(scene, host, outputs);
+        self.deliveries.on_outputs(world, host, outputs);
         for note in notes {
-            self.trace.note(note);
-            self.keep_warning(scene.agenda, host, note.level(), note);
-            self.on_log_line(scene, host, note.level(), note);
+            self.hasher.note(note);
+            self.keep_warning(world.schedule, host, note.level(), note);
+            self.on_log_line(world, host, note.level(), note);
         }
     }
 
     /// Records a datagram that a node sends.
     pub(crate) fn on_datagram(
         &mut self,
-        agenda: &Agenda,
+        schedule: &Schedule,
         host: HostId,
         activity: Activity,
         bytes: &[u8],
@@ -350,50 +350,50 @@ impl<'a> Observer<'a> {
         let most = self.scenario.nodes[host.index()].swim.packet_bytes + CHECKSUM;
         let checked = self.checkers.datagram(bytes.len(), most);
         if checked.is_err() && !may_be_large() {
-            self.check(agenda, host, checked);
+            self.check(schedule, host, checked);
         }
         if let Some(history) = &mut self.history {
-            history.packet_sent(agenda.scenario_time(), bytes.len());
+            history.packet_sent(schedule.scenario_time(), bytes.len());
         }
     }
 
     /// Records a write to a stream. `is_open` is `false` if the stream has ended meanwhile.
-    pub(crate) fn on_stream_write(&mut self, agenda: &Agenda, bytes: usize, is_open: bool) {
+    pub(crate) fn on_stream_write(&mut self, schedule: &Schedule, bytes: usize, is_open: bool) {
         if let Some(meter) = &mut self.meter {
             meter.frames += 1;
             meter.bytes += bytes as u64;
         }
         if is_open && let Some(history) = &mut self.history {
-            history.stream_written(agenda.scenario_time(), bytes);
+            history.stream_written(schedule.scenario_time(), bytes);
         }
     }
 
     /// Checks that every member that has long been reachable keeps its place in the member lists,
     /// and causes no alarm.
-    pub(crate) fn check_present(&mut self, scene: Scene<'_>) {
+    pub(crate) fn check_present(&mut self, world: WorldState<'_>) {
         if self.violation.is_none()
-            && let Some((host, broken)) = scene
+            && let Some((host, broken)) = world
                 .missing(&mut self.evicted)
-                .or_else(|| scene.false_alarm())
+                .or_else(|| world.false_alarm())
         {
-            self.fail(scene.agenda, Some(host), broken);
+            self.fail(world.schedule, Some(host), broken);
         }
     }
 
     /// Judges an expectation.
-    pub(crate) fn judge(&mut self, scene: Scene<'_>, expect: usize) {
-        self.record_all_views(scene);
-        self.scan_for_window(scene, expect);
-        self.time_expectation(scene, expect, None);
+    pub(crate) fn judge(&mut self, world: WorldState<'_>, expect: usize) {
+        self.record_all_views(world);
+        self.scan_for_window(world, expect);
+        self.time_expectation(world, expect, None);
         self.judge.watches[expect].is_judged = true;
         // Awaited events count after the verdict too, which shows how late they are.
         if !self.is_awaited(expect) {
             self.judge.close(expect);
         }
         if matches!(self.scenario.expects[expect].what, Expectation::Delivered) {
-            self.owed = self.deliveries.audit(scene).owed;
+            self.owed = self.deliveries.audit(world).owed;
         }
-        match Verdict::new(scene, &self.judge, &self.deliveries, expect).unmet() {
+        match ExpectCheck::new(world, &self.judge, &self.deliveries, expect).unmet() {
             None => self.judge.met += 1,
             Some(unmet) => self.judge.unmet.push(unmet),
         }
@@ -406,7 +406,7 @@ impl<'a> Observer<'a> {
             reached.extend(self.judge.watches.iter().map(|watch| watch.reached));
         }
         Seen {
-            trace: self.trace,
+            hasher: self.hasher,
             timeline: self.timeline,
             narration: self.narration.unwrap_or_default(),
             met: self.judge.met,
@@ -420,7 +420,7 @@ impl<'a> Observer<'a> {
 
 /// The results of an observer.
 pub(crate) struct Seen {
-    pub(crate) trace: Trace,
+    pub(crate) hasher: RunHasher,
     pub(crate) timeline: Timeline,
     pub(crate) narration: Narration,
     /// Number of expectations that were met.

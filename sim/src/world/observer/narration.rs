@@ -16,8 +16,8 @@ use crate::describe::words;
 use crate::results::story::{Kind, Story, Topic};
 use crate::results::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario, Series, Verb, addr};
-use crate::world::schedule::Agenda;
-use crate::world::state::Scene;
+use crate::world::schedule::Schedule;
+use crate::world::state::WorldState;
 
 /// The records that only a run with a report needs.
 #[derive(Clone, Debug, Default)]
@@ -53,8 +53,8 @@ impl Observer<'_> {
     }
 
     /// Adds a timeline entry other than a step.
-    pub(super) fn record(&mut self, agenda: &Agenda, entry: Entry) {
-        let now = agenda.scenario_time();
+    pub(super) fn record(&mut self, schedule: &Schedule, entry: Entry) {
+        let now = schedule.scenario_time();
         // A member that was forgotten can return with the same incarnation.
         if let Some(narration) = &mut self.narration
             && let Entry::Member {
@@ -71,7 +71,7 @@ impl Observer<'_> {
         if self.narration.is_some()
             && let Some((host, topic)) = Topic::of(&entry)
         {
-            self.add_to_stories(agenda, host, topic, is_shown);
+            self.add_to_stories(schedule, host, topic, is_shown);
         }
         if let Some(history) = &mut self.history {
             history.record(now, entry.clone());
@@ -84,8 +84,8 @@ impl Observer<'_> {
         }
     }
 
-    fn add_to_stories(&mut self, agenda: &Agenda, host: HostId, topic: Topic, is_shown: bool) {
-        let now = agenda.scenario_time();
+    fn add_to_stories(&mut self, schedule: &Schedule, host: HostId, topic: Topic, is_shown: bool) {
+        let now = schedule.scenario_time();
         if let Some(history) = &mut self.history {
             history.story.add(now, host, topic.clone());
         }
@@ -95,20 +95,20 @@ impl Observer<'_> {
     }
 
     /// Adds a topic that has no timeline entry.
-    fn add_topic(&mut self, agenda: &Agenda, host: HostId, topic: Topic) {
+    fn add_topic(&mut self, schedule: &Schedule, host: HostId, topic: Topic) {
         let selection = &self.scenario.selection;
         let is_involved = |one: HostId| {
             one == host
                 || self.guests.get(&host) == Some(&one)
                 || topic.member.as_deref() == Some(self.scenario.name(one))
         };
-        let is_shown = selection.has(agenda.scenario_time()) && selection.has_any(is_involved);
-        self.add_to_stories(agenda, host, topic, is_shown);
+        let is_shown = selection.has(schedule.scenario_time()) && selection.has_any(is_involved);
+        self.add_to_stories(schedule, host, topic, is_shown);
     }
 
     /// Records a step, or a part of a rolling restart, which has no `series`.
-    pub(crate) fn on_step(&mut self, agenda: &Agenda, verb: &Verb, series: Option<Series>) {
-        let now = agenda.scenario_time();
+    pub(crate) fn on_step(&mut self, schedule: &Schedule, verb: &Verb, series: Option<Series>) {
+        let now = schedule.scenario_time();
         let text = words::verb(self.scenario, verb);
         // The unfolded timeline shows a command together with its reply.
         let is_entry = !matches!(
@@ -141,24 +141,26 @@ impl Observer<'_> {
     }
 
     /// Records a reply for the reports, but not for the expectations.
-    pub(crate) fn record_reply(&mut self, agenda: &Agenda, host: HostId, line: ReplyLine) {
+    pub(crate) fn record_reply(&mut self, schedule: &Schedule, host: HostId, line: ReplyLine) {
         if let Some(narration) = &mut self.narration {
             let topic = Topic::new(Kind::Reply, &line.evidence);
-            narration.evidence.add(agenda.scenario_time(), host, topic);
+            narration
+                .evidence
+                .add(schedule.scenario_time(), host, topic);
             let stable = Topic {
                 step: line.step,
                 ..Topic::new(Kind::StableReply, line.stable())
             };
-            self.add_topic(agenda, host, stable);
+            self.add_topic(schedule, host, stable);
         }
         let text = line.text;
-        self.record(agenda, Entry::Reply { host, text });
+        self.record(schedule, Entry::Reply { host, text });
     }
 
     /// Keeps the start of a process with this name as evidence, or without one, the end.
-    pub(super) fn keep_process(&mut self, agenda: &Agenda, host: HostId, name: Option<&Name>) {
+    pub(super) fn keep_process(&mut self, schedule: &Schedule, host: HostId, name: Option<&Name>) {
         if let Some(narration) = &mut self.narration {
-            let (at, name) = (agenda.scenario_time(), name.cloned());
+            let (at, name) = (schedule.scenario_time(), name.cloned());
             narration.processes.push(ProcessChange { at, host, name });
         }
     }
@@ -166,7 +168,7 @@ impl Observer<'_> {
     /// Keeps a log line as evidence, if it is a warning or an error.
     pub(super) fn keep_warning(
         &mut self,
-        agenda: &Agenda,
+        schedule: &Schedule,
         host: HostId,
         level: Level,
         line: &dyn Display,
@@ -175,12 +177,14 @@ impl Observer<'_> {
             && let Some(narration) = &mut self.narration
         {
             let topic = Topic::new(Kind::Log, format!("[{level}] {line}"));
-            narration.evidence.add(agenda.scenario_time(), host, topic);
+            narration
+                .evidence
+                .add(schedule.scenario_time(), host, topic);
         }
     }
 
     /// Adds what only a log record tells to the story.
-    pub(super) fn narrate_log(&mut self, scene: Scene<'_>, host: HostId, log: &Log) {
+    pub(super) fn narrate_log(&mut self, world: WorldState<'_>, host: HostId, log: &Log) {
         let Some(narration) = &mut self.narration else {
             return;
         };
@@ -188,12 +192,12 @@ impl Observer<'_> {
         let failed_joins = |errors: &[JoinError]| {
             errors
                 .iter()
-                .map(|it| failed_join(scene.scenario, it))
+                .map(|it| failed_join(world.scenario, it))
                 .collect()
         };
         let topics = match log {
             Log::Suspect(name) => {
-                let Some(member) = scene.hosts[host].node().and_then(|it| it.member(name)) else {
+                let Some(member) = world.hosts[host].node().and_then(|it| it.member(name)) else {
                     return;
                 };
                 // Each failed probe is logged, but a new suspicion needs a refutation first.
@@ -226,14 +230,14 @@ impl Observer<'_> {
             _ => Vec::new(),
         };
         for topic in topics {
-            self.add_topic(scene.agenda, host, topic);
+            self.add_topic(world.schedule, host, topic);
         }
         // Refutations are routine, and the story or a reply has the errors of joins.
         if !matches!(
             log,
             Log::Refute(..) | Log::JoinFailed(_) | Log::JoinTargetFailed(_)
         ) {
-            self.keep_warning(scene.agenda, host, log.level(), log);
+            self.keep_warning(world.schedule, host, log.level(), log);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::check::keys::{Counted, IN_FLIGHT};
 use crate::hashicorp::is_selected;
 use crate::scenario::{FORGED_NAME, HostId, Link, LinkRule, Scenario, Verb};
 use crate::world::hosts::Host;
-use crate::world::state::Scene;
+use crate::world::state::WorldState;
 
 /// The filters of the scenario's queries, by their name and payload.
 pub(super) type QueryFilters<'a> = BTreeMap<(&'a [u8], &'a [u8]), Vec<&'a [Filter]>>;
@@ -38,8 +38,13 @@ pub(super) fn query_filters(scenario: &Scenario) -> QueryFilters<'_> {
 
 impl Observer<'_> {
     /// Checks that some step has sent a query to this member.
-    pub(super) fn check_filters(&mut self, scene: Scene<'_>, host: HostId, query: &QueryEvent) {
-        let state = &scene.hosts[host];
+    pub(super) fn check_filters(
+        &mut self,
+        world: WorldState<'_>,
+        host: HostId,
+        query: &QueryEvent,
+    ) {
+        let state = &world.hosts[host];
         let filters = self.query_filters.get(&(&*query.name, &*query.payload));
         let (Some(filters), Some(node)) = (filters, state.core()) else {
             return;
@@ -57,32 +62,32 @@ impl Observer<'_> {
                     query.from
                 ),
             };
-            self.fail(scene.agenda, Some(host), broken);
+            self.fail(world.schedule, Some(host), broken);
         }
     }
 
     /// Records whom a key operation counts, if the last input has started one, and checks the keys.
-    pub(super) fn follow_keys(&mut self, scene: Scene<'_>, host: HostId) {
-        self.keys.after_input(host, || counted(scene, host));
-        self.check_keys(scene, host);
+    pub(super) fn follow_keys(&mut self, world: WorldState<'_>, host: HostId) {
+        self.keys.after_input(host, || counted(world, host));
+        self.check_keys(world, host);
     }
 
     /// Checks that the confirmed changes of keys hold in a process.
-    pub(super) fn check_keys(&mut self, scene: Scene<'_>, host: HostId) {
-        if let Some(node) = scene.hosts[host].core() {
-            let now = scene.agenda.now();
+    pub(super) fn check_keys(&mut self, world: WorldState<'_>, host: HostId) {
+        if let Some(node) = world.hosts[host].core() {
+            let now = world.schedule.now();
             let checked = self
                 .keys
-                .check(host, now, || node.keys(), || was_held_up(scene));
-            self.check(scene.agenda, host, checked);
+                .check(host, now, || node.keys(), || was_held_up(world));
+            self.check(world.schedule, host, checked);
         }
     }
 }
 
 /// Returns `true` if an old change of keys can have waited somewhere until just now: in a process
 /// with a fault, in HashiCorp's agent, which keeps gossip until it finds a cluster, or on a slow link.
-fn was_held_up(scene: Scene<'_>) -> bool {
-    let now = scene.agenda.now();
+fn was_held_up(world: WorldState<'_>) -> bool {
+    let now = world.schedule.now();
     let is_steady = |it: &Host| {
         it.steady_since()
             .is_some_and(|at| now.since(at) >= IN_FLIGHT)
@@ -92,27 +97,27 @@ fn was_held_up(scene: Scene<'_>) -> bool {
         held > IN_FLIGHT / 2
     };
     let is_slowed_by = |rule: &LinkRule| {
-        let mut link = scene.scenario.link;
+        let mut link = world.scenario.link;
         rule.apply(&mut link);
         is_slow(&link)
     };
-    scene
+    world
         .hosts
         .iter()
         .any(|it| it.node().is_some() && !is_steady(it))
-        || scene.scenario.has_model()
-        || is_slow(&scene.scenario.link)
-        || scene.scenario.link_rules().any(is_slowed_by)
+        || world.scenario.has_model()
+        || is_slow(&world.scenario.link)
+        || world.scenario.link_rules().any(is_slowed_by)
 }
 
 /// Returns the members that an asker lists as live. The model of HashiCorp's agent promises nothing.
-fn counted(scene: Scene<'_>, asker: HostId) -> Counted {
+fn counted(world: WorldState<'_>, asker: HostId) -> Counted {
     let mut hosts = BTreeMap::<&Name, Vec<HostId>>::new();
-    for host in scene.hosts.started() {
-        let name = scene.hosts[host].name();
+    for host in world.hosts.started() {
+        let name = world.hosts[host].name();
         hosts.entry(name).or_default().push(host);
     }
-    let mut live = scene.hosts[asker]
+    let mut live = world.hosts[asker]
         .core()
         .map_or_else(Vec::new, |it| it.members());
     live.retain(|it| matches!(it.state, Some(SwimState::Alive | SwimState::Suspect)));

@@ -64,7 +64,7 @@ fn a_defect_that_a_node_logs_is_caught_at_once() {
     let scenario = scenario(r#"["a"]"#, "");
     let mut world = run_for(&scenario, 1);
     let defect = villein_core::Log::Defect("somewhere".into());
-    world.observe(|observer, scene| observer.on_log(scene, HostId(0), &defect));
+    world.observe(|observer, world| observer.on_log(world, HostId(0), &defect));
     assert!(is_broken(&world, "the node's own invariants hold"));
 }
 
@@ -104,7 +104,7 @@ fn seconds_until_missing(nodes: &str) -> u64 {
     let scenario = scenario(nodes, "start = \"joined\"\n");
     let mut world = run_for(&scenario, 40);
     let mut evicted = BTreeMap::new();
-    assert!(world.scene().missing(&mut evicted).is_none());
+    assert!(world.state().missing(&mut evicted).is_none());
     assert!(evicted.is_empty(), "{evicted:?}");
     // An empty member list, as an attack might leave it.
     let alone = crate::scenario::config(&scenario, HostId(0), 1);
@@ -123,7 +123,7 @@ fn seconds_until_missing(nodes: &str) -> u64 {
     world.hosts[HostId(0)].replace(node);
     let is_caught = |_: &u64| {
         world.observe(Observer::check_present);
-        world.agenda.reach(world.now() + Duration::from_secs(1));
+        world.schedule.reach(world.now() + Duration::from_secs(1));
         is_broken(&world, "a healthy, reachable member keeps its place")
     };
     (0..1_000).find(is_caught).expect("it is caught")
@@ -143,8 +143,8 @@ fn a_silent_member_of_a_healthy_cluster_is_caught() {
     let mut world = run_for(&healthy, 100);
     let has_alarm = |world: &mut World<'_>| {
         (0..3).any(|_| {
-            world.agenda.reach(world.now() + Duration::from_secs(1));
-            world.scene().false_alarm().is_some()
+            world.schedule.reach(world.now() + Duration::from_secs(1));
+            world.state().false_alarm().is_some()
         })
     };
     assert!(!has_alarm(&mut world));
@@ -183,7 +183,7 @@ fn a_member_that_restarts_while_streams_are_blocked_may_miss_others() {
     let steps = step("5s", "link = { block = \"tcp\" }") + &step("10s", "restart = [\"b\"]");
     assert!(
         run_for(&scenario(r#"["a", "b"]"#, &steps), 59)
-            .scene()
+            .state()
             .is_evicted(HostId(1), HostId(0))
     );
 }

@@ -12,8 +12,8 @@ use super::inspection::revision;
 use crate::check::Revision;
 use crate::scenario::{Expectation, HostId};
 use crate::world::hosts::Host;
-use crate::world::state::Scene;
-use crate::world::verdicts::Verdict;
+use crate::world::state::WorldState;
+use crate::world::verdicts::ExpectCheck;
 
 /// Whether the expectations have to be tested again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,12 +79,12 @@ impl Observer<'_> {
     }
 
     /// Tests all expectations, if something has changed.
-    pub(crate) fn time_expectations(&mut self, scene: Scene<'_>) {
+    pub(crate) fn time_expectations(&mut self, world: WorldState<'_>) {
         if self.timing != Timing::Stale {
             return;
         }
         self.timing = Timing::UpToDate;
-        let tables = scene.hosts.iter().map(TableState::of).collect();
+        let tables = world.hosts.iter().map(TableState::of).collect();
         let before = std::mem::replace(&mut self.timed, tables);
         let has_changed = |host: &HostId| before.get(host.index()) != self.timed.get(host.index());
         let changed = Vec::from_iter(self.scenario.hosts().filter(has_changed));
@@ -93,12 +93,12 @@ impl Observer<'_> {
         }
         for (index, expect) in self.scenario.expects.iter().enumerate() {
             if !expect.what.reads_only_lists() {
-                self.time_expectation(scene, index, None);
+                self.time_expectation(world, index, None);
             } else if !changed.is_empty() {
-                self.time_expectation(scene, index, Some(&changed));
+                self.time_expectation(world, index, Some(&changed));
             }
             #[cfg(test)]
-            tests::compare_with_full_test(self, scene, index);
+            tests::compare_with_full_test(self, world, index);
         }
     }
 
@@ -113,7 +113,7 @@ impl Observer<'_> {
     /// counts. `changed` has the hosts whose lists may differ from the last test, if that is known.
     pub(super) fn time_expectation(
         &mut self,
-        scene: Scene<'_>,
+        world: WorldState<'_>,
         index: usize,
         changed: Option<&[HostId]>,
     ) {
@@ -122,18 +122,18 @@ impl Observer<'_> {
         }
         let holds = match (&self.scenario.expects[index].what, changed) {
             (Expectation::Converged, Some(_)) => {
-                scene.disagreement_with(&mut self.agreement).is_none()
+                world.disagreement_with(&mut self.agreement).is_none()
             }
             _ => {
                 let only = changed.filter(|_| self.judge.watches[index].reached.is_some());
-                Verdict::new(scene, &self.judge, &self.deliveries, index).has_happened(only)
+                ExpectCheck::new(world, &self.judge, &self.deliveries, index).has_happened(only)
             }
         };
         let reached = &mut self.judge.watches[index].reached;
         if !holds {
             *reached = None;
         } else if reached.is_none() {
-            *reached = Some(scene.agenda.scenario_time());
+            *reached = Some(world.schedule.scenario_time());
         }
     }
 }
@@ -144,9 +144,13 @@ mod tests {
     use crate::play::play_timed;
     use crate::scenario::Scenario;
 
-    pub(super) fn compare_with_full_test(observer: &Observer<'_>, scene: Scene<'_>, index: usize) {
+    pub(super) fn compare_with_full_test(
+        observer: &Observer<'_>,
+        world: WorldState<'_>,
+        index: usize,
+    ) {
         if observer.is_awaited(index) {
-            let verdict = Verdict::new(scene, &observer.judge, &observer.deliveries, index);
+            let verdict = ExpectCheck::new(world, &observer.judge, &observer.deliveries, index);
             assert_eq!(
                 verdict.has_happened(None),
                 observer.judge.watches[index].reached.is_some()

@@ -29,7 +29,7 @@ use std::net::SocketAddr;
 
 use mio::Registry;
 use villein::internal::driver::context::Asker;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::{Cause, RequestId, Time};
 
 use crate::context::{Context, Pending};
@@ -111,12 +111,12 @@ impl Clients {
                     return true;
                 }
             }
-            self.rpc.limit_backlog(id, context.journal);
+            self.rpc.limit_backlog(id, context.logger);
             self.round.pop_front();
             self.actions = 0;
         }
-        self.rpc.limit_partial_requests(context.journal);
-        self.rpc.log_missed(context.journal);
+        self.rpc.limit_partial_requests(context.logger);
+        self.rpc.log_missed(context.logger);
         self.flush(context);
         self.end_queries(context);
         self.pace_queries(context);
@@ -126,7 +126,7 @@ impl Clients {
     fn begin_round(&mut self, context: &mut Context<'_>, metrics: &mut Metrics) {
         let accepted = self
             .rpc
-            .accept(context.now, context.registry, context.journal);
+            .accept(context.now, context.registry, context.logger);
         if accepted > 0 {
             metrics.count(context.now, "agent.ipc.accept", accepted);
         }
@@ -148,8 +148,8 @@ impl Clients {
 
     /// Sends queued data. Returns `true` if some of it is left.
     pub(crate) fn flush(&mut self, context: &mut Context<'_>) -> bool {
-        self.rpc.feed_monitors(context.journal);
-        self.rpc.flush(context.now, context.journal);
+        self.rpc.feed_monitors(context.logger);
+        self.rpc.flush(context.now, context.logger);
         self.rpc.has_output()
     }
 
@@ -161,8 +161,8 @@ impl Clients {
     }
 
     /// Logs at shutdown which events the clients have missed.
-    pub(crate) fn log_missed(&mut self, journal: &mut Journal) {
-        self.rpc.log_all_missed(journal);
+    pub(crate) fn log_missed(&mut self, logger: &mut Logger) {
+        self.rpc.log_all_missed(logger);
     }
 
     /// Reads once from a client.
@@ -181,7 +181,7 @@ impl Clients {
             Input::End => client.session.end_of_input(),
             Input::Nothing => {}
             Input::Gone => self.rpc.remove(id),
-            Input::TooMuch => self.rpc.reject(id, context.journal),
+            Input::TooMuch => self.rpc.reject(id, context.logger),
         }
     }
 
@@ -235,13 +235,13 @@ impl Clients {
                 }
                 SessionAction::MonitorStarted => {
                     metrics.count(context.now, "agent.ipc.command", 1);
-                    client.start_monitor(context.journal.first());
+                    client.start_monitor(context.logger.first());
                 }
-                SessionAction::Unauthenticated => context.journal.warn(format_args!(
+                SessionAction::Unauthenticated => context.logger.warn(format_args!(
                     "agent.ipc: Client sending commands before auth"
                 )),
                 SessionAction::Close(reason) => {
-                    log_close(&reason, context.journal);
+                    log_close(&reason, context.logger);
                     client.close(context.now);
                 }
             }
@@ -249,16 +249,16 @@ impl Clients {
     }
 }
 
-fn log_close(reason: &CloseReason, journal: &mut Journal) {
+fn log_close(reason: &CloseReason, logger: &mut Logger) {
     match reason {
         CloseReason::EndOfInput => {}
-        CloseReason::Refused(refusal) => journal.error(format_args!(
+        CloseReason::Refused(refusal) => logger.error(format_args!(
             "agent.ipc: Failed to evaluate request: {refusal}"
         )),
-        CloseReason::BadHeader(error) => journal.error(format_args!(
+        CloseReason::BadHeader(error) => logger.error(format_args!(
             "agent.ipc: failed to decode request header: {error}"
         )),
-        CloseReason::BadBody(error) => journal.error(format_args!(
+        CloseReason::BadBody(error) => logger.error(format_args!(
             "agent.ipc: Failed to evaluate request: decode failed: {error}"
         )),
     }

@@ -7,7 +7,7 @@
 
 use villein::internal::driver::End;
 use villein::internal::driver::parts::Answer;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::go::quoted::GoQuoted;
@@ -43,14 +43,14 @@ impl Clients {
         if let Some(client) = self.rpc.client(id) {
             client.session.reply(reply);
         }
-        self.rpc.limit_backlog(id, context.journal);
+        self.rpc.limit_backlog(id, context.logger);
     }
 
     fn on_reply(&mut self, context: &mut Context<'_>, pending: &Pending, reply: Reply) {
         let id = pending.client;
         let seq = pending.seq;
         let request = &pending.request;
-        let mut record = |record| self.rpc.query_record(id, seq, &record, context.journal);
+        let mut record = |record| self.rpc.query_record(id, seq, &record, context.logger);
         let reply = match reply {
             Reply::Joined {
                 contacted: 0,
@@ -62,7 +62,7 @@ impl Clients {
                 rpc::Reply::ok()
             }
             Reply::QueryStarted => {
-                log_query(request, context.journal);
+                log_query(request, context.logger);
                 rpc::Reply::ok()
             }
             Reply::QueryAck { from } => {
@@ -94,7 +94,7 @@ impl Clients {
             | Reply::QueryEnded
             | Reply::Stopping => rpc::Reply::ok(),
             Reply::Failed(error) => {
-                rpc::Reply::error(request, log_failure(request, &error, context.journal))
+                rpc::Reply::error(request, log_failure(request, &error, context.logger))
             }
         };
         self.reply(context, id, &reply);
@@ -127,7 +127,7 @@ impl Clients {
                     let count = members.len();
                     let line =
                         format_args!("agent: Requesting run {id} of '{name}' on {count} members");
-                    context.journal.info(line);
+                    context.logger.info(line);
                 }
                 session.reply(&rpc::Reply::with(Body::Run(RunSelection {
                     id: id.to_string().into(),
@@ -167,7 +167,7 @@ impl Clients {
             RunUpdate::Left(_) => {}
             _ => {}
         }
-        self.rpc.limit_backlog(pending.client, context.journal);
+        self.rpc.limit_backlog(pending.client, context.logger);
     }
 
     /// Sends an event to the subscribed clients.
@@ -181,7 +181,7 @@ impl Clients {
             Event::Members { .. } | Event::User(_) | Event::Shutdown(_) => None,
         };
         match views::stream_event(event) {
-            Some(event) => self.rpc.publish(&event, key, context.journal),
+            Some(event) => self.rpc.publish(&event, key, context.logger),
             None => false,
         }
     }
@@ -196,7 +196,7 @@ impl Clients {
                 count: missed.count,
                 reason: rpc::GapReason::NotReceived,
             };
-            self.rpc.publish(&gap, None, context.journal);
+            self.rpc.publish(&gap, None, context.logger);
         }
     }
 }
@@ -206,16 +206,16 @@ fn names(names: &[Name]) -> Vec<Vec<u8>> {
 }
 
 /// Logs a failed command as upstream does (cli.md 8), and returns the error text for its client.
-fn log_failure(request: &Request, error: &CommandError, journal: &mut Journal) -> String {
+fn log_failure(request: &Request, error: &CommandError, logger: &mut Logger) -> String {
     match (request, error) {
         (Request::Event { .. }, error) => {
-            journal.warn(format_args!("agent: failed to send user event: {error}"));
+            logger.warn(format_args!("agent: failed to send user event: {error}"));
         }
         // Upstream checks the name before it logs anything.
         (Request::Query(_), CommandError::ReservedQuery) => {}
         (Request::Query(_), error) => {
-            log_query(request, journal);
-            journal.warn(format_args!("agent: failed to start user query: {error}"));
+            log_query(request, logger);
+            logger.warn(format_args!("agent: failed to start user query: {error}"));
         }
         (Request::Respond { .. }, error) => return respond_error(error),
         (_, _) => {}
@@ -223,11 +223,11 @@ fn log_failure(request: &Request, error: &CommandError, journal: &mut Journal) -
     error.to_string()
 }
 
-fn log_query(request: &Request, journal: &mut Journal) {
+fn log_query(request: &Request, logger: &mut Logger) {
     if let Request::Query(query) = request {
         let name = String::from_utf8_lossy(&query.name);
         let payload = GoQuoted(query.payload.as_deref().unwrap_or_default());
-        journal.debug(format_args!(
+        logger.debug(format_args!(
             "agent: Requesting query send: {name}. Payload: {payload}"
         ));
     }

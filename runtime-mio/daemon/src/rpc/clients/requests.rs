@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use villein::internal::driver::context::Asker;
-use villein::internal::log::Journal;
+use villein::internal::log::Logger;
 use villein_core::command::{Command, KeyRequest, Question};
 use villein_core::go::quoted::GoQuoted;
 use villein_core::keyring::decode_base64;
@@ -135,7 +135,7 @@ impl Clients {
     #[track_caller]
     fn refuse(&mut self, id: u64, problem: &str, context: &mut Context<'_>) {
         let line = format_args!("agent.ipc: Failed to evaluate request: {problem}");
-        context.journal.error(line);
+        context.logger.error(line);
         if let Some(client) = self.rpc.client(id) {
             client.close(context.now);
         }
@@ -173,7 +173,7 @@ fn stop_run(client: u64, seq: u64, context: &mut Context<'_>) {
 
 /// Gives the command for a request to the core, or replies with an error.
 fn pass_on(id: u64, client: &mut Client, request: Request, context: &mut Context<'_>) {
-    let command = match command(&request, client, context.journal) {
+    let command = match command(&request, client, context.logger) {
         Ok(command) => command,
         Err(problem) => return client.session.reply(&rpc::Reply::error(&request, problem)),
     };
@@ -187,7 +187,7 @@ fn pass_on(id: u64, client: &mut Client, request: Request, context: &mut Context
 
 /// Converts a request to a command of the core. The error is the text for the client. Log lines
 /// match upstream's (cli.md 8).
-fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<Command, String> {
+fn command(request: &Request, client: &Client, logger: &mut Logger) -> Result<Command, String> {
     Ok(match request {
         Request::Join { existing, replay } => {
             let count = existing.len();
@@ -204,14 +204,14 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
             }
         }
         Request::Leave => {
-            journal.info(format_args!("agent.ipc: Graceful leave triggered"));
+            logger.info(format_args!("agent.ipc: Graceful leave triggered"));
             Command::Leave
         }
         Request::ForceLeave { node, prune } => {
             let node = Name::new(node.as_slice());
             let prune = *prune;
             let how = if prune { " (prune)" } else { "" };
-            journal.info(format_args!("agent: Force leaving node{how}: {node}"));
+            logger.info(format_args!("agent: Force leaving node{how}: {node}"));
             Command::ForceLeave { node, prune }
         }
         Request::Event {
@@ -220,7 +220,7 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
             coalesce,
         } => {
             let payload = payload.as_deref().unwrap_or_default();
-            journal.debug(format_args!(
+            logger.debug(format_args!(
                 "agent: Requesting user event send: {}. Coalesced: {coalesce}. Payload: {}",
                 String::from_utf8_lossy(name),
                 GoQuoted(payload)
@@ -240,7 +240,7 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
             set: tags.iter().cloned().collect(),
             delete: delete.clone(),
         },
-        Request::Key { operation, key } => Command::Key(key_request(*operation, key, journal)?),
+        Request::Key { operation, key } => Command::Key(key_request(*operation, key, logger)?),
         Request::Why { node } if node.is_empty() => Command::Why(None),
         Request::Why { node } => Command::Why(Some(Name::new(node))),
         // The session and `Clients::serve` handle the other requests themselves.
@@ -253,7 +253,7 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
 fn key_request(
     operation: KeyOperation,
     key: &[u8],
-    journal: &mut Journal,
+    logger: &mut Logger,
 ) -> Result<KeyRequest, String> {
     let task = match operation {
         KeyOperation::Install => "key installation",
@@ -261,7 +261,7 @@ fn key_request(
         KeyOperation::Remove => "key removal",
         KeyOperation::List | KeyOperation::Status => "key listing",
     };
-    journal.info(format_args!("agent: Initiating {task}"));
+    logger.info(format_args!("agent: Initiating {task}"));
     let key = || decode_base64(key).map(|key| key.as_slice().into());
     let wanted = match operation {
         KeyOperation::Install => key().map(KeyRequest::Install),

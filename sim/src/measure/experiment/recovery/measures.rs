@@ -133,7 +133,7 @@ impl Cluster<'_> {
         self.partition(|host| host < half);
         self.world.observer.measure(Meter::default());
         let begun = self.world.now();
-        let all = self.wait(|world| world.scene().is_whole());
+        let all = self.wait(|world| world.state().is_whole());
         self.world.run_until(begun + AFTERMATH);
         let first = self
             .reports(MemberEventKind::Join)
@@ -222,10 +222,10 @@ impl Cluster<'_> {
     }
 
     /// Member events of a kind since the meter was set, in order.
-    fn reports(&self, wanted: MemberEventKind) -> impl Iterator<Item = Report> {
+    fn reports(&self, wanted: MemberEventKind) -> impl Iterator<Item = SeenEvent> {
         let events = self.world.observer.meter().reports(wanted);
         events.filter_map(|report| {
-            Some(Report {
+            Some(SeenEvent {
                 at: report.at,
                 by: report.by,
                 about: *self.names.get(&report.member)?,
@@ -233,7 +233,7 @@ impl Cluster<'_> {
         })
     }
 
-    fn failures(&self, counted: impl Fn(&Report) -> bool) -> u64 {
+    fn failures(&self, counted: impl Fn(&SeenEvent) -> bool) -> u64 {
         self.reports(MemberEventKind::Failed)
             .filter(counted)
             .count() as u64
@@ -241,7 +241,7 @@ impl Cluster<'_> {
 }
 
 /// A member event that one member delivers about another.
-struct Report {
+struct SeenEvent {
     at: Time,
     by: HostId,
     about: HostId,

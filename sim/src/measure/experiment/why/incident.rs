@@ -11,7 +11,7 @@ use std::time::Duration;
 use villein_core::{Cause, Name};
 
 use crate::draw::{Draw, Purpose};
-use crate::scenario::writer::Script;
+use crate::scenario::writer::ScenarioWriter;
 use crate::scenario::{HostId, addr};
 use crate::units::{SECOND, millis};
 
@@ -84,10 +84,10 @@ pub(super) const KINDS: [(Cause, DrawFault); 20] = [
     (Cause::RestartLoop, Draft::restart_loop),
     (Cause::DiskError, |incident, at| {
         let victim = vec![incident.victim()];
-        incident.script.on(millis(at), "disk_full", &victim);
+        incident.writer.on(millis(at), "disk_full", &victim);
         // The event advances a clock, which the snapshot records.
         incident
-            .script
+            .writer
             .with(millis(at), "event", &victim, "name = \"deploy\"");
         victim
     }),
@@ -117,7 +117,7 @@ pub(super) struct Draft {
     hosts: u32,
     /// The `[[node]]` tables of the spare hosts.
     spares: String,
-    script: Script,
+    writer: ScenarioWriter,
     /// The time by which all faults have begun. `serf why` is asked only after it.
     begun: Duration,
 }
@@ -185,7 +185,7 @@ impl Draft {
             members,
             hosts: size,
             spares: String::new(),
-            script: Script::default(),
+            writer: ScenarioWriter::default(),
             begun: BEGIN,
         }
     }
@@ -210,7 +210,7 @@ impl Draft {
     /// Adds the step `why`, and returns the scenario.
     fn finish(mut self, seed: u64, network: &str, truths: &[Truth]) -> String {
         let at = self.begun + self.draw_millis(3_000..30_000);
-        self.script
+        self.writer
             .on(millis(at), "why", [self.draw.one_of(&self.running)]);
         let snapshot = truths.iter().any(|truth| truth.cause == Cause::DiskError);
         let title = truths
@@ -221,13 +221,13 @@ impl Draft {
         let Self {
             hosts,
             spares,
-            script,
+            writer,
             ..
         } = self;
         format!(
             "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until_ms}ms\"\n\n\
              [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nsnapshot = {snapshot}\n\
-             {network}{spares}{script}"
+             {network}{spares}{writer}"
         )
     }
 
@@ -256,7 +256,7 @@ impl Draft {
         };
         let ([from, to], both) = (groups, draw.chance(50));
         let at = self.later(BEGIN, 5 * SECOND);
-        self.script.table(
+        self.writer.table(
             millis(at),
             "link",
             &format!("from = {from:?}, to = {to:?}, both = {both}, {property}"),
@@ -300,7 +300,7 @@ impl Draft {
 
     fn end(&mut self, at: Duration, verb: &str) -> Vec<String> {
         let victim = vec![self.casualty()];
-        self.script.on(millis(at), verb, &victim);
+        self.writer.on(millis(at), verb, &victim);
         victim
     }
 
@@ -312,9 +312,9 @@ impl Draft {
             self.casualty()
         }];
         if has_power {
-            self.script.on(millis(at), "unplug", &victim);
+            self.writer.on(millis(at), "unplug", &victim);
         } else {
-            self.script
+            self.writer
                 .with(millis(at), "crash", &victim, "power = true");
         }
         victim
@@ -335,7 +335,7 @@ impl Draft {
         } else {
             (&other, one)
         };
-        self.script.table(
+        self.writer.table(
             millis(at),
             "link",
             &format!("from = {from:?}, to = {to:?}, both = {both}, {property}"),
@@ -347,7 +347,7 @@ impl Draft {
     fn one_way(&mut self, at: Duration) -> Vec<String> {
         let from = self.victim();
         let to = self.victim();
-        self.script.table(
+        self.writer.table(
             millis(at),
             "cut_one_way",
             &format!("from = [{from:?}], to = [{to:?}]"),
@@ -363,7 +363,7 @@ impl Draft {
         far.retain(|name| {
             *name == victims[1] || (*name != victims[0] && self.draw.chance(percent))
         });
-        self.script.on(millis(at), "cut", [&victims[..1], &far]);
+        self.writer.on(millis(at), "cut", [&victims[..1], &far]);
         victims[..if far.len() == 1 { 2 } else { 1 }].to_vec()
     }
 
@@ -381,8 +381,8 @@ impl Draft {
         let victim = vec![self.victim()];
         let mut begin = at;
         while begin + stalled < UNTIL {
-            self.script.on(millis(begin), "pause", &victim);
-            self.script.on(millis(begin + stalled), "resume", &victim);
+            self.writer.on(millis(begin), "pause", &victim);
+            self.writer.on(millis(begin + stalled), "resume", &victim);
             begin += stalled + runs;
         }
         victim
@@ -395,7 +395,7 @@ impl Draft {
         let name = self.spare(&format!(
             "{setting}\nretry_join = {{ targets = [{target:?}], interval = {interval:?} }}"
         ));
-        self.script.on(millis(at), "restart", [&name]);
+        self.writer.on(millis(at), "restart", [&name]);
         self.running.push(name.clone());
         vec![name, addr(HostId(self.hosts - 1)).ip().to_string()]
     }
@@ -403,7 +403,7 @@ impl Draft {
     fn force_left(&mut self, at: Duration) -> Vec<String> {
         let victim = self.end(at, "crash");
         let at = self.later(at, 20 * SECOND);
-        self.script.with(
+        self.writer.with(
             millis(at),
             "force_leave",
             &self.healthy[..1],
@@ -417,7 +417,7 @@ impl Draft {
         let back = self.later(at, 10 * SECOND);
         let name = self.spare("");
         let targets = &self.healthy[..self.draw.index(2)];
-        self.script.with(
+        self.writer.with(
             millis(back),
             "restart",
             &victim,
@@ -434,8 +434,8 @@ impl Draft {
         let join = format!("join = {:?}", &self.healthy[..1]);
         let mut begin = at;
         while begin + down < UNTIL {
-            self.script.on(millis(begin), "crash", &victim);
-            self.script
+            self.writer.on(millis(begin), "crash", &victim);
+            self.writer
                 .with(millis(begin + down), "restart", &victim, &join);
             begin += down + up;
         }
@@ -457,18 +457,18 @@ impl Draft {
         for member in others.iter().cycle().take(12 * usize::from(kind > 0)) {
             let down = self.draw_millis(200..3_200);
             if kind == 1 {
-                self.script.on(millis(at), "stop", [member]);
-                self.script
+                self.writer.on(millis(at), "stop", [member]);
+                self.writer
                     .with(millis(at + down), "restart", [member], &join);
             } else if kind == 2 {
-                self.script.on(millis(at), "leave", [member]);
+                self.writer.on(millis(at), "leave", [member]);
                 at += 4 * SECOND;
-                self.script
+                self.writer
                     .with(millis(at + down), "restart", [member], &join);
             } else {
                 let new = self.spare("");
-                self.script.with(millis(at), "restart", [&new], &join);
-                self.script
+                self.writer.with(millis(at), "restart", [&new], &join);
+                self.writer
                     .on(millis(at + 2 * SECOND + 4 * down), "leave", [&new]);
             }
             at += down + self.draw_millis(1_000..4_000);
@@ -478,9 +478,9 @@ impl Draft {
     fn restarted(&mut self, at: Duration) -> Vec<String> {
         let victim = vec![self.victim()];
         let back = self.later(at, 15 * SECOND);
-        self.script
+        self.writer
             .on(millis(at), self.draw.one_of(&["crash", "stop"]), &victim);
-        self.script.with(
+        self.writer.with(
             millis(back),
             "restart",
             &victim,

@@ -31,7 +31,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The judgement of one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Grade {
     /// It names the cause and the host of each fault, and nothing else.
     Right,
     /// It misses a fault, or has a finding without a cause.
@@ -51,7 +51,7 @@ pub fn play(
     threads: usize,
     stop: &AtomicBool,
     each: &(dyn Fn(u64) + Sync),
-) -> Vec<(u64, Verdict)> {
+) -> Vec<(u64, Grade)> {
     let mut verdicts = results(seeds.collect(), threads, stop, each, |seed| {
         (seed, play_one(seed))
     });
@@ -59,9 +59,9 @@ pub fn play(
     verdicts
 }
 
-fn play_one(seed: u64) -> Verdict {
+fn play_one(seed: u64) -> Grade {
     let (text, truths) = incident::draw(seed);
-    ask(&text, seed).map_or(Verdict::NotKnown, |(findings, _)| judge(&findings, &truths))
+    ask(&text, seed).map_or(Grade::NotKnown, |(findings, _)| judge(&findings, &truths))
 }
 
 /// Runs a scenario whose last step in the file is `why`. Returns the findings, and the states of the
@@ -85,7 +85,7 @@ fn ask(text: &str, seed: u64) -> Option<(Vec<Finding>, Vec<Moment>)> {
     None
 }
 
-fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
+fn judge(findings: &[Finding], truths: &[Truth]) -> Grade {
     let has_fault = |name: &Name, causes: &[Cause]| {
         truths
             .iter()
@@ -114,15 +114,15 @@ fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
         .iter()
         .all(|truth| findings.iter().any(|finding| finds(finding, truth)));
     match unfounded.iter().find(|&&cause| cause != Cause::Unknown) {
-        Some(&cause) => Verdict::Wrong(cause),
-        None if truths.is_empty() && !unfounded.is_empty() => Verdict::Wrong(Cause::Unknown),
-        None if is_complete && unfounded.is_empty() => Verdict::Right,
-        None => Verdict::NotKnown,
+        Some(&cause) => Grade::Wrong(cause),
+        None if truths.is_empty() && !unfounded.is_empty() => Grade::Wrong(Cause::Unknown),
+        None if is_complete && unfounded.is_empty() => Grade::Right,
+        None => Grade::NotKnown,
     }
 }
 
 /// Returns the table of the verdicts in Markdown, and `true` if they meet the goals.
-pub fn table(verdicts: &[(u64, Verdict)]) -> (String, bool) {
+pub fn table(verdicts: &[(u64, Grade)]) -> (String, bool) {
     let mut text = "| fault | incidents | right | not known | wrong | wrong answers |\n|---|---|---|---|---|---|\n".to_owned();
     let mut is_met = !verdicts.is_empty();
     for (row, name) in KINDS
@@ -157,7 +157,7 @@ pub fn table(verdicts: &[(u64, Verdict)]) -> (String, bool) {
     is_met &= 100 * all.right >= RIGHT_MIN * all.all && 100 * all.wrong() <= WRONG_MAX * all.all;
     for (title, is_wrong) in [("Wrong", true), ("Not known", false)] {
         let is_meant =
-            |verdict| verdict != Verdict::Right && (verdict != Verdict::NotKnown) == is_wrong;
+            |verdict| verdict != Grade::Right && (verdict != Grade::NotKnown) == is_wrong;
         let seeds = verdicts
             .iter()
             .filter(|(_, verdict)| is_meant(*verdict))
@@ -178,14 +178,14 @@ struct Tally {
 }
 
 impl Tally {
-    fn of<'a>(verdicts: impl Iterator<Item = &'a (u64, Verdict)>) -> Self {
+    fn of<'a>(verdicts: impl Iterator<Item = &'a (u64, Grade)>) -> Self {
         let mut tally = Self::default();
         for (_, verdict) in verdicts {
             tally.all += 1;
             match verdict {
-                Verdict::Right => tally.right += 1,
-                Verdict::NotKnown => {}
-                Verdict::Wrong(cause) => *tally.wrong.entry(*cause).or_default() += 1,
+                Grade::Right => tally.right += 1,
+                Grade::NotKnown => {}
+                Grade::Wrong(cause) => *tally.wrong.entry(*cause).or_default() += 1,
             }
         }
         tally
@@ -242,10 +242,10 @@ mod tests {
     #[test]
     fn the_goals_allow_one_wrong_and_five_missing_answers_in_a_hundred() {
         let is_met = |count: u64, other| {
-            let verdict = |seed| (seed, if seed < count { other } else { Verdict::Right });
+            let verdict = |seed| (seed, if seed < count { other } else { Grade::Right });
             table(&Vec::from_iter((0..100).map(verdict))).1
         };
-        assert!(is_met(5, Verdict::NotKnown) && !is_met(6, Verdict::NotKnown));
-        assert!(is_met(1, Verdict::Wrong(Cause::Mtu)) && !is_met(2, Verdict::Wrong(Cause::Mtu)));
+        assert!(is_met(5, Grade::NotKnown) && !is_met(6, Grade::NotKnown));
+        assert!(is_met(1, Grade::Wrong(Cause::Mtu)) && !is_met(2, Grade::Wrong(Cause::Mtu)));
     }
 }
