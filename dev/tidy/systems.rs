@@ -49,14 +49,7 @@ fn only_the_seam_names_a_system() {
     let names = Vec::from_iter(files(&root).iter().map(|file| file.display().to_string()));
     let is_product = |name: &&String| {
         let is_source = name.ends_with(".rs") && PRODUCTS.iter().any(|it| name.starts_with(it));
-        let (folder, file) = name.rsplit_once('/').unwrap_or_default();
-        let declared = format!("\nmod {};", file.trim_end_matches(".rs"));
-        let parent = read(&format!("{folder}/mod.rs"));
-        let attribute = parent
-            .split_once(&declared)
-            .and_then(|(before, _)| before.lines().last());
-        let is_test = name.contains("/tests") || attribute.is_some_and(|it| it.contains("(test"));
-        is_source && !is_test && !SEAMS.iter().any(|seam| name.starts_with(seam))
+        is_source && !name.contains("/tests") && !SEAMS.iter().any(|seam| name.starts_with(seam))
     };
     let offence = |name: &String| Some(format!("{name}: {}", first_offence(&read(name))?));
     let found = Vec::from_iter(names.iter().filter(is_product).filter_map(offence));

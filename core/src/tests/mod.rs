@@ -1,6 +1,6 @@
-//! Tests of whole nodes, of the encodings, and of captured vectors.
+//! Tests of whole nodes, of the encodings, and of captured vectors, with a folder for each layer.
 //!
-//! The test files import the names below with `use super::*`.
+//! The test files import the names below with `use crate::tests::*`.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -38,62 +38,11 @@ use crate::wire::{
 use harness::*;
 
 mod attacks;
-mod attacks_responses;
+mod base;
 mod bounds;
-mod bounds_push_pull;
-mod bounds_responses;
-mod bounds_serf;
-mod catch_up;
-mod claim;
-mod cluster;
-mod contact;
-mod contract;
-mod coordinate;
-mod digest;
-mod direct;
-mod events_queries;
-mod forget_after;
-mod go_regex;
-mod handled;
+mod formats;
 mod harness;
-mod history;
-mod inherit;
-mod join_ports;
-mod junk;
-mod key_queries;
-mod keyring;
-mod keys_conflicts;
-mod load;
-mod memberlist_junk;
-mod memberlist_peers;
-mod memberlist_vectors;
-mod moves;
-mod msgpack;
-mod native;
-mod on_demand;
-mod probe;
-mod promises;
-mod reach;
-mod reconnect;
-mod record;
-mod relays;
-mod releases;
-mod replayed;
-mod restarts;
-mod retries;
-mod rollouts;
-mod rules_alive;
-mod rules_suspect_dead;
-mod runs;
+mod node;
 mod serf;
-mod snapshot;
-mod snapshots_seeds;
-mod stopping;
-mod strangers;
-mod tags;
-mod transfers;
-mod tunnels;
-mod upgrade;
-mod verdict;
-mod why;
-mod wire_memberlist;
+mod swim;
+mod wire;

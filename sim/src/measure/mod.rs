@@ -7,5 +7,5 @@
 pub mod experiment;
 pub mod speed;
 #[cfg(test)]
-mod theory;
+mod tests;
 pub mod tune;

@@ -4,7 +4,7 @@
 mod flags;
 mod listing;
 #[cfg(test)]
-mod profiles;
+mod tests;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -431,10 +431,4 @@ pub(crate) const SHARED: u32 = 0o644;
 const LINKS_MAX: usize = 40;
 
 #[cfg(all(test, unix))]
-mod links;
-#[cfg(all(test, target_os = "linux"))]
-mod owners;
-#[cfg(all(test, unix))]
-pub(crate) mod simulated;
-#[cfg(all(test, unix))]
-mod tests;
+pub(super) mod tests;

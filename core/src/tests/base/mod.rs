@@ -1,0 +1,3 @@
+//! The basic types.
+
+mod coordinate;

@@ -1,0 +1,6 @@
+//! The limits of all layers.
+
+mod push_pull;
+mod responses;
+mod serf;
+mod state;

@@ -1,0 +1,7 @@
+//! A node as a whole: its contract, checkpoints and recordings.
+
+mod cluster;
+mod contract;
+mod moves;
+mod record;
+pub(super) mod upgrade;

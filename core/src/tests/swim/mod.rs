@@ -1,0 +1,13 @@
+//! The failure detector.
+
+mod claim;
+mod digest;
+mod on_demand;
+mod probe;
+mod reach;
+mod relays;
+mod rules_alive;
+mod rules_suspect_dead;
+mod stopping;
+mod tunnels;
+mod verdict;

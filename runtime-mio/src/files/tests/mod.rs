@@ -1,0 +1,265 @@
+//! The agent's files on the host's disk, and on one that fails or loses power.
+
+#[cfg(unix)]
+mod crashes;
+#[cfg(unix)]
+mod disk_errors;
+
+use super::*;
+use mio::{Events, Poll, Token};
+use std::thread;
+
+impl Files {
+    /// Blocks the disk until the returned value is dropped.
+    pub(crate) fn hang(&self) -> SyncSender<()> {
+        let (end, ended) = sync_channel(0);
+        let (stopped, stops) = sync_channel(0);
+        let writer = Arc::clone(&self.writer);
+        thread::spawn(move || {
+            let _disk = writer.lock().expect("no panic");
+            stopped.send(()).expect("somebody waits");
+            let _: Result<(), _> = ended.recv();
+        });
+        stops.recv().expect("it stops");
+        end
+    }
+}
+
+struct Loop {
+    poll: Poll,
+    files: Files,
+}
+
+fn open(options: FileOptions) -> Result<(Loop, Option<Content>), String> {
+    let poll = Poll::new().expect("a poll");
+    let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
+    let (files, found) = Files::open(options, waker).map_err(|error| error.to_string())?;
+    Ok((Loop { poll, files }, found))
+}
+
+impl Loop {
+    fn next(&mut self) -> Persisted {
+        let mut events = Events::with_capacity(1);
+        loop {
+            match self.files.take() {
+                Some(result) => return result,
+                None => villein_testing::wait_for_events(&mut self.poll, &mut events),
+            }
+        }
+    }
+}
+
+fn lines(text: &str, replace: bool) -> Persist {
+    Persist::Snapshot {
+        lines: text.as_bytes().into(),
+        replace,
+    }
+}
+
+fn tags_file(path: &Path) -> FileOptions {
+    let encode = |tags: &Tags| Ok(tags.keys().flatten().copied().collect());
+    FileOptions {
+        tags: Some(KeptFile {
+            path: path.into(),
+            encode,
+        }),
+        ..FileOptions::default()
+    }
+}
+
+#[test]
+fn a_snapshot_is_appended_to_and_replaced_in_the_order_asked_for() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("snapshot");
+    let options = FileOptions {
+        snapshot: Some(path.clone()),
+        ..FileOptions::default()
+    };
+    let (mut one, found) = open(options.clone()).expect("opens");
+    assert_eq!((found, path.exists()), (None, true));
+    let records = [
+        lines("a\n", false),
+        lines("b\n", false),
+        lines("leave\n", true),
+        lines("d\n", false),
+    ];
+    for (id, record) in (0..).map(PersistId).zip(records) {
+        one.files.keep(id, record).expect("is taken");
+    }
+    assert_eq!(
+        [(); 4].map(|()| one.next()),
+        [0, 1, 2, 3].map(|id| (PersistId(id), Ok(())))
+    );
+    assert!(
+        one.files.worker.is_none(),
+        "the thread has nothing left to do"
+    );
+    one.files
+        .keep(PersistId(4), lines("e\n", false))
+        .expect("is taken");
+    assert_eq!(one.next(), (PersistId(4), Ok(())));
+    let (_, found) = open(options).expect("opens");
+    assert_eq!(found.as_deref(), Some(&b"leave\nd\ne\n"[..]));
+}
+
+#[test]
+fn a_snapshot_that_cannot_be_opened_is_named() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("no").join("snapshot");
+    let refusal = open(FileOptions {
+        snapshot: Some(path.clone()),
+        ..FileOptions::default()
+    })
+    .err();
+    let wanted = "Failed to setup snapshot: failed to open snapshot: open";
+    assert_eq!(
+        refusal,
+        Some(format!(
+            "{wanted} {}: no such file or directory",
+            path.display()
+        ))
+    );
+}
+
+#[test]
+fn what_has_no_file_is_refused_at_once() {
+    let (mut one, _) = open(FileOptions::default()).expect("opens");
+    for record in [
+        Persist::Tags(Tags::new()),
+        Persist::Keyring(Vec::new()),
+        lines("a\n", false),
+    ] {
+        let error = one
+            .files
+            .keep(PersistId(0), record)
+            .expect_err("is refused");
+        assert_eq!(error.to_string(), "the agent has no file to keep it in");
+    }
+}
+
+#[test]
+fn a_file_that_cannot_be_written_says_so_in_its_answer() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let tags = Tags::from([(b"a".to_vec(), b"1".to_vec())]);
+    let path = directory.path().join("tags");
+    let (mut one, _) = open(tags_file(&path)).expect("opens");
+    one.files
+        .keep(PersistId(7), Persist::Tags(tags.clone()))
+        .expect("is taken");
+    assert_eq!(one.next(), (PersistId(7), Ok(())));
+    assert_eq!(std::fs::read(&path).expect("is there"), b"a");
+    let (mut one, _) = open(tags_file(&directory.path().join("no").join("tags"))).expect("opens");
+    one.files
+        .keep(PersistId(8), Persist::Tags(tags))
+        .expect("is taken");
+    let (id, result) = one.next();
+    let error = result.expect_err("is not written").to_string();
+    assert!(
+        error.starts_with("Failed to write tags file: open ") && id == PersistId(8),
+        "{error}"
+    );
+}
+
+#[test]
+fn records_that_wait_for_the_disk_are_bounded() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("snapshot");
+    let (mut one, _) = open(FileOptions {
+        snapshot: Some(path.clone()),
+        ..FileOptions::default()
+    })
+    .expect("opens");
+    let writer = Arc::clone(&one.files.writer);
+    // Holding the lock blocks the disk.
+    let disk = writer.lock().expect("no panic");
+    for id in 0..RECORDS_WAITING_MAX as u64 {
+        assert_eq!(one.files.keep(PersistId(id), lines("a\n", false)), Ok(()));
+    }
+    let bytes = 2 * RECORDS_WAITING_MAX;
+    let refusal = format!("{RECORDS_WAITING_MAX} other records of {bytes} bytes wait for the disk");
+    assert_eq!(
+        one.files.keep(PersistId(9_999), lines("b\n", false)),
+        Err(PersistError(refusal))
+    );
+    drop(disk);
+    for id in 0..RECORDS_WAITING_MAX as u64 {
+        assert_eq!(one.next(), (PersistId(id), Ok(())));
+    }
+    assert_eq!(
+        one.files.keep(PersistId(9_999), lines("c\n", false)),
+        Ok(())
+    );
+    assert_eq!(one.next(), (PersistId(9_999), Ok(())));
+    assert!(std::fs::read(&path).expect("is there").ends_with(b"a\nc\n"));
+}
+
+#[test]
+fn records_that_wait_for_the_disk_are_bounded_in_bytes_too() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("snapshot");
+    let (mut one, _) = open(FileOptions {
+        snapshot: Some(path),
+        ..FileOptions::default()
+    })
+    .expect("opens");
+    let writer = Arc::clone(&one.files.writer);
+    let disk = writer.lock().expect("no panic");
+    let mut keep = |bytes| {
+        let record = Persist::Snapshot {
+            lines: vec![b'\n'; bytes].into(),
+            replace: true,
+        };
+        one.files.keep(PersistId(0), record)
+    };
+    assert_eq!(keep(RECORDS_WAITING_BYTES_MAX - 1), Ok(()));
+    assert_eq!(keep(1), Ok(()), "the limit is not reached before");
+    let refusal = format!("2 other records of {RECORDS_WAITING_BYTES_MAX} bytes wait for the disk");
+    assert_eq!(keep(0), Err(PersistError(refusal)));
+    drop(disk);
+    assert_eq!([(); 2].map(|()| one.next().1), [Ok(()), Ok(())]);
+    assert_eq!(one.files.keep(PersistId(0), lines("a\n", true)), Ok(()));
+}
+
+#[test]
+fn what_is_appended_at_once_is_bounded() {
+    let (jobs, queued) = sync_channel(8);
+    for (id, text) in [(1, "a"), (2, "b"), (3, "c")] {
+        jobs.send((PersistId(id), Job::Append(text.as_bytes().into())))
+            .expect("there is room");
+    }
+    let (mut ids, mut lines) = (vec![PersistId(0)], vec![b'x'; APPENDED_BYTES_MAX - 2]);
+    assert!(merge_appends(&queued, &mut ids, &mut lines).is_none());
+    assert_eq!(
+        (ids.len(), lines.len()),
+        (3, APPENDED_BYTES_MAX),
+        "the limit is reached"
+    );
+    let (mut ids, mut lines) = (vec![PersistId(0)], vec![b'x'; APPENDED_BYTES_MAX]);
+    assert!(merge_appends(&queued, &mut ids, &mut lines).is_none());
+    assert_eq!(
+        (ids.len(), queued.try_iter().count()),
+        (1, 1),
+        "the next record is not taken"
+    );
+}
+
+#[test]
+fn at_shutdown_all_records_that_wait_for_the_disk_have_one_deadline() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("snapshot");
+    let options = FileOptions {
+        snapshot: Some(path.clone()),
+        ..FileOptions::default()
+    };
+    let (mut one, _) = open(options).expect("opens");
+    let disk = one.files.hang();
+    for id in 0..3 {
+        one.files
+            .keep(PersistId(id), lines("a\n", false))
+            .expect("is taken");
+    }
+    assert_eq!(one.files.finish(|| Duration::ZERO), 3, "the time is over");
+    drop(disk);
+    assert_eq!(one.files.finish(|| Duration::from_secs(10)), 0);
+    assert_eq!(std::fs::read(&path).expect("is there"), b"a\na\na\n");
+}
