@@ -31,8 +31,8 @@ pub(crate) use node::{config, entropy, gossip_addr, key, model_draw, seed};
 pub use parse::effective;
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
-pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Rolling, Series, Step, Turn, Verb};
-pub(crate) use step::{HostFault, Lasting, across, one_way};
+pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Series, Step};
+pub(crate) use step::{HostFault, Lasting, Rolling, Turn, Verb, across, one_way};
 pub(crate) use warning::WarningGroup;
 pub use warning::{Doubt, NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
 

@@ -1,6 +1,8 @@
 //! The steps of a scenario. Each `[[step]]` of its file has a time and one action, its [`Verb`],
 //! such as `crash = ["a"]`. `world/steps.rs` performs them.
 
+#![deny(clippy::wildcard_enum_match_arm)]
+
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -23,12 +25,28 @@ pub struct Step {
     /// Line in the scenario file.
     pub line: usize,
     /// The action.
-    pub verb: Verb,
+    pub(crate) verb: Verb,
     /// The `[[step]]` that it comes from.
     pub series: Series,
     /// Its text as the cause of a loss, in full and abbreviated. It is kept because folding a
     /// thousand names takes long, and a cut of that size causes half a million reports.
     pub(crate) as_cause: OnceLock<[String; 2]>,
+}
+
+impl Step {
+    /// Returns the number of its single actions, as a measure of its work.
+    pub fn actions(&self) -> u64 {
+        self.verb.nodes().len().max(1) as u64 * self.verb.count()
+    }
+
+    /// Returns the hosts that it moves to their other address.
+    pub fn moved(&self) -> &[HostId] {
+        if let Verb::Move { nodes, .. } = &self.verb {
+            nodes
+        } else {
+            &[]
+        }
+    }
 }
 
 /// Identifies a `[[step]]`, which `every` expands to several steps.
@@ -41,8 +59,15 @@ pub struct Series {
 }
 
 /// The action of a step.
+///
+/// Every match that a new variant concerns lists all variants, so the compiler names it. The type is
+/// private so that a variant without a parser is an error too.
 #[derive(Clone, Debug)]
-pub enum Verb {
+#[deny(
+    dead_code,
+    reason = "a step needs a row in `VERBS` of scenario/parse/steps.rs"
+)]
+pub(crate) enum Verb {
     /// Cuts all links between groups of nodes.
     Cut {
         /// The groups.
@@ -207,7 +232,7 @@ pub enum Verb {
     },
 }
 
-/// What a [`Verb::Ask`] wants to know of members.
+/// What a step `ping` or `releases` wants to know of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Inquiry {
     /// Whether they answer now.
@@ -228,22 +253,22 @@ impl Inquiry {
 
 /// A restart of some nodes, each when the one before is a member again.
 #[derive(Clone, Debug)]
-pub struct Rolling {
+pub(crate) struct Rolling {
     /// The restarts, in their order.
-    pub turns: Vec<Turn>,
+    pub(crate) turns: Vec<Turn>,
     /// Time from the end of a process to the start of the next.
-    pub down: Duration,
+    pub(crate) down: Duration,
     /// Time from the moment at which a node is a member to the next turn.
-    pub wait: Duration,
+    pub(crate) wait: Duration,
 }
 
 /// The restart of one node within a [`Rolling`].
 #[derive(Clone, Debug)]
-pub struct Turn {
+pub(crate) struct Turn {
     /// The step that ends the old process.
-    pub end: Verb,
+    pub(crate) end: Verb,
     /// The step that starts the new one.
-    pub start: Verb,
+    pub(crate) start: Verb,
 }
 
 /// A fault of a host that lasts until another step ends it.
@@ -268,15 +293,16 @@ pub(crate) struct Lasting<'a> {
 impl Verb {
     /// Returns this verb, and those that it consists of.
     pub(crate) fn with_parts(&self) -> impl Iterator<Item = &Self> + Clone {
-        let turns: &[Turn] = match self {
-            Self::Rolling(rolling) => &rolling.turns,
-            _ => &[],
+        let turns: &[Turn] = if let Self::Rolling(rolling) = self {
+            &rolling.turns
+        } else {
+            &[]
         };
         std::iter::once(self).chain(turns.iter().flat_map(|turn| [&turn.end, &turn.start]))
     }
 
     /// Returns the nodes whose processes or hosts the step acts on.
-    pub fn nodes(&self) -> &[HostId] {
+    pub(crate) fn nodes(&self) -> &[HostId] {
         match self {
             Self::Pause(nodes) | Self::Resume(nodes) | Self::Unplug(nodes) | Self::Plug(nodes) => {
                 nodes
@@ -313,9 +339,42 @@ impl Verb {
 
     /// Returns the command of a [`Verb::Command`].
     pub(crate) const fn command(&self) -> Option<&Command> {
+        if let Self::Command { command, .. } = self {
+            Some(command)
+        } else {
+            None
+        }
+    }
+
+    /// Returns how many events or packets each of its nodes sends or gets. Other steps count as one.
+    pub(super) const fn count(&self) -> u64 {
         match self {
-            Self::Command { command, .. } => Some(command),
-            _ => None,
+            Self::Event { numbers, .. } => numbers.end - numbers.start,
+            Self::Forge { count, .. } => *count,
+            Self::Cut { .. }
+            | Self::CutOneWay { .. }
+            | Self::Heal(_)
+            | Self::Crash { .. }
+            | Self::Restart { .. }
+            | Self::Rolling(_)
+            | Self::Move { .. }
+            | Self::Ask { .. }
+            | Self::Cpu { .. }
+            | Self::WallClock { .. }
+            | Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Command { .. }
+            | Self::Leave { .. }
+            | Self::Run { .. }
+            | Self::Key { .. }
+            | Self::Unplug(_)
+            | Self::Plug(_)
+            | Self::Disk { .. }
+            | Self::Clock { .. }
+            | Self::Link(_)
+            | Self::Dns(_)
+            | Self::Stall { .. }
+            | Self::Unstall { .. } => 1,
         }
     }
 
@@ -387,7 +446,24 @@ impl Verb {
                 };
                 (HostFault::Disk, nodes, text)
             }
-            _ => return None,
+            Self::Cut { .. }
+            | Self::CutOneWay { .. }
+            | Self::Heal(_)
+            | Self::Rolling(_)
+            | Self::Move { .. }
+            | Self::Ask { .. }
+            | Self::WallClock { .. }
+            | Self::Command { .. }
+            | Self::Leave { .. }
+            | Self::Event { .. }
+            | Self::Run { .. }
+            | Self::Key { .. }
+            | Self::Clock { .. }
+            | Self::Forge { .. }
+            | Self::Link(_)
+            | Self::Dns(_)
+            | Self::Stall { .. }
+            | Self::Unstall { .. } => return None,
         };
         Some(Lasting {
             fault,
@@ -406,33 +482,58 @@ impl Verb {
         })
     }
 
-    /// Returns `true` if the step only uses the cluster, and neither disturbs nor repairs it.
-    pub(crate) const fn is_traffic(&self) -> bool {
-        matches!(
-            self,
+    const fn category(&self) -> Category {
+        match self {
             Self::Event { .. }
-                | Self::Run { .. }
-                | Self::Ask { .. }
-                | Self::Key { .. }
-                | Self::Command {
-                    command: Command::Query(_) | Command::SetTags { .. } | Command::Why(_),
-                    ..
-                }
-        )
+            | Self::Run { .. }
+            | Self::Ask { .. }
+            | Self::Key { .. }
+            | Self::Command {
+                command: Command::Query(_) | Command::SetTags { .. } | Command::Why(_),
+                ..
+            } => Category::Traffic,
+            Self::Cut { .. }
+            | Self::CutOneWay { .. }
+            | Self::Heal(_)
+            | Self::Link(_)
+            | Self::Unplug(_)
+            | Self::Plug(_) => Category::Links,
+            Self::Crash { .. }
+            | Self::Restart { .. }
+            | Self::Rolling(_)
+            | Self::Move { .. }
+            | Self::Cpu { .. }
+            | Self::WallClock { .. }
+            | Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Command { .. }
+            | Self::Leave { .. }
+            | Self::Disk { .. }
+            | Self::Clock { .. }
+            | Self::Forge { .. }
+            | Self::Dns(_)
+            | Self::Stall { .. }
+            | Self::Unstall { .. } => Category::Other,
+        }
     }
 
-    /// Returns `true` if the step can change which packets pass between two hosts.
-    pub(crate) const fn changes_links(&self) -> bool {
-        matches!(
-            self,
-            Self::Cut { .. }
-                | Self::CutOneWay { .. }
-                | Self::Heal(_)
-                | Self::Link(_)
-                | Self::Unplug(_)
-                | Self::Plug(_)
-        )
+    pub(crate) const fn is_traffic(&self) -> bool {
+        matches!(self.category(), Category::Traffic)
     }
+
+    pub(crate) const fn changes_links(&self) -> bool {
+        matches!(self.category(), Category::Links)
+    }
+}
+
+/// What a step acts on.
+enum Category {
+    /// It only uses the cluster, and neither disturbs nor repairs it.
+    Traffic,
+    /// It can change which packets pass between two hosts.
+    Links,
+    /// It changes hosts, processes, their membership or DNS.
+    Other,
 }
 
 /// Returns every pair of a sender and a receiver from two different groups.

@@ -3,6 +3,8 @@
 //! A step is compared with the state of the world just before it. It is useless only if it changes
 //! nothing at all: one that acts on several nodes may well find some of them in the wanted state.
 
+#![deny(clippy::wildcard_enum_match_arm)]
+
 use std::time::Duration;
 
 use villein_core::command::{Command, CommandError, Reply};
@@ -19,13 +21,14 @@ use crate::world::state::WorldState;
 
 /// Returns `true` if a reply says that its command has changed nothing.
 pub(super) fn is_refusal(reply: &Reply) -> bool {
-    match reply {
+    if let Reply::Failed(error) = reply {
         // These two come from faults of the scenario, after the command has begun.
-        Reply::Failed(CommandError::ForceLeaveTimedOut | CommandError::NotKept(_)) => false,
-        Reply::Failed(_) => true,
-        Reply::Keys(outcome) => outcome.errors > 0 && outcome.errors == outcome.nodes,
-        _ => false,
+        return !matches!(
+            error,
+            CommandError::ForceLeaveTimedOut | CommandError::NotKept(_)
+        );
     }
+    matches!(reply, Reply::Keys(outcome) if outcome.errors > 0 && outcome.errors == outcome.nodes)
 }
 
 impl WorldState<'_> {
@@ -112,7 +115,31 @@ impl WorldState<'_> {
                     Some(NoEffectReason::SameLinks)
                 }
             }
-            _ => None,
+            Verb::Cut { .. }
+            | Verb::CutOneWay { .. }
+            | Verb::Heal(_)
+            | Verb::Crash { .. }
+            | Verb::Restart { .. }
+            | Verb::Rolling(_)
+            | Verb::Move { .. }
+            | Verb::Ask { .. }
+            | Verb::Cpu { .. }
+            | Verb::WallClock { .. }
+            | Verb::Pause(_)
+            | Verb::Resume(_)
+            | Verb::Command { .. }
+            | Verb::Leave { .. }
+            | Verb::Event { .. }
+            | Verb::Run { .. }
+            | Verb::Key { .. }
+            | Verb::Unplug(_)
+            | Verb::Plug(_)
+            | Verb::Disk { .. }
+            | Verb::Clock { .. }
+            | Verb::Forge { .. }
+            | Verb::Dns(_)
+            | Verb::Stall { .. }
+            | Verb::Unstall { .. } => None,
         }
     }
 
@@ -189,7 +216,19 @@ impl WorldState<'_> {
                     .all(|agent| agent.status(node) == Status::None),
                 NoEffectReason::UnknownMember,
             ),
-            _ => return None,
+            Verb::Cut { .. }
+            | Verb::CutOneWay { .. }
+            | Verb::Heal(_)
+            | Verb::Link(_)
+            | Verb::Unplug(_)
+            | Verb::Plug(_)
+            | Verb::Crash { .. }
+            | Verb::Command { .. }
+            | Verb::Leave { .. }
+            | Verb::Event { .. }
+            | Verb::Key { .. }
+            | Verb::Clock { .. }
+            | Verb::Forge { .. } => return None,
         };
         if is_useless { Some(reason) } else { None }
     }
@@ -207,16 +246,17 @@ impl WorldState<'_> {
             .iter()
             .filter_map(|node| node.serf.retry_join.as_ref());
         retries.any(|retry| has_name(&retry.targets))
-            || self.scenario.verbs().any(|verb| match verb {
-                Verb::Restart {
-                    join: Some(targets),
-                    ..
-                }
-                | Verb::Command {
-                    command: Command::Join { targets, .. },
-                    ..
-                } => has_name(targets),
-                _ => false,
+            || self.scenario.verbs().any(|verb| {
+                matches!(verb,
+                    Verb::Restart {
+                        join: Some(targets),
+                        ..
+                    }
+                    | Verb::Command {
+                        command: Command::Join { targets, .. },
+                        ..
+                    } if has_name(targets)
+                )
             })
     }
 }

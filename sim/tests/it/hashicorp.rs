@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
 
 use villein_sim::describe::expected::expected;
-use villein_sim::scenario::{Scenario, Verb};
+use villein_sim::scenario::{Scenario, Step};
 use villein_sim::search::trials::{Score, trials};
 
 /// The milliseconds of something that did not happen.
@@ -236,11 +236,7 @@ fn random_scenarios_break_no_rule_when_every_second_node_is_a_model() {
             .replace("wire = \"native\"", "wire = \"auto\"");
         let scenario = Scenario::parse("random", &text).expect("a scenario");
         // A model cannot move.
-        let moves = scenario
-            .steps
-            .iter()
-            .filter(|it| matches!(it.verb, Verb::Move { .. }));
-        let movers = Vec::from_iter(moves.flat_map(|it| it.verb.nodes()));
+        let movers = Vec::from_iter(scenario.steps.iter().flat_map(Step::moved));
         let hosts = scenario.hosts().filter(|it| !movers.contains(&it));
         let models = Vec::from_iter(hosts.step_by(2).map(|it| scenario.name(it)));
         let outcome = play_with(

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard};
 use serde::Deserialize;
 use villein_core::Time;
 use villein_sim::report::{self, html::editor::Progress};
-use villein_sim::scenario::{Scenario, Verb};
+use villein_sim::scenario::{Scenario, Step};
 
 use super::http::{Refusal, Status};
 
@@ -21,11 +21,7 @@ const STEPS_MAX: u64 = 5_000;
 pub(super) fn check_size(scenario: &Scenario) -> Result<(), Refusal> {
     let nodes = scenario.nodes.len() as u64;
     let seconds_max = NODE_SECONDS_MAX / nodes.max(1);
-    let steps = scenario.steps.iter().map(|step| match &step.verb {
-        Verb::Event { nodes, numbers, .. } => nodes.len() as u64 * (numbers.end - numbers.start),
-        Verb::Forge { nodes, count, .. } => nodes.len() as u64 * count,
-        verb => verb.nodes().len().max(1) as u64,
-    });
+    let steps = scenario.steps.iter().map(Step::actions);
     let limit = if nodes > NODES_MAX {
         format!("{NODES_MAX} nodes")
     } else if scenario.until.since(Time::ZERO).as_secs() > seconds_max {

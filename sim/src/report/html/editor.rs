@@ -209,7 +209,26 @@ fn link_changes(scenario: &Scenario) -> Vec<LinkChange> {
                     }
                 }
             }
-            _ => {}
+            Verb::Crash { .. }
+            | Verb::Restart { .. }
+            | Verb::Rolling(_)
+            | Verb::Move { .. }
+            | Verb::Ask { .. }
+            | Verb::Cpu { .. }
+            | Verb::WallClock { .. }
+            | Verb::Pause(_)
+            | Verb::Resume(_)
+            | Verb::Command { .. }
+            | Verb::Leave { .. }
+            | Verb::Event { .. }
+            | Verb::Run { .. }
+            | Verb::Key { .. }
+            | Verb::Disk { .. }
+            | Verb::Clock { .. }
+            | Verb::Forge { .. }
+            | Verb::Dns(_)
+            | Verb::Stall { .. }
+            | Verb::Unstall { .. } => {}
         }
     }
     changes

@@ -36,12 +36,7 @@ pub(super) fn repeated(
     let before = spent.get();
     let verb = read()?;
     let nodes = spent.replace(before) - before;
-    let count = match &verb {
-        Verb::Event { numbers, .. } => numbers.end - numbers.start,
-        Verb::Forge { count, .. } => *count,
-        _ => 1,
-    };
-    let cost = (nodes * count)
+    let cost = (nodes * verb.count())
         .max(verb.with_parts().count() as u64 * STEP_COST_MIN)
         .max(text_bytes(value.value) / BYTES_PER_UNIT);
     spend(value, cost.saturating_mul(times))?;

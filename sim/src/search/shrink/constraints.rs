@@ -288,7 +288,25 @@ impl State {
             } => self.end(nodes, Condition::Left),
             Verb::Stall { nodes, .. } => self.begin(nodes, Condition::Stalled),
             Verb::Unstall { nodes, .. } => self.end(nodes, Condition::Stalled),
-            _ => {}
+            // These leave nothing behind, or only what `lasting` has returned.
+            Verb::Crash { .. }
+            | Verb::Rolling(_)
+            | Verb::Move { .. }
+            | Verb::Ask { .. }
+            | Verb::Cpu { .. }
+            | Verb::WallClock { .. }
+            | Verb::Pause(_)
+            | Verb::Resume(_)
+            | Verb::Command { .. }
+            | Verb::Event { .. }
+            | Verb::Run { .. }
+            | Verb::Key { .. }
+            | Verb::Unplug(_)
+            | Verb::Plug(_)
+            | Verb::Disk { .. }
+            | Verb::Clock { .. }
+            | Verb::Forge { .. }
+            | Verb::Dns(_) => {}
         }
     }
 

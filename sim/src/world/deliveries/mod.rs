@@ -285,7 +285,28 @@ fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
     let prevents_writes = |verb: &Verb| match verb {
         Verb::Disk { .. } => true,
         Verb::Pause(_) | Verb::Cpu { .. } | Verb::Stall { .. } => exit != Exit::Orderly,
-        _ => false,
+        Verb::Cut { .. }
+        | Verb::CutOneWay { .. }
+        | Verb::Heal(_)
+        | Verb::Crash { .. }
+        | Verb::Restart { .. }
+        | Verb::Rolling(_)
+        | Verb::Move { .. }
+        | Verb::Ask { .. }
+        | Verb::WallClock { .. }
+        | Verb::Resume(_)
+        | Verb::Command { .. }
+        | Verb::Leave { .. }
+        | Verb::Event { .. }
+        | Verb::Run { .. }
+        | Verb::Key { .. }
+        | Verb::Unplug(_)
+        | Verb::Plug(_)
+        | Verb::Clock { .. }
+        | Verb::Forge { .. }
+        | Verb::Link(_)
+        | Verb::Dns(_)
+        | Verb::Unstall { .. } => false,
     };
     let mut verbs = world.scenario.verbs();
     if verbs.any(|verb| prevents_writes(verb) && verb.nodes().contains(&host)) {

@@ -17,7 +17,7 @@ use super::capture;
 use super::links::Fate;
 use crate::describe::words;
 use crate::results::cause::{FailureCause, Probe, Sniffer};
-use crate::scenario::{HostId, LinkProperty, Route, Scenario, Step, Verb};
+use crate::scenario::{HostId, LinkProperty, LinkRule, Route, Scenario, Step, Verb};
 use crate::units::{Chance, TimeExt};
 use crate::world::hosts::{Agent, Host, Hosts};
 
@@ -71,18 +71,18 @@ pub(super) enum LossCause {
     /// One of the two hosts has left the address that it has.
     Moved,
     /// The receiver cannot read it.
-    Rejected(Mismatch),
+    Rejected(Incompatibility),
 }
 
 /// The setting in which a sender and a receiver differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mismatch {
+pub(super) enum Incompatibility {
     Label,
     Key,
     Encoding,
 }
 
-impl Mismatch {
+impl Incompatibility {
     /// Returns why a receiver rejects an intact datagram, if it does.
     fn of(sender: &Agent, receiver: &Agent, bytes: &[u8]) -> Option<Self> {
         let mismatch = Self::in_settings(sender, receiver)?;
@@ -266,7 +266,9 @@ impl Miss {
         match self.cause {
             LossCause::Rejected(mismatch) => {
                 let ends = hosts[route.from].node().zip(hosts[route.to].node());
-                ends.is_some_and(|(from, to)| Mismatch::in_settings(from, to) == Some(mismatch))
+                ends.is_some_and(|(from, to)| {
+                    Incompatibility::in_settings(from, to) == Some(mismatch)
+                })
             }
             cause => match [line(self.route), line(route)] {
                 // Without a step, it comes from the receiving host, or from the links at the start.
@@ -333,7 +335,7 @@ impl LossCause {
             Some(cause)
         } else if lost.is_some_and(Self::is_certain) {
             lost
-        } else if let Some(mismatch) = Mismatch::of(sender, node, bytes) {
+        } else if let Some(mismatch) = Incompatibility::of(sender, node, bytes) {
             Some(Self::Rejected(mismatch))
         } else if lost.is_some() {
             lost
@@ -394,9 +396,9 @@ impl LossCause {
             Self::Late => "delays in [link]".to_owned(),
             Self::Unmapped => format!("nat of {}", scenario.name(route.to)),
             Self::NoProcess => "it shut down, or was never started".to_owned(),
-            Self::Rejected(Mismatch::Label) => "different labels".to_owned(),
-            Self::Rejected(Mismatch::Key) => "different keys".to_owned(),
-            Self::Rejected(Mismatch::Encoding) => "different encodings (wire)".to_owned(),
+            Self::Rejected(Incompatibility::Label) => "different labels".to_owned(),
+            Self::Rejected(Incompatibility::Key) => "different keys".to_owned(),
+            Self::Rejected(Incompatibility::Encoding) => "different encodings (wire)".to_owned(),
             Self::Moved => "an address that the host has yet to move to".to_owned(),
             Self::Cut | Self::Unplugged | Self::Paused | Self::Stalled(_) | Self::Slow => {
                 "not caused by a step".to_owned()
@@ -452,56 +454,106 @@ impl LossCause {
     }
 
     fn is_caused_by(self, verb: &Verb, route: Route) -> bool {
-        let has_either_end =
-            |nodes: &[HostId]| nodes.contains(&route.from) || nodes.contains(&route.to);
-        match (self, verb) {
-            (Self::Cut, Verb::Cut { groups, .. }) => is_across(groups, route),
-            (Self::Cut, Verb::CutOneWay { from, to }) => {
-                from.contains(&route.from) && to.contains(&route.to)
+        if self == Self::NoProcess {
+            return verb.ends_process(route.to);
+        }
+        match verb {
+            Verb::Cut { groups, .. } => self == Self::Cut && is_across(groups, route),
+            Verb::CutOneWay { from, to } => {
+                self == Self::Cut && from.contains(&route.from) && to.contains(&route.to)
             }
-            (Self::Unplugged, Verb::Unplug(nodes))
-            | (Self::Moved, Verb::Move { nodes, .. })
-            | (Self::Slow, Verb::Cpu { nodes, by: Some(_) }) => has_either_end(nodes),
-            (Self::Dropped(property) | Self::Damaged(property), Verb::Link(rule)) => {
-                rule.covers(route) && rule.properties().any(|changed| changed == property)
+            Verb::Unplug(nodes) => self == Self::Unplugged && has_either_end(nodes, route),
+            Verb::Move { nodes, .. } => self == Self::Moved && has_either_end(nodes, route),
+            Verb::Cpu { nodes, by } => {
+                self == Self::Slow && by.is_some() && has_either_end(nodes, route)
             }
-            (Self::Late, Verb::Link(rule)) => {
-                let delays = rule.delay.is_some()
-                    || rule.reorder_delay.is_some()
-                    || rule.reorder.is_some_and(Chance::is_possible)
-                    || rule.clog.is_some_and(|interval| !interval.is_zero());
-                rule.covers(route) && delays
+            Verb::Link(rule) => self.is_set_by(rule) && rule.covers(route),
+            Verb::Pause(nodes) => self == Self::Paused && nodes.contains(&route.to),
+            Verb::Stall { nodes, activities } => {
+                self.is_stall_of(activities) && nodes.contains(&route.to)
             }
-            (Self::Paused, Verb::Pause(nodes)) => nodes.contains(&route.to),
-            (Self::Stalled(reader), Verb::Stall { nodes, activities }) => {
-                nodes.contains(&route.to) && activities.contains(&reader)
-            }
-            (Self::NoProcess, _) => verb.ends_process(route.to),
-            _ => false,
+            Verb::Heal(_)
+            | Verb::Crash { .. }
+            | Verb::Restart { .. }
+            | Verb::Rolling(_)
+            | Verb::Ask { .. }
+            | Verb::WallClock { .. }
+            | Verb::Resume(_)
+            | Verb::Command { .. }
+            | Verb::Leave { .. }
+            | Verb::Event { .. }
+            | Verb::Run { .. }
+            | Verb::Key { .. }
+            | Verb::Plug(_)
+            | Verb::Disk { .. }
+            | Verb::Clock { .. }
+            | Verb::Forge { .. }
+            | Verb::Dns(_)
+            | Verb::Unstall { .. } => false,
         }
     }
 
     /// Returns `true` if a step can end this fault. If it has not, later packets show that.
     fn is_ended_by(self, verb: &Verb, route: Route) -> bool {
-        match (self, verb) {
-            (Self::Cut, Verb::Heal(None)) => true,
-            (Self::Cut, Verb::Heal(Some(groups))) => is_across(groups, route),
-            (Self::Dropped(_), Verb::Link(_)) => self.is_caused_by(verb, route),
-            (Self::Rejected(_), Verb::Key { .. }) => true,
-            (Self::Unplugged, Verb::Plug(nodes))
-            | (Self::Rejected(_), Verb::Restart { nodes, .. }) => {
-                nodes.contains(&route.from) || nodes.contains(&route.to)
+        match verb {
+            Verb::Heal(None) => self == Self::Cut,
+            Verb::Heal(Some(groups)) => self == Self::Cut && is_across(groups, route),
+            Verb::Link(_) => matches!(self, Self::Dropped(_)) && self.is_caused_by(verb, route),
+            Verb::Key { .. } => matches!(self, Self::Rejected(_)),
+            Verb::Plug(nodes) => self == Self::Unplugged && has_either_end(nodes, route),
+            Verb::Resume(nodes) => self == Self::Paused && nodes.contains(&route.to),
+            Verb::Restart { nodes, .. } => match self {
+                Self::Rejected(_) => has_either_end(nodes, route),
+                Self::NoProcess | Self::Paused | Self::Stalled(_) => nodes.contains(&route.to),
+                _ => false,
+            },
+            Verb::Unstall { nodes, activities } => {
+                self.is_stall_of(activities) && nodes.contains(&route.to)
             }
-            (Self::Paused, Verb::Resume(nodes))
-            | (Self::NoProcess | Self::Paused | Self::Stalled(_), Verb::Restart { nodes, .. }) => {
-                nodes.contains(&route.to)
+            Verb::Cut { .. }
+            | Verb::CutOneWay { .. }
+            | Verb::Crash { .. }
+            | Verb::Rolling(_)
+            | Verb::Move { .. }
+            | Verb::Ask { .. }
+            | Verb::Cpu { .. }
+            | Verb::WallClock { .. }
+            | Verb::Pause(_)
+            | Verb::Command { .. }
+            | Verb::Leave { .. }
+            | Verb::Event { .. }
+            | Verb::Run { .. }
+            | Verb::Unplug(_)
+            | Verb::Disk { .. }
+            | Verb::Clock { .. }
+            | Verb::Forge { .. }
+            | Verb::Dns(_)
+            | Verb::Stall { .. } => false,
+        }
+    }
+
+    fn is_set_by(self, rule: &LinkRule) -> bool {
+        match self {
+            Self::Dropped(property) | Self::Damaged(property) => {
+                rule.properties().any(|changed| changed == property)
             }
-            (Self::Stalled(reader), Verb::Unstall { nodes, activities }) => {
-                nodes.contains(&route.to) && activities.contains(&reader)
+            Self::Late => {
+                rule.delay.is_some()
+                    || rule.reorder_delay.is_some()
+                    || rule.reorder.is_some_and(Chance::is_possible)
+                    || rule.clog.is_some_and(|interval| !interval.is_zero())
             }
             _ => false,
         }
     }
+
+    fn is_stall_of(self, activities: &[Activity]) -> bool {
+        matches!(self, Self::Stalled(reader) if activities.contains(&reader))
+    }
+}
+
+fn has_either_end(nodes: &[HostId], route: Route) -> bool {
+    nodes.contains(&route.from) || nodes.contains(&route.to)
 }
 
 /// Returns `true` if a route leads from one group to another.
