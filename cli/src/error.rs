@@ -25,7 +25,7 @@ impl ErrorMessage {
 
     /// Prints the hint, if there is one, on stderr.
     pub(crate) fn print_hint(&self) {
-        if let Some(hint) = self.hint {
+        if let Some(hint) = &self.hint {
             ui::hint(hint.to_string());
         }
     }
@@ -43,8 +43,8 @@ impl From<&str> for ErrorMessage {
     }
 }
 
-/// Advice about the connection to the agent. `mistakes/` has the advice about command lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Advice about a connection or a request. `mistakes/` has the advice about command lines.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Hint {
     /// The agent requires a token.
     SetToken,
@@ -52,6 +52,14 @@ pub(crate) enum Hint {
     StartAgent,
     /// Something listens at the address, but does not speak RPC.
     CheckPort,
+    /// The agent has refused an event for its size.
+    RaiseEventLimit,
+    /// The agent has refused a query for its size.
+    RaiseQueryLimit,
+    /// A filter needs this tag, which no member has.
+    UnknownTag(String),
+    /// Standard input has no valid key.
+    PipeKey,
 }
 
 impl fmt::Display for Hint {
@@ -60,6 +68,10 @@ impl fmt::Display for Hint {
             Self::SetToken => "set SERF_RPC_AUTH or -rpc-auth to the agent's RPC token",
             Self::StartAgent => "is an agent running? Start one with 'serf agent', or set -rpc-addr to its RPC address",
             Self::CheckPort => "check that this is the agent's RPC port (7373 by default), not its gossip port",
+            Self::RaiseEventLimit => "shorten the name and payload, or raise user_event_size_limit (at most 9216) in the agent's configuration and restart it",
+            Self::RaiseQueryLimit => "shorten the payload and filters, or raise query_size_limit in the agent's configuration and restart it",
+            Self::PipeKey => "pass one key in base64, as printed by 'serf keygen', in UTF-8 and without the brackets of a keyring file",
+            Self::UnknownTag(key) => return write!(f, "no member has the tag '{key}'. 'serf members' lists the tags"),
         })
     }
 }

@@ -4,12 +4,11 @@
 //! `bin/serf-pages.rs` writes the files for a package. docs/reference/commands.md is in the
 //! repository, so a test here writes it, and fails if it was out of date.
 
-use clap::{Arg, Command};
-
-use crate::args::names;
-use crate::commands::ENTRIES;
-use crate::help;
 use villein_daemon::config::{Mark, Setting, Settings};
+
+use crate::commands::ENTRIES;
+use crate::commands::completion::Shell;
+use crate::help;
 
 /// A file of a package.
 #[derive(Debug)]
@@ -20,18 +19,8 @@ pub struct Page {
     pub content: String,
 }
 
-/// A command with its name.
-struct Named {
-    name: &'static str,
-    command: Command,
-}
-
 /// Returns the files of a package.
 pub(crate) fn all() -> Vec<Page> {
-    let commands = ENTRIES.map(|entry| Named {
-        name: entry.name,
-        command: (entry.definition)(),
-    });
     let page = |path: &str, content| Page {
         path: path.to_owned(),
         content,
@@ -44,14 +33,15 @@ pub(crate) fn all() -> Vec<Page> {
     let mut pages = vec![
         page("man/man1/serf.1", overview),
         page("man/man5/serf.json.5", settings_manual()),
-        page("bash-completion/completions/serf", bash(&commands)),
-        page("zsh/vendor-completions/_serf", zsh(&commands)),
-        page("fish/vendor_completions.d/serf.fish", fish(&commands)),
+        page("bash-completion/completions/serf", Shell::Bash.script()),
+        page("zsh/vendor-completions/_serf", Shell::Zsh.script()),
+        page("fish/vendor_completions.d/serf.fish", Shell::Fish.script()),
     ];
-    for Named { name, command } in &commands {
+    for entry in ENTRIES {
+        let (name, command) = (entry.name, &(entry.definition)());
         let content = manual(
             &format!("serf-{name}"),
-            &about(command),
+            &help::about(command),
             &help::command(command),
         );
         pages.push(page(&format!("man/man1/serf-{name}.1"), content));
@@ -140,101 +130,18 @@ fn manual(name: &str, about: &str, text: &str) -> String {
     )
 }
 
-fn about(command: &Command) -> String {
-    command
-        .get_about()
-        .map(ToString::to_string)
-        .unwrap_or_default()
-}
-
-/// Returns the flags of a command, with one hyphen as in all help texts.
-fn flags(command: &Command) -> Vec<(String, &Arg)> {
-    let mut flags: Vec<_> = command
-        .get_arguments()
-        .flat_map(|arg| names(arg).into_iter().map(move |name| (name, arg)))
-        .collect();
-    flags.sort_by(|a, b| a.0.cmp(b.0));
-    flags
-        .into_iter()
-        .map(|(name, arg)| (format!("-{name}"), arg))
-        .collect()
-}
-
-/// Returns one line for each command, made from its name and its flags.
-fn cases(commands: &[Named], line: impl Fn(&str, &str) -> String) -> String {
-    let words = |command| {
-        flags(command)
-            .into_iter()
-            .map(|(flag, _)| flag)
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
-    commands
-        .iter()
-        .map(|Named { name, command }| line(name, &words(command)))
-        .collect()
-}
-
-fn list(commands: &[Named]) -> String {
-    commands
-        .iter()
-        .map(|it| it.name)
-        .collect::<Vec<_>>()
-        .join(" ")
-}
-
-fn bash(commands: &[Named]) -> String {
-    let cases = cases(commands, |name, flags| {
-        format!("        {name}) words='{flags}' ;;\n")
-    });
-    format!(
-        "_serf() {{\n    local words='{}'\n    [ \"$COMP_CWORD\" -gt 1 ] && case ${{COMP_WORDS[1]}} in\n{cases}        *) words= ;;\n    \
-         esac\n    COMPREPLY=($(compgen -W \"$words\" -- \"$2\"))\n}}\ncomplete -o default -F _serf serf\n",
-        list(commands)
-    )
-}
-
-fn zsh(commands: &[Named]) -> String {
-    let cases = cases(commands, |name, flags| {
-        format!("    {name}) compadd -- {flags} ;;\n")
-    });
-    let list = list(commands);
-    format!(
-        "#compdef serf\nif (( CURRENT == 2 )); then\n    compadd {list}\nelse\n    case $words[2] in\n{cases}    esac\n    _files\nfi\n"
-    )
-}
-
-fn fish(commands: &[Named]) -> String {
-    let quoted = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"));
-    let mut text = String::new();
-    for Named { name, command } in commands {
-        text.push_str(&format!(
-            "complete -c serf -n __fish_use_subcommand -f -a {name} -d {}\n",
-            quoted(&about(command))
-        ));
-        for (flag, arg) in flags(command) {
-            let help = quoted(&arg.get_help().map(ToString::to_string).unwrap_or_default());
-            let flag = flag.trim_start_matches('-');
-            text.push_str(&format!(
-                "complete -c serf -n '__fish_seen_subcommand_from {name}' -o {flag} -d {help}\n"
-            ));
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::Command as Process;
 
-    use clap::Args as _;
+    use clap::{Args as _, Command};
 
     use super::*;
     use crate::rpc::RpcArgs;
 
     #[test]
     fn the_reference_lists_every_command() {
-        let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`, without the [RPC flags](#rpc-flags). All commands except `agent`, `demo`, `help`, `keygen`, `version` and `xray` need a running agent.\n\
+        let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`, without the [RPC flags](#rpc-flags). All commands except `agent`, `completion`, `demo`, `help`, `keygen`, `version` and `xray` need a running agent.\n\
             Commands exit with 0 on success and 1 on an error. `health`, `run`, `why` and `xray` have further exit codes, listed below, and an unknown command\n\
             exits with 127. As in Serf, `force-leave` exits with 0 even if no member has the name, and `query` even if nobody responds.\n\n\
             Put flags before all other arguments, and give a boolean flag its value with an equals sign: `-coalesce=false`. Likely mistakes get a warning on\n\

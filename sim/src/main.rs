@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
 
 mod commands;
 
 /// Simulate clusters of Villein agents.
 #[derive(Parser)]
-#[command(name = "sim", version)]
+#[command(name = "sim", version, max_term_width = 100)]
 struct Args {
     #[command(subcommand)]
     command: Command,
@@ -26,6 +26,7 @@ enum Command {
     Tune(commands::tune::Tune),
     Experiment(commands::experiment::Experiment),
     Speed(commands::speed::Speed),
+    Completion(commands::completion::Completion),
     /// Print the reference of scenario files.
     #[command(override_help = commands::scenario::REFERENCE)]
     Scenario,
@@ -76,6 +77,7 @@ fn main() -> ExitCode {
         Command::Tune(tune) => tune.execute(),
         Command::Experiment(experiment) => experiment.execute(),
         Command::Speed(speed) => speed.execute(),
+        Command::Completion(completion) => Ok(completion.execute(Args::command())),
         Command::Scenario => Ok(commands::scenario::execute()),
     };
     // Every command has the exit code 2 for bad usage.

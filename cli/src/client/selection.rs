@@ -88,6 +88,19 @@ struct TagFilter {
     pattern: GoRegex,
 }
 
+impl TagFilter {
+    /// A pattern that matches the empty string is exempt, because it selects members without the tag.
+    fn is_unknown(&self, members: &[Member]) -> bool {
+        !self.pattern.is_match(b"") && members.iter().all(|it| tag_of(it, &self.key).is_empty())
+    }
+}
+
+/// Returns `true` if a filter needs a tag that none of the members has.
+pub(crate) fn is_unknown_tag(key: &[u8], pattern: &[u8], members: &[Member]) -> bool {
+    let key = key.to_vec();
+    whole_match(pattern).is_ok_and(|pattern| TagFilter { key, pattern }.is_unknown(members))
+}
+
 impl Selection {
     pub(crate) fn new(args: SelectionArgs, rpc: &RpcArgs) -> Result<Self, String> {
         let members = args.members_if_malformed(rpc);
@@ -134,13 +147,9 @@ impl Selection {
         names.filter(|name| !known.contains(name)).collect()
     }
 
-    /// Returns the keys of `-tag` that none of the members has. A pattern that matches the empty
-    /// string is exempt, because it selects members without the tag.
+    /// Returns the keys of `-tag` that none of the members has.
     pub(crate) fn unknown_keys(&self, members: &[Member]) -> Vec<Vec<u8>> {
-        let is_unknown = |TagFilter { key, pattern }: &&TagFilter| {
-            !pattern.is_match(b"") && members.iter().all(|it| tag_of(it, key).is_empty())
-        };
-        let unknown = self.tags.iter().filter(is_unknown);
+        let unknown = self.tags.iter().filter(|tag| tag.is_unknown(members));
         unknown.map(|tag| tag.key.clone()).collect()
     }
 }

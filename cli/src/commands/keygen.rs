@@ -11,7 +11,7 @@ use crate::ui;
 #[derive(Debug, Parser)]
 #[command(about = "Generates a new encryption key", long_about)]
 #[command(override_usage = "serf keygen")]
-#[command(after_help = "serf keygen\nserf keys -rotate=\"$(serf keygen)\"")]
+#[command(after_help = "serf keygen\nserf keygen | serf keys -rotate=-")]
 pub(crate) struct Keygen {}
 
 /// Runs the command. All arguments are ignored.

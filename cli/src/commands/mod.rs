@@ -15,6 +15,7 @@
 
 pub(crate) mod agent;
 mod check;
+pub(crate) mod completion;
 mod demo;
 mod event;
 mod force_leave;
@@ -47,9 +48,14 @@ use crate::client::{ClientCommand, run_client};
 use crate::mistakes::{Operands, point_out};
 
 /// All commands, sorted by name.
-pub(crate) const ENTRIES: [Entry; 24] = [
+pub(crate) const ENTRIES: [Entry; 25] = [
     entry("agent", agent::command, agent::run_command),
     entry("check", check::CheckArgs::command, check::run),
+    entry(
+        "completion",
+        completion::Completion::command,
+        completion::run,
+    ),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
     client::<force_leave::ForceLeave>("force-leave"),

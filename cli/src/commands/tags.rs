@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
+use villein_core::forget_after;
 use villein_daemon::rpc_protocol::Request;
 
 use crate::client::{ClientCommand, Failure, tag_map};
@@ -44,7 +45,13 @@ impl ClientCommand for Tags {
             );
         }
         let mut client = Client::connect(&self.rpc)?;
-        let tags = tag_map(self.set)?.into_iter().collect();
+        let tags = tag_map(self.set)?;
+        if let Some(value) = tags.get(forget_after::TAG)
+            && forget_after::parse(value).is_none()
+        {
+            ui::warn(forget_after::Invalid(value).to_string());
+        }
+        let tags = tags.into_iter().collect();
         let delete = self
             .delete
             .into_iter()

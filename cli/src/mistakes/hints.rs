@@ -81,6 +81,7 @@ pub(super) fn for_value(flag: &Flag<'_>) -> Option<String> {
         _ if arg.get_id() == TEXT_OR_JSON && !matches!(value, "text" | "json") => {
             "text or json, in lower case"
         }
+        "KEY" if value == "-" => return None,
         "KEY" if matches!(name, "install" | "rotate") && Key::from_base64(value).is_err() => {
             "a key in base64, as printed by 'serf keygen'"
         }

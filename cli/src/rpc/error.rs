@@ -50,10 +50,11 @@ impl RpcError {
     }
 
     fn hint(&self) -> Option<Hint> {
-        if self.known() == Some(KnownError::AuthRequired) {
-            Some(Hint::SetToken)
-        } else {
-            None
+        match self.known()? {
+            KnownError::AuthRequired => Some(Hint::SetToken),
+            KnownError::EventTooLong => Some(Hint::RaiseEventLimit),
+            KnownError::QueryTooLong => Some(Hint::RaiseQueryLimit),
+            _ => None,
         }
     }
 }

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use villein_daemon::sys::Signal;
-use villein_daemon::sys::on_signal;
+use villein_daemon::sys::{Signal, on_signal};
 use villein_sim::scenario::Scenario;
 
+pub(crate) mod completion;
 pub(crate) mod experiment;
 pub(crate) mod merge;
 mod progress;

@@ -126,3 +126,15 @@ fn the_page_on_snapshots_has_real_output() {
         Some("tests/retry-join.toml"),
     );
 }
+
+#[test]
+fn help_is_wrapped_and_completions_have_the_flags() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, help) = sim(&dir, "run --help");
+    assert!(
+        help.lines().all(|line| line.chars().count() <= 100),
+        "{help}"
+    );
+    let (code, script) = sim(&dir, "completion bash");
+    assert!(code == 0 && script.contains("--snapshot"), "{script}");
+}

@@ -208,5 +208,8 @@ fn fail(refusal: &Refusal) -> ExitCode {
             "    The agent runs as the user {user}. Use 'chown {user}' for the file{unit}"
         ));
     }
+    if let Some(hint) = refusal.hint {
+        ui::hint(hint);
+    }
     ExitCode::FAILURE
 }

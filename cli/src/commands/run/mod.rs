@@ -47,9 +47,10 @@ use self::report::{RunReport, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
 use crate::client::explain::warn_without_contact;
-use crate::client::selection::SelectionArgs;
+use crate::client::selection::{SelectionArgs, is_unknown_tag};
 use crate::client::{report_error, stopwatch};
-use crate::error::ErrorMessage;
+use crate::error::{ErrorMessage, Hint};
+use crate::output::lossy;
 use crate::rpc::{AcceptedRun, Client, RpcArgs, RpcError};
 use crate::{args, mistakes, ui};
 
@@ -233,7 +234,16 @@ fn refusal(client: &mut Client, run: &Run, error: RpcError) -> ErrorMessage {
     {
         return format!("Error: {error}. {line}").into();
     }
-    error.context_of_newer_command("Error")
+    let has_no_match = error.known() == Some(KnownError::RunHasNoMatch);
+    let mut message = error.context_of_newer_command("Error");
+    if has_no_match && let Ok(members) = client.members() {
+        let unknown = run
+            .tags
+            .iter()
+            .find(|(key, pattern)| is_unknown_tag(key, pattern, &members));
+        message.hint = unknown.map(|(key, _)| Hint::UnknownTag(lossy(key)));
+    }
+    message
 }
 
 /// Returns the members that a run would select if they had not left. An agent selects such a

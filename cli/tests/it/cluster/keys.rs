@@ -7,7 +7,7 @@ use villein_core::keyring::Key;
 use villein_testing::{Folder, KEY as OLD, THIRD_KEY as NEW, side_by_side};
 
 use crate::support::process::{Agent, Net, Program, original, three, wait_for_members};
-use crate::support::serf::serf;
+use crate::support::serf::{Finished, command, serf};
 
 fn shown(text: &str) -> String {
     let fingerprint = |key| Key::from_base64(key).expect("a key").fingerprint();
@@ -96,7 +96,7 @@ fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
         "{text}"
     );
     assert!(
-        text.ends_with("==> Rotated: 1 members have only this key; 30 other keys were removed\n"),
+        text.ends_with("==> Rotated: 1 member has only this key; 30 other keys were removed\n"),
         "{text}"
     );
     assert_eq!(keyring(&folder, "keyring"), [NEW]);
@@ -314,4 +314,33 @@ fn use_and_remove_name_the_failed_members_that_they_lock_out() {
     make_unwritable(&folder.path("n2"));
     let run = one.run(&["keys", "-use", NEW]);
     assert!(run.code == Some(1) && run.stderr.contains("n3"), "{run}");
+}
+
+#[test]
+fn keys_are_read_from_standard_input() {
+    let folder = Folder::new();
+    let old = Key::new(&[1; 32]).expect("32 bytes").to_base64();
+    let path = folder.write("keyring", &format!("[{old:?}]"));
+    let agent = Agent::start(net!(), 11, "n1", &["-keyring-file", &path]);
+    for (flag, input, code, keys) in [
+        ("-rotate=-", String::new(), 1, vec![&*old]),
+        ("-rotate=-", format!("{NEW}\n{old}\n"), 1, vec![&old]),
+        ("-install=-", format!("[{NEW:?}]"), 1, vec![&old]),
+        (
+            "-install=-",
+            format!("\u{feff}\r\n {NEW}\r\n"),
+            0,
+            vec![&old, NEW],
+        ),
+        ("-use=-", NEW.to_owned(), 0, vec![NEW, &old]),
+        ("-remove=-", format!("{old}\n"), 0, vec![NEW]),
+        ("-rotate=-", format!("{old}\n"), 0, vec![&old]),
+    ] {
+        let words = ["keys", flag, "-grace=0s", "-rpc-addr", &agent.rpc_addr];
+        let stdin = fs::File::open(folder.write("input", &input)).unwrap();
+        let run = Finished::of(&words, command(&words).stdin(stdin).output().unwrap());
+        assert_eq!(run.code, Some(code), "{run}");
+        assert!(!run.to_string().contains(NEW), "{run}");
+        assert_eq!(keyring(&folder, "keyring"), keys, "{run}");
+    }
 }

@@ -73,6 +73,14 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("agent -check -bind=127.0.0.1 -rejoin false", 0, "write -rejoin=false"),
         ("agent -check -bind=127.0.0.1", 0, "OK: "),
         (&format!("xray -budget=64 {}", agent.ip), 0, "write -budget=64MB"),
+        (&format!("event big {:0600}", 0), 1, "raise user_event_size_limit"),
+        (&format!("event big {:0505}", 0), 1, "raise user_event_size_limit"),
+        (&format!("query big {:01200}", 0), 1, "raise query_size_limit"),
+        ("tags -set forget_after=1d", 0, "'forget_after' has no effect"),
+        ("run -tag zone=a deploy", 1, "Hint: no member has the tag 'zone'"),
+        ("run -dry-run -tag zone=a deploy", 1, "Hint: no member has the tag 'zone'"),
+        ("keys -use=-", 1, "pass one key"),
+        ("completion csh", 1, "bash, zsh or fish"),
         ("memebers", 127, "unknown command 'memebers'"),
         ("help rnu", 127, "'serf run'"),
     ];
@@ -94,6 +102,8 @@ fn no_hint_is_given_where_it_would_be_false() {
         "query deploy --no-cache",
         "event -- deploy -",
         "tags -set roles=web,db",
+        "tags -set forget_after=24h",
+        "run -tag roles=none deploy",
         "members -name=-detailed",
         "tags -unset role",
         "keys -uninstall x",
@@ -201,4 +211,12 @@ fn leave_refuses_the_name_of_another_member() {
         run.code == Some(0) && run.stderr.contains("which is n2"),
         "{run}"
     );
+}
+
+#[test]
+fn a_missing_syslog_is_named() {
+    let run = serf(&["agent", "-check", "-bind=127.0.0.1", "-syslog"]);
+    // This host may have a syslog.
+    let is_missing = run.stdout.contains("Unix syslog delivery error");
+    assert_eq!(run.stderr.contains("/dev/log"), is_missing, "{run}");
 }

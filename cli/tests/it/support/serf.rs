@@ -69,6 +69,7 @@ pub(crate) fn without_own_commands(usage: &str) -> String {
     let is_own = |line: &str| {
         [
             "    check ",
+            "    completion ",
             "    demo ",
             "    health ",
             "    help ",

@@ -99,7 +99,13 @@ fn open_syslog(settings: &Settings) -> Result<Option<Syslog>, Refusal> {
             error.to_string(),
             "write a facility such as LOCAL0 or DAEMON",
         )),
-        Err(error @ SyslogError::Unreachable) => Err(error.to_string().into()),
+        Err(error @ SyslogError::Unreachable) => {
+            let mut refusal = Refusal::from(error.to_string());
+            refusal.hint = Some(
+                "no syslog accepts connections at /dev/log. Start one, mount that socket into the container, or remove -syslog or enable_syslog",
+            );
+            Err(refusal)
+        }
     }
 }
 

@@ -24,6 +24,8 @@ pub struct Refusal {
     causes: Vec<Cause>,
     /// A remedy that belongs to no single setting.
     advice: Option<&'static str>,
+    /// Advice for standard error, where it does not change what scripts read.
+    pub hint: Option<&'static str>,
     is_access_denied: bool,
     /// The index of the invalid element, if the setting is a list.
     pub(super) element: Option<usize>,
@@ -43,6 +45,7 @@ impl From<String> for Refusal {
             message,
             causes: Vec::new(),
             advice: None,
+            hint: None,
             is_access_denied: false,
             element: None,
         }

@@ -5,9 +5,7 @@
 //! writes these constants, and clients read them through [`KnownError`]. Either side may be
 //! HashiCorp's or an older release, so the words must not change.
 
-use std::fmt;
-
-use villein_core::{RunError, Status};
+use villein_core::{CommandError, RunError, Status};
 
 use super::Member;
 
@@ -48,21 +46,35 @@ pub enum KnownError {
     RunHasNoMatch,
     /// [`RunError::NotMember`].
     AskerIsNoMember,
+    /// [`CommandError::EventTooLong`] or [`CommandError::EncodedEventTooLong`].
+    EventTooLong,
+    /// [`CommandError::QueryTooLong`].
+    QueryTooLong,
 }
 
 impl KnownError {
-    const ALL: [Self; 5] = [
-        Self::UnsupportedCommand,
-        Self::HandshakeRequired,
-        Self::AuthRequired,
-        Self::RunHasNoMatch,
-        Self::AskerIsNoMember,
-    ];
-
     /// Reads the error of a reply. Returns `None` for any other error.
     pub fn read(text: &[u8]) -> Option<Self> {
-        let mut all = Self::ALL.into_iter();
-        all.find(|error| error.to_string().as_bytes() == text)
+        let text = str::from_utf8(text).ok()?;
+        let limit = text
+            .split(' ')
+            .find_map(|word| word.parse().ok())
+            .unwrap_or(0);
+        let known: [(_, &dyn ToString); _] = [
+            (Self::UnsupportedCommand, &UNSUPPORTED_COMMAND),
+            (Self::HandshakeRequired, &HANDSHAKE_REQUIRED),
+            (Self::AuthRequired, &AUTH_REQUIRED),
+            (Self::RunHasNoMatch, &RunError::NoMatch),
+            (Self::AskerIsNoMember, &RunError::NotMember),
+            (Self::EventTooLong, &CommandError::EventTooLong { limit }),
+            (
+                Self::EventTooLong,
+                &CommandError::EncodedEventTooLong { limit },
+            ),
+            (Self::QueryTooLong, &CommandError::QueryTooLong { limit }),
+        ];
+        let (error, _) = known.iter().find(|(_, words)| words.to_string() == text)?;
+        Some(*error)
     }
 
     /// Returns `true` if the agent has refused the command before processing it. Such a reply
@@ -70,19 +82,10 @@ impl KnownError {
     pub(super) const fn precedes_command(self) -> bool {
         match self {
             Self::UnsupportedCommand | Self::HandshakeRequired | Self::AuthRequired => true,
-            Self::RunHasNoMatch | Self::AskerIsNoMember => false,
-        }
-    }
-}
-
-impl fmt::Display for KnownError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnsupportedCommand => f.write_str(UNSUPPORTED_COMMAND),
-            Self::HandshakeRequired => f.write_str(HANDSHAKE_REQUIRED),
-            Self::AuthRequired => f.write_str(AUTH_REQUIRED),
-            Self::RunHasNoMatch => RunError::NoMatch.fmt(f),
-            Self::AskerIsNoMember => RunError::NotMember.fmt(f),
+            Self::RunHasNoMatch
+            | Self::AskerIsNoMember
+            | Self::EventTooLong
+            | Self::QueryTooLong => false,
         }
     }
 }
