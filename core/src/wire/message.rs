@@ -20,7 +20,7 @@ use crate::base::types::{GossipAddr, Incarnation, Meta, Name, QueryId, SeqNo, Ve
 use crate::wire::native::fields;
 
 /// Version of the native encoding. Every change of an encoded field needs a new one.
-/// `tests/native.rs` and the fuzz corpus contain the number.
+/// `tests/wire/native.rs` and the fuzz corpus contain the number.
 pub const VERSION: u8 = 1;
 
 /// One message of a datagram (gossip-wire.md 4 and 5).

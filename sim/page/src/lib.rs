@@ -66,7 +66,6 @@ pub struct Page<'a, N> {
     pub changes: &'a [(u64, N, Change)],
     /// The causes of reports: time, node and member, the time and text of the packet, and the place
     /// in `blamed`.
-    #[serde(rename = "clues")]
     pub causes: Vec<(u64, N, N, u64, &'a str, usize)>,
     /// The faults that causes name, each with its start.
     pub blamed: Vec<(u64, &'a str)>,

@@ -121,9 +121,9 @@ function tellMatrix() {
   const chosen = hovered ?? pinned;
   element("belief").classList.toggle("none", !chosen);
   element("belief").textContent = chosen ? beliefText(beliefs, ...chosen) : "hover over a cell, or click to select it";
-  const clue = chosen && clueOf(beliefs, ...chosen);
-  const isFollowed = element("clue").contains(document.activeElement) && !hovered;
-  if (!isFollowed) tellClue(clue || undefined);
+  const cause = chosen && causeOf(beliefs, ...chosen);
+  const isFollowed = element("cause").contains(document.activeElement) && !hovered;
+  if (!isFollowed) tellCause(cause || undefined);
   const totals = new Array(STATES.length).fill(0);
   let running = 0;
   for (let node = 0; node < count; node++) {

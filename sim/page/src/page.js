@@ -51,9 +51,9 @@ function recall() {
   const seconds = parseFloat(words.get("t"));
   if (Number.isFinite(seconds)) return seconds * 1000;
   // The first mistake of a run, or the first report of a real incident.
-  const start = data.opens_at ?? (data.wall === null ? undefined : clues[0]?.at) ?? data.findings[0]?.[0] ?? worstMoment();
-  const clue = clues.findLast((clue) => clue.at === start);
-  if (clue && data.findings.length > 0) pinned ??= [clue.node, clue.of];
+  const start = data.opens_at ?? (data.wall === null ? undefined : causes[0]?.at) ?? data.findings[0]?.[0] ?? worstMoment();
+  const cause = causes.findLast((cause) => cause.at === start);
+  if (cause && data.findings.length > 0) pinned ??= [cause.node, cause.of];
   return start;
 }
 
@@ -346,7 +346,7 @@ function show(report) {
   count = names.length;
   WORDS = WORDS_BY_SOURCE[data.source];
   flow = readFlow();
-  clues = readClues();
+  causes = readCauses();
   beliefs = new Beliefs();
   peek = new Beliefs();
   pinned = cell?.every((node) => node >= 0) ? cell : null;
@@ -354,7 +354,7 @@ function show(report) {
   labelCache.clear();
   readHealth();
   readTimeline();
-  for (const id of ["scenario", "facts", "findings", "notes", "faults", "legend", "results", "addresses", "spreads", "clue"]) element(id).replaceChildren();
+  for (const id of ["scenario", "facts", "findings", "notes", "faults", "legend", "results", "addresses", "spreads", "cause"]) element(id).replaceChildren();
   writeHeader();
   writeResults();
   writeMembers();

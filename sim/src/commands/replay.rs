@@ -34,7 +34,7 @@ pub(crate) struct Replay {
     /// Also write the incident as an HTML page.
     #[arg(long, value_name = "OUT.html", value_parser = super::report_path())]
     report: Option<PathBuf>,
-    /// Also write the incident as a scenario for `sim process`.
+    /// Also write the incident as a scenario for `sim run`.
     #[arg(long, value_name = "OUT.toml")]
     scenario: Option<PathBuf>,
     /// Begin the incident at this time in UTC, for example 05:58 or "2026-11-23 05:58:03". Without

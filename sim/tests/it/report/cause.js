@@ -1,6 +1,6 @@
 // From the first mistake of a run to its packet and its fault.
 
-const buttons = () => [...document.querySelectorAll("#clue button")];
+const buttons = () => [...document.querySelectorAll("#cause button")];
 const words = (button) => button.lastChild.textContent;
 say("opens at the first report", time === entries.find((entry) => entry.kind === "failed").at);
 say("cell", text("belief").replace(/^at \S+ \S+ /, "").replace(/ \(.*/, ""));
