@@ -16,28 +16,28 @@
 
 // The modules stand in layers: each imports only from those that follow it. A test checks that.
 //
-// start         Starts a `Daemon`.
-// parts         Connects the parts with the loop.
-// signals       Decides what a signal does.
-// reload        Reads the configuration again.
-// http          The monitoring server and its pages.
-// ready         Decides whether the agent is ready, and tells systemd.
-// rpc           Serves RPC clients.
-// dispatch      Passes the node's events to the handlers, and their results back.
-// metrics       The metrics, with Serf's names, and their destinations.
-// config        Turns the command line and the files into `Options`.
-// mdns          Finds and joins agents on the same network.
-// context       What a part gets from the loop, and the tickets of its commands.
-// subprocess    Runs a process to its end, for `serf`'s commands.
-// handlers      Selects, queues and runs event handlers.
-// log           JSON logs and the syslog.
-// error         The errors of a start.
-// rpc_protocol  The messages of RPC, which `serf`'s commands use too.
-// json          Reads and writes JSON as Go does.
-// source        Numbers sockets and pipes for the loop.
-// deadline      Combines the deadlines of parts.
-// sys           All code that differs between operating systems.
-// limits        The limits of all parts.
+// start             Starts a `Daemon`.
+// parts             Connects the parts with the loop.
+// signals           Decides what a signal does.
+// reload            Reads the configuration again.
+// http              The monitoring server and its pages.
+// ready             Decides whether the agent is ready, and tells systemd.
+// rpc               Serves RPC clients.
+// handler_dispatch  Passes the node's events to the handlers, and their results back.
+// metrics           The metrics, with Serf's names, and their destinations.
+// config            Turns the command line and the files into `Options`.
+// mdns              Finds and joins agents on the same network.
+// context           What a part gets from the loop, and the tickets of its commands.
+// subprocess        Runs a process to its end, for `serf`'s commands.
+// handlers          Selects, queues and runs event handlers.
+// log               JSON logs and the syslog.
+// error             The errors of a start.
+// rpc_protocol      The messages of RPC, which `serf`'s commands use too.
+// json              Reads and writes JSON as Go does.
+// source            Numbers sockets and pipes for the loop.
+// deadline          Combines the deadlines of parts.
+// sys               All code that differs between operating systems.
+// limits            The limits of all parts.
 
 mod start;
 
@@ -53,7 +53,7 @@ mod ready;
 
 mod rpc;
 
-mod dispatch;
+mod handler_dispatch;
 
 mod metrics;
 

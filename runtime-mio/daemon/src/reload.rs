@@ -20,7 +20,7 @@ use villein_core::keyring;
 use crate::config::CheckedSettings;
 use crate::config::options::{Reload, Reloader};
 use crate::context::{Context, Ticket};
-use crate::dispatch::Dispatcher;
+use crate::handler_dispatch::Dispatcher;
 
 /// A configuration that was read, or the problems with it, line by line.
 type ReadResult = Result<Reload, Vec<String>>;

@@ -12,7 +12,7 @@
 //! A running handler is not killed when its agent stops. The next agent process *adopts* it: it
 //! counts the handler against the same limits, and tells its core which runs it has inherited.
 //!
-//! Nothing here knows the node. [`Handlers`] collects what the core must learn, and `../dispatch/`
+//! Nothing here knows the node. [`Handlers`] collects what the core must learn, and `../handler_dispatch/`
 //! takes it from there and passes it on.
 //!
 //! | File | Job |

@@ -12,7 +12,7 @@ use villein_core::keyring::SEALED_MAX;
 use villein_core::time::About;
 use villein_core::{Node, Reach, Trouble};
 
-use crate::dispatch::Load;
+use crate::handler_dispatch::Load;
 use crate::handlers::event_script::EventScript;
 use crate::rpc_protocol::{Pairs, Stats};
 

@@ -10,7 +10,7 @@ use villein_core::types::Tags;
 
 use crate::config::CheckedSettings;
 use crate::context::Context;
-use crate::dispatch::Dispatcher;
+use crate::handler_dispatch::Dispatcher;
 use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation;
 
