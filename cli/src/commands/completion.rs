@@ -120,6 +120,7 @@ _serf() {{
     fi
     case $words[2] in
 {cases}    esac
+    compset -P 1 '-*='
     _files
 }}
 # This file is either loaded from fpath or sourced.

@@ -83,7 +83,7 @@ pub(super) fn for_value(flag: &Flag<'_>) -> Option<String> {
         }
         "KEY" if value == "-" => return None,
         "KEY" if matches!(name, "install" | "rotate") && Key::from_base64(value).is_err() => {
-            "a key in base64, as printed by 'serf keygen'"
+            "a key in base64, as printed by 'serf keygen', or - to read it from standard input"
         }
         "KEY" if matches!(name, "use" | "remove") && Key::from_base64(value).is_err() => {
             "a whole key, as printed by 'serf keys -list'"

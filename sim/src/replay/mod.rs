@@ -200,7 +200,7 @@ fn read_segment(path: &Path) -> Result<Vec<u8>, ReplayError> {
 
 /// Replays segments in the given order. `each` is called after every finished file.
 ///
-/// Each agent process is one [`Replayed`]. It ends where the process ended, or where a
+/// A [`Replayed`] ends where its process ended, or where a
 /// segment is missing. Processes that another build recorded are skipped, and the first segment of each
 /// is returned with the reason.
 ///
@@ -248,7 +248,7 @@ pub fn replay(
         let follows =
             last.is_some_and(|(process, number)| head.run == process && head.number == number + 1);
         last = Some((head.run, head.number));
-        // The inputs after a cut are missing, so the next segment starts a new process.
+        // The inputs after a cut are missing, so the next segment starts a new `Replayed`.
         match processes
             .last_mut()
             .filter(|process| follows && process.end != End::Cut)

@@ -79,7 +79,28 @@ pub(super) fn reply_start(scenario: &Scenario, verb: &Verb) -> Option<String> {
         Verb::Run { run, .. } => words::run(run),
         Verb::Key { operation, .. } => words::keys(operation),
         Verb::Leave { .. } => "leave".to_owned(),
-        _ => return None,
+        Verb::Cut { .. }
+        | Verb::CutOneWay { .. }
+        | Verb::Heal(_)
+        | Verb::Crash { .. }
+        | Verb::Restart { .. }
+        | Verb::Rolling(_)
+        | Verb::Move { .. }
+        | Verb::Ask { .. }
+        | Verb::Cpu { .. }
+        | Verb::WallClock { .. }
+        | Verb::Pause(_)
+        | Verb::Resume(_)
+        | Verb::Event { .. }
+        | Verb::Unplug(_)
+        | Verb::Plug(_)
+        | Verb::Disk { .. }
+        | Verb::Clock { .. }
+        | Verb::Forge { .. }
+        | Verb::Link(_)
+        | Verb::Dns(_)
+        | Verb::Stall { .. }
+        | Verb::Unstall { .. } => return None,
     };
     Some(command + ": ")
 }

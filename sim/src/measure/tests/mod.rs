@@ -1,1 +1,3 @@
+//! Tests that measure simulated clusters.
+
 mod theory;

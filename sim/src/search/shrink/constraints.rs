@@ -240,9 +240,26 @@ fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<Action> {
             _ if needs_any => each(ActionKind::OtherCommand),
             _ => Vec::new(),
         },
-        _ if needs_any && verb.nodes().is_empty() => all(ActionKind::Network),
-        _ if needs_any => each(ActionKind::HostFault),
-        _ => Vec::new(),
+        _ if !needs_any => Vec::new(),
+        Verb::Cut { .. }
+        | Verb::CutOneWay { .. }
+        | Verb::Heal(_)
+        | Verb::Link(_)
+        | Verb::Rolling(_) => all(ActionKind::Network),
+        Verb::Crash { .. }
+        | Verb::Move { .. }
+        | Verb::Ask { .. }
+        | Verb::Cpu { .. }
+        | Verb::WallClock { .. }
+        | Verb::Pause(_)
+        | Verb::Resume(_)
+        | Verb::Unplug(_)
+        | Verb::Plug(_)
+        | Verb::Disk { .. }
+        | Verb::Clock { .. }
+        | Verb::Forge { .. }
+        | Verb::Stall { .. }
+        | Verb::Unstall { .. } => each(ActionKind::HostFault),
     }
 }
 
