@@ -10,8 +10,7 @@ use super::interfaces::interface_exists;
 use super::json_file::JsonFile;
 use super::merge::{Merged, Origin, Origins, Source};
 use super::refusal::Refusal;
-use super::remedies;
-use super::{Setting, Settings, hints};
+use super::{Setting, Settings, hints, remedies};
 
 /// The configuration of an agent. Files override the defaults in their order, and flags override
 /// files.
@@ -47,6 +46,43 @@ impl AgentConfig {
     /// refused.
     pub(super) fn reload(command_line: &CommandLine) -> Result<Self, Refusal> {
         Self::of(command_line, Sources::Files)
+    }
+
+    /// Reads files that are meant for another host, for the simulator. It checks only the values that
+    /// reach the protocol, and opens no file that they name.
+    ///
+    /// # Errors
+    /// As for [`Self::load`]. A directory without a configuration is an error too.
+    pub fn load_elsewhere(paths: &[PathBuf]) -> Result<Self, Refusal> {
+        let flags = Flags {
+            config_paths: paths.to_vec(),
+            ..Flags::default()
+        };
+        let Merged {
+            mut settings,
+            origins,
+            files,
+            notes,
+            ..
+        } = merge_sources(&flags, Sources::Files)?;
+        if let Some(path) = paths.first().filter(|_| files.is_empty()) {
+            return Err(
+                format!("'{}' has no file whose name ends in .json", path.display()).into(),
+            );
+        }
+        let warnings = correct(&mut settings);
+        let (checked, invalid) = CheckedSettings::parse(&settings);
+        let checks = invalid.check(&["profile", "wire", "label", "user_event_size_limit"]);
+        checks.map_err(|refusal| refusal.explain(&origins))?;
+        Ok(Self {
+            settings,
+            checked,
+            invalid,
+            warnings,
+            notes,
+            origins,
+            files,
+        })
     }
 
     fn of(command_line: &CommandLine, sources: Sources) -> Result<Self, Refusal> {

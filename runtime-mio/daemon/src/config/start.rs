@@ -31,10 +31,7 @@ pub fn start_options(
     let reload = reloader(command_line, &config.settings, stored.tags.is_some());
     let mut settings = config.checked;
     let banner = banner(&settings, &plan);
-    let mut options = villein_core::Options::default();
-    options.replay = settings.replay_on_join;
-    options.direct_send = !settings.disable_direct_send;
-    options.accept_runs = !settings.disable_runs;
+    let mut options = settings.node_options();
     // The daemon has event handlers, and tells the core about their progress.
     options.run_handlers = true;
     options.reports_handled = true;
@@ -91,12 +88,27 @@ pub(super) fn node_config(config: &AgentConfig, plan: &StartPlan) -> Config {
         node.serf.retry_join = Some(RetryJoin {
             targets: settings.retry_join.clone(),
             interval: settings.retry_interval,
-            // A negative number means no limit, like 0.
-            max: u32::try_from(settings.retry_max_attempts.max(0)).unwrap_or(u32::MAX),
+            max: settings.retry_max(),
             replay: settings.replay_on_join,
         });
     }
     node
+}
+
+impl CheckedSettings {
+    /// Returns the options of the core that settings decide.
+    pub fn node_options(&self) -> villein_core::Options {
+        let mut options = villein_core::Options::default();
+        options.replay = self.replay_on_join;
+        options.direct_send = !self.disable_direct_send;
+        options.accept_runs = !self.disable_runs;
+        options
+    }
+
+    /// Returns the limit of join attempts. A negative number means no limit, like 0.
+    pub fn retry_max(&self) -> u32 {
+        u32::try_from(self.retry_max_attempts.max(0)).unwrap_or(u32::MAX)
+    }
 }
 
 /// Returns the files that the agent keeps.
