@@ -11,7 +11,7 @@ use std::any::Any;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use villein_core::{Status, Time};
+use villein_core::Time;
 
 use crate::check::Violation;
 use crate::check::expectations::Unmet;
@@ -23,7 +23,7 @@ use crate::results::history::{History, NODES_MAX};
 use crate::results::packet::Packets;
 use crate::results::recordings::Recordings;
 use crate::results::timeline::{EntrySink, Timeline};
-use crate::scenario::{HostId, Scenario, Separation, Warning};
+use crate::scenario::{Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
 use crate::workers::both;
 use crate::world::network::Links;
@@ -223,16 +223,6 @@ pub(crate) fn play_for_packets(scenario: &Scenario, tick: &dyn Fn(Time)) -> Pack
     first_play(scenario, scenario.seed, Detail::Verdict, tick).packets
 }
 
-/// Plays `scenario` without checks, and returns each running host's final statuses of the members.
-pub(crate) fn play_for_statuses(
-    scenario: &Scenario,
-    tick: &dyn Fn(Time),
-) -> Vec<(HostId, Vec<Status>)> {
-    World::measured(scenario, scenario.seed)
-        .final_state(tick)
-        .statuses()
-}
-
 /// Returns `None` if the core panicked. Unwinding is safe, because nothing of a failed play is used
 /// again.
 fn caught(scenario: &Scenario, seed: u64, plays: Plays, detail: Detail<'_>) -> Option<Outcome> {
@@ -258,7 +248,7 @@ enum Detail<'a> {
 }
 
 /// Largest cluster in which the times of expectations are looked for, ten times a second.
-const TIMED_NODES_MAX: usize = 200;
+pub(crate) const TIMED_NODES_MAX: usize = 200;
 
 /// Plays `scenario` once with the first seed, or with both seeds, and compares the results.
 fn run(

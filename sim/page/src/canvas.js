@@ -49,13 +49,30 @@ function fit(pen, text, room) {
   return length > 0 ? `${text.slice(0, length)}…` : "";
 }
 
+// The names without the words that all names of as many words share: `use1a…01` for `use1a-web-01`.
+// With `isTight`, words also lose the start that they share: `a…01`.
+function distinctParts(isTight) {
+  const split = names.map((name) => name.split(/([-_. ])/));
+  return split.map((words, node) => {
+    const peers = split.filter((other) => other.length === words.length);
+    const kept = words.map((word, place) => {
+      if (place % 2 === 1) return word;
+      if (peers.every((other) => other[place] === word)) return "…";
+      const starts = isTight ? [...word.matchAll(/\d+|\D/gu)].map(({ index }) => index) : [0];
+      return word.slice(starts.findLast((start) => peers.every((other) => other[place].startsWith(word.slice(0, start)))));
+    });
+    return kept.join("").replace(/[-_. ]?(…[-_. ]?)+/g, "…").replace(/^…|…$/g, "") || names[node];
+  });
+}
+
 // The names of the nodes in at most so many pixels. Hosts often differ only in a number, in the middle or at the end.
-// So each name keeps the piece with which the most labels differ, counted from its start or from its end.
+// If dropping what they share is not enough, each name keeps the piece with which the most labels differ, counted from its start or from its end.
 const labelCache = new Map();
 function labels(pen, room) {
   if (labelCache.has(room)) return labelCache.get(room);
   const fits = (text) => pen.measureText(text).width <= room;
-  const shorten = (head, skipped) => names.map((name) => {
+  const shorten = (head, skipped, texts = names) => texts.map((name, node) => {
+    if (fits(names[node])) return names[node];
     if (fits(name)) return name;
     const chars = [...name], end = Math.max(1, chars.length - skipped);
     const label = (start) => `${chars.slice(0, Math.min(head, start)).join("")}${start > head ? "…" : ""}${chars.slice(start, end).join("")}${end < chars.length ? "…" : ""}`;
@@ -72,6 +89,14 @@ function labels(pen, room) {
   }
   const starts = names.map((name) => fit(pen, name, room));
   if (new Set(starts).size >= new Set(best).size) best = starts;
+  if (!names.every(fits)) {
+    for (const parts of [distinctParts(true), distinctParts(false)]) {
+      for (let head = 0; head < 8; head++) {
+        const other = shorten(head, 0, parts), gain = new Set(other).size - new Set(best).size;
+        if (other.every(fits) && (gain > 0 || (gain === 0 && parts.every(fits)))) best = other;
+      }
+    }
+  }
   labelCache.set(room, best);
   return best;
 }

@@ -19,7 +19,7 @@ use villein_sim::{Seconds, escaped, snapshots};
 
 use super::progress::Progress;
 use super::turns::{self, Turn};
-use super::{snapshot, suite};
+use super::{snapshot, suggest, suite};
 
 /// The scenario that `--example` prints.
 const EXAMPLE: &str = include_str!("example.toml");
@@ -46,6 +46,7 @@ const AHEAD_BYTES_MAX: usize = 8 << 20;
   sim run incident.toml --seeds 0..200 --against like=villein
   sim run incident.toml --seed 7 --set suspicion_mult=6 --node c --logs
   sim run incident.toml --node c --from 30s --to 35s --packets
+  sim run power.toml --suggest >> power.toml
   sim run tests/gossip --seeds 0..100
   sim run tests/gossip --snapshot=check")]
 pub(crate) struct RunArgs {
@@ -95,6 +96,9 @@ pub(crate) struct RunArgs {
     /// Compare the snapshot of each NAME.toml with NAME.snap, or write that file.
     #[arg(long, value_enum, value_name = "MODE", conflicts_with = "format")]
     snapshot: Option<snapshot::Mode>,
+    /// Print expectations with deadlines to append to the scenario. Exits with 1 if a step gets none.
+    #[arg(long, conflicts_with_all = ONE_SEED, conflicts_with_all = ["against", "snapshot", "format"])]
+    suggest: bool,
     /// Also write an HTML page with the member list of each node over time.
     #[arg(long, value_name = "OUT.html", value_parser = super::report_path())]
     report: Option<PathBuf>,
@@ -141,7 +145,7 @@ impl RunArgs {
         super::check_repeats("--against", &self.against)?;
         self.check_snapshot_options()?;
         // A single seed has no partial results, so Ctrl-C ends the process as usual.
-        let stop = if self.has_many_seeds() {
+        let stop = if self.has_many_seeds() && !self.suggest {
             super::interrupted()
         } else {
             Arc::default()
@@ -151,6 +155,7 @@ impl RunArgs {
         }
         let code = match &suite::files(&self.files)?[..] {
             [file] => turns::run(1, 1, |turn| self.run_file(file, &stop, turn)).remove(0)?,
+            _ if self.suggest => return Err("--suggest takes one scenario".into()),
             files => self.run_suite(files, &stop)?,
         };
         Ok(ExitCode::from(code))
@@ -271,6 +276,9 @@ impl RunArgs {
             turn.wait();
         }
         match (&self.seeds, &scenarios[..]) {
+            (seeds, [scenario]) if self.suggest => {
+                suggest::print(scenario, seeds.clone(), super::threads(self.jobs))
+            }
             (_, [scenario]) if self.takes_snapshots() => {
                 self.take_snapshot(path, scenario, stop, turn)
             }
@@ -392,7 +400,7 @@ impl RunArgs {
         };
         let mut json =
             (self.format == Format::Json).then(|| JsonReport::begin(scenario, seed, stdout()));
-        // Only the records are used after a panic.
+        // Only the collectors are used after a panic.
         let played = catch_unwind(AssertUnwindSafe(|| {
             let entries = json.as_mut().map(JsonReport::sink);
             let history = history.as_mut();

@@ -41,10 +41,16 @@ impl Shrink {
         let mut settings = self.set;
         settings.extend(self.seed.map(|seed| format!("seed={seed}")));
         let bar = ProgressBar::new_spinner();
-        let shrunk = shrink(&file, &text, &settings, &|plays, steps, nodes| {
-            bar.set_message(format!("{plays} runs: {steps} steps, {nodes} nodes"));
-            bar.tick();
-        });
+        let shrunk = shrink(
+            &file,
+            &text,
+            &settings,
+            self.out.as_deref(),
+            &|plays, steps, nodes| {
+                bar.set_message(format!("{plays} runs: {steps} steps, {nodes} nodes"));
+                bar.tick();
+            },
+        );
         bar.finish_and_clear();
         match (shrunk, &self.out) {
             (Ok(shrunk), None) => super::print(&shrunk),
@@ -52,7 +58,10 @@ impl Shrink {
                 std::fs::write(path, &shrunk)
                     .map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
                 let before = Scenario::parse_with(&file, &text, &settings);
-                if let (Ok(before), Ok(after)) = (before, Scenario::parse(&file, &shrunk)) {
+                if let (Ok(before), Ok(after)) = (
+                    before,
+                    Scenario::parse(&path.display().to_string(), &shrunk),
+                ) {
                     eprintln!(
                         "wrote {}: kept {} of {} nodes and {} of {} steps",
                         path.display(),

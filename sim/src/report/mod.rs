@@ -36,8 +36,9 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
         format!("scenario  {}", scenario.heading()),
         format!("seed      {}", outcome.seed),
         format!("options   {}", options(scenario)),
-        String::new(),
     ];
+    lines.extend(agent_configs(scenario).map(|it| format!("config    {it}")));
+    lines.push(String::new());
     let first = findings.iter().min_by_key(|finding| finding.divide);
     lines.extend(timeline(
         scenario,
@@ -202,6 +203,20 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         scenario.profile,
         Seconds::at(scenario.until),
     )
+}
+
+/// Describes what the nodes have taken from `agent_config`, in one line for each list of files.
+pub(crate) fn agent_configs(scenario: &Scenario) -> impl Iterator<Item = String> {
+    let mut groups = std::collections::BTreeMap::<_, Vec<_>>::new();
+    for (host, node) in scenario.hosts().zip(&scenario.nodes) {
+        if let Some(config) = &node.agent_config {
+            groups.entry(&config.summary).or_default().push(host);
+        }
+    }
+    let nodes = |hosts: &[_]| crate::describe::words::hosts(scenario, hosts);
+    groups
+        .into_iter()
+        .map(move |(summary, hosts)| format!("{} from {summary}", nodes(&hosts)))
 }
 
 const fn formation(start: Start) -> &'static str {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::Time;
@@ -15,6 +16,9 @@ use crate::sys::read_bounded;
 use crate::units::{Delay, TimeExt};
 
 mod addresses;
+mod agent_config;
+#[cfg(feature = "cli")]
+pub mod config_paths;
 mod expect;
 mod link;
 mod node;
@@ -24,6 +28,7 @@ mod warning;
 pub(crate) mod writer;
 
 pub(crate) use addresses::{Address, addr, host_at, mapped, mapped_host};
+use agent_config::AgentConfig;
 pub use expect::{Counted, Expect, Expectation, Standing};
 pub(crate) use link::LinkProperty;
 pub use link::{Block, Link, LinkRule, Stateful};
@@ -203,6 +208,8 @@ pub struct Nat {
 pub struct NodeSpec {
     /// Name of the node.
     pub name: String,
+    /// The files that the other fields start from.
+    pub(crate) agent_config: Option<Arc<AgentConfig>>,
     /// The program.
     pub like: Like,
     /// Settings for failure detection and gossip.
@@ -333,7 +340,19 @@ impl Scenario {
     /// # Errors
     /// As for [`Scenario::load`]. An invalid setting takes the place of the file.
     pub fn parse_with(file: &str, text: &str, settings: &[String]) -> Result<Self, ScenarioError> {
-        parse::scenario(file, text, settings)
+        parse::scenario(file, text, settings, None)
+    }
+
+    /// Parses a scenario whose `agent_config` may have only the `readable` paths.
+    ///
+    /// # Errors
+    /// As for [`Scenario::load`].
+    pub fn parse_confined(
+        file: &str,
+        text: &str,
+        readable: &[String],
+    ) -> Result<Self, ScenarioError> {
+        parse::scenario(file, text, &[], Some(readable))
     }
 
     /// Limits the timeline to the steps, and to the entries of these nodes or about them.

@@ -426,12 +426,19 @@ impl Scenario {
         let mut warnings = Vec::new();
         for tunable in Tunable::all() {
             let default = tunable.default(self.profile);
-            let is_set = |node: &&NodeSpec| tunable.value(&node.swim, &node.serf) != default;
+            let is_set = |node: &&NodeSpec| {
+                let deployed = node.agent_config.as_ref().map(|it| &it.config);
+                tunable.value(&node.swim, &node.serf)
+                    != deployed.map_or(default, |it| tunable.value(&it.swim, &it.serf))
+            };
             if tunable.is_own && models.iter().any(is_set) {
                 warnings.push(Warning::IgnoredByModel(tunable.name));
             }
         }
-        if models.iter().any(|node| node.wire == Wire::Native) {
+        if models
+            .iter()
+            .any(|node| node.wire == Wire::Native && node.agent_config.is_none())
+        {
             warnings.push(Warning::IgnoredByModel("wire"));
         }
         if models.iter().any(|node| !node.persist) {

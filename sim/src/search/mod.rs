@@ -8,5 +8,6 @@ pub mod line;
 pub mod merge;
 pub mod random;
 pub mod shrink;
+pub mod suggest;
 pub mod sweep;
 pub mod trials;

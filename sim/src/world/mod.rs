@@ -37,6 +37,7 @@ mod start;
 mod state;
 mod steps;
 mod verdicts;
+pub(crate) mod view_log;
 mod views;
 
 use std::collections::BTreeMap;
@@ -218,15 +219,6 @@ impl<'a> World<'a> {
             warnings: self.warnings.into_values().collect(),
             seen: self.observer.finish(),
         }
-    }
-
-    /// Runs the scenario, and returns the view that checks have at its end.
-    pub(crate) fn final_state(&mut self, tick: &'a dyn Fn(Time)) -> WorldState<'_> {
-        self.tick = tick;
-        if self.bring_up() {
-            self.run_to_end();
-        }
-        self.state()
     }
 
     /// Runs one second after the other, until the scenario ends or a rule is broken.

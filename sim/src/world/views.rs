@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use villein_core::ranges::natural_order;
-use villein_core::{MemberInfo, Name, Status};
+use villein_core::{MemberInfo, Name};
 
 use crate::describe::expected::shown;
 use crate::describe::words::nodes;
@@ -12,16 +12,6 @@ use crate::world::hosts::Agent;
 use crate::world::state::WorldState;
 
 impl WorldState<'_> {
-    /// Returns each running host, with the status that it lists for each name of the scenario.
-    pub(crate) fn statuses(&self) -> Vec<(HostId, Vec<Status>)> {
-        let view = |host| {
-            let node = self.hosts[host].node()?;
-            let status = |name: &str| node.status(&name.into());
-            Some((host, self.scenario.names().map(status).collect()))
-        };
-        self.scenario.hosts().filter_map(view).collect()
-    }
-
     /// Returns lines such as `a,b: c,d failed` for the selected hosts, in a fixed order.
     pub(super) fn views(&self) -> Vec<String> {
         let places = self.scenario.places();

@@ -1,5 +1,6 @@
 //! Integration tests of the simulator: shipped scenarios, determinism, faults and checkers.
 
+mod agent_config;
 mod browser;
 mod causes;
 mod checkers;
@@ -30,6 +31,7 @@ mod serve;
 mod shrink;
 mod snapshots;
 mod spellings;
+mod suggest;
 mod suite;
 mod surroundings;
 mod sweep;

@@ -75,6 +75,18 @@ fn check_outputs(page: &str, file: Option<&str>) {
     for line in old.lines() {
         is_output &= line != "```";
         if let Some(words) = line.strip_prefix("$ sim ") {
+            // The recipe for a deployed configuration begins with this command.
+            let power = blocks(&old, "toml\n")
+                .find(|it| it.contains("agent_config"))
+                .filter(|_| words.ends_with("--suggest"));
+            if let Some(text) = power {
+                super::write(&dir, "tests/power.toml", text);
+                super::write(
+                    &dir,
+                    "deploy/agent.json",
+                    blocks(&old, "json\n").next().unwrap(),
+                );
+            }
             for name in words
                 .split(' ')
                 .filter_map(|it| it.strip_prefix("scenarios/"))
@@ -83,6 +95,9 @@ fn check_outputs(page: &str, file: Option<&str>) {
                 super::write(&dir, &format!("scenarios/{name}"), &text);
             }
             let (_, output) = sim(&dir, words);
+            if let Some(text) = power {
+                super::write(&dir, "tests/power.toml", &format!("{text}{output}"));
+            }
             new += &format!("{line}\n");
             for shown in output.split("\n\n").nth(1).unwrap_or(&output).lines() {
                 // A suggested command has the path of the binary, and the quotes of the system.

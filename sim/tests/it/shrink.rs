@@ -67,14 +67,14 @@ fn parsed(text: &str) -> Scenario {
 /// Shrinks a scenario. Checks that the result fails by itself, and that it cannot be shrunk again.
 fn shrunk(text: &str, settings: &[&str]) -> String {
     let settings = Vec::from_iter(settings.iter().map(ToString::to_string));
-    let small = shrink("busy.toml", text, &settings, &|_, _, _| {}).expect("it fails");
+    let small = shrink("busy.toml", text, &settings, None, &|_, _, _| {}).expect("it fails");
     let scenario = parsed(&small);
     assert_eq!(
         play_once(&scenario, scenario.seed).verdict,
         Verdict::Failed,
         "{small}"
     );
-    let again = shrink("small.toml", &small, &[], &|_, _, _| {}).expect("it fails");
+    let again = shrink("small.toml", &small, &[], None, &|_, _, _| {}).expect("it fails");
     assert_eq!(again, small);
     small
 }
@@ -410,11 +410,12 @@ fn a_scenario_that_does_not_fail_or_cannot_be_read_is_not_shrunk() {
         "never_events = [\"member-reap\"]",
     );
     assert!(matches!(
-        shrink("busy.toml", &passes, &[], &|_, _, _| {}),
+        shrink("busy.toml", &passes, &[], None, &|_, _, _| {}),
         Err(ShrinkError::Passes)
     ));
     let bad = BUSY.replace("crash", "crsh");
-    let Err(ShrinkError::Scenario(error)) = shrink("busy.toml", &bad, &[], &|_, _, _| {}) else {
+    let Err(ShrinkError::Scenario(error)) = shrink("busy.toml", &bad, &[], None, &|_, _, _| {})
+    else {
         panic!("it is read")
     };
     assert!(error.to_string().starts_with("busy.toml:"), "{error}");
@@ -429,7 +430,7 @@ fn the_earliest_mistake_is_kept_wherever_its_expectation_stands() {
             "by = \"30s\"\nsees = { c = \"alive\" }",
             "never_events = [\"member-failed\"]",
         ]);
-    let small = shrink("x.toml", &text, &[], &|_, _, _| {}).expect("it fails");
+    let small = shrink("x.toml", &text, &[], None, &|_, _, _| {}).expect("it fails");
     assert_eq!(small.matches("[[expect]]").count(), 1, "{small}");
     assert!(
         small.contains("[\"member-failed\"]") && small.contains("crash"),

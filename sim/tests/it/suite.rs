@@ -42,7 +42,8 @@ fn the_scenarios_in_the_manual_pass() {
         let blocks = text.split("```").filter_map(|it| it.strip_prefix("toml"));
         let mut scenarios = Vec::new();
         for block in blocks {
-            if block.contains("[run]") {
+            // `manual.rs` runs the one with a configuration.
+            if block.contains("[run]") && !block.contains("agent_config") {
                 scenarios.push(block.to_owned());
             } else if block.contains("[[expect]]") {
                 scenarios[0] += block;

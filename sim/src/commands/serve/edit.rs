@@ -1,18 +1,17 @@
 //! Writes the page's actions into the scenario's text, as a person would: comments and spelling
-//! stay, and steps and expectations stand in the order of their times.
+//! stay, and new steps and expectations stand in the order of their times.
 
 use std::str::FromStr as _;
 
 use serde::Deserialize;
-use toml_edit::{Array, ArrayOfTables, DocumentMut, InlineTable, Item, Table, Value};
-use villein_core::{Status as MemberStatus, Time};
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, Value};
+use villein_core::Time;
 use villein_sim::Seconds;
-use villein_sim::scenario::{HostId, Scenario};
+use villein_sim::scenario::{Scenario, Step};
+use villein_sim::search::suggest::Suggestion;
 
 use super::http::{Refusal, Status};
-
-/// This many neighbours in the cluster's list are written as a range.
-const RANGE_MIN: usize = 5;
+use crate::commands::notation;
 
 /// The action of a step.
 #[derive(Deserialize)]
@@ -53,38 +52,73 @@ pub(super) fn step(
 pub(super) fn expect(
     text: &str,
     scenario: &Scenario,
-    at: Time,
-    views: &[(HostId, Vec<MemberStatus>)],
+    suggestion: &Suggestion,
 ) -> Result<String, Refusal> {
-    if views.is_empty() || at > scenario.until {
+    let tables = notation::expectations(scenario, &suggestion.views);
+    if tables.is_empty() {
         return Err(Refusal::new(Status::Invalid, "no node runs at this time"));
     }
     let mut document = parse(text)?;
-    for (place, (_, view)) in views.iter().enumerate() {
-        if views[..place].iter().any(|(_, it)| it == view) {
-            continue;
-        }
-        let alike = views.iter().filter(|(_, it)| it == view);
-        let names = Vec::from_iter(alike.map(|(host, _)| scenario.name(*host).to_owned()));
-        // Without `at`, an expectation applies to all running nodes.
-        let nodes = (names.len() < views.len()).then_some(("at", list(scenario, &names)?));
-        let keys = nodes
-            .into_iter()
-            .chain([("sees", statuses(scenario, view))]);
-        insert(&mut document, ("expect", "by"), at, keys);
+    for keys in tables {
+        insert(&mut document, ("expect", "by"), suggestion.by, keys);
     }
     Ok(document.to_string())
 }
 
+/// Moves the step with this index by some milliseconds. It keeps its place in the text.
+pub(super) fn shift(
+    text: &str,
+    scenario: &Scenario,
+    index: usize,
+    by: i32,
+) -> Result<String, Refusal> {
+    let at = find(scenario, index)?.at.as_nanos();
+    let at = Time::from_nanos(at.saturating_add_signed(i64::from(by) * 1_000_000));
+    let mut document = parse(text)?;
+    replace(
+        &mut document["step"][index]["at"],
+        Seconds::at(at.min(scenario.until)).exact().into(),
+    );
+    Ok(document.to_string())
+}
+
+/// Deletes a step. The comments above it stay, because they may be about the next ones too.
+pub(super) fn delete(text: &str, scenario: &Scenario, index: usize) -> Result<String, Refusal> {
+    find(scenario, index)?;
+    let mut document = parse(text)?;
+    if let Some(steps) = document["step"].as_array_mut() {
+        steps.remove(index);
+    } else if let Some(step) = document["step"][index].as_table_mut() {
+        // Comments belong to the header, so it is marked and cut from the text. TOML has no NUL.
+        step.clear();
+        step.decor_mut().set_suffix("\0");
+    }
+    let text = document.to_string();
+    let Some((before, after)) = text.split_once("\0\n") else {
+        return Ok(text);
+    };
+    let before = before.trim_end_matches(|char| char != '\n');
+    Ok(format!("{}\n{after}", before.trim_end()))
+}
+
+fn find(scenario: &Scenario, index: usize) -> Result<&Step, Refusal> {
+    let step = scenario.steps.iter().find(|it| it.series.table == index);
+    step.ok_or_else(|| Refusal::new(Status::Invalid, "the step is no longer in the scenario"))
+}
+
 pub(super) fn next_seed(text: &str, scenario: &Scenario) -> Result<String, Refusal> {
     let mut document = parse(text)?;
-    let mut seed = Value::from(i64::try_from(scenario.seed + 1).unwrap_or(0));
-    let item = &mut document["run"]["seed"];
-    if let Some(old) = item.as_value() {
-        *seed.decor_mut() = old.decor().clone();
-    }
-    *item = Item::Value(seed);
+    let seed = i64::try_from(scenario.seed + 1).unwrap_or(0);
+    replace(&mut document["run"]["seed"], seed.into());
     Ok(document.to_string())
+}
+
+/// Replaces a value, and keeps its comment.
+fn replace(item: &mut Item, mut new: Value) {
+    if let Some(old) = item.as_value() {
+        *new.decor_mut() = old.decor().clone();
+    }
+    *item = Item::Value(new);
 }
 
 fn parse(text: &str) -> Result<DocumentMut, Refusal> {
@@ -127,44 +161,13 @@ impl EditorAction {
     }
 }
 
-/// Returns the names in the cluster's order, each with its value. Neighbours with equal values
-/// become a range.
-fn ranges<T: Clone + PartialEq>(scenario: &Scenario, values: &[T]) -> Vec<(String, T)> {
-    let names = scenario.nodes.iter().map(|node| &node.name);
-    let all = Vec::from_iter(names.cloned().zip(values.iter().cloned()));
-    // Dots in a name could make a range ambiguous.
-    let is_plain = |name: &str| !name.contains("..") && !name.ends_with('.');
-    let is_clear = |first, last| is_plain(first) && !scenario.is_doubtful_range(first, last);
-    let folded = all
-        .chunk_by(|one, next| one.1 == next.1)
-        .flat_map(|run| match run {
-            [(first, value), .., (last, _)] if run.len() >= RANGE_MIN && is_clear(first, last) => {
-                vec![(format!("{first}..{last}"), value.clone())]
-            }
-            _ => run.to_vec(),
-        });
-    folded.collect()
-}
-
 fn list(scenario: &Scenario, names: &[String]) -> Result<Value, Refusal> {
     let has = Vec::from_iter(scenario.nodes.iter().map(|node| names.contains(&node.name)));
     if has.iter().filter(|has| **has).count() < names.len() {
         let message = "a selected node is no longer in the scenario";
         return Err(Refusal::new(Status::Invalid, message));
     }
-    if has.iter().all(|has| *has) {
-        return Ok("*".into());
-    }
-    let words = ranges(scenario, &has).into_iter().filter(|(_, has)| *has);
-    Ok(Array::from_iter(words.map(|(word, _)| word)).into())
-}
-
-fn statuses(scenario: &Scenario, view: &[MemberStatus]) -> Value {
-    let view = &Vec::from_iter(view.iter().map(ToString::to_string))[..];
-    match view {
-        [first, ..] if view.iter().all(|it| it == first) => Value::from_iter([("*", first)]),
-        _ => InlineTable::from_iter(ranges(scenario, view)).into(),
-    }
+    Ok(notation::list(scenario, &has))
 }
 
 /// Adds a table to a section, after all whose time is not later.

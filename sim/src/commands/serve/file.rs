@@ -9,7 +9,7 @@ use std::sync::Mutex;
 
 use villein::internal::files::durable::replace_shared;
 use villein::internal::os::bounded;
-use villein_sim::scenario::Scenario;
+use villein_sim::scenario::{Scenario, config_paths};
 
 use super::http::{Refusal, Status};
 use crate::commands::read_if_present;
@@ -44,6 +44,29 @@ impl File {
     pub(super) fn read(&self) -> Result<Option<String>, Refusal> {
         let _access = self.access.lock();
         self.text()
+    }
+
+    /// Returns the paths of `agent_config` in the file.
+    pub(super) fn config_paths(&self) -> Vec<String> {
+        config_paths::list(&self.read().ok().flatten().unwrap_or_default())
+    }
+
+    /// Returns the size and time of each file behind these paths.
+    pub(super) fn config_versions(&self) -> String {
+        let mut versions = Vec::new();
+        for path in self.config_paths() {
+            let path = self.path.with_file_name(path);
+            let entries = path.read_dir().into_iter().flatten().flatten();
+            let files = entries
+                .map(|it| it.path())
+                .filter(|it| it.extension() == Some("json".as_ref()));
+            versions.extend(
+                files
+                    .chain([path])
+                    .map(|it| it.metadata().map(|it| (it.len(), it.modified()))),
+            );
+        }
+        format!("{versions:?}")
     }
 
     /// Writes the file, unless it has another text than the `known` one. Returns its text afterwards.

@@ -5,7 +5,7 @@
 //! - The scenario's text is the only state, and the page holds it. Each request brings the text, so
 //!   any number of pages can be open, and `sim run` on the saved file repeats what a page showed.
 //! - Only the user's own page is served (`http.rs`), and no file but the scenario's is changed
-//!   (`file.rs`).
+//!   (`file.rs`). No other is read, except the configurations that it names on disk.
 //!
 //! `connections.rs` reads the requests.
 //! `edit.rs` turns a click into a step, `jobs.rs` limits and cancels runs, and `page/` has the
@@ -40,7 +40,7 @@ const BLANK: &str = include_str!("blank.toml");
 /// The name under which a scenario without a file is downloaded.
 const BLANK_NAME: &str = "scenario.toml";
 
-const SCRIPTS: [(&str, &str); 9] = [
+const SCRIPTS: [(&str, &str); 10] = [
     ("actions.js", include_str!("page/actions.js")),
     ("cluster.js", include_str!("page/cluster.js")),
     ("diagram.js", include_str!("page/diagram.js")),
@@ -50,6 +50,7 @@ const SCRIPTS: [(&str, &str); 9] = [
     ("server.js", include_str!("page/server.js")),
     ("source.js", include_str!("page/source.js")),
     ("state.js", include_str!("page/state.js")),
+    ("steps.js", include_str!("page/steps.js")),
 ];
 
 /// Edit a scenario in the browser.
@@ -94,6 +95,17 @@ impl Serve {
 enum Call {
     Start,
     Read,
+    /// Returns a value that changes with the configurations.
+    Configs,
+    Shift {
+        text: String,
+        index: usize,
+        by: i32,
+    },
+    Delete {
+        text: String,
+        index: usize,
+    },
     /// `known` is the text that the page has last read or saved.
     Save {
         text: String,
@@ -177,14 +189,27 @@ impl Site {
                 self.parse(&text)?;
                 json!(text)
             }
+            Call::Configs => json!(file()?.config_versions()),
+            Call::Shift { text, index, by } => {
+                let text = edit::shift(&text, &self.parse(&text)?, index, by)?;
+                self.parse(&text)?;
+                json!(text)
+            }
+            Call::Delete { text, index } => json!(edit::delete(&text, &self.parse(&text)?, index)?),
             Call::Seed { text } => json!(edit::next_seed(&text, &self.parse(&text)?)?),
             Call::Expect { text, job, at } => {
                 // No play can end before the steps at 0 s.
                 let (scenario, at) = (self.parse(&text)?, time(at.max(1)));
-                let play =
-                    |progress: Progress<'_>| Ok(editor::views(scenario.clone(), at, progress));
-                let views = self.jobs.perform(&job, play)?;
-                json!(edit::expect(&text, &scenario, at, &views)?)
+                let play = |progress: Progress<'_>| {
+                    let found = super::suggest::at(&scenario, at, progress);
+                    let found = found.map_err(|problem| Refusal::new(Status::Invalid, problem));
+                    progress(100).then_some(found).transpose()
+                };
+                json!(edit::expect(
+                    &text,
+                    &scenario,
+                    &self.jobs.perform(&job, play)?
+                )?)
             }
             Call::Run { text, job } => self.jobs.perform(&job, |progress| {
                 Ok(editor::run(self.parse(&text)?, progress))
@@ -197,10 +222,12 @@ impl Site {
     }
 
     fn parse(&self, text: &str) -> Result<Scenario, Refusal> {
-        let scenario = Scenario::parse(&self.name, text).map_err(|error| Refusal {
-            line: Some(error.line),
-            ..Refusal::new(Status::Invalid, error.message())
-        })?;
+        let readable = self.file.as_ref().map_or_else(Vec::new, File::config_paths);
+        let scenario =
+            Scenario::parse_confined(&self.name, text, &readable).map_err(|error| Refusal {
+                line: Some(error.line),
+                ..Refusal::new(Status::Invalid, error.message())
+            })?;
         jobs::check_size(&scenario)?;
         Ok(scenario)
     }

@@ -1,19 +1,19 @@
-//! The results that the page of `sim serve` asks for: a run, and the packets or views at a time.
+//! The results that the page of `sim serve` asks for: a run, and the packets at a time.
 //!
 //! All play the scenario from its start, which is possible because a run depends only on its text.
 //! Each reports its progress, and stops if a newer edit has made it useless.
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use villein_core::{Status, Time};
+use villein_core::Time;
 
 use super::{Ending, content};
-use crate::play::{
-    Collectors, Outcome, Plays, panic_message, play_collecting, play_for_packets, play_for_statuses,
-};
+use crate::describe::words;
+use crate::play::{Collectors, Outcome, Plays, panic_message, play_collecting, play_for_packets};
 use crate::results::history::History;
 use crate::results::packet::Packet;
 use crate::scenario::{Block, HostId, LinkRule, Scenario, Verb};
@@ -26,7 +26,7 @@ const PACKETS_MAX: usize = 50_000;
 const SETTLING: Duration = Duration::from_secs(30);
 
 /// Gets the percentage that is done after each simulated second. Returns `false` to stop the play.
-pub type Progress<'a> = &'a dyn Fn(u64) -> bool;
+pub type Progress<'a> = &'a (dyn Fn(u64) -> bool + Sync);
 
 /// Calls `play` with a tick that reports to `progress`. Returns `None` if that has stopped it, and
 /// the message if the core has panicked.
@@ -64,7 +64,17 @@ pub fn run(mut scenario: Scenario, progress: Progress<'_>) -> Option<Value> {
         Ok(outcome) => Ending::Played(outcome),
         Err(message) => Ending::Panicked(message),
     };
+    let mut seen = BTreeSet::new();
+    let firsts = scenario
+        .steps
+        .iter()
+        .filter(|it| seen.insert(it.series.table));
+    let steps = Vec::from_iter(firsts.map(|step| {
+        let text = words::verb(&scenario, &step.verb);
+        json!({ "index": step.series.table, "at": step.at.whole_millis(), "text": text })
+    }));
     Some(json!({
+        "steps": steps,
         "report": content(&scenario, scenario.seed, &history, ending),
         "verdicts": verdicts(&scenario, played.as_ref().ok()),
         "links": link_changes(&scenario),
@@ -100,19 +110,6 @@ pub fn packets(mut scenario: Scenario, at: Time, progress: Progress<'_>) -> Opti
     }
     let packets = Vec::from_iter(kept.iter().map(Packet::json));
     Some(json!({ "from": from.whole_millis(), "to": to.whole_millis(), "packets": packets }))
-}
-
-/// Returns the statuses that each running host lists, as an expectation with this time would find them.
-/// The report cannot tell: it shows large clusters with a delay, and a suspect may also be leaving.
-pub fn views(
-    mut scenario: Scenario,
-    at: Time,
-    progress: Progress<'_>,
-) -> Option<Vec<(HostId, Vec<Status>)>> {
-    // A verdict precedes all else that happens at its time.
-    scenario.until = scenario.until.min(at).previous();
-    let played = stoppable(at, progress, |tick| play_for_statuses(&scenario, tick))?;
-    Some(played.unwrap_or_default())
 }
 
 /// The verdict on an `[[expect]]`.

@@ -111,7 +111,8 @@ pub(crate) fn with_history<'a>(
 /// times of a page are.
 fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -> Page<'a, HostId> {
     let (bars, left_out) = bars::bars(scenario, end);
-    let mut notes = Vec::new();
+    let mut notes =
+        Vec::from_iter(report::agent_configs(scenario).map(|it| format!("config: {it}")));
     if left_out > 0 {
         notes.push(format!("{left_out} steps are not shown"));
     }

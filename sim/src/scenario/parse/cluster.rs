@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use toml::de::DeTable;
@@ -14,12 +15,12 @@ use villein_core::types::Tags;
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
-use super::{Names, expand, expects, moves, pasted, steps, tunables};
+use super::{Names, agent_config, expand, expects, moves, pasted, steps, tunables};
 use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
-    HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Selection, Start,
-    Stateful, Warning, addr, host_at,
+    AgentConfig, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Selection,
+    Start, Stateful, Warning, addr, host_at,
 };
 use crate::units::{Delay, SECOND, time};
 
@@ -37,10 +38,19 @@ const FIRST_KEY: &str = "first";
 pub(super) const NODES_MAX: i64 = 20_000;
 
 /// Parses a scenario. Errors refer to it as `file`.
-pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Scenario> {
+pub(crate) fn scenario(
+    file: &str,
+    text: &str,
+    settings: &[String],
+    readable: Option<&[String]>,
+) -> Parsed<Scenario> {
     // TOML's parser would keep the line endings in multi-line strings, and so change the run.
     let text = &text.replace("\r\n", "\n");
-    let parse = |wire| with_table(settings, |set| with_wire(file, text, set, wire));
+    let parse = |wire| {
+        let mut source = Source::new(file, text);
+        source.readable = readable;
+        with_table(settings, |set| with_wire(&source, set, wire))
+    };
     // HashiCorp's agents cannot read the native encoding.
     let mut parsed = match parse(Wire::Native) {
         Ok(scenario) if scenario.has_model() => parse(Wire::Auto),
@@ -50,7 +60,7 @@ pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Sc
     if let Err(error) = &mut parsed
         && error.line > 0
         && !settings.is_empty()
-        && scenario(file, text, &[]).is_ok()
+        && scenario(file, text, &[], readable).is_ok()
     {
         error.settings = settings.into();
     }
@@ -58,8 +68,8 @@ pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Sc
 }
 
 /// Parses a scenario with the settings of the command line, and with a default for `wire`.
-fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scenario> {
-    let source = &Source::new(file, text);
+fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Wire) -> Parsed<Scenario> {
+    let (file, text) = (source.file, source.text);
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
         let mut lines = text.trim_start_matches('\u{feff}').lines();
@@ -72,7 +82,22 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let cluster = section.table()?.named("[cluster]").under(set);
     // It takes the place of the file's `lifeguard`, so the file's single settings override it.
     let preset = Preset::read(set)?;
-    let (profile, mut nodes) = nodes(&section, &cluster, wire, preset)?;
+    let names = cluster_names(&cluster)?;
+    let (profile, configs) = agent_config::read(&root, &cluster, set, &names)?;
+    super::budget::copied(&section, names.all.len())?;
+    // A deployed agent joins in HashiCorp's encoding, which the other nodes must read too.
+    let wire = if configs.iter().any(Option::is_some) {
+        Wire::Auto
+    } else {
+        wire
+    };
+    let mut nodes = nodes(
+        &cluster,
+        &names,
+        configs,
+        &default_node(profile, wire),
+        preset,
+    )?;
     let starts = [
         ("join", Start::Join),
         ("joined", Start::Joined),
@@ -81,22 +106,22 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     cluster.finish()?;
-    let names = Names::new(&nodes);
     overrides(&root, &names, preset, &mut nodes)?;
     let retry = set.read("retry_join", |value| {
         retry_join(&value, &names, nodes.len())
     })?;
     for node in &mut nodes {
         settings(set, preset, node)?;
-        if retry.is_some() {
-            (node.serf.retry_join, node.retry_interval, node.retry_max) =
-                (retry.clone(), None, None);
+        if let Some(set) = &retry {
+            set(node);
+            (node.retry_interval, node.retry_max) = (None, None);
         }
         node.compress = set.flag("compress", node.compress)?;
         tunables::apply_singles(set, &mut node.swim, &mut node.serf)?;
         tunables::apply_agent_keys(set, node)?;
         if let Some(retry_join) = &mut node.serf.retry_join {
             retry_join.interval = node.retry_interval.unwrap_or(retry_join.interval);
+            retry_join.replay |= node.agent_config.is_some() && node.options.replay;
             retry_join.max = node.retry_max.unwrap_or(retry_join.max);
         }
         if let Some(snapshot) = &mut node.serf.snapshot {
@@ -164,19 +189,8 @@ fn logs(value: &Value<'_>) -> Parsed<Option<Level>> {
     Ok(value.flag()?.then_some(Level::Warn))
 }
 
-/// Parses the nodes of `[cluster]`, with the settings that apply to all of them.
-fn nodes(
-    section: &Value<'_>,
-    cluster: &Table<'_>,
-    wire: Wire,
-    preset: Option<Preset>,
-) -> Parsed<(Profile, Vec<NodeSpec>)> {
-    let profiles = [
-        ("lan", Profile::Lan),
-        ("wan", Profile::Wan),
-        ("local", Profile::Local),
-    ];
-    let profile = cluster.word("profile", &profiles)?.unwrap_or(Profile::Lan);
+/// Parses the names in `[cluster]`.
+fn cluster_names(cluster: &Table<'_>) -> Parsed<Names> {
     let names: Vec<String> = match (cluster.take("nodes"), cluster.take("count")) {
         (Some(list), None) => names(&list)?,
         (None, Some(count)) => (1..=count.number(1, NODES_MAX)?)
@@ -197,7 +211,12 @@ fn nodes(
             "invalid node name \"{name}\" in [cluster]: names must be unique, and neither empty nor \"*\""
         )));
     }
-    let mut node = NodeSpec {
+    Ok(Names::of(names))
+}
+
+fn default_node(profile: Profile, wire: Wire) -> NodeSpec {
+    NodeSpec {
+        agent_config: None,
         name: String::new(),
         like: Like::Villein,
         swim: SwimConfig::new(profile),
@@ -215,31 +234,50 @@ fn nodes(
         advertise: None,
         nat: None,
         moves: false,
-        compress: cluster.flag("compress", true)?,
+        compress: true,
         persist: true,
         down: false,
         drift_ppm: 0,
         answers: BTreeMap::new(),
+    }
+}
+
+/// Returns the nodes with the settings of `[cluster]`, which override those of their `configs`.
+fn nodes(
+    cluster: &Table<'_>,
+    names: &Names,
+    configs: agent_config::Configs,
+    default: &NodeSpec,
+    preset: Option<Preset>,
+) -> Parsed<Vec<NodeSpec>> {
+    let with = |config: Option<Arc<AgentConfig>>| {
+        let mut node = default.clone();
+        config.as_ref().inspect(|it| it.apply(&mut node));
+        preset.inspect(|it| it.apply(&mut node.swim));
+        let has_key = config.as_ref().is_some_and(|it| it.is_encrypted);
+        node.agent_config = config;
+        node.compress = cluster.flag("compress", node.compress)?;
+        settings(cluster, preset, &mut node)?;
+        node.key = cluster
+            .flag("encrypt", has_key)?
+            .then(|| FIRST_KEY.to_owned());
+        Ok(node)
     };
-    if let Some(preset) = preset {
-        preset.apply(&mut node.swim);
-    }
-    settings(cluster, preset, &mut node)?;
-    if cluster.flag("encrypt", false)? {
-        node.key = Some(FIRST_KEY.to_owned());
-    }
-    super::budget::copied(section, names.len())?;
-    let mut nodes = vec![node; names.len()];
-    for (node, name) in nodes.iter_mut().zip(names) {
-        node.name = name;
-    }
-    if let Some(value) = cluster.take("retry_join") {
-        let retry = retry_join(&value, &Names::new(&nodes), nodes.len())?;
-        for node in &mut nodes {
-            node.serf.retry_join = Some(retry.clone());
-        }
-    }
-    Ok((profile, nodes))
+    let plain = with(None)?;
+    let retry = cluster.read("retry_join", |value| {
+        retry_join(&value, names, configs.len())
+    })?;
+    let node = |(name, config): (&String, Option<_>)| {
+        let mut node = if config.is_some() {
+            with(config)?
+        } else {
+            plain.clone()
+        };
+        node.name.clone_from(name);
+        retry.as_ref().inspect(|set| set(&mut node));
+        Ok(node)
+    };
+    names.all.iter().zip(configs).map(node).collect()
 }
 
 /// Parses the list `nodes`, and expands its ranges.
@@ -262,7 +300,7 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
             tunables::apply_agent_keys(table, node)
         })?;
     }
-    files(table, &mut node.serf)?;
+    files(table, node)?;
     if let Some(answers) = table.take("answers") {
         for (query, value) in answers.table()?.entries() {
             node.answers.insert(query, answer(&value)?);
@@ -297,18 +335,21 @@ fn overrides(
         let advertise = table.read("advertise", |value| advertised(&value, names))?;
         let nat = table.read("nat", |value| nat(&value, gateway))?;
         let balancer = table.read("balancer", |value| balancer(&value, nodes.len()))?;
+        table.take("agent_config"); // `nodes` has applied it.
         let drift = table.number("drift_ppm", -100_000, 100_000)?;
         for host in hosts {
             let node = &mut nodes[host.index()];
             settings(&table, preset, node)?;
-            node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
+            retry.as_ref().inspect(|set| set(node));
             node.down = table.flag("down", node.down)?;
             node.advertise = advertise.or(node.advertise);
             node.balancer = balancer.or(node.balancer);
             node.nat = nat.unwrap_or(node.nat);
             node.drift_ppm = drift.unwrap_or(node.drift_ppm);
             if let Some(value) = table.take("tags") {
-                node.tags = tags(&value)?;
+                let config = node.agent_config.as_ref();
+                node.tags = config.map(|it| it.config.tags.clone()).unwrap_or_default();
+                node.tags.extend(tags(&value)?);
             }
             node.key = table.text("key")?.or_else(|| node.key.take());
         }
@@ -362,30 +403,45 @@ fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
     })
 }
 
-/// Parses a `retry_join`, of which this many `nodes` get a copy.
-fn retry_join(value: &Value<'_>, names: &Names, nodes: usize) -> Parsed<RetryJoin> {
+/// Parses a `retry_join`, of which this many `nodes` get a copy. Returns the function that gives a
+/// node its copy, with the defaults of its `agent_config`.
+fn retry_join(
+    value: &Value<'_>,
+    names: &Names,
+    nodes: usize,
+) -> Parsed<impl Fn(&mut NodeSpec) + use<>> {
     if !value.is_table() {
         return Err(value.error("retry_join must be a table, such as { targets = [\"a\"] }"));
     }
     value.whole(|table| {
         let targets = names.targets(&table.need("targets")?)?;
         super::budget::spend(value, targets.len() as u64 * nodes as u64)?;
-        Ok(RetryJoin {
-            targets,
-            interval: table.duration("interval")?.unwrap_or(30 * SECOND),
-            max: table.number("max", 0, u32::MAX.into())?.unwrap_or(0),
-            replay: table.flag("replay", false)?,
+        let interval = table.duration("interval")?;
+        let max = table.number("max", 0, u32::MAX.into())?;
+        let replay = table.flag("replay", false)?;
+        Ok(move |node: &mut NodeSpec| {
+            let config = node.agent_config.as_deref();
+            node.serf.retry_join = Some(RetryJoin {
+                targets: targets.clone(),
+                interval: interval
+                    .unwrap_or_else(|| config.map_or(30 * SECOND, |it| it.retry_interval)),
+                max: max.unwrap_or_else(|| config.map_or(0, |it| it.retry_max)),
+                replay,
+            });
         })
     })
 }
 
 /// Parses the settings for the agent's files.
-fn files(table: &Table<'_>, serf: &mut SerfConfig) -> Parsed<()> {
+fn files(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
+    let (serf, config) = (&mut node.serf, node.agent_config.as_ref());
     if let Some(value) = table.take("snapshot") {
         let rejoins = if value.is_table() {
             Some(value.whole(|table| table.need("rejoin_after_leave")?.flag())?)
         } else {
-            value.flag()?.then_some(false)
+            value
+                .flag()?
+                .then_some(config.is_some_and(|it| it.rejoin_after_leave))
         };
         serf.snapshot = rejoins.map(|rejoin_after_leave| SnapshotConfig { rejoin_after_leave });
     }
@@ -433,7 +489,17 @@ fn check(cluster: &Table<'_>, scenario: &Scenario) -> Parsed<()> {
         let node = &scenario.nodes[host.index()];
         crate::scenario::config(scenario, host, scenario.seed)
             .validate()
-            .map_err(|error| cluster.error(format!("node \"{}\": {error}", node.name)))?;
+            .map_err(|error| {
+                let files = node
+                    .agent_config
+                    .as_ref()
+                    .map(|it| format!(" (with {})", it.summary));
+                cluster.error(format!(
+                    "node \"{}\": {error}{}",
+                    node.name,
+                    files.unwrap_or_default()
+                ))
+            })?;
         let first = &scenario.nodes[0];
         if scenario.start == Start::Joined
             && !node.down

@@ -10,6 +10,7 @@ use self::read::{Parsed, Source, Table, Value};
 use super::{Doubt, HostId, NodeSpec, Warning, addr};
 use crate::units::join;
 
+mod agent_config;
 mod budget;
 mod cluster;
 mod commands;
@@ -79,7 +80,10 @@ pub(crate) struct Names {
 
 impl Names {
     fn new(nodes: &[NodeSpec]) -> Self {
-        let all = Vec::from_iter(nodes.iter().map(|node| node.name.clone()));
+        Self::of(nodes.iter().map(|node| node.name.clone()).collect())
+    }
+
+    fn of(all: Vec<String>) -> Self {
         let hosts = all.iter().cloned().zip((0..).map(HostId)).collect();
         Self { all, hosts }
     }

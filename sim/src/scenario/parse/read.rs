@@ -88,6 +88,8 @@ impl fmt::Display for ScenarioError {
 pub(crate) struct Source<'a> {
     pub(crate) file: &'a str,
     pub(crate) text: &'a str,
+    /// The paths that `agent_config` may have. `None` allows all.
+    pub(super) readable: Option<&'a [String]>,
     /// The doubtful values so far, each with its line.
     doubts: RefCell<Vec<(usize, Doubt)>>,
     /// The offsets of the line breaks.
@@ -101,6 +103,7 @@ impl<'a> Source<'a> {
         Self {
             file,
             text,
+            readable: None,
             doubts: RefCell::new(Vec::new()),
             breaks: text.match_indices('\n').map(|(offset, _)| offset).collect(),
             spent: Cell::new(0),

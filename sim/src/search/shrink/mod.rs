@@ -31,12 +31,13 @@ mod witness;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use villein_core::Time;
 use villein_core::time::nanos;
 
-use crate::scenario::{Counted, Expectation, Scenario, ScenarioError};
+use crate::scenario::{Counted, Expectation, Scenario, ScenarioError, config_paths};
 use crate::units::{SECOND, TimeExt};
 use baseline::Baseline;
 use constraints::Constraints;
@@ -83,7 +84,7 @@ const ROLES: [&str; 14] = [
 
 /// Shrinks a scenario file, with `settings` as for [`Scenario::parse_with`]. Returns a file that
 /// contains them, and the failure as a comment at the top. `progress` is called after each success
-/// with the numbers of plays, steps and nodes.
+/// with the numbers of plays, steps and nodes. `out` is where the result will be written.
 ///
 /// # Errors
 /// The scenario cannot be read or does not fail.
@@ -91,6 +92,7 @@ pub fn shrink(
     file: &str,
     text: &str,
     settings: &[String],
+    out: Option<&Path>,
     progress: &dyn Fn(u64, usize, usize),
 ) -> Result<String, ShrinkError> {
     let wanted = Scenario::parse_with(file, text, settings).map_err(ShrinkError::Scenario)?;
@@ -118,6 +120,7 @@ pub fn shrink(
     shrinker.one_expectation();
     shrinker.work(SLACK);
     shrinker.work(Duration::ZERO);
+    config_paths::relocate(&mut shrinker.document.root, file.as_ref(), out);
     Ok(shrinker.document.result(&shrinker.summary))
 }
 
@@ -191,7 +194,7 @@ impl Shrinker<'_> {
         if !is_allowed || text == self.document.to_string() {
             return None;
         }
-        Some((document, Scenario::parse("", &text).ok()?))
+        Some((document, Scenario::parse(&self.scenario.file, &text).ok()?))
     }
 
     /// Accepts a change if the scenario still fails in the same way. Returns `true` if it does.

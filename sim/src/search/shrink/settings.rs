@@ -34,17 +34,19 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
             }
         } else {
             document.set(&["cluster"], key, value.clone());
-            if Section::Node.has_key(key, &value) {
+            if key != "agent_config" && Section::Node.has_key(key, &value) {
                 node.insert(key, value.into());
             }
         }
     }
     if !link.is_empty() {
-        write_link(document, link);
+        write_link(document, link, wanted);
     }
     // Settings also override those of single nodes, as a last entry for all nodes does.
     let nodes = |scenario: &Scenario| format!("{:?}", scenario.nodes);
-    if !Scenario::parse("", &document.to_string()).is_ok_and(|it| nodes(&it) == nodes(wanted)) {
+    if !Scenario::parse(&wanted.file, &document.to_string())
+        .is_ok_and(|it| nodes(&it) == nodes(wanted))
+    {
         let mut all = Table::from_iter([("name", "*")]);
         all.extend(node);
         if !config.is_empty() {
@@ -64,9 +66,9 @@ fn replace_in_nodes(document: &mut Document, key: &str, value: &Value) {
 }
 
 /// Writes the settings for links, with the effect of `LinkRule::set_in`.
-fn write_link(document: &mut Document, setting: Table) {
+fn write_link(document: &mut Document, setting: Table, wanted: &Scenario) {
     make_list(document, "link");
-    let written = Scenario::parse("", &document.to_string());
+    let written = Scenario::parse(&wanted.file, &document.to_string());
     let (rules, hosts) =
         written.map_or_else(|_| Default::default(), |it| (it.rules, it.nodes.len()));
     let links = make_list(document, "link");

@@ -12,7 +12,7 @@ use villein_core::{Command, Time};
 use super::{CommonWarning, Trial, median};
 use crate::describe::expected::expected;
 use crate::describe::words;
-use crate::report::{options, repeat};
+use crate::report::{agent_configs, options, repeat};
 use crate::scenario::{Counted, Expectation, KeyOperation, Step, Verb};
 use crate::units::{Span, join};
 
@@ -31,6 +31,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
             .map(|setting| format!("{setting}: "))
             .collect();
         lines.push(format!("{name:10}{settings}{}", options(trial.scenario)));
+        lines.extend(agent_configs(trial.scenario).map(|it| format!("config    {it}")));
     }
     for index in 0..scenario.expects.len() {
         lines.extend(expectation_lines(trials, index));

@@ -22,7 +22,7 @@ mod narration;
 mod operations;
 #[cfg(test)]
 mod tests;
-mod timing;
+pub(super) mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

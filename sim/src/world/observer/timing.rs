@@ -27,7 +27,7 @@ pub(super) enum Timing {
 
 /// Differs whenever the member list of a host may differ.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum TableState {
+pub(crate) enum TableState {
     Down,
     Revised(Revision),
     /// The number of inputs of a model of HashiCorp's agent, which counts no revisions.
@@ -35,7 +35,7 @@ pub(super) enum TableState {
 }
 
 impl TableState {
-    fn of(host: &Host) -> Self {
+    pub(crate) fn of(host: &Host) -> Self {
         match (host.node(), host.core()) {
             (_, Some(node)) => Self::Revised(revision(host, node)),
             (Some(_), None) => Self::Model(host.inputs()),

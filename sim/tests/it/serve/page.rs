@@ -60,7 +60,8 @@ fn a_partition_is_clicked_together_and_saved_as_a_test() {
         "a: failed"
     );
     page.click("#expect");
-    page.wait_for("#verdicts", "✓ met at 40.00s");
+    page.wait_for("#verdicts", "✓ met at 55.00s");
+    assert_eq!(page.text("#time"), "55.00s");
     page.click("#heal");
     wait_for_run(&mut page, "heal = ");
     page.fill("#cursor", "80");
@@ -187,4 +188,84 @@ fn a_change_on_disk_is_loaded_unless_there_are_unsaved_edits() {
         wait_until(|| page.text("#text") == server.file());
     }
     assert!(server.file().contains("seed = 2") && server.file().contains("# second"));
+}
+
+#[test]
+fn steps_are_moved_and_deleted_by_mouse_and_keyboard() {
+    if !has_chromium() {
+        return;
+    }
+    let server = Server::start(Some(SCENARIO));
+    let mut page = open(&server);
+    for (node, action, text) in [(1, "#cut", "cut = "), (3, "#crash", "crash = [\"c\"]")] {
+        page.click(&format!(".host:nth-child({node}) .halo"));
+        page.click(action);
+        wait_for_run(&mut page, text);
+    }
+    // First the cut's handle, and then its bar.
+    for (row, from, to, text) in [
+        ("handles", 10, 30, "\"30s\"\ncut"),
+        ("steps", 50, 60, "\"40s\"\ncut"),
+    ] {
+        for (kind, second) in [
+            ("mousePressed", from),
+            ("mouseMoved", to),
+            ("mouseReleased", to),
+        ] {
+            let place = page.evaluate(&format!(
+                "{{ const box = element('{row}').getBoundingClientRect(); [box.x + xOf({second}000, box.width), box.y + 9] }}"
+            ));
+            let event = json!({ "type": kind, "x": place[0], "y": place[1], "button": "left", "clickCount": 1 });
+            page.call("Input.dispatchMouseEvent", event);
+        }
+        wait_for_run(&mut page, text);
+    }
+    page.press("ArrowLeft");
+    page.press("ArrowLeft");
+    wait_for_run(&mut page, "\"38s\"\ncut");
+    page.press("Delete");
+    wait_for_run(
+        &mut page,
+        &format!("{SCENARIO}\n[[step]]\nat = \"10s\"\ncrash"),
+    );
+    page.click("#handles button");
+    page.click("#delete");
+    wait_until(|| page.text("#text") == SCENARIO);
+    std::fs::remove_file(server.dir.path().join("x.toml")).unwrap();
+    page.wait_for("#unsaved", "unsaved");
+}
+
+#[test]
+fn only_saved_configurations_are_read_and_their_changes_run_again() {
+    if !has_chromium() {
+        return;
+    }
+    let server = Server::start(Some(SCENARIO));
+    crate::write(&server.dir, "conf/a.json", r#"{"label": "one"}"#);
+    let mut page = open(&server);
+    page.fill("#text", &format!("{SCENARIO}agent_config = 'conf'\n"));
+    page.wait_for("#error", "save it there first");
+    page.click("#save");
+    page.wait_for("#notes", "label=one");
+    crate::write(&server.dir, "conf/a.json", r#"{"label": "another"}"#);
+    page.wait_for("#notes", "label=another");
+}
+
+#[test]
+fn labels_differ_and_a_narrow_window_does_not_scroll_sideways() {
+    if !has_chromium() {
+        return;
+    }
+    let nodes = "use1a-web-[01-08] use1b-web-[01-08] use1c-web-[01-08]";
+    let server = Server::start(Some(&crate::joined(nodes, "5s", "")));
+    let mut page = open(&server);
+    let labels = page.text(".host .label");
+    assert_eq!(
+        std::collections::BTreeSet::from_iter(labels.lines()).len(),
+        24,
+        "{labels}"
+    );
+    let window = json!({ "width": 640, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+    page.call("Emulation.setDeviceMetricsOverride", window);
+    wait_until(|| page.evaluate("document.documentElement.scrollWidth") == 640);
 }

@@ -203,15 +203,15 @@ fn a_file_that_cannot_be_used_is_bad_usage() {
 fn edits_stand_in_the_order_of_their_times_and_keep_comments() {
     let server = Server::start(None);
     let mut text =
-        "# Head\n[run]\nuntil = '60s'\nseed = 7 # lucky\n\n[cluster]\nnodes = ['n1..n7']\n\n\
+        "# Head\n[run]\nuntil = '100s'\nseed = 7 # lucky\n\n[cluster]\nnodes = ['n1..n7']\n\n\
         # At the end\n[[expect]]\nconverged = true\n# Tail\n"
             .to_owned();
     for action in [
-        step(60_000, json!("heal"), &[]),
+        step(100_000, json!("heal"), &[]),
         step(10_000, json!("cut"), &["n5", "n1", "n2", "n3", "n4"]),
         step(10_000, json!({ "loss": "5%" }), &["n7"]),
         step(30_500, json!({ "event": "a \"b\"" }), &["n6"]),
-        expect(59_000),
+        expect(99_000),
         json!({ "call": "seed" }),
     ] {
         text = edit(&server, &text, action);
@@ -219,7 +219,7 @@ fn edits_stand_in_the_order_of_their_times_and_keep_comments() {
     insta::assert_snapshot!(text, @r#"
     # Head
     [run]
-    until = '60s'
+    until = '100s'
     seed = 8 # lucky
 
     [cluster]
@@ -238,16 +238,16 @@ fn edits_stand_in_the_order_of_their_times_and_keep_comments() {
     event = { nodes = ["n6"], name = 'a "b"' }
 
     [[step]]
-    at = "60s"
+    at = "100s"
     heal = "all"
 
     [[expect]]
-    by = "59s"
+    by = "99s"
     at = ["n1..n5"]
     sees = { "n1..n5" = "alive", n6 = "failed", n7 = "failed" }
 
     [[expect]]
-    by = "59s"
+    by = "99s"
     at = ["n6", "n7"]
     sees = { "n1..n5" = "failed", n6 = "alive", n7 = "alive" }
 
@@ -282,20 +282,46 @@ fn every_action_works_on_every_form_of_a_scenario() {
 }
 
 #[test]
-fn an_added_expectation_is_met_during_a_leave_and_at_the_time_of_a_step() {
+fn an_added_expectation_holds_for_other_seeds_or_is_refused() {
     let server = Server::start(None);
     let faults = [
         ("1s", "leave = 'n1'"),
-        ("1.1s", "cut = [['n1'], ['*']]"),
-        ("9s", "restart = 'n2'"),
+        ("9s", "crash = 'n2'"),
+        ("30s", "crash = 'n3'"),
     ];
-    for nodes in ["n1..n5", "n1..n20"] {
-        let mut text = joined(nodes, "9s", &steps(&faults));
-        for at in [1_000, 1_001, 3_000, 5_000, 9_000] {
-            text = edit(&server, &text, expect(at));
-        }
-        assert!(text.contains("leaving"), "{text}");
-        crate::met(&crate::play_with(&text, &[]));
+    let mut text = joined("n1..n5", "33s", &steps(&faults));
+    for at in [1_000, 1_001, 9_000, 12_000] {
+        text = edit(&server, &text, expect(at));
+    }
+    assert!(text.contains("left") && text.contains("failed"), "{text}");
+    assert_eq!(crate::run(&text, "--seeds 100..130").0, 0, "{text}");
+    let mut call = expect(33_000);
+    call["text"] = text.into();
+    assert!(server.call(call).1.to_string().contains("comes too early"));
+}
+
+#[test]
+fn moving_and_deleting_a_step_keeps_the_other_text() {
+    let server = Server::start(None);
+    let head = "run.until = '9s'\ncluster.count = 2\n";
+    for (steps, rest) in [
+        ("step = [{ at = '1s', crash = 'n1' }]\n", "step = []\n"),
+        (
+            "# Faults\n[[step]]\nat = '1s'\n[step.link]\nloss = '1%'\n# End\n",
+            "# Faults\n# End\n",
+        ),
+    ] {
+        let text = format!("{head}{steps}");
+        let moved = edit(
+            &server,
+            &text,
+            json!({ "call": "shift", "index": 0, "by": -5000 }),
+        );
+        assert_eq!(moved, text.replace("'1s'", "\"0s\""));
+        assert_eq!(
+            edit(&server, &text, json!({ "call": "delete", "index": 0 })),
+            format!("{head}{rest}")
+        );
     }
 }
 

@@ -20,13 +20,15 @@ function obstacle(id) {
 // An expectation takes a run, which must not hold up a later change of the text.
 const edits = new Series();
 
-/** @param {string} name @param {object} [fields] */
-function edit(name, fields) {
+/** @param {string} name @param {object} [fields] @param {(before: string, after: string) => boolean} [accept] */
+export function edit(name, fields, accept = () => true) {
   inTurn(async () => {
     const before = state.text;
+    part("expect").ariaBusy = String(name === "expect");
     const after = await /** @type {Promise<string>} */ (call(name, { text: before, job: edits.next(), ...fields })).catch(asRefusal);
+    part("expect").ariaBusy = "false";
     if (after instanceof Error) refuse(after.message);
-    else if (state.text === before) setText(after, "edited");
+    else if (state.text === before && accept(before, after)) setText(after, "edited");
     else refuse("The text has changed meanwhile. Try again.");
   });
 }
@@ -39,13 +41,19 @@ function refuse(reason) {
 /** @param {string} id */
 function addStep(id) {
   const value = { loss: percent.value, event: eventName.value }[id];
+  state.hasActed = true;
   edit("step", { at: time, nodes: state.selection, verb: value === undefined ? id : { [id]: value } });
 }
 
 function addExpectation() {
   // An expectation is checked before all that happens at its time, which the page already shows.
   const at = Math.min(data.end, flow.at.includes(time) ? time + 1 : time);
-  edit("expect", { at });
+  edit("expect", { at }, (...texts) => {
+    // Other seeds may need a later deadline, and the next step must not come before it.
+    const [old, all] = texts.map((text) => [...text.matchAll(/\bby = "([\d.]+)s"/g)].map((it) => Number(it[1]) * 1000));
+    setTime(Math.max(time, all.find((by, place) => by !== old[place]) ?? 0));
+    return true;
+  });
 }
 
 /** @type {Record<string, (id: string) => void>} */

@@ -65,7 +65,7 @@ function layOutRing() {
 
 /** @param {number} node @param {boolean} isRange Also selects the nodes since the last selected one. */
 function toggle(node, isRange) {
-  const { selection } = state;
+  const selection = state.hasActed ? [] : state.selection;
   const [name, last] = [names[node], names.indexOf(selection.at(-1) ?? "")];
   current = node;
   if (isRange && last >= 0) select([...selection, ...names.slice(Math.min(last, node), Math.max(last, node) + 1).filter((it) => it !== name), name]);

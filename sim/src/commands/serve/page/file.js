@@ -14,18 +14,20 @@ let known = null;
 let conflicting = null;
 /** Why the last save has failed, and why the file cannot be read. */
 let saveProblem = "", readProblem = "";
+let isDeleted = false, configVersions = "[]";
 
 const hasEdits = () => state.text !== (known ?? site.blank);
 
 function draw() {
-  part("unsaved").hidden = !hasEdits();
+  part("unsaved").hidden = !hasEdits() && !isDeleted;
   part("conflict").hidden = conflicting === null;
   tell("fileproblem", saveProblem || readProblem);
-  if (state.text !== known) part("saved").hidden = true;
+  if (state.text !== known || isDeleted) part("saved").hidden = true;
 }
 
 /** @param {string | null} text The file's text, or `null` if it is missing. */
 function noteFile(text) {
+  isDeleted = text === null && known !== null;
   const isNews = text !== null && text !== known && text !== state.text;
   conflicting = isNews && hasEdits() ? text : null;
   // A file is often missing only for a moment, as while Git switches branches.
@@ -37,6 +39,9 @@ function noteFile(text) {
 async function poll() {
   try {
     noteFile(await call("read"));
+    const before = configVersions;
+    configVersions = await call("configs");
+    if (configVersions !== before) setText(state.text, "restored");
     readProblem = "";
   } catch (error) {
     readProblem = asRefusal(error).message;
@@ -51,7 +56,7 @@ async function write(replaced) {
   try {
     /** @type {string} */
     const now = site.hasFile ? await call("save", { text, known: replaced }) : download(text);
-    saveProblem = "";
+    [saveProblem, isDeleted] = ["", false];
     conflicting = now === text ? null : now;
     if (now === text) known = text;
     part("saved").hidden = now !== text;
@@ -94,6 +99,6 @@ part("reload").addEventListener("click", () => inTurn(() => {
   setText(known, "edited");
 }));
 addEventListener("beforeunload", (event) => {
-  if (hasEdits()) event.preventDefault();
+  if (hasEdits() || isDeleted) event.preventDefault();
 });
 on(["text"], draw);

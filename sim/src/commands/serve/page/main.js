@@ -5,6 +5,7 @@ import "./actions.js";
 import "./cluster.js";
 import "./diagram.js";
 import "./source.js";
+import "./steps.js";
 import { part, tell, typed } from "./dom.js";
 import { load, save } from "./file.js";
 import { asRefusal } from "./server.js";
@@ -21,7 +22,7 @@ function arrange() {
   document.body.classList.add("empty");
   part("facts").before(part("toolbar"));
   part("left").parentElement?.before(part("desk"));
-  part("when").append(part("transport"), /** @type {HTMLElement} */ (part("steps").parentElement));
+  part("when").append(part("transport"), part("handlebar"), /** @type {HTMLElement} */ (part("steps").parentElement));
   part("play").after(part("player"));
   part("diagram").before(timeline);
   part("outcome").append(part("findings"), part("explanation"), part("notes"));
@@ -63,7 +64,7 @@ document.addEventListener("keydown", (event) => {
 
 // After a click with the mouse, the space key must play instead of pressing the button again.
 document.addEventListener("click", ({ detail, target }) => {
-  if (detail > 0 && target instanceof Element) target.closest("button")?.blur();
+  if (detail > 0 && target instanceof Element && !target.closest("#handles")) target.closest("button")?.blur();
 });
 
 arrange();

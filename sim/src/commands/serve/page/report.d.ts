@@ -37,3 +37,6 @@ declare function labels(pen: CanvasRenderingContext2D, room: number): string[];
 declare function clock(time: number): string;
 declare function clamp(value: number, low: number, high: number): number;
 declare function make(tag: string, text?: string, className?: string): HTMLElement;
+declare function xOf(time: number, width: number): number;
+declare function timeOf(x: number, width: number): number;
+declare function barAt(x: number, y: number): undefined | { bar: { from: number; text: string } };

@@ -9,7 +9,7 @@ import { Series, asRefusal, call } from "./server.js";
 /**
  * @typedef {{line: number, at: number, met: boolean | null}} Verdict
  * @typedef {{at: number, fault: "cut" | "unplug" | "loss" | "block", begins: boolean, from: number[], to: number[]}} LinkChange
- * @typedef {{report: {story?: [number, string, number[], {causes: string[]}][]}, verdicts: Verdict[], links: LinkChange[]}} Run
+ * @typedef {{report: {story?: [number, string, number[], {causes: string[]}][]}, verdicts: Verdict[], links: LinkChange[], steps: {index: number, at: number, text: string}[]}} Run
  * @typedef {{t_ns: number, from: string, to: string, transport: string, messages: string[], bytes: number, problem: string | null, lost: string | null}} Packet
  * @typedef {{from: number, to: number, packets: Packet[]}} Trace
  * @typedef {{at: number, job: {number: number}, isPending: boolean, result: Promise<Trace | null>}} Tracing
@@ -30,6 +30,8 @@ export const state = {
   progress: null,
   /** @type {string[]} Names of nodes, in the order in which they were selected. */
   selection: [],
+  /** Whether an action has used the selection, so that the next click starts a new one. */
+  hasActed: false,
   /** @type {Trace | null} */
   trace: null,
 };
@@ -45,6 +47,7 @@ export function on(topics, listener) {
 /** @param {string[]} nodes */
 export function select(nodes) {
   state.selection = [...new Set(nodes)];
+  state.hasActed = false;
   pinned = null;
   announce("selection");
   setTime(time);

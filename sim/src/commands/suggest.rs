@@ -1,0 +1,102 @@
+//! `sim run --suggest`, and the editor's "Expect this". The search is in `search/suggest.rs`.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use villein_core::Time;
+use villein_sim::report::html::editor;
+use villein_sim::scenario::Scenario;
+use villein_sim::search::suggest::{Suggestion, Survey, phases, usual_seeds};
+use villein_sim::{Seconds, escaped};
+
+use super::notation;
+use super::progress::Progress;
+
+/// Each phase that has not settled takes another run of all seeds, so only so many are examined.
+const UNSETTLED_MAX: usize = 3;
+
+/// Prints expectations, and on stderr why a step has none. Returns the exit code.
+pub(super) fn print(
+    scenario: &Scenario,
+    seeds: Option<Range<u64>>,
+    threads: usize,
+) -> Result<u8, String> {
+    let seeds = seeds.unwrap_or_else(|| usual_seeds(scenario));
+    let count = seeds.end - seeds.start;
+    let bar = Progress::new(count, "seeds");
+    let progress = |done| {
+        bar.reach(done);
+        true
+    };
+    let survey = Survey::run(scenario.clone(), scenario.until, seeds, threads, &progress)
+        .map_err(|problem| format!("{}: {problem}", scenario.file))?;
+    let (mut text, mut problems) = (String::new(), Vec::new());
+    for phase in phases(scenario) {
+        let (title, outcome) = (escaped(&survey.title(phase.start)), survey.outcome(&phase));
+        // A cluster that has formed before the first step needs no advice.
+        let has_formed = scenario.steps.first().is_some_and(|it| it.at > phase.start)
+            && outcome.is_settled_by(Time::MAX);
+        if !outcome.is_settled_by(phase.end) && (has_formed || problems.len() == UNSETTLED_MAX) {
+            continue;
+        }
+        match survey.suggest(&phase) {
+            Ok(Suggestion { slowest, .. }) if slowest.is_zero() => {}
+            Ok(Suggestion { views, slowest, by }) => {
+                text += &format!(
+                    "\n# After {title}, the slowest of {count} seeds needs {}.",
+                    Seconds(slowest).exact()
+                );
+                if views.contains(&None) {
+                    text += "\n# The views of the other nodes depend on chance.";
+                }
+                for keys in notation::expectations(scenario, &views) {
+                    text += &format!("\n[[expect]]\nby = \"{}\"\n", Seconds::at(by).exact());
+                    text.extend(keys.iter().map(|(key, value)| format!("{key} = {value}\n")));
+                }
+            }
+            Err(problem) => problems.push(problem),
+        }
+    }
+    bar.finish();
+    super::print(&text);
+    if problems.len() == UNSETTLED_MAX {
+        problems.push("later steps may come too early as well".into());
+    } else if text.is_empty() && problems.is_empty() {
+        problems.push(
+            "no view changes, so there is nothing to suggest; add a fault, or a later \"until\""
+                .into(),
+        );
+    }
+    for problem in &problems {
+        eprintln!("{}", escaped(&format!("{}: {problem}", scenario.file)));
+    }
+    Ok(u8::from(!problems.is_empty()))
+}
+
+/// Returns the views that follow from the last step before a time. The deadline is that time, unless
+/// other seeds need a later one.
+pub(super) fn at(
+    scenario: &Scenario,
+    at: Time,
+    progress: editor::Progress<'_>,
+) -> Result<Suggestion, String> {
+    let phase = phases(scenario).into_iter().find(|phase| at <= phase.end);
+    let phase = phase.ok_or("no node runs at this time")?;
+    let seeds = usual_seeds(scenario);
+    let progress = |done| progress(done * 100 / seeds.end);
+    let survey = Survey::run(
+        scenario.clone(),
+        phase.end,
+        seeds.clone(),
+        super::threads(None),
+        &progress,
+    )?;
+    let now = survey.views_after(&(phase.start..at));
+    // Views that are about to change would depend on luck too.
+    let margin = (at.since(phase.start) / 2).max(Duration::from_secs(1));
+    let soon = survey.views_after(&(at..phase.end.min(at + margin)));
+    if now.is_settled_by(at) && soon.is_settled_by(at) {
+        return Ok(Suggestion { by: at, ..now });
+    }
+    survey.suggest(&phase)
+}

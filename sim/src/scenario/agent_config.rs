@@ -1,0 +1,99 @@
+//! What a scenario takes from the configuration files of real agents.
+//!
+//! A scenario with its own copy of the settings would never see a harmful edit of the deployed ones.
+//! The agent's reader merges the files, so they mean the same here as in production. Of keys and
+//! paths, only their presence is kept, so that no output can show a secret.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use villein_core::config::SnapshotConfig;
+use villein_core::{Config, Options, Profile};
+
+use super::NodeSpec;
+
+/// The settings of some files, as far as the simulator models them.
+#[derive(Debug)]
+pub(crate) struct AgentConfig {
+    /// The profile, if a file names one.
+    pub(super) profile: Option<Profile>,
+    /// Its name, address, keys and join targets are unused.
+    pub(super) config: Config,
+    options: Options,
+    pub(super) is_encrypted: bool,
+    pub(super) retry_interval: Duration,
+    pub(super) retry_max: u32,
+    pub(super) rejoin_after_leave: bool,
+    /// The files and their settings, for the header of a report.
+    pub(crate) summary: String,
+}
+
+impl AgentConfig {
+    #[cfg(not(feature = "agent-config"))]
+    pub(super) fn read(_: &[PathBuf], _: Option<Profile>) -> Result<Self, String> {
+        Err(
+            "this needs a feature: add features = [\"agent-config\"] to villein-sim in Cargo.toml"
+                .into(),
+        )
+    }
+
+    /// Merges files and directories. A `profile` takes the place of theirs.
+    #[cfg(feature = "agent-config")]
+    pub(super) fn read(paths: &[PathBuf], profile: Option<Profile>) -> Result<Self, String> {
+        use crate::units::join;
+
+        let agent = villein_daemon::config::AgentConfig::load_elsewhere(paths)
+            .map_err(|error| join(error.to_string().split_whitespace(), " "))?;
+        let (set, written) = (&agent.checked, &agent.settings);
+        let addr = super::addr(super::HostId(0));
+        let mut config = Config::new("any".into(), addr.into(), profile.unwrap_or(set.profile));
+        written.apply(&mut config);
+        (config.tags, config.label) = (set.tags.clone(), set.label.clone());
+        (config.wire, config.compress) = (set.wire, set.enable_compression);
+        let rejoin_after_leave = set.rejoin_after_leave;
+        config.serf.snapshot =
+            (!set.snapshot_path.is_empty()).then_some(SnapshotConfig { rejoin_after_leave });
+        config.serf.tags_file = !set.tags_file.is_empty();
+        config.serf.keyring_file = !set.keyring_file.is_empty();
+        let mut taken = Vec::new();
+        for (setting, value) in written.values() {
+            let Some(value) = value.filter(|_| agent.origins.contains_key(setting.key)) else {
+                continue;
+            };
+            let name = setting.name();
+            if PRESENCE_TAKEN.split(' ').any(|key| key == name) {
+                taken.push(format!("{name} is set"));
+            } else if setting.tunable().is_some() || VALUE_TAKEN.split(' ').any(|key| key == name) {
+                let text = value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned);
+                taken.push(format!("{name}={text}"));
+            }
+        }
+        taken.extend(taken.is_empty().then(|| "the defaults".to_owned()));
+        let files = join(paths.iter().map(|path| path.display()), " + ");
+        Ok(Self {
+            profile: agent.origins.contains_key("profile").then_some(set.profile),
+            options: set.node_options(),
+            is_encrypted: config.serf.keyring_file || !written.encrypt_key.is_empty(),
+            retry_interval: set.retry_interval,
+            retry_max: set.retry_max(),
+            rejoin_after_leave,
+            summary: format!("{files}: {}", taken.join(", ")),
+            config,
+        })
+    }
+
+    pub(super) fn apply(&self, node: &mut NodeSpec) {
+        let config = self.config.clone();
+        (node.swim, node.serf, node.tags) = (config.swim, config.serf, config.tags);
+        (node.wire, node.compress) = (config.wire, config.compress);
+        node.label = String::from_utf8_lossy(&config.label).into_owned();
+        node.options = self.options.clone();
+    }
+}
+
+/// The keys that [`AgentConfig::read`] uses, besides the protocol's settings.
+const VALUE_TAKEN: &str = "profile tags role label wire enable_compression retry_interval \
+    retry_max_attempts replay_on_join rejoin_after_leave disable_direct_send disable_runs";
+const PRESENCE_TAKEN: &str = "encrypt_key keyring_file snapshot_path tags_file";

@@ -1,0 +1,61 @@
+//! The paths of `agent_config` in a scenario's text, which need not be a valid scenario.
+
+use std::path::{Path, PathBuf};
+
+use toml_edit::{DocumentMut, Item, Value};
+
+/// Returns the paths as they are written.
+pub fn list(text: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    visit(&mut text.parse().unwrap_or_default(), &mut |path| {
+        paths.extend(path.as_str().map(str::to_owned))
+    });
+    paths
+}
+
+/// Makes the relative paths of `file` work in the file `out`. Without that, they become absolute.
+pub(crate) fn relocate(document: &mut DocumentMut, file: &Path, out: Option<&Path>) {
+    let folder = |file: &Path| file.with_file_name(".").canonicalize().ok();
+    let moved = |path: &str| {
+        let path = Path::new(path)
+            .is_relative()
+            .then(|| file.with_file_name(path))?;
+        // The last name may be a link that a deployment switches, so it stays.
+        let path = match path.file_name() {
+            Some(name) => folder(&path)?.join(name),
+            None => path.canonicalize().ok()?,
+        };
+        let base = out.and_then(folder).unwrap_or_default();
+        let relative = base.ancestors().enumerate().find_map(|(ups, common)| {
+            Some(PathBuf::from("../".repeat(ups)).join(path.strip_prefix(common).ok()?))
+        });
+        Some(relative.filter(|it| it != Path::new("")).unwrap_or(path))
+    };
+    visit(document, &mut |value| {
+        if let Some(path) = value.as_str().and_then(moved) {
+            let decor = value.decor().clone();
+            *value = path.display().to_string().into();
+            *value.decor_mut() = decor;
+        }
+    });
+}
+
+fn visit(document: &mut DocumentMut, each: &mut dyn FnMut(&mut Value)) {
+    let mut section = |item: &mut Item| {
+        match item
+            .as_table_like_mut()?
+            .get_mut("agent_config")?
+            .as_value_mut()?
+        {
+            Value::Array(paths) => paths.iter_mut().for_each(&mut *each),
+            path => each(path),
+        }
+        Some(())
+    };
+    document.get_mut("cluster").and_then(&mut section);
+    let mut index = 0;
+    while let Some(node) = document.get_mut("node").and_then(|it| it.get_mut(index)) {
+        section(node);
+        index += 1;
+    }
+}
