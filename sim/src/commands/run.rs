@@ -96,7 +96,7 @@ pub(crate) struct RunArgs {
     /// Compare the snapshot of each NAME.toml with NAME.snap, or write that file.
     #[arg(long, value_enum, value_name = "MODE", conflicts_with = "format")]
     snapshot: Option<snapshot::Mode>,
-    /// Print expectations with deadlines to append to the scenario. Exits with 1 if a step gets none.
+    /// Print expectations with deadlines to append to the scenario. Exits with 1 if a step comes too early.
     #[arg(long, conflicts_with_all = ONE_SEED, conflicts_with_all = ["against", "snapshot", "format"])]
     suggest: bool,
     /// Also write an HTML page with the member list of each node over time.

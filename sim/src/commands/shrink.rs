@@ -40,28 +40,21 @@ impl Shrink {
         super::check_repeats("--set", &self.set)?;
         let mut settings = self.set;
         settings.extend(self.seed.map(|seed| format!("seed={seed}")));
+        let out = self.out.as_deref();
         let bar = ProgressBar::new_spinner();
-        let shrunk = shrink(
-            &file,
-            &text,
-            &settings,
-            self.out.as_deref(),
-            &|plays, steps, nodes| {
-                bar.set_message(format!("{plays} runs: {steps} steps, {nodes} nodes"));
-                bar.tick();
-            },
-        );
+        let shrunk = shrink(&file, &text, &settings, out, &|plays, steps, nodes| {
+            bar.set_message(format!("{plays} runs: {steps} steps, {nodes} nodes"));
+            bar.tick();
+        });
         bar.finish_and_clear();
         match (shrunk, &self.out) {
             (Ok(shrunk), None) => super::print(&shrunk),
             (Ok(shrunk), Some(path)) => {
                 std::fs::write(path, &shrunk)
                     .map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
+                let after = Scenario::parse(&path.display().to_string(), &shrunk);
                 let before = Scenario::parse_with(&file, &text, &settings);
-                if let (Ok(before), Ok(after)) = (
-                    before,
-                    Scenario::parse(&path.display().to_string(), &shrunk),
-                ) {
+                if let (Ok(before), Ok(after)) = (before, after) {
                     eprintln!(
                         "wrote {}: kept {} of {} nodes and {} of {} steps",
                         path.display(),

@@ -30,7 +30,7 @@ pub(super) fn print(
     };
     let survey = Survey::run(scenario.clone(), scenario.until, seeds, threads, &progress)
         .map_err(|problem| format!("{}: {problem}", scenario.file))?;
-    let (mut text, mut problems) = (String::new(), Vec::new());
+    let (mut text, mut problems, mut quiet) = (String::new(), Vec::new(), Vec::new());
     for phase in phases(scenario) {
         let (title, outcome) = (escaped(&survey.title(phase.start)), survey.outcome(&phase));
         // A cluster that has formed before the first step needs no advice.
@@ -40,7 +40,7 @@ pub(super) fn print(
             continue;
         }
         match survey.suggest(&phase) {
-            Ok(Suggestion { slowest, .. }) if slowest.is_zero() => {}
+            Ok(Suggestion { slowest, .. }) if slowest.is_zero() => quiet.push(phase),
             Ok(Suggestion { views, slowest, by }) => {
                 text += &format!(
                     "\n# After {title}, the slowest of {count} seeds needs {}.",
@@ -59,17 +59,20 @@ pub(super) fn print(
     }
     bar.finish();
     super::print(&text);
+    let tell = |line: &str| eprintln!("{}", escaped(&format!("{}: {line}", scenario.file)));
+    quiet.retain(|phase| scenario.steps.iter().any(|it| it.at == phase.start));
+    for phase in quiet {
+        let [step, next] = [phase.start, phase.end].map(|at| survey.title(at));
+        tell(&format!(
+            "note: {step} changes no view before {next}; if it should, wait longer"
+        ));
+    }
     if problems.len() == UNSETTLED_MAX {
         problems.push("later steps may come too early as well".into());
     } else if text.is_empty() && problems.is_empty() {
-        problems.push(
-            "no view changes, so there is nothing to suggest; add a fault, or a later \"until\""
-                .into(),
-        );
+        problems.push("no view changes, so there is nothing to suggest".into());
     }
-    for problem in &problems {
-        eprintln!("{}", escaped(&format!("{}: {problem}", scenario.file)));
-    }
+    problems.iter().for_each(|it| tell(it));
     Ok(u8::from(!problems.is_empty()))
 }
 
@@ -82,15 +85,9 @@ pub(super) fn at(
 ) -> Result<Suggestion, String> {
     let phase = phases(scenario).into_iter().find(|phase| at <= phase.end);
     let phase = phase.ok_or("no node runs at this time")?;
-    let seeds = usual_seeds(scenario);
-    let progress = |done| progress(done * 100 / seeds.end);
-    let survey = Survey::run(
-        scenario.clone(),
-        phase.end,
-        seeds.clone(),
-        super::threads(None),
-        &progress,
-    )?;
+    let (seeds, threads) = (usual_seeds(scenario), super::threads(None));
+    let progress = move |done| progress(done * 100 / seeds.end);
+    let survey = Survey::run(scenario.clone(), phase.end, seeds, threads, &progress)?;
     let now = survey.views_after(&(phase.start..at));
     // Views that are about to change would depend on luck too.
     let margin = (at.since(phase.start) / 2).max(Duration::from_secs(1));
@@ -98,5 +95,6 @@ pub(super) fn at(
     if now.is_settled_by(at) && soon.is_settled_by(at) {
         return Ok(Suggestion { by: at, ..now });
     }
-    survey.suggest(&phase)
+    let later = Some(survey.suggest(&phase)?).filter(|it| it.by >= at || it.views.contains(&None));
+    later.ok_or_else(|| "members are forgotten around this time; choose a later one".into())
 }

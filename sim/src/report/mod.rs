@@ -210,13 +210,19 @@ pub(crate) fn agent_configs(scenario: &Scenario) -> impl Iterator<Item = String>
     let mut groups = std::collections::BTreeMap::<_, Vec<_>>::new();
     for (host, node) in scenario.hosts().zip(&scenario.nodes) {
         if let Some(config) = &node.agent_config {
-            groups.entry(&config.summary).or_default().push(host);
+            let summary = config.describe(node, scenario.profile);
+            groups.entry(summary).or_default().push(host);
         }
     }
-    let nodes = |hosts: &[_]| crate::describe::words::hosts(scenario, hosts);
-    groups
-        .into_iter()
-        .map(move |(summary, hosts)| format!("{} from {summary}", nodes(&hosts)))
+    groups.into_iter().map(|(summary, hosts)| {
+        if hosts.len() == scenario.nodes.len() {
+            return summary;
+        }
+        format!(
+            "{summary} (for {})",
+            crate::describe::words::hosts(scenario, &hosts)
+        )
+    })
 }
 
 const fn formation(start: Start) -> &'static str {

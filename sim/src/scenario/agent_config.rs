@@ -2,12 +2,13 @@
 //!
 //! A scenario with its own copy of the settings would never see a harmful edit of the deployed ones.
 //! The agent's reader merges the files, so they mean the same here as in production. Of keys and
-//! paths, only their presence is kept, so that no output can show a secret.
+//! paths, only their presence is kept, so that no output can show them.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use villein_core::config::SnapshotConfig;
+use villein_core::settings::Tunable;
 use villein_core::{Config, Options, Profile};
 
 use super::NodeSpec;
@@ -82,6 +83,17 @@ impl AgentConfig {
             summary: format!("{files}: {}", taken.join(", ")),
             config,
         })
+    }
+
+    /// Returns the summary, and the main settings on which an edit of the files has no effect.
+    pub(crate) fn describe(&self, node: &NodeSpec, profile: Profile) -> String {
+        let Config { swim, serf, .. } = &self.config;
+        let differs = |it: &&Tunable| it.value(swim, serf) != it.value(&node.swim, &node.serf);
+        let mut keys = Vec::from_iter(Tunable::all().filter(differs).map(|it| it.name));
+        keys.extend(self.profile.filter(|&it| it != profile).map(|_| "profile"));
+        keys.extend((self.is_encrypted != node.key.is_some()).then_some("encryption"));
+        let lead = keys.first().map_or("", |_| "; overridden: ");
+        format!("{}{lead}{}", self.summary, keys.join(", "))
     }
 
     pub(super) fn apply(&self, node: &mut NodeSpec) {

@@ -435,10 +435,11 @@ impl Scenario {
                 warnings.push(Warning::IgnoredByModel(tunable.name));
             }
         }
-        if models
-            .iter()
-            .any(|node| node.wire == Wire::Native && node.agent_config.is_none())
-        {
+        let is_native = |node: &&NodeSpec| {
+            let deployed = node.agent_config.as_ref().map(|it| it.config.wire);
+            node.wire == Wire::Native && deployed != Some(Wire::Native)
+        };
+        if models.iter().any(is_native) {
             warnings.push(Warning::IgnoredByModel("wire"));
         }
         if models.iter().any(|node| !node.persist) {

@@ -15,9 +15,9 @@ use crate::play::TIMED_NODES_MAX;
 use crate::scenario::{Scenario, Verb};
 use crate::units::Seconds;
 use crate::workers::{cancel, results, unless_cancelled};
-use crate::world::World;
 pub use crate::world::view_log::View;
 use crate::world::view_log::ViewLog;
+use crate::world::{POLL_INTERVAL, World};
 
 /// The least deadline of a recovery, in probe intervals. Most take a moment, but a few far longer.
 const RECOVERY_PROBES: u32 = 10;
@@ -85,14 +85,9 @@ impl<'a> Survey<'a> {
         };
         let play = |seed| unless_cancelled(|| World::measured(&scenario, seed).log_views(&tick))?;
         let count = |count| done.store(count, Ordering::Relaxed);
-        let logs = Option::from_iter(results(
-            seeds.clone().collect(),
-            threads,
-            &stop,
-            &count,
-            play,
-        ));
-        let logs = logs.ok_or("the cluster does not form; a run with --seeds shows why")?;
+        let logs = results(seeds.clone().collect(), threads, &stop, &count, play);
+        let logs = Option::from_iter(logs)
+            .ok_or("the cluster does not form; a run with --seeds shows why")?;
         Ok(Self {
             scenario,
             seeds,
@@ -142,15 +137,10 @@ impl<'a> Survey<'a> {
 
     /// Like [`Self::views_after`], but prefers the failure of a member to its being forgotten later.
     pub fn outcome(&self, phase: &Range<Time>) -> Suggestion {
-        let changes = self
-            .logs
-            .iter()
-            .flatten()
-            .flat_map(|log| during(log, phase).windows(2));
-        let forgotten = changes
-            .filter(|it| gains(it, Status::None))
-            .map(|it| it[1].0)
-            .min();
+        let logs = self.logs.iter().flatten();
+        let changes = logs.flat_map(|log| during(log, phase).windows(2));
+        let reaps = changes.filter(|it| gains(it, Status::None));
+        let forgotten = reaps.map(|it| it[1].0).min();
         // Another seed may forget it a little earlier.
         let end = forgotten.map(|at| phase.start + at.since(phase.start) * 3 / 4);
         let early = end.map(|end| (self.views_after(&(phase.start..end)), end));
@@ -167,12 +157,18 @@ impl<'a> Survey<'a> {
             let logs = Vec::from_iter(self.logs.iter().map(|it| during(&it[host], span)));
             let mut ends = logs.iter().filter_map(|log| Some(&log.last()?.1));
             let view = ends.next().filter(|&first| ends.all(|it| it == first));
-            if view.is_some_and(|it| !it.is_empty()) {
-                for change in logs.iter().flat_map(|log| log.windows(2)) {
-                    slowest = slowest.max(change[1].0.since(span.start));
-                    if gains(change, Status::Alive) {
-                        least = self.probe_interval() * RECOVERY_PROBES;
-                    }
+            for change in logs
+                .iter()
+                .filter(|_| view.is_some())
+                .flat_map(|log| log.windows(2))
+            {
+                let took = change[1].0.since(span.start);
+                // The end of a process is an outcome too, unless the step itself has ended it.
+                if !change[1].1.is_empty() || took > POLL_INTERVAL {
+                    slowest = slowest.max(took);
+                }
+                if gains(change, Status::Alive) {
+                    least = self.probe_interval() * RECOVERY_PROBES;
                 }
             }
             views.push(view.cloned());

@@ -79,7 +79,7 @@ const TURN_TIME: Duration = Duration::from_millis(2);
 const TURN_INPUTS_MAX: usize = 64;
 
 /// Interval at which the world tests whether something that is waited for has happened.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time after which a supervisor restarts a process that has exited.
 const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);

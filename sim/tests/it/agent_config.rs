@@ -110,3 +110,22 @@ fn a_shrunk_scenario_runs_from_where_it_is_written() {
         assert!(code == 1 && text.contains("probe_interval=15s"), "{text}");
     }
 }
+
+#[test]
+fn errors_quote_no_value_and_the_header_names_what_is_overridden() {
+    let config = r#"{"keyring_file": ["hush"], "event_handlers": [{"a": "hush"}], "retry_join": "key=hush"}"#;
+    let (code, text) = sim(&repository(config, ""), "run tests");
+    assert!(
+        code == 2 && text.contains("keyring_file") && !text.contains("hush"),
+        "{text}"
+    );
+    let dir = repository(
+        r#"{"profile": "wan", "replay_on_join": true}"#,
+        "profile = 'lan'\nretry_join = { targets = 'n1', replay = false }",
+    );
+    assert!(sim(&dir, "run tests").1.contains("; overridden: profile\n"));
+    let node = &Scenario::load(&dir.path().join("tests/x.toml"))
+        .unwrap()
+        .nodes[1];
+    assert!(!node.options.replay && !node.serf.retry_join.as_ref().unwrap().replay);
+}

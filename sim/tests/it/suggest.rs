@@ -61,3 +61,15 @@ fn a_quiet_or_huge_cluster_gets_no_suggestion() {
         assert!(result.0 == code && result.1.contains(wanted), "{result:?}");
     }
 }
+
+#[test]
+fn a_deadline_waits_for_processes_that_exit_and_quiet_steps_are_named() {
+    let text = joined("a b c d", "30s", &steps(&[("1s", "leave = ['c', 'd']")]));
+    let expects = run(&text, SUGGEST).1;
+    assert_eq!(run(&format!("{text}{expects}"), "").0, 0, "{expects}");
+    let (code, output) = run(&(text + &steps(&[("29s", "crash = 'b'")])), SUGGEST);
+    assert!(
+        code == 0 && output.contains("\"crash b\" at 29s changes no view"),
+        "{output}"
+    );
+}

@@ -23,6 +23,8 @@ pub(super) enum Sources {
     Any,
     /// Only regular files, because a running agent must not block.
     Files,
+    /// Regular files whose errors end up in public logs, and so must quote no value.
+    Confidential,
 }
 
 /// The files behind a `-config-file` or `-config-dir`.
@@ -90,7 +92,7 @@ fn unread(directory: &Path, is_nothing_read: bool, mut others: Vec<String>) -> O
 pub(super) fn read(path: &Path, sources: Sources) -> Result<Vec<u8>, Refusal> {
     let text = match sources {
         Sources::Any => bounded::read(path, CONFIG_FILE_BYTES_MAX),
-        Sources::Files => read_at_once(path),
+        Sources::Files | Sources::Confidential => read_at_once(path),
     };
     text.map_err(|error| unreadable(path, &error))
 }
@@ -132,9 +134,10 @@ pub fn merge(file: &JsonFile<'_>, settings: &mut Settings) -> Result<(), String>
     };
     let mut faults = Faults::default();
     merge_object(object, "", settings, &mut faults);
-    faults
-        .report()
-        .map_err(|error| format!("{error}{}", hints::of_entries(file)))
+    faults.report().map_err(|error| {
+        let error = if file.is_confidential { "" } else { &error };
+        format!("{error}{}", hints::of_entries(file))
+    })
 }
 
 /// The errors in a file.

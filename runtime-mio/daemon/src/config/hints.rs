@@ -105,6 +105,12 @@ fn of_entry(
         return vec![file.note(entry.line, message)];
     }
     let invalid = |line: usize, name: &str, example: &str| {
+        let is_hidden = file.is_confidential && setting.tunable().is_none();
+        let example = if is_hidden {
+            "'serf agent -check' shows"
+        } else {
+            example
+        };
         let message = format!("invalid value for \"{name}\": write it like {example}");
         file.note(line, message)
     };

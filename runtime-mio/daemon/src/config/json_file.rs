@@ -16,6 +16,8 @@ use crate::json::repair::{BYTE_ORDER_MARK, readable};
 
 /// The text of a JSON file, without its byte-order mark.
 pub struct JsonFile<'a> {
+    /// Set if errors must not quote its values.
+    pub(super) is_confidential: bool,
     path: &'a str,
     bytes: &'a [u8],
     /// The content, with U+FFFD in place of invalid UTF-8.
@@ -46,6 +48,7 @@ impl<'a> JsonFile<'a> {
     pub fn new(path: &'a str, bytes: &'a [u8]) -> Self {
         let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
         Self {
+            is_confidential: false,
             path,
             bytes,
             text: readable(bytes),

@@ -52,7 +52,7 @@ impl AgentConfig {
     /// reach the protocol, and opens no file that they name.
     ///
     /// # Errors
-    /// As for [`Self::load`]. A directory without a configuration is an error too.
+    /// As for [`Self::load`]. Finding no file at all is an error too.
     pub fn load_elsewhere(paths: &[PathBuf]) -> Result<Self, Refusal> {
         let flags = Flags {
             config_paths: paths.to_vec(),
@@ -64,11 +64,9 @@ impl AgentConfig {
             files,
             notes,
             ..
-        } = merge_sources(&flags, Sources::Files)?;
-        if let Some(path) = paths.first().filter(|_| files.is_empty()) {
-            return Err(
-                format!("'{}' has no file whose name ends in .json", path.display()).into(),
-            );
+        } = merge_sources(&flags, Sources::Confidential)?;
+        if files.is_empty() {
+            return Err(String::from("it has no file whose name ends in .json").into());
         }
         let warnings = correct(&mut settings);
         let (checked, invalid) = CheckedSettings::parse(&settings);
@@ -159,7 +157,8 @@ fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
 fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), Refusal> {
     let text = config_file::read(path, sources)?;
     let shown = path.display().to_string();
-    let file = JsonFile::new(&shown, &text);
+    let mut file = JsonFile::new(&shown, &text);
+    file.is_confidential = sources == Sources::Confidential;
     merged.add(&FileSource {
         path: &shown,
         file: &file,

@@ -205,11 +205,8 @@ impl Site {
                     let found = found.map_err(|problem| Refusal::new(Status::Invalid, problem));
                     progress(100).then_some(found).transpose()
                 };
-                json!(edit::expect(
-                    &text,
-                    &scenario,
-                    &self.jobs.perform(&job, play)?
-                )?)
+                let found = self.jobs.perform(&job, play)?;
+                json!(edit::expect(&text, &scenario, &found)?)
             }
             Call::Run { text, job } => self.jobs.perform(&job, |progress| {
                 Ok(editor::run(self.parse(&text)?, progress))

@@ -55,7 +55,7 @@ pub(super) fn read(
                 && set.take("profile").is_none()
             {
                 return Err(value.error(format!(
-                    "agent_config: the profile is {other}, but the cluster's is {profile}; all nodes need the same one, so change this file or set it in [cluster]"
+                    "agent_config: the profile is {other}, but the cluster's is {profile}; all nodes need the same one, so change this file or write profile = \"{other}\" in [cluster]"
                 )));
             }
             configs[host.index()] = Some(config);
@@ -72,7 +72,7 @@ fn path(root: &Table<'_>, text: &str, item: &Value<'_>) -> Parsed<PathBuf> {
         .readable
         .is_some_and(|all| !all.iter().any(|it| it == text))
     {
-        return Err(item.error("agent_config: the editor reads only the paths in the scenario's file on disk; save it there first"));
+        return Err(item.error("agent_config: the scenario's file on disk is missing, or lacks this path; save it there first"));
     }
     Ok(Path::new(root.source.file).with_file_name(text))
 }

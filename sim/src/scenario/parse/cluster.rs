@@ -418,15 +418,16 @@ fn retry_join(
         super::budget::spend(value, targets.len() as u64 * nodes as u64)?;
         let interval = table.duration("interval")?;
         let max = table.number("max", 0, u32::MAX.into())?;
-        let replay = table.flag("replay", false)?;
+        let replay = table.read("replay", |value| value.flag())?;
         Ok(move |node: &mut NodeSpec| {
             let config = node.agent_config.as_deref();
+            node.options.replay &= config.is_none() || replay != Some(false);
             node.serf.retry_join = Some(RetryJoin {
                 targets: targets.clone(),
                 interval: interval
                     .unwrap_or_else(|| config.map_or(30 * SECOND, |it| it.retry_interval)),
                 max: max.unwrap_or_else(|| config.map_or(0, |it| it.retry_max)),
-                replay,
+                replay: replay.unwrap_or(false),
             });
         })
     })

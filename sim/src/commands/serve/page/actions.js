@@ -13,6 +13,7 @@ const STEPS = ["cut", "heal", "loss", "crash", "pause", "resume", "restart", "le
 function obstacle(id) {
   const selected = state.selection.length;
   if (state.error) return "Fix the scenario's text first, or undo the change.";
+  if (part("expect").ariaBusy === "true") return "Wait for the expectation, which may move the cursor.";
   if (selected === 0 && !["heal", "loss", "expect", "seed"].includes(id)) return "Select nodes on the ring first.";
   return id === "cut" && selected === count ? "Select only the nodes of one side." : "";
 }

@@ -61,6 +61,7 @@ function drag(start, step, handle) {
   };
   handle.onpointerup = () => at !== step.at && change("shift", at - step.at);
   handle.onlostpointercapture = draw;
+  handle.onkeydown = ({ key }) => key === "Escape" && draw();
 }
 
 // A bar stands for the step that begins it.
