@@ -37,6 +37,7 @@ mod start;
 mod state;
 mod steps;
 mod verdicts;
+#[cfg(feature = "cli")]
 pub(crate) mod view_log;
 mod views;
 
