@@ -12,7 +12,7 @@ use villein_sim::{Seconds, escaped};
 use super::notation;
 use super::progress::Progress;
 
-/// Each phase that has not settled takes another run of all seeds, so only so many are examined.
+/// Maximum number of phases that are reported as too short. Each costs another run of all seeds.
 const UNSETTLED_MAX: usize = 3;
 
 /// Prints expectations, and on stderr why a step has none. Returns the exit code.
@@ -32,14 +32,19 @@ pub(super) fn print(
         .map_err(|problem| format!("{}: {problem}", scenario.file))?;
     let (mut text, mut problems, mut quiet) = (String::new(), Vec::new(), Vec::new());
     for phase in phases(scenario) {
-        let (title, outcome) = (escaped(&survey.title(phase.start)), survey.outcome(&phase));
+        let title = escaped(&survey.title(phase.start));
+        let outcome = survey.outcome(&phase);
         // A cluster that has formed before the first step needs no advice.
         let has_formed = scenario.steps.first().is_some_and(|it| it.at > phase.start)
             && outcome.is_settled_by(Time::MAX);
-        if !outcome.is_settled_by(phase.end) && (has_formed || problems.len() == UNSETTLED_MAX) {
+        let suggestion = if outcome.is_settled_by(phase.end) {
+            Ok(outcome)
+        } else if has_formed || problems.len() == UNSETTLED_MAX {
             continue;
-        }
-        match survey.suggest(&phase) {
+        } else {
+            survey.suggest(&phase)
+        };
+        match suggestion {
             Ok(Suggestion { slowest, .. }) if slowest.is_zero() => quiet.push(phase),
             Ok(Suggestion { views, slowest, by }) => {
                 text += &format!(

@@ -1,6 +1,6 @@
 //! Suggests expectations that hold for any seed, for `sim run --suggest` and the editor.
 //!
-//! One run shows only its own luck. So many seeds log their views, and the steps divide these logs
+//! Timing depends on the seed, so the views of many seeds are logged. The steps divide these logs
 //! into *phases*. A phase has settled if all seeds end it with the same views, and reach them with a
 //! margin. If they don't, they run again without the later steps, to see how long that takes.
 

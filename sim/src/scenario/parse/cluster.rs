@@ -252,8 +252,12 @@ fn nodes(
 ) -> Parsed<Vec<NodeSpec>> {
     let with = |config: Option<Arc<AgentConfig>>| {
         let mut node = default.clone();
-        config.as_ref().inspect(|it| it.apply(&mut node));
-        preset.inspect(|it| it.apply(&mut node.swim));
+        if let Some(config) = &config {
+            config.apply(&mut node);
+        }
+        if let Some(preset) = preset {
+            preset.apply(&mut node.swim);
+        }
         let has_key = config.as_ref().is_some_and(|it| it.is_encrypted);
         node.agent_config = config;
         node.compress = cluster.flag("compress", node.compress)?;
@@ -274,7 +278,9 @@ fn nodes(
             plain.clone()
         };
         node.name.clone_from(name);
-        retry.as_ref().inspect(|set| set(&mut node));
+        if let Some(set) = &retry {
+            set(&mut node);
+        }
         Ok(node)
     };
     names.all.iter().zip(configs).map(node).collect()
@@ -340,7 +346,9 @@ fn overrides(
         for host in hosts {
             let node = &mut nodes[host.index()];
             settings(&table, preset, node)?;
-            retry.as_ref().inspect(|set| set(node));
+            if let Some(set) = &retry {
+                set(node);
+            }
             node.down = table.flag("down", node.down)?;
             node.advertise = advertise.or(node.advertise);
             node.balancer = balancer.or(node.balancer);
