@@ -128,7 +128,8 @@ pub enum Output {
     Resolve {
         /// An id that the result repeats.
         id: ResolveId,
-        /// The host name, and the port for each address.
+        /// The host name, and the port for each address. With port 0, a name such as `dnssrv+NAME`
+        /// asks for addresses with their own ports. A driver that lacks this reports an error.
         host: Box<Host>,
     },
     /// An event in the cluster.

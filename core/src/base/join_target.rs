@@ -9,7 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::go::quoted::GoQuoted;
 
-/// A join target in the operator's notation: `[name/]host[:port]`.
+/// The start of the label that stands for a command of the daemon.
+const COMMAND: &str = "exec=";
+const SRV: &str = "dnssrv+";
+
+/// A join target in the operator's notation: `[name/]host[:port]`. The host `dnssrv+NAME` stands for
+/// the SRV records of a name, which the driver resolves.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JoinTarget(Box<[u8]>);
 
@@ -25,9 +30,36 @@ pub(crate) enum TargetAddr {
 }
 
 impl JoinTarget {
-    /// Stores the text without parsing it.
+    /// Stores the text without parsing it. A command (`exec=`) is dropped, because it may have secrets.
     pub fn new(text: impl Into<Box<[u8]>>) -> Self {
-        Self(text.into())
+        let text = text.into();
+        let is_label = |char: char| char.is_ascii_alphanumeric() || "._-#".contains(char);
+        match Self::command(&String::from_utf8_lossy(&text)) {
+            Some(line) if !line.chars().all(is_label) => Self(b"exec=..."[..].into()),
+            Some(_) | None => Self(text),
+        }
+    }
+
+    /// Returns the command of `exec=COMMAND`.
+    #[doc(hidden)]
+    pub fn command(text: &str) -> Option<&str> {
+        strip(text.trim_start(), COMMAND)
+    }
+
+    /// Returns the name whose SRV records a host stands for.
+    #[doc(hidden)]
+    pub fn service(host: &str) -> Option<&str> {
+        strip(host, SRV).or_else(|| strip(host, "dnssrvnoa+"))
+    }
+
+    /// Returns `true` if it would be resolved as a command, however it is spelt.
+    pub(crate) fn is_command(&self) -> bool {
+        matches!(self.read(0), TargetAddr::Host(host, _) if Self::command(&host).is_some())
+    }
+
+    /// Returns `true` if each address of a lookup has a port of its own, or else 0.
+    pub(crate) fn lists_ports(&self) -> bool {
+        matches!(self.read(0), TargetAddr::Host(host, _) if lists_ports(&host))
     }
 
     /// Returns why the target is invalid, or `None` if it is not.
@@ -64,6 +96,7 @@ impl JoinTarget {
             Some((_, host)) => host,
             None => &text,
         };
+        let host = strip(host, "dns+").unwrap_or(host);
         if let Ok(addr) = host.parse::<SocketAddr>() {
             return TargetAddr::Addr(addr);
         }
@@ -83,6 +116,7 @@ impl JoinTarget {
         }
         match host.rsplit_once(':') {
             None if host.is_empty() => TargetAddr::Bad("lookup : no such host".into()),
+            None if lists_ports(host) => TargetAddr::Host(host.into(), 0),
             None => TargetAddr::Host(host.into(), default_port),
             // Rust accepts a plus sign in front of a number, Go does not.
             Some((name, port)) if !name.contains(':') || name.ends_with(']') => {
@@ -94,6 +128,15 @@ impl JoinTarget {
             Some(_) => TargetAddr::Bad(alloc::format!("lookup {host}: no such host")),
         }
     }
+}
+
+fn strip<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    start.eq_ignore_ascii_case(prefix).then_some(rest)
+}
+
+fn lists_ports(host: &str) -> bool {
+    JoinTarget::service(host).is_some() || JoinTarget::command(host).is_some()
 }
 
 /// Returns the address in `[ADDRESS]`.
@@ -117,7 +160,7 @@ fn bad_port(port: &str) -> String {
 
 impl From<&str> for JoinTarget {
     fn from(text: &str) -> Self {
-        Self(text.as_bytes().into())
+        Self::new(text.as_bytes())
     }
 }
 

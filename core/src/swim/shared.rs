@@ -24,12 +24,12 @@ use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::{Time, nanos};
-use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
+use crate::base::types::{Addr, GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Channel, Ctx, To};
 use crate::state::timer::Timer;
 use crate::swim::awareness::Awareness;
 use crate::swim::budgets::Budgets;
-use crate::swim::pings::{Outcome, PingPurpose, Pings, RollCall, ping};
+use crate::swim::pings::{Outcome, PingPurpose, Pings, RollCall, ping, reply_to};
 use crate::swim::relays::RelayCache;
 use crate::swim::same_address::SameAddress;
 use crate::swim::schedule::Schedule;
@@ -90,6 +90,8 @@ pub(crate) enum SwimEvent {
     /// A stream ping to this address, which had no live member, was accepted and closed without an
     /// answer.
     AbsentRejected(GossipAddr),
+    /// An address of a retry-join has answered its ping.
+    JoinAnswer(Addr),
 }
 
 impl Shared {
@@ -180,6 +182,19 @@ impl Shared {
         } else {
             self.ping_at(ctx, &name, To::new(to, ctx.fallback_encoding()), purpose);
         }
+    }
+
+    /// Asks whether any agent is at an address of a retry-join. No peer has chosen that address, and
+    /// one host can have many agents, so the rate limit does not apply.
+    pub(crate) fn ping_join_target(&mut self, ctx: &mut Ctx<'_>, addr: SocketAddr) {
+        let to = To::new(addr, ctx.fallback_encoding());
+        let seq = self.pings.new_seq(ctx.rng);
+        self.pings.expect(seq, PingPurpose::JoinTarget(Addr(addr)));
+        // Datagrams for dead neighbours can fill a socket. The driver then sends those of this activity
+        // from another port, so the ping must say where its ack goes.
+        let mut ping = ping(ctx.config, seq, &"".into());
+        ping.source = Some(reply_to(ctx.config));
+        ctx.send(Activity::Serf, to, &[Message::Ping(ping)]);
     }
 
     /// Pings an unproven member that seems to exist, for example because it has pinged this node.

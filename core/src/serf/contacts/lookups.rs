@@ -7,14 +7,13 @@
 //! These lookups are no join attempts: they do not count towards the retry limit, log no errors,
 //! and do not wait in the queue of joins, where a slow name server would delay an operator's join.
 
-use serde::{Deserialize, Serialize};
-
 use core::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
 
 use crate::api::io::ResolveId;
 use crate::api::open::Contact;
-use crate::base::limits;
-use crate::base::types::{Addr, JoinTarget, TargetAddr};
+use crate::base::types::{JoinTarget, TargetAddr};
 use crate::serf::contacts::Contacts;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
@@ -83,9 +82,8 @@ impl Contacts {
     ) {
         let own = ctx.config.advertise;
         let known = self.joins.target_addrs(own);
-        let ports = self.joins.ports_of(target, own.port());
-        let addrs = addrs.iter().take(limits::RESOLVED_MAX).copied().map(Addr);
-        self.joins.seeds.set(target.clone(), addrs, ports);
+        let endpoints = self.joins.own_ports(ctx.config).endpoints(target, addrs);
+        self.joins.seeds.set(target.clone(), &endpoints);
         for seed in self.absent_seeds(ctx.table, own) {
             if !known.contains(&seed) && ctx.is_member() {
                 self.ping_seed(ctx, swim, seed);

@@ -34,6 +34,7 @@ use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::swim::Swim;
 
+mod candidates;
 mod contact;
 mod departures;
 mod entry_points;

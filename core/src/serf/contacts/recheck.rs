@@ -52,8 +52,10 @@ impl Contacts {
         Recheck { target, addr, .. }: Recheck,
         addrs: &[SocketAddr],
     ) {
-        // The port may be the bound one instead of the name's (U-138).
-        if addrs.is_empty() || addrs.iter().any(|it| it.ip() == addr.0.ip()) {
+        // Another port of the same host may belong to another cluster.
+        let ports = self.joins.own_ports(ctx.config);
+        let is_listed = |it: &SocketAddr| ports.endpoint(&target, *it).has(addr);
+        if addrs.is_empty() || addrs.iter().any(is_listed) {
             if ctx.is_member() && !is_live(ctx.table, addr) {
                 swim.streams().contact(ctx, ExchangeKind::Reconnect, addr.0);
             }

@@ -79,6 +79,7 @@ fn restart(targets: &[&str], is_retried: bool) -> (SingleNode, StreamId, StreamI
             replay: false,
         });
     }
+    super::join_pings::answer_pings(&mut single, &[8, 9]);
     let [(member, _), (target, _)] = single.dials()[..] else {
         panic!("the snapshot and the join each open a stream");
     };

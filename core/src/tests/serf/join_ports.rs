@@ -1,6 +1,6 @@
 //! Join targets without a port, for a node that advertises another port than it binds.
 
-use super::history;
+use super::{history, join_pings};
 use crate::tests::node::upgrade;
 use crate::tests::*;
 
@@ -27,6 +27,7 @@ fn start(retried: &[&str]) -> SingleNode {
 /// Serves streams until the node opens no more: n1 answers at the `open` port of any host.
 /// Returns their addresses.
 fn serve(single: &mut SingleNode, open: u16) -> Vec<String> {
+    join_pings::answer_pings(single, &[1, 2]);
     let mut dialed = Vec::new();
     while let Some(&(id, to)) = single.dials().first() {
         dialed.push(to.to_string());
@@ -76,6 +77,7 @@ fn each_address_of_a_name_is_tried_at_both_ports_also_without_a_name_server() {
     resolve(&mut single, &[1, 2]);
     assert_eq!(serve(&mut single, 0), wanted);
     single.wait(SECOND);
+    single.sent();
     resolve(&mut single, &[]);
     assert_eq!(serve(&mut single, 0), wanted);
 }
@@ -113,4 +115,23 @@ fn a_seed_that_reaches_itself_at_the_bound_port_joins_once() {
     history::answer_one(&mut single, bound, &own);
     single.wait(100 * SECOND);
     assert_eq!(single.dials(), []);
+}
+
+#[test]
+fn listed_ports_are_kept_also_while_the_lookup_fails() {
+    for target in ["dnssrv+seeds", "DNSSRVNOA+seeds", "exec=aws#1"] {
+        let mut single = start(&[target]);
+        let listed = ["10.0.0.1:17946", "10.0.0.1:21002"];
+        for answer in [
+            Ok(&listed.map(|it| it.parse().unwrap())[..]),
+            Err("timeout"),
+        ] {
+            single.resolve(answer);
+            assert_eq!(serve(&mut single, 0), listed, "{target}");
+            single.wait(SECOND);
+            single.sent();
+        }
+        single.resolve(Ok(&[SocketAddr::new(addr(2).ip(), 0)]));
+        assert_eq!(serve(&mut single, 0), ["10.0.0.2:17946", "10.0.0.2:7946"]);
+    }
 }

@@ -8,6 +8,7 @@ mod forget_after;
 mod handled;
 mod history;
 mod inherit;
+mod join_pings;
 mod join_ports;
 mod key_queries;
 mod keys_conflicts;

@@ -418,6 +418,7 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
         id: ResolveId(1),
         result: Ok([addr(5), addr(6)].into()),
     });
+    single.wait(SECOND / 2);
     for number in [5, 6] {
         let dials = single.dials();
         let [(id, to)] = dials[..] else {
@@ -428,6 +429,7 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
     }
     single.wait(6 * SECOND);
     single.resolve(Err("server misbehaving"));
+    single.wait(SECOND / 2);
     assert_eq!(
         single.dials().iter().map(|(_, to)| *to).collect::<Vec<_>>(),
         [addr(5)]

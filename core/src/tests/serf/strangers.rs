@@ -63,11 +63,10 @@ fn agents_that_restart_at_each_others_addresses_reunite() {
 }
 
 /// Returns a node that has joined nodes 1 and 2 by a name, and lists node 2 as failed.
-fn joined_by_name(is_retry: bool) -> SingleNode {
+fn joined_by_name(target: &str, is_retry: bool) -> SingleNode {
     let mut single = SingleNode::new(|config| {
         config.swim.push_pull_interval = Duration::ZERO;
-        config.serf.retry_join =
-            retry_join(&["seeds.test"], 3_600 * SECOND, 0).filter(|_| is_retry);
+        config.serf.retry_join = retry_join(&[target], 3_600 * SECOND, 0).filter(|_| is_retry);
     });
     if is_retry {
         // The harness has dropped the first lookup.
@@ -77,9 +76,10 @@ fn joined_by_name(is_retry: bool) -> SingleNode {
             result,
         });
     } else {
-        single.command(join_through("seeds.test"));
+        single.command(join_through(target));
         single.resolve(Ok(&[addr(1), addr(2)]));
     }
+    super::join_pings::answer_pings(&mut single, &[1, 2]);
     for order in [[1, 2], [2, 1]] {
         let (id, _) = single.dials()[0];
         single.stream(id, StreamEvent::Connected);
@@ -119,11 +119,31 @@ fn merges(single: &mut SingleNode, dns: Result<&[SocketAddr], &str>) -> bool {
 #[test]
 fn an_address_that_a_join_target_has_dropped_is_not_contacted() {
     for is_retry in [true, false] {
-        assert!(!merges(&mut joined_by_name(is_retry), Ok(&[addr(1)])));
+        assert!(!merges(
+            &mut joined_by_name("seeds.test", is_retry),
+            Ok(&[addr(1)])
+        ));
         assert!(merges(
-            &mut joined_by_name(is_retry),
+            &mut joined_by_name("seeds.test", is_retry),
             Ok(&[addr(1), addr(2)])
         ));
-        assert!(merges(&mut joined_by_name(is_retry), Err("i/o timeout")));
+        assert!(merges(
+            &mut joined_by_name("seeds.test", is_retry),
+            Err("i/o timeout")
+        ));
+    }
+}
+
+#[test]
+fn a_port_that_a_service_has_dropped_is_not_contacted() {
+    let neighbour = SocketAddr::new(addr(2).ip(), 21002);
+    for is_retry in [true, false] {
+        for second in [addr(2), neighbour] {
+            let mut single = joined_by_name("dnssrv+seeds.test", is_retry);
+            assert_eq!(
+                merges(&mut single, Ok(&[addr(1), second])),
+                second == addr(2)
+            );
+        }
     }
 }

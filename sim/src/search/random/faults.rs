@@ -3,7 +3,7 @@
 //! the cluster must recover. Times are in milliseconds. Steps and expectations are written as TOML
 //! through a `ScenarioWriter`.
 
-use super::{LASTS, ProcessState, RandomScenario, SEEDS, SPARE, others};
+use super::{LASTS, ProcessState, RandomScenario, SPARE, others};
 
 impl RandomScenario {
     pub(super) fn fault(&mut self, at: u64) {
@@ -197,8 +197,9 @@ impl RandomScenario {
     }
 
     pub(super) fn answer(&mut self, at: u64, answer: &str) {
+        let name = self.seed_name();
         self.writer
-            .table(at, "dns", &format!("{SEEDS:?} = {answer}"));
+            .table(at, "dns", &format!("{name:?} = {answer}"));
     }
 
     fn for_a_while(&mut self, at: u64, begin: &str, end: &str) {

@@ -143,6 +143,11 @@ impl RandomScenario {
         }
     }
 
+    /// Returns the join target that the `dns` steps answer.
+    pub(super) const fn seed_name(&self) -> &'static str {
+        SEEDS[self.names.len() % SEEDS.len()]
+    }
+
     /// Draws the retry-join targets, if any. Returns `true` if the target is a load balancer.
     fn retry_join(&mut self, text: &mut String) -> bool {
         self.seeded = self.start == Start::Islands || self.draw.chance(60);
@@ -156,7 +161,7 @@ impl RandomScenario {
         let seeds = least + self.draw.index(self.names.len() + 1 - least);
         let is_balanced = !self.named && !self.spare && self.traffic.chance(40);
         let targets = if self.named {
-            vec![SEEDS.to_owned()]
+            vec![self.seed_name().to_owned()]
         } else if is_balanced {
             vec![BALANCER.to_owned()]
         } else {

@@ -57,8 +57,8 @@ const SPARE: &str = "z";
 /// member lists sampled, and does gossip miss members. One costs as much as ten others.
 const LARGE_PERCENT: u64 = 3;
 
-/// The DNS name of the seeds.
-const SEEDS: &str = "seeds.example";
+/// The DNS name of the seeds, for address and for SRV records.
+const SEEDS: [&str; 2] = ["seeds.example", "dnssrv+seeds.example"];
 
 /// A timing profile and the length of its calm phase.
 #[derive(Clone, Copy)]

@@ -1,0 +1,131 @@
+//! A retry-join with many addresses, or with a command.
+
+use super::history;
+use crate::tests::*;
+
+fn start(targets: &[&str]) -> SingleNode {
+    let mut config = config(0, Profile::Lan);
+    config.serf.retry_join = retry_join(targets, 600 * SECOND, 0);
+    config.sends_from_advertise = true;
+    let node = Node::new(config, Seed::simulated(1), Time::ZERO, Saved::default());
+    let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+    // After a first contact, it would open one more stream to ask for failed members.
+    single.node.serf.delivery().assume_contact();
+    single.wait(MILLISECOND);
+    single
+}
+
+/// Lets these nodes answer their pings. Returns the number of all pings.
+pub(super) fn answer_pings(single: &mut SingleNode, live: &[usize]) -> usize {
+    let mut count = 0;
+    for (to, message) in single.sent() {
+        if let Message::Ping(ping) = message {
+            count += 1;
+            if let Some(&from) = live.iter().find(|&&it| addr(it).ip() == to.ip()) {
+                single.ack(from, ping.seq);
+            }
+        }
+    }
+    count
+}
+
+/// Serves the streams of the next 600 ms, of which only `live` accept any. Returns their addresses.
+fn serve(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
+    let mut dialed = Vec::new();
+    for _ in 0..12 {
+        for (id, to) in single.dials() {
+            dialed.push(to);
+            match live.iter().find(|&&it| addr(it) == to) {
+                Some(&number) => history::answer_one(single, id, &view_of([number])),
+                None => single.refuse(id),
+            }
+        }
+        single.wait(50 * MILLISECOND);
+        answer_pings(single, live);
+    }
+    dialed
+}
+
+#[test]
+fn silent_addresses_are_skipped_and_remain_seeds() {
+    let mut single = start(&["10.0.0.1", "seeds", "10.0.0.2"]);
+    single.resolve(Ok(&[3, 4].map(addr)));
+    assert_eq!(answer_pings(&mut single, &[2, 4]), 4);
+    assert_eq!(serve(&mut single, &[2, 4]), [2, 4].map(addr));
+    assert!(single.logs().contains(&Log::JoinCompleted(2)));
+    single.wait(30 * SECOND);
+    assert!(
+        single
+            .sent()
+            .iter()
+            .any(|(to, _)| [1, 3].map(addr).contains(to))
+    );
+}
+
+#[test]
+fn silent_addresses_are_tried_unless_an_answer_leads_to_a_member() {
+    for (answering, order) in [(&[][..], [1, 2, 3]), (&[3], [3, 1, 2])] {
+        let mut single = start(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+        answer_pings(&mut single, answering);
+        single.wait(500 * MILLISECOND);
+        assert_eq!(serve(&mut single, &[1, 2]), order.map(addr));
+    }
+}
+
+#[test]
+fn every_port_of_one_host_is_pinged() {
+    let mut single = start(&["dnssrv+seeds"]);
+    let ports = (1..=200).map(|port| SocketAddr::new(addr(1).ip(), port));
+    single.resolve(Ok(&Vec::from_iter(ports)));
+    assert_eq!(answer_pings(&mut single, &[]), 200);
+}
+
+#[test]
+fn a_slow_command_delays_neither_an_address_nor_an_operator() {
+    let mut single = start(&["exec=aws#1", "10.0.0.1"]);
+    answer_pings(&mut single, &[1]);
+    assert_eq!(serve(&mut single, &[1]), [addr(1)]);
+    single.command(join_through("10.0.0.2"));
+    assert!(
+        single
+            .resolve(Ok(&[addr(3)]))
+            .contains(&"exec=aws#1".into())
+    );
+    assert_eq!(serve(&mut single, &[1, 2, 3]), [2, 3].map(addr));
+    assert!(single.logs().contains(&Log::JoinCompleted(2)));
+}
+
+#[test]
+fn a_join_that_names_a_command_is_refused() {
+    for target in [
+        "exec=aws#1",
+        "n/exec=aws#1:1",
+        "dns+exec=aws#1",
+        "exec=x hunter2/10.0.0.1",
+    ] {
+        let mut single = SingleNode::new(|_| ());
+        single.command(join_through(target));
+        let outputs = format!("{:?}", single.out);
+        assert!(
+            outputs.contains("can name a command") && !outputs.contains("hunter2"),
+            "{outputs}"
+        );
+        assert!(single.resolve(Ok(&[])).is_empty() && single.dials().is_empty());
+    }
+}
+
+#[test]
+fn a_ping_can_be_sent_from_a_spare_socket() {
+    let mut single = start(&["10.0.0.1", "10.0.0.2"]);
+    let is_probe = |it: &Output| {
+        matches!(
+            it,
+            Output::Datagram {
+                activity: Activity::Probe,
+                ..
+            }
+        )
+    };
+    assert!(!single.out.iter().any(is_probe));
+    assert!(matches!(&single.sent()[0].1, Message::Ping(ping) if ping.source.is_some()));
+}
