@@ -61,7 +61,7 @@ fn explain_targets(operands: &[OsString]) {
         if !target.starts_with('-')
             && let Some(problem) = target_problem(target)
         {
-            ui::hint(format!("'{target}' {problem}"));
+            ui::hint(problem);
         }
     }
 }

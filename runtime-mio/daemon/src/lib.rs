@@ -28,7 +28,8 @@
 // config            Turns the command line and the files into `Options`.
 // mdns              Finds and joins agents on the same network.
 // context           What a part gets from the loop, and the tickets of its commands.
-// subprocess        Runs a process to its end, for `serf`'s commands.
+// seed_command      Runs the commands among the retry-join targets.
+// subprocess        Runs a process to its end, off the loop.
 // handlers          Selects, queues and runs event handlers.
 // log               JSON logs and the syslog.
 // error             The errors of a start.
@@ -62,6 +63,8 @@ pub mod config;
 mod mdns;
 
 mod context;
+
+mod seed_command;
 
 pub mod subprocess;
 

@@ -165,3 +165,10 @@ pub(crate) const MDNS_ANSWERS_PER_SECOND: u32 = 64;
 pub(crate) const MDNS_MESSAGE_BYTES_MAX: usize = 9_000;
 /// Network interfaces used. A host with more of them has hundreds of virtual ones.
 pub(crate) const MDNS_LINKS_MAX: usize = 32;
+
+/// Time for a command in `retry_join`.
+pub(crate) const SEED_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum bytes of its output.
+pub(crate) const SEED_OUTPUT_BYTES_MAX: usize = 64 << 10;
+/// Bytes from the end of its standard error that are logged.
+pub(crate) const SEED_ERROR_BYTES_MAX: usize = 256;

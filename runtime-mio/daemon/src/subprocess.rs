@@ -1,9 +1,7 @@
-//! Runs a process to its end, with a time limit. It blocks, so it is only for the CLI's commands,
-//! and not for the agent.
+//! Runs a process to its end, with a time limit. It blocks, so the agent's loop must not call it.
 
-#![expect(clippy::disallowed_methods, reason = "only commands call it")]
+#![expect(clippy::disallowed_methods, reason = "it runs off the loop")]
 
-use std::cell::Cell;
 use std::io::{self, Write as _};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
@@ -11,11 +9,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 use std::{fmt, thread};
 
+use villein::internal::os::errors::os_error;
+use villein::internal::os::threads::Watched;
 use villein_core::limits::HANDLER_KILL_DELAY;
 
 use crate::handlers::process::SUPERVISOR_VARIABLES;
 use crate::sys::process::{self, Killer};
-use villein::internal::os::errors::os_error;
 
 /// Time that a process gets to die of SIGKILL.
 const KILL_TIME: Duration = Duration::from_secs(1);
@@ -53,7 +52,8 @@ pub fn shell(line: &str) -> Command {
 #[derive(Default)]
 pub struct Runner {
     /// Reports the end of a process that could not be killed, such as one with other privileges.
-    survivor: Cell<Option<Receiver<io::Result<ExitStatus>>>>,
+    survivor: Watched<Option<Receiver<io::Result<ExitStatus>>>>,
+    killer: Arc<Killer>,
 }
 
 impl Runner {
@@ -68,7 +68,8 @@ impl Runner {
         input: Arc<[u8]>,
         timeout: Duration,
     ) -> Result<(), Failure> {
-        if let Some(ended) = self.survivor.take() {
+        let survivor = self.survivor.lock().take();
+        if let Some(ended) = survivor {
             self.wait_for_end(ended, timeout)?;
         }
         for name in SUPERVISOR_VARIABLES {
@@ -80,10 +81,10 @@ impl Runner {
         let feed = move || _ = writer.write_all(&input);
         thread::Builder::new().spawn(feed).map_err(Failure::Start)?;
 
-        let killer = Arc::new(Killer::default());
+        let killer = &self.killer;
         let (sender, ended) = sync_channel(1);
         let wait = {
-            let killer = Arc::clone(&killer);
+            let killer = Arc::clone(killer);
             move || _ = sender.send(process::run(command, stdin, Some(&killer), drop))
         };
         thread::Builder::new().spawn(wait).map_err(Failure::Start)?;
@@ -107,13 +108,19 @@ impl Runner {
         }
     }
 
+    /// Kills the process that another thread runs, with its group.
+    pub(crate) fn kill(&self) {
+        self.killer.terminate();
+        self.killer.kill();
+    }
+
     fn wait_for_end(
         &self,
         ended: Receiver<io::Result<ExitStatus>>,
         timeout: Duration,
     ) -> Result<(), Failure> {
         if matches!(ended.recv_timeout(timeout), Err(RecvTimeoutError::Timeout)) {
-            self.survivor.set(Some(ended));
+            *self.survivor.lock() = Some(ended);
             return Err(Failure::Unkillable);
         }
         Ok(())
@@ -128,7 +135,7 @@ mod tests {
     fn runs_fail_until_a_survivor_has_ended() {
         let (survivor, ended) = sync_channel(1);
         let runner = Runner::default();
-        runner.survivor.set(Some(ended));
+        *runner.survivor.lock() = Some(ended);
         let run = |secs| runner.run(shell("exit 0"), [].into(), Duration::from_secs(secs));
         for _ in 0..2 {
             assert!(matches!(run(0), Err(Failure::Unkillable)));

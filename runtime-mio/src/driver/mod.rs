@@ -234,6 +234,9 @@ impl<P: Parts> Driver<P> {
             self.request(Asker::Nobody, problem);
         }
         while let Some((id, result)) = self.resolver.take() {
+            if let Some(warning) = self.resolver.take_warning() {
+                self.logger.warn(format_args!("agent: {warning}"));
+            }
             self.feed(now, Stimulus::Resolved { id, result });
         }
         while let Some((id, result)) = self.files.take() {

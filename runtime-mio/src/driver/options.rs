@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use villein_core::log::Level;
 use villein_core::{Config, ConfigError, JoinTarget};
@@ -11,6 +12,7 @@ use crate::driver::program::Feeds;
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
 use crate::files::{FileOptions, SnapshotError};
+use crate::gossip::resolver::SeedCommand;
 use crate::log::outlet::Sink;
 use crate::os::sockets::GossipError;
 
@@ -32,6 +34,8 @@ pub struct Options {
     pub advertises_bound_port: bool,
     /// Join targets besides those in `config`, for the choice of the advertised address.
     pub start_join: Vec<JoinTarget>,
+    /// The commands behind the labels among the retry-join targets.
+    pub seed_commands: Vec<Arc<dyn SeedCommand>>,
     /// Whether the agent moves when its host's address changes. Otherwise it only warns. It needs the
     /// feature `record`, and applies if the agent has chosen the address, or with `bound_interface`.
     pub follows_address: bool,
@@ -62,6 +66,7 @@ impl Options {
             advertise: None,
             advertises_bound_port: false,
             start_join: Vec::new(),
+            seed_commands: Vec::new(),
             follows_address: false,
             bound_interface: None,
             encrypt_key: None,

@@ -106,7 +106,7 @@ impl<P: Parts> Driver<P> {
             recorder,
             last_input_at: now,
             network,
-            resolver: Resolver::new(Arc::clone(&waker)),
+            resolver: Resolver::new(Arc::clone(&waker), options.seed_commands),
             files,
             logger,
             commands: Commands::new(),

@@ -19,7 +19,7 @@
 
 mod overflow;
 mod refusals;
-pub(crate) mod resolver;
+pub mod resolver;
 mod tcp;
 mod udp;
 

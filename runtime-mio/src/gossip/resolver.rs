@@ -18,6 +18,21 @@ const STACK_BYTES: usize = 512 << 10;
 
 type Addrs = Result<Box<[SocketAddr]>, ResolveError>;
 
+/// A command of the daemon that prints the addresses to join.
+pub trait SeedCommand: Send + Sync {
+    /// Returns the join target that stands for the command.
+    fn label(&self) -> &str;
+    /// Returns the addresses, with port 0 where none is named. It blocks.
+    ///
+    /// # Errors
+    /// Fails if the command does, or if it prints no address.
+    fn resolve(&self) -> Result<Box<[SocketAddr]>, String>;
+    /// Takes the warning about a run that has succeeded.
+    fn take_warning(&self) -> Option<String>;
+    /// Ends the run in progress.
+    fn stop(&self);
+}
+
 /// A lookup that is running.
 struct Lookup {
     id: ResolveId,
@@ -25,18 +40,27 @@ struct Lookup {
 }
 
 /// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
-/// at most three at a time: one for a join, and two for its seeds. So the limit of pending lookups
+/// at most four at a time: two for joins, and two for its seeds. So the limit of pending lookups
 /// is only a safeguard.
 pub(crate) struct Resolver {
     waker: Arc<Waker>,
+    commands: Vec<Arc<dyn SeedCommand>>,
     pending: Vec<Lookup>,
+}
+
+impl Drop for Resolver {
+    fn drop(&mut self) {
+        // Nobody would enforce a command's timeout after the agent's exit.
+        self.commands.iter().for_each(|command| command.stop());
+    }
 }
 
 impl Resolver {
     /// Creates a resolver without a thread.
-    pub(crate) const fn new(waker: Arc<Waker>) -> Self {
+    pub(crate) const fn new(waker: Arc<Waker>, commands: Vec<Arc<dyn SeedCommand>>) -> Self {
         Self {
             waker,
+            commands,
             pending: Vec::new(),
         }
     }
@@ -53,10 +77,14 @@ impl Resolver {
             return Err(refused(&why));
         }
         let (sender, result) = sync_channel(1);
+        let command = self.commands.iter().find(|it| it.label() == name).cloned();
         let waker = Arc::clone(&self.waker);
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         let spawned = threads::spawn("resolver", STACK_BYTES, move || {
-            let addrs = TargetNames::default().look_up(&host.name, host.port);
+            let addrs = match command {
+                Some(command) => command.resolve(),
+                None => TargetNames::default().look_up(&host.name, host.port),
+            };
             if sender.send(addrs.map_err(ResolveError)).is_ok() {
                 // If this fails, the loop takes the result in its next iteration.
                 let _ = waker.wake();
@@ -71,6 +99,10 @@ impl Resolver {
     #[cfg(feature = "record")]
     pub(crate) fn reset(&mut self) {
         self.pending.clear();
+    }
+
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.commands.iter().find_map(|it| it.take_warning())
     }
 
     /// Returns the next available result.
@@ -98,7 +130,7 @@ mod tests {
     fn names_that_wait_are_bounded() {
         let mut poll = Poll::new().expect("a poll");
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
-        let mut resolver = Resolver::new(waker);
+        let mut resolver = Resolver::new(waker, Vec::new());
         let ask = |resolver: &mut Resolver, id| {
             resolver.ask(
                 ResolveId(id),
@@ -126,7 +158,7 @@ mod tests {
     fn each_lookup_gets_its_own_result() {
         let mut poll = Poll::new().expect("a poll");
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
-        let mut resolver = Resolver::new(waker);
+        let mut resolver = Resolver::new(waker, Vec::new());
         for (id, name) in ["127.0.0.9", "127.0.0.8"].into_iter().enumerate() {
             let host = Host {
                 name: name.to_owned(),

@@ -26,7 +26,7 @@ const TYPE_A: u16 = 1;
 const TYPE_PTR: u16 = 12;
 const TYPE_TXT: u16 = 16;
 const TYPE_AAAA: u16 = 28;
-const TYPE_SRV: u16 = 33;
+pub(crate) const TYPE_SRV: u16 = 33;
 const TYPE_ANY: u16 = 255;
 
 /// A domain name in wire format, without compression.
@@ -47,6 +47,18 @@ impl DomainName {
         }
         bytes.push(0);
         (bytes.len() <= NAME_BYTES_MAX).then_some(Self(bytes))
+    }
+
+    /// Returns the name with a dot after each label. The root is empty.
+    pub(crate) fn text(&self) -> String {
+        let (mut text, mut rest) = (String::new(), &self.0[..]);
+        while let [len @ 1..=255, after @ ..] = rest
+            && let Some((label, after)) = after.split_at_checked(usize::from(*len))
+        {
+            text += &(String::from_utf8_lossy(label) + ".");
+            rest = after;
+        }
+        text
     }
 
     /// Returns `true` if the name ends with `domain`.
@@ -93,7 +105,7 @@ pub struct Record {
 }
 
 impl Record {
-    const fn address(&self) -> Option<IpAddr> {
+    pub(crate) const fn address(&self) -> Option<IpAddr> {
         match self.data {
             Data::Address(ip) => Some(ip),
             Data::Ptr(_) | Data::Srv { .. } | Data::Txt(_) => None,
@@ -174,7 +186,7 @@ impl Message {
         Self::asking(id, host.clone(), if is_v6 { TYPE_AAAA } else { TYPE_A })
     }
 
-    fn asking(id: u16, name: DomainName, kind: u16) -> Self {
+    pub(crate) fn asking(id: u16, name: DomainName, kind: u16) -> Self {
         Self {
             id,
             is_response: false,
@@ -227,7 +239,7 @@ impl Message {
     }
 
     /// Parses a message, but at most this many of its records.
-    fn parse_up_to(records_max: usize, bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse_up_to(records_max: usize, bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader { bytes, at: 0 };
         let mut message = Self::answer(reader.word()?, Vec::new());
         message.is_response = reader.word()? & RESPONSE != 0;

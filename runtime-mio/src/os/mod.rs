@@ -6,7 +6,7 @@
 //! | `pause.rs` | Notices that the loop was slow or did not run |
 //! | `threads.rs`, `background.rs` | Threads for calls that can block |
 //! | `sockets.rs`, `listener.rs`, `tokens.rs` | Opening, accepting and registering sockets |
-//! | `address.rs`, `names.rs`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
+//! | `address.rs`, `names.rs`, `srv.rs`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
 //! | `default_address.rs`, `paths.rs` | The choice of the address to advertise |
 //! | `bounded.rs` | Reading a file up to a limit |
 //! | `console.rs` | Escaping for the terminal, and quoting for the shell |
@@ -28,6 +28,7 @@ pub(crate) mod names;
 pub(crate) mod paths;
 pub(crate) mod pause;
 pub mod sockets;
+mod srv;
 pub mod sys;
 pub mod threads;
 pub mod tokens;

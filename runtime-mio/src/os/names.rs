@@ -12,18 +12,22 @@
 use std::io::{self, Read, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
+
+use villein_core::JoinTarget;
 
 use super::bounded::read_system_file;
 use crate::os::clock::Deadline;
 use crate::os::dns::{DomainName, Message, addresses};
 use crate::os::errors::{lower_first, os_error};
+use crate::os::threads::Watched;
 
 const NO_SUCH_HOST: &str = "no such host";
 /// Longest host name in bytes, with a final dot.
 const NAME_BYTES_MAX: usize = 254;
 /// Time for a whole lookup over TCP, as upstream has it.
-const TCP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns all addresses of a host in the resolver's order, at least one. Blocks during name
 /// resolution.
@@ -46,6 +50,40 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
         Some(server) => Err(format!("lookup {host} on {server}: {reason}")),
         None => Err(format!("lookup {host}: {reason}")),
     }
+}
+
+/// Looks up many hosts at once. Returns the addresses of each one that resolves in time.
+pub fn look_up_all(hosts: Vec<(String, u16)>) -> Vec<Box<[SocketAddr]>> {
+    const THREADS: usize = 16;
+    let mut found = Vec::new();
+    let queue = Arc::<Watched<Vec<_>>>::default();
+    for (host, port) in hosts {
+        match host.parse() {
+            Ok(ip) => found.push([SocketAddr::new(ip, port)].into()),
+            Err(_) => queue.lock().push((host, port)),
+        }
+    }
+    let threads = queue.lock().len().min(THREADS);
+    let (sender, results) = mpsc::sync_channel(0);
+    for (queue, sender) in vec![(queue, sender); threads] {
+        let next = move || queue.lock().pop();
+        let mut answers = std::iter::from_fn(next).map(|(host, port)| look_up(&host, port));
+        _ = std::thread::Builder::new().spawn(move || answers.all(|it| sender.send(it).is_ok()));
+    }
+    // This outlasts a dead first name server. But a name that hangs must not hold up the others long.
+    let deadline = Deadline::after(6 * TIMEOUT);
+    while !deadline.remaining().is_zero() {
+        let wait = if found.is_empty() {
+            deadline.remaining()
+        } else {
+            TIMEOUT
+        };
+        match results.recv_timeout(wait) {
+            Ok(result) => found.extend(result),
+            Err(_) => break,
+        }
+    }
+    found
 }
 
 /// Looks up a name that must not be passed to the system's resolver. It may be in the hosts file,
@@ -107,6 +145,11 @@ impl TargetNames {
     /// # Errors
     /// Like [`look_up`].
     pub fn look_up(&mut self, host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
+        if let Some(name) = JoinTarget::service(host) {
+            return super::srv::look_up(name, port);
+        } else if JoinTarget::command(host).is_some() {
+            return Err("only the retry_join of 'serf agent' can name a command".into());
+        }
         let mut found = look_up(host, port)?.into_vec();
         let is_from_dns =
             host.parse::<IpAddr>().is_err() && host.contains('.') && in_hosts_file(host).is_empty();
@@ -198,7 +241,7 @@ fn name_server() -> Option<SocketAddr> {
     name_server_of(&read_system_file(Path::new("/etc/resolv.conf")))
 }
 
-fn name_server_of(config: &str) -> Option<SocketAddr> {
+pub(super) fn name_server_of(config: &str) -> Option<SocketAddr> {
     config.lines().find_map(|line| {
         let rest = line.strip_prefix("nameserver")?.split(['#', ';']).next()?;
         let ip = rest.split_whitespace().next()?.parse().ok()?;
@@ -208,9 +251,7 @@ fn name_server_of(config: &str) -> Option<SocketAddr> {
 
 /// Asks a name server for the IPv4 and IPv6 addresses of a host (RFC 7766).
 fn ask_over_tcp(server: SocketAddr, host: &DomainName) -> io::Result<Vec<IpAddr>> {
-    let deadline = Deadline::after(TCP_TIMEOUT);
-    let stream = TcpStream::connect_timeout(&server, TCP_TIMEOUT)?;
-    let mut connection = Connection { stream, deadline };
+    let mut connection = Connection::open(server)?;
     let mut found = Vec::new();
     for (id, is_v6) in [(1, false), (2, true)] {
         match connection.ask(&Message::host_query(id, host, is_v6).encode()) {
@@ -223,13 +264,19 @@ fn ask_over_tcp(server: SocketAddr, host: &DomainName) -> io::Result<Vec<IpAddr>
 }
 
 /// A connection to a name server, which cannot extend the deadline by sending slowly.
-struct Connection {
+pub(super) struct Connection {
     stream: TcpStream,
     deadline: Deadline,
 }
 
 impl Connection {
-    fn ask(&mut self, question: &[u8]) -> io::Result<Vec<u8>> {
+    pub(super) fn open(server: SocketAddr) -> io::Result<Self> {
+        let deadline = Deadline::after(TIMEOUT);
+        let stream = TcpStream::connect_timeout(&server, TIMEOUT)?;
+        Ok(Self { stream, deadline })
+    }
+
+    pub(super) fn ask(&mut self, question: &[u8]) -> io::Result<Vec<u8>> {
         let len = u16::try_from(question.len()).map_err(io::Error::other)?;
         // The questions fit into the socket's buffer, so writing does not wait.
         self.stream
@@ -371,7 +418,7 @@ mod tests {
         let server = listener.local_addr().unwrap();
         let thread = thread::spawn(move || {
             let (mut client, _) = listener.accept().unwrap();
-            client.set_read_timeout(Some(TCP_TIMEOUT / 10)).unwrap();
+            client.set_read_timeout(Some(TIMEOUT / 10)).unwrap();
             // These bytes are a complete answer with its length. A read that times out precedes each.
             (0..259).all(|_| {
                 let _ = client.read(&mut [0; 64]);

@@ -75,8 +75,11 @@ fn hosts(targets: &[JoinTarget]) -> impl Iterator<Item = String> {
 }
 
 fn look_up(host: &str) -> Vec<IpAddr> {
-    let found = names::look_up(host, 1).unwrap_or_default();
-    found.iter().map(|addr| addr.ip()).collect()
+    let found = match JoinTarget::service(host) {
+        Some(name) => super::srv::look_up(name, 0),
+        None => names::look_up(host, 1),
+    };
+    found.iter().flatten().map(|addr| addr.ip()).collect()
 }
 
 /// Returns the source address of packets to `target`. Connecting a UDP socket sends nothing.

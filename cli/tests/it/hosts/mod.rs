@@ -7,3 +7,4 @@ mod discovery;
 mod folders;
 mod interface;
 mod names;
+mod seed_commands;

@@ -5,11 +5,11 @@ use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 use std::thread;
 
-use crate::support::process::{Program, UP};
+use crate::support::process::{Process, Program, UP};
 use crate::support::surroundings::{Host, programs};
 
 /// Waits for agents on these addresses, which are on `lo`.
-fn listening(host: &Host, ips: &[&str]) -> Vec<crate::support::process::Process> {
+fn listening(host: &Host, ips: &[&str]) -> Vec<Process> {
     let start = |ip: &&str| {
         let words = [
             &format!("-node=at-{ip}"),
@@ -65,16 +65,7 @@ fn a_name_server_that_shortens_its_answers_is_asked_over_tcp() {
         let Some(host) = Host::new("true") else {
             return;
         };
-        host.replace("/etc/resolv.conf", "nameserver 127.0.0.53\n");
-        let mut server = Command::new(std::env::current_exe().expect("has a path"));
-        server.args([
-            "--ignored",
-            "--exact",
-            "--nocapture",
-            "hosts::names::serves_names",
-        ]);
-        let server = host.spawn(server);
-        server.output.wait_for("serving names\n");
+        let _server = name_server(&host, "nameserver 127.0.0.53\n");
         let _others = listening(&host, &["127.0.1.3"]);
         let agent = host.agent(&program, &["-bind=127.0.1.9", "-rpc-addr=127.0.1.9:7373"]);
         agent.output.wait_for(UP);
@@ -91,7 +82,48 @@ fn a_name_server_that_shortens_its_answers_is_asked_over_tcp() {
 }
 
 #[test]
-#[ignore = "the test above starts it as a name server on a host of its own"]
+fn srv_records_name_the_ports_of_two_agents_on_one_host() {
+    let Some(host) = Host::new("true") else {
+        return;
+    };
+    // Nothing listens at the first address.
+    let _server = name_server(
+        &host,
+        "nameserver 127.0.0.54\nnameserver 127.0.0.53\nsearch other test\n",
+    );
+    let _others = listening(&host, &["127.0.1.1:21002", "127.0.1.1:21003"]);
+    let agent = host.agent(
+        &Program::Ours,
+        &["-bind=127.0.1.9", "-retry-join=dnssrv+_serf._tcp"],
+    );
+    agent.output.wait_for("Synced with 2 initial agents");
+    for (target, wanted) in [
+        ("dnssrvnoa+_serf._tcp.test.", "contacting 2 nodes"),
+        ("dnssrv+_serf._tcp:21003", "contacting 1 nodes"),
+        ("dns+serf.service.test:21002", "contacting 1 nodes"),
+        ("dnssrv+_serf._tcp.", "no SRV records"),
+    ] {
+        let (_, text) = host.spawn(Program::Ours.command(&["join", target])).end();
+        assert!(text.contains(wanted), "{target}: {text}");
+    }
+}
+
+fn name_server(host: &Host, resolv_conf: &str) -> Process {
+    host.replace("/etc/resolv.conf", resolv_conf);
+    let mut server = Command::new(std::env::current_exe().expect("has a path"));
+    server.args([
+        "--ignored",
+        "--exact",
+        "--nocapture",
+        "hosts::names::serves_names",
+    ]);
+    let server = host.spawn(server);
+    server.output.wait_for("serving names\n");
+    server
+}
+
+#[test]
+#[ignore = "the tests above start it as a name server on a host of its own"]
 fn serves_names() {
     let datagrams = UdpSocket::bind("127.0.0.53:53").expect("binds");
     let listener = TcpListener::bind("127.0.0.53:53").expect("binds");
@@ -122,7 +154,8 @@ fn serves_names() {
     }
 }
 
-/// Answers a question for IPv4 addresses, or for all records, with these addresses.
+/// Answers a question for IPv4 addresses, or for all records, with these addresses. The SRV records
+/// of `_serf._tcp.test` have a port for each, and the target of the first does not resolve.
 fn answer(question: &[u8], ips: &[[u8; 4]]) -> Vec<u8> {
     let end = 12
         + question[12..]
@@ -130,7 +163,26 @@ fn answer(question: &[u8], ips: &[[u8; 4]]) -> Vec<u8> {
             .position(|byte| *byte == 0)
             .expect("a name")
         + 5;
-    let ips = if question[end - 3] == 28 { &[] } else { ips };
+    let service = |ip: &[u8; 4]| {
+        let port = (21_000 + u16::from(ip[3])).to_be_bytes();
+        let target = if ip[3] == 1 {
+            b"\x04gone\0"
+        } else {
+            b"\x04host\0"
+        };
+        [
+            &b"\xc0\x0c\0\x21\0\x01\0\0\0\0\0\x0c\0\0\0\0"[..],
+            &port,
+            target,
+        ]
+        .concat()
+    };
+    let address = |ip: &[u8; 4]| [&b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04"[..], ip].concat();
+    let records: Vec<_> = match (question[end - 3], &question[12..end - 5]) {
+        (33, b"\x05_serf\x04_tcp\x04test") => ips.iter().map(service).collect(),
+        (28 | 33, _) | (_, b"\x04gone") => Vec::new(),
+        _ => ips.iter().map(address).collect(),
+    };
     let head = [
         question[0],
         question[1],
@@ -139,17 +191,14 @@ fn answer(question: &[u8], ips: &[[u8; 4]]) -> Vec<u8> {
         0,
         1,
         0,
-        ips.len() as u8,
+        records.len() as u8,
         0,
         0,
         0,
         0,
     ];
-    let records = ips
-        .iter()
-        .flat_map(|ip| [&b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04"[..], ip].concat());
     head.into_iter()
         .chain(question[12..end].iter().copied())
-        .chain(records)
+        .chain(records.concat())
         .collect()
 }

@@ -105,13 +105,12 @@ fn of_entry(
         return vec![file.note(entry.line, message)];
     }
     let invalid = |line: usize, name: &str, example: &str| {
-        let is_hidden = file.is_confidential && setting.tunable().is_none();
-        let example = if is_hidden {
-            "'serf agent -check' shows"
+        let remedy = if file.is_confidential && setting.tunable().is_none() {
+            format!("expected: {}", Settings::default().slot(&setting).form())
         } else {
-            example
+            format!("write it like {example}")
         };
-        let message = format!("invalid value for \"{name}\": write it like {example}");
+        let message = format!("invalid value for \"{name}\": {remedy}");
         file.note(line, message)
     };
     let mut notes = Vec::new();

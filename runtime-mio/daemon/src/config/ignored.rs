@@ -28,9 +28,13 @@ impl IgnoredArguments {
     /// Returns an error if the ignored flags would have enabled encryption, and `settings` does
     /// not.
     pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
-        let word = self.first.as_str();
+        let mut targets = settings.retry_join.iter().chain([&self.first]);
+        let has_command = targets.any(|it| villein_core::JoinTarget::command(it).is_some());
+        // It may be a secret argument of a command without quotes.
+        let word = if has_command { "..." } else { &self.first };
         let remedy = match word {
             "" => "A variable in quotes may be empty",
+            "..." => "Put all of exec=COMMAND in quotes",
             "--" => "Remove it",
             "true" => "A boolean flag takes its value as in -rejoin=true",
             "false" => "A boolean flag takes its value as in -rejoin=false",

@@ -11,6 +11,7 @@ use super::json_file::JsonFile;
 use super::merge::{Merged, Origin, Origins, Source};
 use super::refusal::Refusal;
 use super::{Setting, Settings, hints, remedies};
+use crate::seed_command;
 
 /// The configuration of an agent. Files override the defaults in their order, and flags override
 /// files.
@@ -31,6 +32,8 @@ pub struct AgentConfig {
     pub origins: Origins,
     /// The files that were read.
     pub(super) files: Vec<PathBuf>,
+    /// The labels in `retry_join`, each with its command.
+    pub(super) commands: Vec<(String, String)>,
 }
 
 impl AgentConfig {
@@ -80,6 +83,7 @@ impl AgentConfig {
             notes,
             origins,
             files,
+            commands: Vec::new(),
         })
     }
 
@@ -92,6 +96,12 @@ impl AgentConfig {
             mut notes,
             ..
         } = merge_sources(&command_line.flags, sources)?;
+        let commands = seed_command::extract(&mut settings.retry_join);
+        if !seed_command::extract(&mut settings.start_join).is_empty() {
+            let problem = "'start_join' (-join) cannot name a command";
+            let remedy = "move exec= to 'retry_join' (-retry-join)";
+            return Err(Refusal::with_remedy("start_join", problem, remedy).explain(&origins));
+        }
         for (handler, origin) in settings.event_handlers.iter().zip(&handler_origins) {
             notes.extend(remedies::without_equals_sign(handler, origin.as_ref()));
         }
@@ -132,6 +142,7 @@ impl AgentConfig {
             notes,
             origins,
             files,
+            commands,
         })
     }
 }
@@ -158,7 +169,8 @@ fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), 
     let text = config_file::read(path, sources)?;
     let shown = path.display().to_string();
     let mut file = JsonFile::new(&shown, &text);
-    file.is_confidential = sources == Sources::Confidential;
+    file.is_confidential =
+        sources == Sources::Confidential || file.text.to_lowercase().contains("\"exec=");
     merged.add(&FileSource {
         path: &shown,
         file: &file,

@@ -37,6 +37,15 @@ fn hide_secrets(settings: &Settings, hasher: &RandomState) -> Settings {
     hidden
 }
 
+impl AgentConfig {
+    /// Returns the settings with the commands of `retry_join`, whose labels would hide a change.
+    pub(super) fn with_commands(&self) -> Settings {
+        let (mut settings, lines) = (self.settings.clone(), self.commands.iter());
+        settings.retry_join.extend(lines.map(|it| it.1.clone()));
+        settings
+    }
+}
+
 /// Returns a function that loads the configuration again.
 ///
 /// With a tags file, a reload keeps the current tags. Upstream replaces them by the configured
@@ -57,7 +66,7 @@ pub(super) fn reloader(
         let config = AgentConfig::reload(&command_line).map_err(|error| vec![error.to_string()])?;
         let (settings, mut warnings) = (&config.settings, config.warnings.clone());
         warnings.extend(config.notes.iter().map(|note| format!("Warning: {note}")));
-        let mut accepted = hide_secrets(settings, &hasher);
+        let mut accepted = hide_secrets(&config.with_commands(), &hasher);
         let waiting = Vec::from_iter(
             accepted
                 .changes(&started)

@@ -68,15 +68,39 @@ pub(crate) fn join_targets(settings: &Settings, origins: &Origins) -> Vec<String
         let place = place(origins.get(key));
         for target in targets {
             if let Some(problem) = target_problem(target) {
-                notes.push(format!("{place}The join target '{target}' {problem}"));
+                notes.push(format!("{place}The join target {problem}"));
             }
         }
     }
     notes
 }
 
-/// Returns what is wrong with a join target, as the rest of a sentence about it.
+/// Returns what is wrong with a join target, beginning with the target unless it may have secrets.
 pub fn target_problem(target: &str) -> Option<String> {
+    if JoinTarget::command(target).is_some() {
+        return None;
+    }
+    let value = |key| {
+        target
+            .split_whitespace()
+            .find_map(|it| it.strip_prefix(key))
+    };
+    let Some(provider) = value("provider=") else {
+        return malformed(target).map(|problem| format!("'{target}' {problem}"));
+    };
+    let command = match (provider, value("tag_key="), value("tag_value=")) {
+        ("aws", Some(key), Some(value)) => format!(
+            "aws ec2 describe-instances --filters Name=tag:{key},Values={value} Name=instance-state-name,Values=running \
+             --query 'Reservations[].Instances[].PrivateIpAddress' --output text"
+        ),
+        _ => format!("discover -q addrs provider={provider} ..."),
+    };
+    Some(format!(
+        "'provider={provider} ...' cannot work: cloud auto-join is not built in. Let a command print the addresses: -retry-join=\"exec={command}\""
+    ))
+}
+
+fn malformed(target: &str) -> Option<String> {
     // The text before a slash is the name of a member.
     let is_network = target
         .split_once('/')

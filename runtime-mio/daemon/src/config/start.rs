@@ -28,7 +28,7 @@ pub fn start_options(
 ) -> Options {
     let mut node = node_config(&config, &plan);
     node.keys = stored.keys;
-    let reload = reloader(command_line, &config.settings, stored.tags.is_some());
+    let reload = reloader(command_line, &config.with_commands(), stored.tags.is_some());
     let mut settings = config.checked;
     let banner = banner(&settings, &plan);
     let mut options = settings.node_options();
@@ -39,6 +39,7 @@ pub fn start_options(
         node: options,
         advertise: plan.advertise,
         start_join: settings.start_join.clone(),
+        seed_commands: crate::seed_command::table(config.commands, settings.retry_interval),
         follows_address: true,
         bound_interface: plan.binds_interface.then(|| settings.interface.clone()),
         // The daemon keeps the settings, but must not keep a key after its removal.

@@ -73,7 +73,7 @@ settings! {
 
     /// Address of an agent to join; the start fails if none responds
     start_join: List, "-join=addr" as Vec<JoinTarget>: targets;
-    /// Address of an agent to join in the background, with retries
+    /// Address of an agent to join in the background, with retries; also dnssrv+NAME or exec=COMMAND
     retry_join: List, "-retry-join=addr" as Vec<JoinTarget>: targets;
     /// Maximum number of retries for -retry-join (default no limit)
     retry_max_attempts: Integer, "-retry-max=n";

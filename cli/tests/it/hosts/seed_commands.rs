@@ -1,0 +1,104 @@
+//! `exec=COMMAND` among the join targets.
+
+use std::fs;
+
+use crate::support::process::{Program, UP};
+use crate::support::surroundings::{Host, programs};
+
+#[test]
+fn a_command_is_retried_and_its_arguments_stay_secret() {
+    for program in programs() {
+        let Some(host) = Host::new("true") else {
+            return;
+        };
+        let [list, recording] = ["hunter2", "recording"].map(|name| host.folder.path(name));
+        let seed = host.agent(
+            &program,
+            &[
+                "-node=seed",
+                "-bind=127.0.1.1:21001",
+                "-rpc-addr=127.0.1.1:7373",
+            ],
+        );
+        seed.output.wait_for(UP);
+        let target = format!("-retry-join=exec=cat {list}");
+        let agent = host.agent(
+            &Program::Ours,
+            &[
+                "-bind=127.0.1.2",
+                "-retry-interval=1s",
+                "-log-level=debug",
+                "-record",
+                &recording,
+                &target,
+            ],
+        );
+        agent
+            .output
+            .wait_for("exec=cat#1: the command failed: exit status 1: \"cat: ");
+        fs::write(list, "127.0.1.7 127.0.1.1:21001\n").unwrap();
+        agent.output.wait_for("Synced with 1 initial agents");
+        let mut shown = String::new();
+        for words in [
+            &["info"][..],
+            &["health"],
+            &["join", "exec=cat#1"],
+            &["leave"],
+        ] {
+            shown += &host.spawn(Program::Ours.command(words)).end().1;
+        }
+        assert!(shown.contains("can name a command"), "{shown}");
+        shown += &agent.end_with(0);
+        for file in fs::read_dir(recording).unwrap() {
+            shown += &String::from_utf8_lossy(&fs::read(file.unwrap().path()).unwrap());
+        }
+        assert!(!shown.contains("hunter2"), "{shown}");
+    }
+}
+
+#[test]
+fn a_command_ends_with_its_agent() {
+    let Some(host) = Host::new("true") else {
+        return;
+    };
+    let pipe = host.folder.path("pipe");
+    host.namespace.run(&format!("mkfifo {pipe}")).unwrap();
+    let target = format!("-retry-join=exec=(echo running; sleep 600) >{pipe}");
+    let agent = host.agent(&Program::Ours, &["-bind=127.0.1.2", &target]);
+    let mut reader = std::process::Command::new("cat");
+    reader.arg(pipe);
+    let reader = host.spawn(reader);
+    reader.output.wait_for("running");
+    host.spawn(Program::Ours.command(&["leave"])).end_with(0);
+    agent.end_with(0);
+    reader.end_with(0);
+}
+
+#[test]
+fn a_check_neither_runs_nor_shows_a_command() {
+    let Some(host) = Host::new("true") else {
+        return;
+    };
+    let [trace, file] = ["hunter2", "agent.json"].map(|name| host.folder.path(name));
+    let command = format!("exec=A=hunter2,b touch {trace}");
+    fs::write(&file, format!(r#"{{"retry_join": "{command}"}}"#)).unwrap();
+    for (words, wanted) in [
+        (["-retry-join", &command], "exec=command#1"),
+        (["-join", &command], "cannot name a command"),
+        (["-config-file", &file], "retry_join"),
+        (["-retry-join=exec=touch", &trace], "in quotes"),
+        (
+            ["-retry-join", "provider=aws tag_key=a tag_value=b"],
+            "exec=aws ec2 describe-instances --filters Name=tag:a,Values=b",
+        ),
+    ] {
+        let words = [["-check", "-bind=127.0.1.2"], words].concat();
+        let (_, text) = host.agent(&Program::Ours, &words).end();
+        assert!(text.contains(wanted), "{text}");
+        assert!(
+            !text.contains("hunter2") && !text.contains("on its own"),
+            "{text}"
+        );
+    }
+    assert!(!fs::exists(trace).unwrap());
+}

@@ -1,0 +1,244 @@
+//! `exec=COMMAND` in `retry_join`: a command that prints the addresses to join.
+//!
+//! A join target has no origin, and appears in logs and recordings. So the core gets only a label,
+//! such as `exec=aws#1`, and the driver resolves it from this agent's own table. The core refuses a
+//! label in a join command, logs a failure, and then keeps the last addresses.
+//!
+//! The core repeats lookups every few seconds while it is alone, which a cloud's API must not see. So
+//! a result, also a failure, is reused for `retry_interval`.
+
+use std::io::Read as _;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use mio::{Events, Interest, Poll, Token};
+use villein::internal::gossip::resolver::SeedCommand;
+use villein::internal::os::address::look_up_all;
+use villein::internal::os::clock::Clock;
+use villein::internal::os::threads::Watched;
+use villein_core::{JoinTarget, Time};
+
+use crate::limits::{SEED_COMMAND_TIMEOUT, SEED_ERROR_BYTES_MAX, SEED_OUTPUT_BYTES_MAX};
+use crate::subprocess::{Runner, shell};
+use crate::sys::process::pipe_from_child;
+
+type Addrs = Result<Box<[SocketAddr]>, String>;
+
+/// Replaces each command by a label. Returns the labels with their commands.
+pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
+    let mut commands = Vec::new();
+    for target in targets {
+        if let Some(line) = JoinTarget::command(target).map(str::to_owned) {
+            let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/".contains(char);
+            let word = line.split_whitespace().next();
+            let path = word.filter(|it| it.chars().all(is_plain));
+            let program = path.and_then(|it| it.rsplit('/').next());
+            let number = commands.len() + 1;
+            *target = format!("exec={}#{number}", program.unwrap_or("command"));
+            commands.push((target.clone(), line));
+        }
+    }
+    commands
+}
+
+/// Returns the driver's table for the result of [`extract`].
+pub(crate) fn table(lines: Vec<(String, String)>, interval: Duration) -> Vec<Arc<dyn SeedCommand>> {
+    let entry = |(label, line)| -> Arc<dyn SeedCommand> {
+        Arc::new(Exec {
+            label,
+            line,
+            interval,
+            clock: Clock::start(),
+            runner: Runner::default(),
+            last: Watched::default(),
+            warning: Watched::default(),
+        })
+    };
+    lines.into_iter().map(entry).collect()
+}
+
+struct Exec {
+    label: String,
+    line: String,
+    interval: Duration,
+    clock: Clock,
+    runner: Runner,
+    /// When the last result expires, and that result.
+    last: Watched<Option<(Time, Addrs)>>,
+    warning: Watched<Option<String>>,
+}
+
+impl SeedCommand for Exec {
+    fn label(&self) -> &str {
+        &self.label
+    }
+
+    fn resolve(&self) -> Addrs {
+        // A lookup that waits for the lock gets the result of the run in progress.
+        let asked = self.clock.now();
+        let mut last = self.last.lock();
+        if let Some((_, result)) = last.as_ref().filter(|(expiry, _)| asked < *expiry) {
+            return result.clone();
+        }
+        let next_run = self.clock.now() + self.interval;
+        let result = self.addresses();
+        *last = Some((next_run.max(self.clock.now()), result.clone()));
+        result
+    }
+
+    fn take_warning(&self) -> Option<String> {
+        self.warning.lock().take()
+    }
+
+    fn stop(&self) {
+        self.runner.kill();
+    }
+}
+
+impl Exec {
+    fn addresses(&self) -> Addrs {
+        let mut outputs = [Vec::new(), Vec::new()];
+        let result = run(&self.runner, &self.line, &mut outputs);
+        let [text, errors] = outputs.map(|it| String::from_utf8_lossy(&it).into_owned());
+        let errors = excerpt(errors, &self.line);
+        result.map_err(|error| format!("the command failed: {error}{errors}"))?;
+        let words = text.trim_start_matches('\u{feff}').split_whitespace();
+        let count = words.clone().count();
+        let hosts = words.flat_map(|word| JoinTarget::from(word).host_and_port(0));
+        let found = look_up_all(hosts.collect());
+        if found.is_empty() {
+            return Err(format!(
+                "the command printed no addresses separated by white space{errors}"
+            ));
+        }
+        if found.len() < count {
+            let (label, skipped) = (&self.label, count - found.len());
+            let warning =
+                format!("{label}: skipped {skipped} of {count} words that are no address");
+            *self.warning.lock() = Some(warning);
+        }
+        Ok(found.concat().into())
+    }
+}
+
+/// Returns the end of a command's standard error for the log, without the arguments that it repeats.
+fn excerpt(mut errors: String, line: &str) -> String {
+    // The arguments of `echo ... >&2` are the error message itself.
+    let is_message = |part: &str| part.contains("echo ") && part.ends_with('>');
+    for part in line.split([';', '|', '&']).filter(|it| !is_message(it)) {
+        let words = part.split([' ', '\t', '\n', '"', '\'']);
+        for (index, word) in words.filter(|it| !it.is_empty()).enumerate() {
+            let secret = match word.trim_end_matches('=').split_once('=') {
+                Some((_, value)) => value,
+                None if index == 0 || word.starts_with("--") => continue,
+                None => word,
+            };
+            // Shorter ones would match inside ordinary words.
+            if secret.len() > 3 {
+                errors = errors.replace(secret, "...");
+            }
+        }
+    }
+    let start = errors.ceil_char_boundary(errors.len().saturating_sub(SEED_ERROR_BYTES_MAX));
+    match errors[start..].trim() {
+        "" => String::new(),
+        end => format!(": {end:?}"),
+    }
+}
+
+/// Collects standard output and error until the command ends. A process that it leaves behind may
+/// keep the pipes open, so their end is not awaited.
+fn run(runner: &Runner, line: &str, [text, errors]: &mut [Vec<u8>; 2]) -> io::Result<()> {
+    const LIMIT: usize = SEED_OUTPUT_BYTES_MAX;
+    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(2));
+    let [(mut stdout, out), (mut stderr, err)] = [pipe_from_child()?, pipe_from_child()?];
+    for pipe in [&mut stdout, &mut stderr] {
+        poll.registry()
+            .register(pipe, Token(0), Interest::READABLE)?;
+    }
+    let mut command = shell(line);
+    command.stdout(out).stderr(err);
+    let wait = move || runner.run(command, [].into(), SEED_COMMAND_TIMEOUT);
+    thread::scope(|scope| {
+        let mut pipes = [stdout, stderr];
+        let process = thread::Builder::new().spawn_scoped(scope, wait)?;
+        let mut has_ended = false;
+        while !has_ended {
+            _ = poll.poll(&mut events, Some(Duration::from_millis(20)));
+            has_ended = process.is_finished();
+            for (pipe, bytes) in pipes.iter_mut().zip([&mut *text, errors]) {
+                _ = pipe.take(LIMIT as u64 + 1).read_to_end(bytes);
+            }
+            errors.drain(..errors.len().saturating_sub(LIMIT));
+            if text.len() > LIMIT {
+                runner.kill();
+                return Err(io::Error::other("its output exceeds 64 KiB"));
+            }
+        }
+        let result = process.join().map_err(|_| io::ErrorKind::Other)?;
+        result.map_err(|failure| io::Error::other(failure.to_string()))
+    })
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    fn command(line: &str, seconds: u64) -> Arc<dyn SeedCommand> {
+        table(
+            vec![("x".into(), line.into())],
+            Duration::from_secs(seconds),
+        )
+        .remove(0)
+    }
+
+    #[test]
+    fn skipped_words_are_reported_once() {
+        let command = command("echo ::1 a:b", 600);
+        for is_first in [true, false] {
+            assert!(command.resolve().is_ok());
+            assert_eq!(command.take_warning().is_some(), is_first);
+        }
+    }
+
+    #[test]
+    fn a_label_has_at_most_the_name_of_the_program() {
+        let mut targets = ["exec=/bin/aws a,b", "n/host", " EXEC=A='x y' aws"].map(String::from);
+        assert_eq!(extract(&mut targets)[0].1, "/bin/aws a,b");
+        assert_eq!(targets, ["exec=aws#1", "n/host", "exec=command#2"]);
+    }
+
+    #[test]
+    fn the_output_is_a_list_or_a_failure() {
+        for (line, wanted) in [
+            (
+                r"printf '10.0.0.1\t[::1]:7\r\n? a:b'; sleep 5 &",
+                "Ok([10.0.0.1:0, [::1]:7])",
+            ),
+            ("true", "no addresses"),
+            ("cat /hunter2", "cat: ...: "),
+            ("echo access denied >&2; false", "access denied"),
+            ("yes", "exceeds 64 KiB"),
+            (
+                "T=hunter2; echo ::1; seq 99999 >&2; echo bad $T >&2; exit 3",
+                "nbad ...",
+            ),
+        ] {
+            let result = format!("{:?}", command(line, 0).resolve());
+            assert!(
+                result.contains(wanted) && result.len() < 1000,
+                "{line}: {result}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_result_is_reused_for_the_interval() {
+        for (seconds, is_reused) in [(0, false), (600, true)] {
+            let command = command("echo $$ >&2", seconds);
+            assert_eq!(command.resolve() == command.resolve(), is_reused);
+        }
+    }
+}
