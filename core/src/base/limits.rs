@@ -126,6 +126,8 @@ pub const JOIN_TARGETS_MAX: usize = 1_024;
 pub const ENTRY_POINTS_MAX: usize = 1_024;
 /// Maximum time for which a retry-join waits for the acks of its addresses.
 pub const JOIN_PING_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Time between its pings while it tries the silent ones.
+pub const JOIN_PING_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum addresses of one resolved name.
 pub const RESOLVED_MAX: usize = 256;
 /// Maximum commands that wait for their broadcast.

@@ -62,8 +62,10 @@ pub(super) fn unresolved_targets(case: &mut Case<'_>) {
         "the name in 'retry_join' is wrong, or has no DNS record yet",
         "the DNS server is unreachable",
     ];
+    let command = ["the command in 'retry_join' fails, or prints no address"];
+    let has_command = targets.contains("exec=");
     let advice = Advice::new(
-        &causes,
+        if has_command { &command } else { &causes },
         "read the error after 'Failed to resolve' in the agent's log",
     );
     case.blame(

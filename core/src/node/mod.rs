@@ -466,6 +466,12 @@ impl Node {
             ),
             Err(error) => self.on_unusable(from, error, out),
         }
+        // Serf adds its gossip to any ack, but only the join's push/pull can tell what is outdated.
+        if let Some(Message::Ack(ack)) = messages.first().map(|it| &it.message)
+            && self.swim.shared.pings.is_for_join(ack.seq)
+        {
+            messages.truncate(1);
+        }
         let (source, from) = (from, To::new(from, encoding));
         if self.serf.why.wants(&messages) {
             self.with(out, |ctx, _, serf| {

@@ -99,7 +99,7 @@ timers! {
         Runs => BroadcastWait(u64::MAX - 4),
         /// Waiting user events are delivered, expired ones dropped, or missed ones reported.
         Events => BroadcastWait(u64::MAX - 5),
-        /// A retry-join stops waiting for the acks of its addresses.
+        /// A retry-join stops waiting for the acks of its addresses, or pings them again.
         JoinPings => BroadcastWait(u64::MAX - 8),
     }
 }

@@ -565,7 +565,7 @@ impl Rules {
                     self.advance_claim(ctx, shared, slot);
                 }
             }
-            Some(PingPurpose::JoinTarget(addr)) => shared.events.push(SwimEvent::JoinAnswer(addr)),
+            Some(PingPurpose::JoinTarget(addr)) => shared.events.push(SwimEvent::JoinAck(addr)),
             Some(PingPurpose::Absent(addr)) => shared.events.push(SwimEvent::AbsentAnswer(addr)),
             Some(PingPurpose::Unproven(slot) | PingPurpose::RollCall(slot)) => {
                 // A seed that joins itself through a gateway pings its own address.

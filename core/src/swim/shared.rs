@@ -91,7 +91,7 @@ pub(crate) enum SwimEvent {
     /// answer.
     AbsentRejected(GossipAddr),
     /// An address of a retry-join has answered its ping.
-    JoinAnswer(Addr),
+    JoinAck(Addr),
 }
 
 impl Shared {

@@ -9,7 +9,7 @@
 
 use std::io::Read as _;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -26,9 +26,12 @@ use crate::sys::process::pipe_from_child;
 
 type Addrs = Result<Box<[SocketAddr]>, String>;
 
-/// Replaces each command by a label. Returns the labels with their commands.
+pub(crate) const MISSPELT: &str = "...exec=...";
+
+/// Replaces each command by a label, and returns both. Similar targets lose their secrets too.
 pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
     let mut commands = Vec::new();
+    let spellings = ["exec=", "exec =", "exec:"];
     for target in targets {
         if let Some(line) = JoinTarget::command(target).map(str::to_owned) {
             let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/".contains(char);
@@ -38,6 +41,12 @@ pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
             let number = commands.len() + 1;
             *target = format!("exec={}#{number}", program.unwrap_or("command"));
             commands.push((target.clone(), line));
+        } else if target.contains(' ') && spellings.iter().any(|it| target.contains(it)) {
+            *target = MISSPELT.to_owned();
+        } else if target.split(' ').any(|it| it.starts_with("provider=")) {
+            let keys = ["provider=", "region=", "tag_key=", "tag_value="];
+            let is_public = |word: &&str| keys.iter().any(|key| word.starts_with(key));
+            *target = Vec::from_iter(target.split(' ').filter(is_public)).join(" ");
         }
     }
     commands
@@ -52,7 +61,7 @@ pub(crate) fn table(lines: Vec<(String, String)>, interval: Duration) -> Vec<Arc
             interval,
             clock: Clock::start(),
             runner: Runner::default(),
-            last: Watched::default(),
+            last: Mutex::default(),
             warning: Watched::default(),
         })
     };
@@ -66,7 +75,7 @@ struct Exec {
     clock: Clock,
     runner: Runner,
     /// When the last result expires, and that result.
-    last: Watched<Option<(Time, Addrs)>>,
+    last: Mutex<Option<(Time, Addrs)>>,
     warning: Watched<Option<String>>,
 }
 
@@ -75,10 +84,11 @@ impl SeedCommand for Exec {
         &self.label
     }
 
+    #[expect(clippy::disallowed_methods, reason = "each lookup has its own thread")]
     fn resolve(&self) -> Addrs {
         // A lookup that waits for the lock gets the result of the run in progress.
         let asked = self.clock.now();
-        let mut last = self.last.lock();
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, result)) = last.as_ref().filter(|(expiry, _)| asked < *expiry) {
             return result.clone();
         }
@@ -102,16 +112,14 @@ impl Exec {
         let mut outputs = [Vec::new(), Vec::new()];
         let result = run(&self.runner, &self.line, &mut outputs);
         let [text, errors] = outputs.map(|it| String::from_utf8_lossy(&it).into_owned());
-        let errors = excerpt(errors, &self.line);
+        let errors = excerpt(&errors, &self.line, &self.label);
         result.map_err(|error| format!("the command failed: {error}{errors}"))?;
         let words = text.trim_start_matches('\u{feff}').split_whitespace();
         let count = words.clone().count();
         let hosts = words.flat_map(|word| JoinTarget::from(word).host_and_port(0));
         let found = look_up_all(hosts.collect());
         if found.is_empty() {
-            return Err(format!(
-                "the command printed no addresses separated by white space{errors}"
-            ));
+            return Err(format!("no word of its output is an address{errors}"));
         }
         if found.len() < count {
             let (label, skipped) = (&self.label, count - found.len());
@@ -123,23 +131,18 @@ impl Exec {
     }
 }
 
-/// Returns the end of a command's standard error for the log, without the arguments that it repeats.
-fn excerpt(mut errors: String, line: &str) -> String {
+/// Returns the end of a command's standard error for the log, without the words of its arguments.
+fn excerpt(stderr: &str, line: &str, label: &str) -> String {
+    let is_gap = |char: char| !char.is_alphanumeric() && char != '_';
     // The arguments of `echo ... >&2` are the error message itself.
-    let is_message = |part: &str| part.contains("echo ") && part.ends_with('>');
-    for part in line.split([';', '|', '&']).filter(|it| !is_message(it)) {
-        let words = part.split([' ', '\t', '\n', '"', '\'']);
-        for (index, word) in words.filter(|it| !it.is_empty()).enumerate() {
-            let secret = match word.trim_end_matches('=').split_once('=') {
-                Some((_, value)) => value,
-                None if index == 0 || word.starts_with("--") => continue,
-                None => word,
-            };
-            // Shorter ones would match inside ordinary words.
-            if secret.len() > 3 {
-                errors = errors.replace(secret, "...");
-            }
-        }
+    let is_secret = |part: &&str| !(part.contains("echo ") && part.ends_with('>'));
+    let mut secrets = String::from_iter(line.split([';', '|', '&']).filter(is_secret));
+    secrets.extend(line.split(is_gap).flat_map(std::env::var));
+    let mut errors = String::new();
+    for piece in stderr.split_inclusive(is_gap) {
+        let (word, gap) = piece.split_at(piece.find(is_gap).unwrap_or(piece.len()));
+        let is_hidden = word.len() > 3 && secrets.contains(word) && !label.contains(word);
+        errors.extend([if is_hidden { "..." } else { word }, gap]);
     }
     let start = errors.ceil_char_boundary(errors.len().saturating_sub(SEED_ERROR_BYTES_MAX));
     match errors[start..].trim() {
@@ -217,8 +220,12 @@ mod tests {
                 r"printf '10.0.0.1\t[::1]:7\r\n? a:b'; sleep 5 &",
                 "Ok([10.0.0.1:0, [::1]:7])",
             ),
-            ("true", "no addresses"),
-            ("cat /hunter2", "cat: ...: "),
+            ("true", "no word"),
+            ("cat /hunter2", "cat: /...: "),
+            (
+                "cat /prod-hunter2/$CARGO_PKG_NAME",
+                "cat: /...-.../...-...: ",
+            ),
             ("echo access denied >&2; false", "access denied"),
             ("yes", "exceeds 64 KiB"),
             (

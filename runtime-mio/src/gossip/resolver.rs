@@ -10,11 +10,8 @@ use villein_core::io::{Host, ResolveError, ResolveId};
 
 use crate::limits::NAMES_WAITING_MAX;
 use crate::os::errors::os_error;
-use crate::os::names::TargetNames;
+use crate::os::names::{STACK_BYTES, TargetNames};
 use crate::os::threads;
-
-/// Stack size of a thread in bytes. The system's resolver needs far less.
-const STACK_BYTES: usize = 512 << 10;
 
 type Addrs = Result<Box<[SocketAddr]>, ResolveError>;
 

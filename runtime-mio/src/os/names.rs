@@ -12,7 +12,7 @@
 use std::io::{self, Read, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::JoinTarget;
@@ -21,8 +21,10 @@ use super::bounded::read_system_file;
 use crate::os::clock::Deadline;
 use crate::os::dns::{DomainName, Message, addresses};
 use crate::os::errors::{lower_first, os_error};
-use crate::os::threads::Watched;
+use crate::os::threads::{self, Watched};
 
+/// Stack size of a thread in bytes. The system's resolver needs far less.
+pub(crate) const STACK_BYTES: usize = 512 << 10;
 const NO_SUCH_HOST: &str = "no such host";
 /// Longest host name in bytes, with a final dot.
 const NAME_BYTES_MAX: usize = 254;
@@ -56,32 +58,33 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
 pub fn look_up_all(hosts: Vec<(String, u16)>) -> Vec<Box<[SocketAddr]>> {
     const THREADS: usize = 16;
     let mut found = Vec::new();
-    let queue = Arc::<Watched<Vec<_>>>::default();
+    let mut names = Vec::new();
     for (host, port) in hosts {
         match host.parse() {
             Ok(ip) => found.push([SocketAddr::new(ip, port)].into()),
-            Err(_) => queue.lock().push((host, port)),
+            Err(_) => names.push((host, port)),
         }
     }
-    let threads = queue.lock().len().min(THREADS);
-    let (sender, results) = mpsc::sync_channel(0);
-    for (queue, sender) in vec![(queue, sender); threads] {
-        let next = move || queue.lock().pop();
-        let mut answers = std::iter::from_fn(next).map(|(host, port)| look_up(&host, port));
-        _ = std::thread::Builder::new().spawn(move || answers.all(|it| sender.send(it).is_ok()));
+    let (count, queue) = (names.len(), Arc::new(Watched::new(names)));
+    let results = Arc::new(Watched::new(Vec::new()));
+    for _ in 0..count.min(THREADS) {
+        let (queue, results) = (Arc::clone(&queue), Arc::clone(&results));
+        _ = threads::spawn("resolver", STACK_BYTES, move || {
+            for (host, port) in std::iter::from_fn(|| queue.lock().pop()) {
+                let result = look_up(&host, port);
+                results.lock().push(result);
+                results.notify();
+            }
+        });
     }
-    // This outlasts a dead first name server. But a name that hangs must not hold up the others long.
-    let deadline = Deadline::after(6 * TIMEOUT);
-    while !deadline.remaining().is_zero() {
-        let wait = if found.is_empty() {
-            deadline.remaining()
-        } else {
-            TIMEOUT
-        };
-        match results.recv_timeout(wait) {
-            Ok(result) => found.extend(result),
-            Err(_) => break,
-        }
+    // This outlasts two dead name servers.
+    let mut results = results.wait(6 * TIMEOUT, |it| it.len() == count);
+    queue.lock().clear();
+    found.extend(results.drain(..).flatten());
+    // The core keeps only the first addresses, which must not always be the same dead ones.
+    if found.len() > villein_core::limits::RESOLVED_MAX {
+        let start = getrandom::u32().unwrap_or_default() as usize % found.len();
+        found.rotate_left(start);
     }
     found
 }

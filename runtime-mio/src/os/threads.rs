@@ -12,6 +12,8 @@ pub fn spawn(
     stack_bytes: usize,
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
+    // With one type of closure, the binary has the code that starts a thread only once.
+    let work: Box<dyn FnOnce() + Send> = Box::new(work);
     let builder = Builder::new().name(name.to_owned());
     builder.stack_size(stack_bytes).spawn(work)
 }

@@ -84,11 +84,15 @@ fn a_check_neither_runs_nor_shows_a_command() {
     fs::write(&file, format!(r#"{{"retry_join": "{command}"}}"#)).unwrap();
     for (words, wanted) in [
         (["-retry-join", &command], "exec=command#1"),
+        (["-retry-join", "exec:x hunter2"], "must begin with exec="),
         (["-join", &command], "cannot name a command"),
         (["-config-file", &file], "retry_join"),
         (["-retry-join=exec=touch", &trace], "in quotes"),
         (
-            ["-retry-join", "provider=aws tag_key=a tag_value=b"],
+            [
+                "-retry-join",
+                "provider=aws tag_key=a tag_value=b secret_access_key=hunter2",
+            ],
             "exec=aws ec2 describe-instances --filters Name=tag:a,Values=b",
         ),
     ] {

@@ -5,11 +5,12 @@
 //!
 //! 1. Those that answer are contacted first.
 //! 2. If one of them has led to another member, the silent ones are skipped. They remain seeds.
-//! 3. Otherwise they are contacted too, because the network may pass only TCP.
+//! 3. Otherwise they are contacted too, because the network may pass only TCP. That can take minutes,
+//!    so the seeds are pinged again meanwhile, including those that newer lookups have found.
 //!
 //! A join command pings nobody, and neither does a retry-join with a single address.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -39,29 +40,31 @@ pub(super) struct Candidates {
     pub(super) waiting: VecDeque<Candidate>,
     /// Set once an address that has answered has led to another member.
     pub(super) has_found_member: bool,
+    /// Set from the first ping of an address until `Timer::JoinPings`.
+    pub(super) awaits_acks: bool,
+    /// The addresses that were contacted after an ack, or with success. They get no second turn.
+    pub(super) done: BTreeSet<Addr>,
 }
 
 impl Candidates {
-    pub(super) fn add(&mut self, target: &JoinTarget, endpoints: &[Endpoint]) {
-        self.waiting
-            .extend(endpoints.iter().map(|&endpoint| Candidate {
-                target: target.clone(),
-                endpoint,
-                ping: Ping::Unsent,
-            }));
+    pub(super) fn add(&mut self, target: &JoinTarget, endpoint: Endpoint) {
+        self.waiting.push_back(Candidate {
+            target: target.clone(),
+            endpoint,
+            ping: Ping::Unsent,
+        });
     }
 
     /// Pings the addresses that were added since the last call.
     pub(super) fn ping(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        let timeout = ctx.config.swim.probe_timeout;
+        let (own, timeout) = (ctx.config.advertise.into(), ctx.config.swim.probe_timeout);
         for candidate in &mut self.waiting {
-            if candidate.ping == Ping::Unsent
-                && candidate.endpoint.addr != ctx.config.advertise.into()
-            {
+            if candidate.ping == Ping::Unsent && candidate.endpoint.addr != own {
                 candidate.ping = Ping::Silent;
                 for Addr(to) in candidate.endpoint.addrs() {
                     swim.shared.ping_join_target(ctx, to);
                 }
+                self.awaits_acks = true;
                 ctx.arm_in(Timer::JoinPings, timeout.min(limits::JOIN_PING_WAIT_MAX));
             }
         }
@@ -76,13 +79,13 @@ impl Candidates {
     }
 
     /// Returns the address to contact now, if there is one. `is_complete` is set if none will be added.
-    pub(super) fn next(&mut self, ctx: &Ctx<'_>, is_complete: bool) -> Option<Candidate> {
+    pub(super) fn next(&mut self, is_complete: bool) -> Option<Candidate> {
         if let Some(index) = self.waiting.iter().position(|it| it.ping != Ping::Silent) {
             return self.waiting.remove(index);
         }
         // The last chance to find a member is taken with or without an ack.
         let is_last_chance = is_complete && self.waiting.len() == 1 && !self.has_found_member;
-        if ctx.timers.is_armed(Timer::JoinPings) && !is_last_chance {
+        if self.awaits_acks && !is_last_chance {
             return None;
         }
         if self.has_found_member {

@@ -129,3 +129,41 @@ fn a_ping_can_be_sent_from_a_spare_socket() {
     assert!(!single.out.iter().any(is_probe));
     assert!(matches!(&single.sent()[0].1, Message::Ping(ping) if ping.source.is_some()));
 }
+
+#[test]
+fn a_seed_that_appears_late_overtakes_the_dead_ones() {
+    for late in [5, 9] {
+        let mut single = start(&["seeds"]);
+        single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+        single.sent();
+        for _ in 0..90 {
+            single.resolve(Ok(&[addr(late)]));
+            single.wait(100 * MILLISECOND);
+            answer_pings(&mut single, &[late]);
+            if let Some(&(id, _)) = single.dials().iter().find(|it| it.1 == addr(late)) {
+                history::answer_one(&mut single, id, &view_of([late]));
+            }
+        }
+        assert!(single.logs().contains(&Log::JoinCompleted(1)), "{late}");
+    }
+}
+
+#[test]
+fn gossip_on_the_ack_is_ignored() {
+    let mut single = start(&["10.0.0.1", "10.0.0.2"]);
+    let Message::Ping(Ping { seq, .. }) = single.sent()[0].1 else {
+        panic!("a retry-join begins with its pings");
+    };
+    let gossip = Message::Alive(view_of([3]).nodes[0].alive.clone());
+    single.hear(
+        1,
+        &[
+            Message::Ack(Ack {
+                seq,
+                coordinate: None,
+            }),
+            gossip,
+        ],
+    );
+    assert_eq!((single.dials().len(), single.status(3)), (1, None));
+}

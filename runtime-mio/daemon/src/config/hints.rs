@@ -105,12 +105,15 @@ fn of_entry(
         return vec![file.note(entry.line, message)];
     }
     let invalid = |line: usize, name: &str, example: &str| {
-        let remedy = if file.is_confidential && setting.tunable().is_none() {
-            format!("expected: {}", Settings::default().slot(&setting).form())
+        let is_hidden = file.is_confidential && setting.tunable().is_none();
+        let example = if is_hidden {
+            "'serf agent -check' shows"
+        } else if example.contains("exec=") {
+            r#"["exec=COMMAND"]"#
         } else {
-            format!("write it like {example}")
+            example
         };
-        let message = format!("invalid value for \"{name}\": {remedy}");
+        let message = format!("invalid value for \"{name}\": write it like {example}");
         file.note(line, message)
     };
     let mut notes = Vec::new();

@@ -29,7 +29,7 @@ impl IgnoredArguments {
     /// not.
     pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
         let mut targets = settings.retry_join.iter().chain([&self.first]);
-        let has_command = targets.any(|it| villein_core::JoinTarget::command(it).is_some());
+        let has_command = targets.any(|it| it.contains("exec="));
         // It may be a secret argument of a command without quotes.
         let word = if has_command { "..." } else { &self.first };
         let remedy = match word {
@@ -48,7 +48,7 @@ impl IgnoredArguments {
                  and this host cannot join it with a key. Then remove the key here, or encrypt all hosts: docs/operators/key-rotation.md"
             ));
         }
-        let behind = if flags.is_empty() {
+        let behind = if flags.is_empty() || has_command {
             String::new()
         } else {
             format!(" and the flags after it, which have no effect: {flags}")

@@ -169,8 +169,7 @@ fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), 
     let text = config_file::read(path, sources)?;
     let shown = path.display().to_string();
     let mut file = JsonFile::new(&shown, &text);
-    file.is_confidential =
-        sources == Sources::Confidential || file.text.to_lowercase().contains("\"exec=");
+    file.is_confidential = sources == Sources::Confidential;
     merged.add(&FileSource {
         path: &shown,
         file: &file,

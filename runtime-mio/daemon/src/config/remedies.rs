@@ -77,26 +77,20 @@ pub(crate) fn join_targets(settings: &Settings, origins: &Origins) -> Vec<String
 
 /// Returns what is wrong with a join target, beginning with the target unless it may have secrets.
 pub fn target_problem(target: &str) -> Option<String> {
-    if JoinTarget::command(target).is_some() {
-        return None;
-    }
-    let value = |key| {
-        target
-            .split_whitespace()
-            .find_map(|it| it.strip_prefix(key))
-    };
+    let value = |key| target.split(' ').find_map(|it| it.strip_prefix(key));
     let Some(provider) = value("provider=") else {
         return malformed(target).map(|problem| format!("'{target}' {problem}"));
     };
+    let region = value("region=").map_or(String::new(), |it| format!(" --region {it}"));
     let command = match (provider, value("tag_key="), value("tag_value=")) {
         ("aws", Some(key), Some(value)) => format!(
-            "aws ec2 describe-instances --filters Name=tag:{key},Values={value} Name=instance-state-name,Values=running \
+            "aws ec2 describe-instances{region} --filters Name=tag:{key},Values={value} Name=instance-state-name,Values=running \
              --query 'Reservations[].Instances[].PrivateIpAddress' --output text"
         ),
-        _ => format!("discover -q addrs provider={provider} ..."),
+        _ => "COMMAND".to_owned(),
     };
     Some(format!(
-        "'provider={provider} ...' cannot work: cloud auto-join is not built in. Let a command print the addresses: -retry-join=\"exec={command}\""
+        "'provider={provider} ...' cannot work: cloud auto-join is not built in. Let a command print the addresses: -retry-join=\"exec={command}\" (docs/operators/form-a-cluster.md)"
     ))
 }
 
@@ -105,7 +99,11 @@ fn malformed(target: &str) -> Option<String> {
     let is_network = target
         .split_once('/')
         .is_some_and(|(address, _)| address.parse::<IpAddr>().is_ok());
-    if target.is_empty() {
+    if JoinTarget::command(target).is_some() {
+        None
+    } else if target == crate::seed_command::MISSPELT {
+        Some("must begin with exec= to be a command".to_owned())
+    } else if target.is_empty() {
         Some("is empty: a variable may be unset".to_owned())
     } else if target != target.trim() && !target.trim().contains([',', ' ']) {
         Some("has whitespace around the address: remove it".to_owned())
