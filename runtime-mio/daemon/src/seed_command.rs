@@ -7,24 +7,23 @@
 //! The core repeats lookups every few seconds while it is alone, which a cloud's API must not see. So
 //! a result, also a failure, is reused for `retry_interval`.
 
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{io, thread};
 
 use mio::{Events, Interest, Poll, Token};
-use villein::internal::gossip::resolver::SeedCommand;
+use villein::internal::gossip::resolver::{Addrs, SeedCommand};
 use villein::internal::os::address::look_up_all;
 use villein::internal::os::clock::Clock;
-use villein::internal::os::threads::Watched;
+use villein::internal::os::threads::{self, Watched};
+use villein_core::io::ResolveError;
 use villein_core::{JoinTarget, Time};
 
+use crate::handlers::process::STACK_BYTES;
 use crate::limits::{SEED_COMMAND_TIMEOUT, SEED_ERROR_BYTES_MAX, SEED_OUTPUT_BYTES_MAX};
 use crate::subprocess::{Runner, shell};
 use crate::sys::process::pipe_from_child;
-
-type Addrs = Result<Box<[SocketAddr]>, String>;
 
 pub(crate) const MISSPELT: &str = "...exec=...";
 
@@ -43,10 +42,11 @@ pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
             commands.push((target.clone(), line));
         } else if target.contains(' ') && spellings.iter().any(|it| target.contains(it)) {
             *target = MISSPELT.to_owned();
-        } else if target.split(' ').any(|it| it.starts_with("provider=")) {
+        } else if target.contains("provider=") && target.contains(char::is_whitespace) {
             let keys = ["provider=", "region=", "tag_key=", "tag_value="];
             let is_public = |word: &&str| keys.iter().any(|key| word.starts_with(key));
-            *target = Vec::from_iter(target.split(' ').filter(is_public)).join(" ");
+            let text = target.replace(['"', '\''], "");
+            *target = Vec::from_iter(text.split_whitespace().filter(is_public)).join(" ");
         }
     }
     commands
@@ -60,7 +60,7 @@ pub(crate) fn table(lines: Vec<(String, String)>, interval: Duration) -> Vec<Arc
             line,
             interval,
             clock: Clock::start(),
-            runner: Runner::default(),
+            runner: Arc::default(),
             last: Mutex::default(),
             warning: Watched::default(),
         })
@@ -73,7 +73,7 @@ struct Exec {
     line: String,
     interval: Duration,
     clock: Clock,
-    runner: Runner,
+    runner: Arc<Runner>,
     /// When the last result expires, and that result.
     last: Mutex<Option<(Time, Addrs)>>,
     warning: Watched<Option<String>>,
@@ -93,7 +93,7 @@ impl SeedCommand for Exec {
             return result.clone();
         }
         let next_run = self.clock.now() + self.interval;
-        let result = self.addresses();
+        let result = self.addresses().map(Box::from).map_err(ResolveError);
         *last = Some((next_run.max(self.clock.now()), result.clone()));
         result
     }
@@ -108,7 +108,7 @@ impl SeedCommand for Exec {
 }
 
 impl Exec {
-    fn addresses(&self) -> Addrs {
+    fn addresses(&self) -> Result<Vec<SocketAddr>, String> {
         let mut outputs = [Vec::new(), Vec::new()];
         let result = run(&self.runner, &self.line, &mut outputs);
         let [text, errors] = outputs.map(|it| String::from_utf8_lossy(&it).into_owned());
@@ -127,7 +127,7 @@ impl Exec {
                 format!("{label}: skipped {skipped} of {count} words that are no address");
             *self.warning.lock() = Some(warning);
         }
-        Ok(found.concat().into())
+        Ok(found.concat())
     }
 }
 
@@ -135,13 +135,15 @@ impl Exec {
 fn excerpt(stderr: &str, line: &str, label: &str) -> String {
     let is_gap = |char: char| !char.is_alphanumeric() && char != '_';
     // The arguments of `echo ... >&2` are the error message itself.
-    let is_secret = |part: &&str| !(part.contains("echo ") && part.ends_with('>'));
+    let is_secret = |it: &&str| !(it.contains("echo ") && it.ends_with('>')) || it.ends_with("2>");
     let mut secrets = String::from_iter(line.split([';', '|', '&']).filter(is_secret));
     secrets.extend(line.split(is_gap).flat_map(std::env::var));
+    let is_argument = |it: &str| it.len() > 3 && secrets.contains(it) && !label.contains(it);
     let mut errors = String::new();
     for piece in stderr.split_inclusive(is_gap) {
         let (word, gap) = piece.split_at(piece.find(is_gap).unwrap_or(piece.len()));
-        let is_hidden = word.len() > 3 && secrets.contains(word) && !label.contains(word);
+        // A colour code or `%20` can be glued to its front.
+        let is_hidden = (0..4).flat_map(|at| word.get(at..)).any(is_argument);
         errors.extend([if is_hidden { "..." } else { word }, gap]);
     }
     let start = errors.ceil_char_boundary(errors.len().saturating_sub(SEED_ERROR_BYTES_MAX));
@@ -153,36 +155,34 @@ fn excerpt(stderr: &str, line: &str, label: &str) -> String {
 
 /// Collects standard output and error until the command ends. A process that it leaves behind may
 /// keep the pipes open, so their end is not awaited.
-fn run(runner: &Runner, line: &str, [text, errors]: &mut [Vec<u8>; 2]) -> io::Result<()> {
+fn run(runner: &Arc<Runner>, line: &str, [text, errors]: &mut [Vec<u8>; 2]) -> io::Result<()> {
     const LIMIT: usize = SEED_OUTPUT_BYTES_MAX;
     let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(2));
     let [(mut stdout, out), (mut stderr, err)] = [pipe_from_child()?, pipe_from_child()?];
-    for pipe in [&mut stdout, &mut stderr] {
-        poll.registry()
-            .register(pipe, Token(0), Interest::READABLE)?;
-    }
+    let registry = poll.registry();
+    registry.register(&mut stdout, Token(0), Interest::READABLE)?;
+    registry.register(&mut stderr, Token(1), Interest::READABLE)?;
     let mut command = shell(line);
     command.stdout(out).stderr(err);
-    let wait = move || runner.run(command, [].into(), SEED_COMMAND_TIMEOUT);
-    thread::scope(|scope| {
-        let mut pipes = [stdout, stderr];
-        let process = thread::Builder::new().spawn_scoped(scope, wait)?;
-        let mut has_ended = false;
-        while !has_ended {
-            _ = poll.poll(&mut events, Some(Duration::from_millis(20)));
-            has_ended = process.is_finished();
-            for (pipe, bytes) in pipes.iter_mut().zip([&mut *text, errors]) {
-                _ = pipe.take(LIMIT as u64 + 1).read_to_end(bytes);
-            }
-            errors.drain(..errors.len().saturating_sub(LIMIT));
-            if text.len() > LIMIT {
-                runner.kill();
-                return Err(io::Error::other("its output exceeds 64 KiB"));
-            }
+    let end = Arc::new(Watched::new(None));
+    let (waiter, outcome) = (Arc::clone(runner), Arc::clone(&end));
+    threads::spawn("command", STACK_BYTES, move || {
+        let result = waiter.run(command, [].into(), SEED_COMMAND_TIMEOUT);
+        *outcome.lock() = Some(result);
+    })?;
+    loop {
+        _ = poll.poll(&mut events, Some(Duration::from_millis(20)));
+        let result = end.lock().take();
+        _ = (&mut stdout).take(LIMIT as u64 + 1).read_to_end(text);
+        _ = (&mut stderr).take(LIMIT as u64).read_to_end(errors);
+        errors.drain(..errors.len().saturating_sub(LIMIT));
+        if text.len() > LIMIT {
+            runner.kill();
+            return Err(io::Error::other("its output exceeds 64 KiB"));
+        } else if let Some(result) = result {
+            return result.map_err(|failure| io::Error::other(failure.to_string()));
         }
-        let result = process.join().map_err(|_| io::ErrorKind::Other)?;
-        result.map_err(|failure| io::Error::other(failure.to_string()))
-    })
+    }
 }
 
 #[cfg(all(test, unix))]
@@ -227,6 +227,7 @@ mod tests {
                 "cat: /...-.../...-...: ",
             ),
             ("echo access denied >&2; false", "access denied"),
+            ("printf '%%20%s' hunter2 >&2", "%..."),
             ("yes", "exceeds 64 KiB"),
             (
                 "T=hunter2; echo ::1; seq 99999 >&2; echo bad $T >&2; exit 3",

@@ -2,18 +2,18 @@
 
 #![expect(clippy::disallowed_methods, reason = "it runs off the loop")]
 
+use std::fmt;
 use std::io::{self, Write as _};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
-use std::{fmt, thread};
 
 use villein::internal::os::errors::os_error;
-use villein::internal::os::threads::Watched;
+use villein::internal::os::threads::{self, Watched};
 use villein_core::limits::HANDLER_KILL_DELAY;
 
-use crate::handlers::process::SUPERVISOR_VARIABLES;
+use crate::handlers::process::{STACK_BYTES, SUPERVISOR_VARIABLES};
 use crate::sys::process::{self, Killer};
 
 /// Time that a process gets to die of SIGKILL.
@@ -79,7 +79,7 @@ impl Runner {
         // The process need not read its input, and may pass the pipe on to a service that outlives it.
         // So nobody waits for this thread.
         let feed = move || _ = writer.write_all(&input);
-        thread::Builder::new().spawn(feed).map_err(Failure::Start)?;
+        threads::spawn("command", STACK_BYTES, feed).map_err(Failure::Start)?;
 
         let killer = &self.killer;
         let (sender, ended) = sync_channel(1);
@@ -87,7 +87,7 @@ impl Runner {
             let killer = Arc::clone(killer);
             move || _ = sender.send(process::run(command, stdin, Some(&killer), drop))
         };
-        thread::Builder::new().spawn(wait).map_err(Failure::Start)?;
+        threads::spawn("command", STACK_BYTES, wait).map_err(Failure::Start)?;
 
         let mut result = ended.recv_timeout(timeout);
         if matches!(result, Err(RecvTimeoutError::Timeout)) && killer.terminate().is_none() {

@@ -13,17 +13,15 @@ use crate::os::errors::os_error;
 use crate::os::names::{STACK_BYTES, TargetNames};
 use crate::os::threads;
 
-type Addrs = Result<Box<[SocketAddr]>, ResolveError>;
+/// The result of a lookup.
+pub type Addrs = Result<Box<[SocketAddr]>, ResolveError>;
 
 /// A command of the daemon that prints the addresses to join.
 pub trait SeedCommand: Send + Sync {
     /// Returns the join target that stands for the command.
     fn label(&self) -> &str;
     /// Returns the addresses, with port 0 where none is named. It blocks.
-    ///
-    /// # Errors
-    /// Fails if the command does, or if it prints no address.
-    fn resolve(&self) -> Result<Box<[SocketAddr]>, String>;
+    fn resolve(&self) -> Addrs;
     /// Takes the warning about a run that has succeeded.
     fn take_warning(&self) -> Option<String>;
     /// Ends the run in progress.
@@ -78,11 +76,12 @@ impl Resolver {
         let waker = Arc::clone(&self.waker);
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         let spawned = threads::spawn("resolver", STACK_BYTES, move || {
+            let mut names = TargetNames::default();
             let addrs = match command {
                 Some(command) => command.resolve(),
-                None => TargetNames::default().look_up(&host.name, host.port),
+                None => names.look_up(&host.name, host.port).map_err(ResolveError),
             };
-            if sender.send(addrs.map_err(ResolveError)).is_ok() {
+            if sender.send(addrs).is_ok() {
                 // If this fails, the loop takes the result in its next iteration.
                 let _ = waker.wake();
             }

@@ -7,13 +7,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::mpsc::sync_channel;
-use std::thread;
 use std::time::Duration;
 
 use villein_core::JoinTarget;
 
 use crate::os::clock::Deadline;
-use crate::os::names;
+use crate::os::{names, threads};
 
 /// The way to a join target.
 #[derive(Clone, Copy)]
@@ -54,9 +53,8 @@ pub(crate) fn resolve_within(
             // A lookup cannot be cancelled, so its thread may outlast the wait. If no thread starts,
             // there is no answer either.
             Err(_) => {
-                _ = thread::Builder::new()
-                    .name("names".to_owned())
-                    .spawn(move || sender.send(look_up(&host)))
+                let work = move || _ = sender.send(look_up(&host));
+                _ = threads::spawn("names", names::STACK_BYTES, work);
             }
         }
         answer

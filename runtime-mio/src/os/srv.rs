@@ -18,16 +18,14 @@ use crate::limits::NAME_ADDRESSES_MAX;
 const TRUNCATED: u8 = 0x02;
 const CONCLUSIVE: [u8; 2] = [0, 3];
 
-/// Returns the addresses of a service. A `port` other than 0 replaces those of the records.
-pub(super) fn look_up(name: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
+/// Returns the addresses of a service. A `fixed_port` other than 0 replaces those of the records.
+pub(super) fn look_up(name: &str, fixed_port: u16) -> Result<Box<[SocketAddr]>, String> {
     let failed = |reason: String| format!("lookup {name}: {reason}");
     let records = search(&read_system_file("/etc/resolv.conf".as_ref()), name).map_err(failed)?;
     let mut hosts = Vec::new();
     for record in &records {
-        if let Data::Srv {
-            port: own @ 1..,
-            target,
-        } = &record.data
+        if let Data::Srv { port, target } = &record.data
+            && *port != 0
         {
             // Servers often add the addresses of the targets.
             let added = records.iter().filter(|it| it.name == *target);
@@ -35,7 +33,7 @@ pub(super) fn look_up(name: &str, port: u16) -> Result<Box<[SocketAddr]>, String
             if ips.is_empty() {
                 ips.push(target.text());
             }
-            let port = if port == 0 { *own } else { port };
+            let port = if fixed_port == 0 { *port } else { fixed_port };
             hosts.extend(ips.into_iter().map(|host| (host, port)));
         }
     }
@@ -51,9 +49,7 @@ fn search(config: &str, name: &str) -> Result<Vec<Record>, String> {
     // Each server is asked twice before it is given up, because a datagram can be lost.
     let mut servers = Vec::from_iter(config.lines().filter_map(name_server_of).take(3)).repeat(2);
     if servers.is_empty() {
-        return Err(
-            "SRV records need a nameserver in /etc/resolv.conf, which this system lacks".into(),
-        );
+        return Err("SRV records need a nameserver in /etc/resolv.conf".into());
     }
     let mut reason = "invalid name".to_owned();
     for name in full_names(config, name) {

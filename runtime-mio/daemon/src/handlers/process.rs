@@ -32,7 +32,7 @@ use crate::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
 use crate::sys::process::{self, Killer, SHELL, status_text};
 
 /// Stack size of the thread that starts and waits for the process.
-const STACK_BYTES: usize = 128 << 10;
+pub(crate) const STACK_BYTES: usize = 128 << 10;
 
 /// Delay before the next attempt to kill a process that has not started yet.
 const KILL_AGAIN: Duration = Duration::from_millis(100);
