@@ -466,9 +466,9 @@ impl Node {
             ),
             Err(error) => self.on_unusable(from, error, out),
         }
-        // Serf adds its gossip to any ack, but only the join's push/pull can tell what is outdated.
+        // Gossip on the ack of a join target may be outdated, or come from another cluster.
         if let Some(Message::Ack(ack)) = messages.first().map(|it| &it.message)
-            && self.swim.shared.pings.is_for_join(ack.seq)
+            && self.swim.shared.pings.is_for_join_target(ack.seq)
         {
             messages.truncate(1);
         }

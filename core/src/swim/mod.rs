@@ -439,7 +439,7 @@ impl Swim {
     /// Handles a stream ping that the peer accepted but closed without an ack, for example because
     /// it has another label or key.
     pub(crate) fn on_stream_rejected(&mut self, seq: SeqNo) {
-        if let Some(PingPurpose::Absent(addr)) = self.shared.pings.purpose(seq) {
+        if let Some(PingPurpose::Absent { addr, .. }) = self.shared.pings.purpose(seq) {
             self.shared.events.push(SwimEvent::AbsentRejected(addr));
         }
     }

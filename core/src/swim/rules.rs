@@ -566,7 +566,9 @@ impl Rules {
                 }
             }
             Some(PingPurpose::JoinTarget(addr)) => shared.events.push(SwimEvent::JoinAck(addr)),
-            Some(PingPurpose::Absent(addr)) => shared.events.push(SwimEvent::AbsentAnswer(addr)),
+            Some(PingPurpose::Absent { addr, .. }) => {
+                shared.events.push(SwimEvent::AbsentAnswer(addr))
+            }
             Some(PingPurpose::Unproven(slot) | PingPurpose::RollCall(slot)) => {
                 // A seed that joins itself through a gateway pings its own address.
                 if slot != ctx.table.me() {

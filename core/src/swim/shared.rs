@@ -171,8 +171,9 @@ impl Shared {
         to: SocketAddr,
         channel: Channel,
     ) {
+        let (addr, has_name) = (GossipAddr::from(to), name.is_some());
         let name = name.cloned().unwrap_or_else(|| Name::from(""));
-        let purpose = PingPurpose::Absent(GossipAddr::from(to));
+        let purpose = PingPurpose::Absent { addr, has_name };
         if channel == Channel::Stream {
             let seq = self.pings.new_seq(ctx.rng);
             self.pings.expect(seq, purpose);

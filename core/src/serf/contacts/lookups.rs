@@ -1,4 +1,4 @@
-//! Looks up the names of the retry-join targets while this node reaches no other member.
+//! Looks up the names of the retry-join targets while this node reaches no other member, or is joining.
 //!
 //! The name of a new pod may resolve seconds after its start, and seeds may return at other
 //! addresses. The next join attempt would find that out only after `retry_interval`. So each tick of
@@ -16,6 +16,7 @@ use crate::api::open::Contact;
 use crate::base::types::{JoinTarget, TargetAddr};
 use crate::serf::contacts::Contacts;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 
 /// The lookup that the driver has not answered yet.
@@ -33,7 +34,8 @@ fn targets<'a>(ctx: &Ctx<'a>) -> &'a [JoinTarget] {
 
 impl Contacts {
     pub(super) fn wants_lookups(&self, ctx: &Ctx<'_>) -> bool {
-        self.contact() != Contact::Connected && targets(ctx).iter().any(JoinTarget::is_name)
+        (self.contact() != Contact::Connected || ctx.timers.is_armed(Timer::JoinPings))
+            && targets(ctx).iter().any(JoinTarget::is_name)
     }
 
     /// Starts with the first name, unless the lookups of an earlier tick are still running.

@@ -149,21 +149,42 @@ fn a_seed_that_appears_late_overtakes_the_dead_ones() {
 }
 
 #[test]
+fn a_long_attempt_skips_addresses_that_the_name_has_dropped() {
+    let mut single = start(&["seeds"]);
+    single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+    single.meet(9);
+    for _ in 0..200 {
+        single.resolve(Ok(&[1, 2, 3, 5].map(addr)));
+        single.wait(100 * MILLISECOND);
+        answer_pings(&mut single, &[9]);
+    }
+    let dialed = Vec::from_iter(single.dials().iter().map(|it| it.1));
+    assert!(dialed.contains(&addr(5)) && !dialed.contains(&addr(4)));
+}
+
+#[test]
 fn gossip_on_the_ack_is_ignored() {
-    let mut single = start(&["10.0.0.1", "10.0.0.2"]);
-    let Message::Ping(Ping { seq, .. }) = single.sent()[0].1 else {
-        panic!("a retry-join begins with its pings");
-    };
-    let gossip = Message::Alive(view_of([3]).nodes[0].alive.clone());
-    single.hear(
-        1,
-        &[
-            Message::Ack(Ack {
-                seq,
-                coordinate: None,
-            }),
-            gossip,
-        ],
-    );
-    assert_eq!((single.dials().len(), single.status(3)), (1, None));
+    // With one target, the first ping is that of an absent seed.
+    for targets in [&["10.0.0.1", "10.0.0.2"][..], &["10.0.0.1"]] {
+        let mut single = start(targets);
+        let mut pings = (0..100).filter_map(|_| {
+            single.wait(100 * MILLISECOND);
+            single.sent().pop()
+        });
+        let Some((_, Message::Ping(Ping { seq, .. }))) = pings.next() else {
+            panic!("no seed was pinged");
+        };
+        let gossip = Message::Alive(view_of([3]).nodes[0].alive.clone());
+        single.hear(
+            1,
+            &[
+                Message::Ack(Ack {
+                    seq,
+                    coordinate: None,
+                }),
+                gossip,
+            ],
+        );
+        assert_eq!(single.status(3), None);
+    }
 }
