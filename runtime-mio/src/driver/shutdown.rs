@@ -165,7 +165,9 @@ impl<P: Parts> Driver<P> {
             if !has_more || now >= until {
                 return;
             }
-            if self.wait_for_sources(until.since(now)).is_err() {
+            // A signal interrupts the wait, also that of a child process that ends.
+            let waited = self.wait_for_sources(until.since(now));
+            if waited.is_err_and(|error| error.kind() != io::ErrorKind::Interrupted) {
                 return;
             }
         }

@@ -279,6 +279,33 @@ fn at_the_end_clients_have_a_moment_to_read_what_they_are_owed() {
     );
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_signal_does_not_shorten_the_wait_for_clients() {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let mut agent = agent();
+    let _stream = client_of(&mut agent, &[]);
+    serve(&mut agent);
+    owe(&mut agent);
+    signal_hook::flag::register(Signal::URG.as_raw(), std::sync::Arc::default()).unwrap();
+    // Linux delivers a signal to the thread whose id it was sent to.
+    let path = std::fs::read_link("/proc/thread-self").unwrap();
+    let id = path.file_name().unwrap().to_string_lossy().parse().unwrap();
+    let (done, waiting) = std::sync::mpsc::sync_channel(1);
+    let sender = std::thread::spawn(move || {
+        while waiting.recv_timeout(CLIENT_GOODBYE_MAX / 10).is_err() {
+            kill_process(Pid::from_raw(id).unwrap(), Signal::URG).unwrap();
+        }
+    });
+    let before = agent.now();
+    agent.close_clients();
+    let waited = agent.now().since(before);
+    done.send(()).unwrap();
+    sender.join().unwrap();
+    assert!(waited >= CLIENT_GOODBYE_MAX, "{waited:?}");
+}
+
 /// Queues more data for the first client than its socket accepts.
 pub(crate) fn owe(agent: &mut TestAgent) {
     let record = QueryRecord::Response {
