@@ -340,7 +340,11 @@ impl UserEvents {
                 ctx.notes.push(Note::Discarded(count));
             }
         }
+        // The ages of events must leave out jumps of the clock, which only a missed deadline reveals.
+        // A lone node has no probes to provide such deadlines.
+        let needs_ticks = self.log.first_arrival().is_some() && !ctx.table.has_live_others();
         let times = [
+            needs_ticks.then(|| ctx.now + ctx.config.swim.probe_interval),
             holding.as_ref().map(|it| it.wake_at),
             self.release(ctx, holding.map_or(END, |it| it.limit)),
             self.log.expiry().map(|at| at + EXPIRY_DELAY),

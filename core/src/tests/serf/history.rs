@@ -431,3 +431,20 @@ fn the_first_event_of_a_new_cluster_arrives_even_without_datagrams() {
     cluster.run(120 * SECOND);
     assert_eq!(cluster.count_events("user 1 first"), 4);
 }
+
+#[test]
+fn a_lone_node_notices_a_jump_of_its_clock_only_while_it_has_events() {
+    for (peers, has_event) in [(0, false), (0, true), (1, true)] {
+        let mut single = SingleNode::with_peers(peers, |_| ());
+        if has_event {
+            single.command(send_event("deploy", b""));
+        }
+        single.live(900 * SECOND, |_| true);
+        // The peer fails and is no longer probed.
+        single.wait(900 * SECOND);
+        single.now = single.now + 90 * SECOND;
+        single.give(Stimulus::Tick);
+        let pause = single.node.longest_pause(SECOND);
+        assert_eq!(pause >= Some(89 * SECOND), has_event, "{peers}: {pause:?}");
+    }
+}
