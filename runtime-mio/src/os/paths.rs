@@ -5,14 +5,14 @@
     reason = "runs at the start, or in the thread of a scan"
 )]
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use villein_core::JoinTarget;
 
 use crate::os::clock::Deadline;
-use crate::os::{names, threads};
+use crate::os::{names, sockets, threads};
 
 /// The way to a join target.
 #[derive(Clone, Copy)]
@@ -80,13 +80,8 @@ fn look_up(host: &str) -> Vec<IpAddr> {
     found.iter().flatten().map(|addr| addr.ip()).collect()
 }
 
-/// Returns the source address of packets to `target`. Connecting a UDP socket sends nothing.
+/// Returns the source address of packets to `target`.
 pub(super) fn source_towards(target: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = match target {
-        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = mio::net::UdpSocket::bind((any, 0).into()).ok()?;
-    socket.connect((target, 9).into()).ok()?;
+    let socket = sockets::connect_udp((target, 9).into()).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }

@@ -214,6 +214,19 @@ fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, 
     Ok(socket)
 }
 
+/// Opens a UDP socket at the address from which this host reaches `addr`. It sends nothing.
+#[expect(clippy::disallowed_methods, reason = "it looks up no name")]
+pub fn connect_udp(addr: SocketAddr) -> io::Result<UdpSocket> {
+    let any = if addr.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    };
+    let socket = UdpSocket::bind(any)?;
+    socket.connect(addr)?;
+    Ok(socket)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,15 +3,14 @@
 //! The name servers and search domains are those of `resolv.conf`. Priorities and weights are ignored,
 //! because a join contacts all addresses. Every function here can block.
 
-#![expect(clippy::disallowed_methods, reason = "each lookup has its own thread")]
-
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
 use super::bounded::read_system_file;
 use super::dns::{Data, DomainName, Message, Record, TYPE_SRV};
-use super::errors::os_error;
+use super::errors::{attempt, os_error};
 use super::names::{Connection, TIMEOUT, look_up_all, name_server_of};
+use super::sockets::connect_udp;
 use crate::limits::NAME_ADDRESSES_MAX;
 
 /// The header's flag for a truncated answer, and the codes for success and for an unknown name.
@@ -122,15 +121,12 @@ fn ask(server: SocketAddr, name: &DomainName) -> io::Result<Option<Vec<Record>>>
 }
 
 fn ask_over_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind(match server {
-        SocketAddr::V4(_) => SocketAddr::from(([0; 4], 0)),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    })?;
-    socket.connect(server)?;
+    let socket = connect_udp(server)?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.send(question)?;
     let mut answer = [0; 4096];
-    socket.recv(&mut answer).map(|len| answer[..len].to_vec())
+    let len = attempt(|| socket.recv(&mut answer))?.ok_or(io::ErrorKind::TimedOut)?;
+    Ok(answer[..len].to_vec())
 }
 
 #[cfg(test)]

@@ -15,10 +15,11 @@ use std::io::{
     self,
     ErrorKind::{Interrupted, TimedOut},
 };
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use villein::internal::os::errors::os_error;
+use villein::internal::os::sockets::connect_udp;
 use villein_core::faults::group_links;
 use villein_core::types::SeqNo;
 use villein_core::wire::memberlist::PacketForm;
@@ -442,14 +443,7 @@ struct Sent {
 
 impl<'s> Socket<'s> {
     fn new(survey: &'s Survey<'s>, member: &Observer<'_>) -> io::Result<Self> {
-        let any: IpAddr = if member.addr.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        // Connecting sends nothing. It selects the address from which this host reaches the cluster.
-        let route = UdpSocket::bind((any, 0))?;
-        route.connect(member.addr)?;
+        let route = connect_udp(member.addr)?;
         let socket = UdpSocket::bind((route.local_addr()?.ip(), 0))?;
         // The system may discard a datagram after it has reported the socket as readable.
         socket.set_read_timeout(Some(ROUND))?;

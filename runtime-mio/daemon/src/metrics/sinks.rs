@@ -16,9 +16,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
+use villein::internal::os::sockets::connect_udp;
+use villein::internal::os::{address, threads};
+
 use crate::config::CheckedSettings;
 use crate::limits::{METRIC_BATCHES_MAX, METRIC_PACKET_BYTES_MAX};
-use villein::internal::os::{address, threads};
 
 /// Timeout for connecting to a server and for writing to it.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,17 +92,6 @@ fn start<S: 'static>(
         }
     });
     started.is_ok().then_some(sender)
-}
-
-fn connect_udp(addr: SocketAddr) -> io::Result<UdpSocket> {
-    let any = if addr.is_ipv4() {
-        "0.0.0.0:0"
-    } else {
-        "[::]:0"
-    };
-    let socket = UdpSocket::bind(any)?;
-    socket.connect(addr)?;
-    Ok(socket)
 }
 
 /// Sends a batch as UDP packets. `ConnectionRefused` refers to an earlier packet, so the current
