@@ -9,10 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::go::quoted::GoQuoted;
 
-/// The start of the label that stands for a command of the daemon.
-const COMMAND: &str = "exec=";
-const SRV: &str = "dnssrv+";
-
 /// A join target in the operator's notation: `[name/]host[:port]`. The host `dnssrv+NAME` stands for
 /// the SRV records of a name, which the driver resolves.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,13 +39,13 @@ impl JoinTarget {
     /// Returns the command of `exec=COMMAND`.
     #[doc(hidden)]
     pub fn command(text: &str) -> Option<&str> {
-        strip(text.trim_start(), COMMAND)
+        strip(text.trim_start(), "exec=")
     }
 
     /// Returns the name whose SRV records a host stands for.
     #[doc(hidden)]
     pub fn service(host: &str) -> Option<&str> {
-        strip(host, SRV).or_else(|| strip(host, "dnssrvnoa+"))
+        strip(host, "dnssrv+").or_else(|| strip(host, "dnssrvnoa+"))
     }
 
     /// Returns `true` if it would be resolved as a command, however it is spelt.

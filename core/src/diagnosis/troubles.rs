@@ -9,6 +9,7 @@ use super::survey::ASKER;
 use super::words::{NAMES_SHOWN, names};
 use crate::api::why::{Cause, Trouble};
 use crate::base::faults;
+use crate::base::types::JoinTarget;
 
 /// Adds one finding for each trouble, with all members that have it.
 pub(super) fn report(case: &mut Case<'_>) {
@@ -55,19 +56,19 @@ pub(super) fn unresolved_targets(case: &mut Case<'_>) {
     if targets.is_empty() || !case.survey.is_asker_alone() {
         return;
     }
-    let targets = faults::list(targets, NAMES_SHOWN);
+    let list = faults::list(targets, NAMES_SHOWN);
     let headline =
-        format!("{name} is alone, and none of its join targets resolves to an address: {targets}.");
-    let causes = [
-        "the name in 'retry_join' is wrong, or has no DNS record yet",
-        "the DNS server is unreachable",
-    ];
-    let command = ["the command in 'retry_join' fails, or prints no address"];
-    let has_command = targets.contains("exec=");
-    let advice = Advice::new(
-        if has_command { &command } else { &causes },
-        "read the error after 'Failed to resolve' in the agent's log",
-    );
+        format!("{name} is alone, and none of its join targets resolves to an address: {list}.");
+    let mut causes = Vec::new();
+    if targets.iter().any(|it| JoinTarget::command(it).is_none()) {
+        causes.push("the name in 'retry_join' is wrong, or has no DNS record yet");
+        causes.push("the DNS server is unreachable");
+    }
+    if targets.iter().any(|it| JoinTarget::command(it).is_some()) {
+        causes.push("the command in 'retry_join' fails, or prints no address");
+    }
+    let next = "read the error after 'Failed to resolve' in the agent's log";
+    let advice = Advice::new(&causes, next);
     case.blame(
         Cause::JoinFailing,
         ASKER,

@@ -27,10 +27,20 @@ use crate::sys::process::pipe_from_child;
 
 pub(crate) const MISSPELT: &str = "...exec=...";
 
+/// Returns `true` if the text may have a command, even a misspelt one, and so must not be shown.
+pub(crate) fn is_mentioned(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    // The handler `query:exec=...` and the host `web-exec:7946` are no commands.
+    let is_name = |char: char| char.is_ascii_alphanumeric() || "_:".contains(char);
+    text.match_indices("exec").any(|(at, word)| {
+        !text[..at].trim_end_matches('-').ends_with(is_name)
+            && text[at + word.len()..].trim_start().starts_with(['=', ':'])
+    })
+}
+
 /// Replaces each command by a label, and returns both. Similar targets lose their secrets too.
 pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
     let mut commands = Vec::new();
-    let spellings = ["exec=", "exec =", "exec:"];
     for target in targets {
         if let Some(line) = JoinTarget::command(target).map(str::to_owned) {
             let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/".contains(char);
@@ -40,7 +50,7 @@ pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
             let number = commands.len() + 1;
             *target = format!("exec={}#{number}", program.unwrap_or("command"));
             commands.push((target.clone(), line));
-        } else if target.contains(' ') && spellings.iter().any(|it| target.contains(it)) {
+        } else if target.contains(' ') && is_mentioned(target) {
             *target = MISSPELT.to_owned();
         } else if target.contains("provider=") && target.contains(char::is_whitespace) {
             let keys = ["provider=", "region=", "tag_key=", "tag_value="];
@@ -62,7 +72,6 @@ pub(crate) fn table(lines: Vec<(String, String)>, interval: Duration) -> Vec<Arc
             clock: Clock::start(),
             runner: Arc::default(),
             last: Mutex::default(),
-            warning: Watched::default(),
         })
     };
     lines.into_iter().map(entry).collect()
@@ -76,7 +85,6 @@ struct Exec {
     runner: Arc<Runner>,
     /// When the last result expires, and that result.
     last: Mutex<Option<(Time, Addrs)>>,
-    warning: Watched<Option<String>>,
 }
 
 impl SeedCommand for Exec {
@@ -85,7 +93,7 @@ impl SeedCommand for Exec {
     }
 
     #[expect(clippy::disallowed_methods, reason = "each lookup has its own thread")]
-    fn resolve(&self) -> Addrs {
+    fn resolve(&self, warning: &mut Option<String>) -> Addrs {
         // A lookup that waits for the lock gets the result of the run in progress.
         let asked = self.clock.now();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -93,13 +101,9 @@ impl SeedCommand for Exec {
             return result.clone();
         }
         let next_run = self.clock.now() + self.interval;
-        let result = self.addresses().map(Box::from).map_err(ResolveError);
+        let result = self.addresses(warning).map(Box::from).map_err(ResolveError);
         *last = Some((next_run.max(self.clock.now()), result.clone()));
         result
-    }
-
-    fn take_warning(&self) -> Option<String> {
-        self.warning.lock().take()
     }
 
     fn stop(&self) {
@@ -108,24 +112,23 @@ impl SeedCommand for Exec {
 }
 
 impl Exec {
-    fn addresses(&self) -> Result<Vec<SocketAddr>, String> {
+    fn addresses(&self, warning: &mut Option<String>) -> Result<Vec<SocketAddr>, String> {
         let mut outputs = [Vec::new(), Vec::new()];
         let result = run(&self.runner, &self.line, &mut outputs);
         let [text, errors] = outputs.map(|it| String::from_utf8_lossy(&it).into_owned());
-        let errors = excerpt(&errors, &self.line, &self.label);
-        result.map_err(|error| format!("the command failed: {error}{errors}"))?;
+        let errors = || excerpt(&errors, &self.line, &self.label);
+        result.map_err(|error| format!("the command failed: {error}{}", errors()))?;
         let words = text.trim_start_matches('\u{feff}').split_whitespace();
         let count = words.clone().count();
         let hosts = words.flat_map(|word| JoinTarget::from(word).host_and_port(0));
         let found = look_up_all(hosts.collect());
         if found.is_empty() {
-            return Err(format!("no word of its output is an address{errors}"));
+            return Err(format!("no word of its output is an address{}", errors()));
         }
         if found.len() < count {
             let (label, skipped) = (&self.label, count - found.len());
-            let warning =
-                format!("{label}: skipped {skipped} of {count} words that are no address");
-            *self.warning.lock() = Some(warning);
+            let text = format!("{label}: skipped {skipped} of {count} words that are no address");
+            *warning = Some(text);
         }
         Ok(found.concat())
     }
@@ -198,11 +201,22 @@ mod tests {
     }
 
     #[test]
+    fn a_name_that_contains_exec_is_no_command() {
+        for text in ["EXEC=a", "[\"exec = a", "--exec:a", "/libexec/a,exec=b"] {
+            assert!(is_mentioned(text), "{text}");
+        }
+        for text in ["query:exec=a", "web-exec:7946", "executor=a", "exec a"] {
+            assert!(!is_mentioned(text), "{text}");
+        }
+    }
+
+    #[test]
     fn skipped_words_are_reported_once() {
         let command = command("echo ::1 a:b", 600);
         for is_first in [true, false] {
-            assert!(command.resolve().is_ok());
-            assert_eq!(command.take_warning().is_some(), is_first);
+            let mut warning = None;
+            assert!(command.resolve(&mut warning).is_ok());
+            assert_eq!(warning.is_some(), is_first);
         }
     }
 
@@ -234,7 +248,7 @@ mod tests {
                 "nbad ...",
             ),
         ] {
-            let result = format!("{:?}", command(line, 0).resolve());
+            let result = format!("{:?}", command(line, 0).resolve(&mut None));
             assert!(
                 result.contains(wanted) && result.len() < 1000,
                 "{line}: {result}"
@@ -246,7 +260,10 @@ mod tests {
     fn a_result_is_reused_for_the_interval() {
         for (seconds, is_reused) in [(0, false), (600, true)] {
             let command = command("echo $$ >&2", seconds);
-            assert_eq!(command.resolve() == command.resolve(), is_reused);
+            assert_eq!(
+                command.resolve(&mut None) == command.resolve(&mut None),
+                is_reused
+            );
         }
     }
 }

@@ -233,8 +233,8 @@ impl<P: Parts> Driver<P> {
         for problem in self.network.log_problems(now, &mut self.logger) {
             self.request(Asker::Nobody, problem);
         }
-        while let Some((id, result)) = self.resolver.take() {
-            if let Some(warning) = self.resolver.take_warning() {
+        while let Some((id, result, warning)) = self.resolver.take() {
+            if let Some(warning) = warning {
                 self.logger.warn(format_args!("agent: {warning}"));
             }
             self.feed(now, Stimulus::Resolved { id, result });

@@ -20,10 +20,8 @@ pub type Addrs = Result<Box<[SocketAddr]>, ResolveError>;
 pub trait SeedCommand: Send + Sync {
     /// Returns the join target that stands for the command.
     fn label(&self) -> &str;
-    /// Returns the addresses, with port 0 where none is named. It blocks.
-    fn resolve(&self) -> Addrs;
-    /// Takes the warning about a run that has succeeded.
-    fn take_warning(&self) -> Option<String>;
+    /// Returns the addresses, with port 0 where none is named. It blocks, and may set a warning.
+    fn resolve(&self, warning: &mut Option<String>) -> Addrs;
     /// Ends the run in progress.
     fn stop(&self);
 }
@@ -31,7 +29,7 @@ pub trait SeedCommand: Send + Sync {
 /// A lookup that is running.
 struct Lookup {
     id: ResolveId,
-    result: Receiver<Addrs>,
+    result: Receiver<(Addrs, Option<String>)>,
 }
 
 /// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
@@ -77,11 +75,12 @@ impl Resolver {
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         let spawned = threads::spawn("resolver", STACK_BYTES, move || {
             let mut names = TargetNames::default();
+            let mut warning = None;
             let addrs = match command {
-                Some(command) => command.resolve(),
+                Some(command) => command.resolve(&mut warning),
                 None => names.look_up(&host.name, host.port).map_err(ResolveError),
             };
-            if sender.send(addrs).is_ok() {
+            if sender.send((addrs, warning)).is_ok() {
                 // If this fails, the loop takes the result in its next iteration.
                 let _ = waker.wake();
             }
@@ -97,21 +96,17 @@ impl Resolver {
         self.pending.clear();
     }
 
-    pub(crate) fn take_warning(&self) -> Option<String> {
-        self.commands.iter().find_map(|it| it.take_warning())
-    }
-
-    /// Returns the next available result.
-    pub(crate) fn take(&mut self) -> Option<(ResolveId, Addrs)> {
+    /// Returns the next available result, and a warning to log.
+    pub(crate) fn take(&mut self) -> Option<(ResolveId, Addrs, Option<String>)> {
         for index in 0..self.pending.len() {
-            let addrs = match self.pending[index].result.try_recv() {
-                Ok(addrs) => addrs,
+            let (addrs, warning) = match self.pending[index].result.try_recv() {
+                Ok(answer) => answer,
                 Err(TryRecvError::Empty) => continue,
                 Err(TryRecvError::Disconnected) => {
-                    Err(ResolveError("the resolver has ended".into()))
+                    (Err(ResolveError("the resolver has ended".into())), None)
                 }
             };
-            return Some((self.pending.remove(index).id, addrs));
+            return Some((self.pending.remove(index).id, addrs, warning));
         }
         None
     }
@@ -168,7 +163,7 @@ mod tests {
         let mut events = Events::with_capacity(1);
         while found.len() < 2 {
             match resolver.take() {
-                Some(answer) => found.push(answer),
+                Some((id, addrs, _)) => found.push((id, addrs)),
                 None => villein_testing::wait_for_events(&mut poll, &mut events),
             }
         }

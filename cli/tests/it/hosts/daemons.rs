@@ -2,7 +2,6 @@
 //! does not read.
 
 use std::os::unix::net::UnixDatagram;
-use std::process::Command;
 use std::time::Duration;
 
 use villein_testing::{Folder, wait_until};
@@ -22,14 +21,7 @@ fn a_syslog_with_a_short_queue_gets_every_line_of_a_burst() {
         ) else {
             return;
         };
-        let mut syslog = Command::new(std::env::current_exe().expect("has a path"));
-        syslog.args([
-            "--ignored",
-            "--exact",
-            "--nocapture",
-            "hosts::daemons::reads_slowly",
-        ]);
-        let syslog = host.spawn(syslog);
+        let syslog = host.spawn_test("hosts::daemons::reads_slowly");
         syslog.output.wait_for("reading slowly\n");
         let member = |number: usize| -> Process {
             let (name, bind) = (

@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, UdpSocket};
-use std::process::Command;
 use std::thread;
 
 use crate::support::process::{Process, Program, UP};
@@ -106,18 +105,21 @@ fn srv_records_name_the_ports_of_two_agents_on_one_host() {
         let (_, text) = host.spawn(Program::Ours.command(&["join", target])).end();
         assert!(text.contains(wanted), "{target}: {text}");
     }
+    let library = host.spawn_test("hosts::names::joins_a_service");
+    library.output.wait_for("1 passed");
+}
+
+#[test]
+#[ignore = "the test above starts it on a host with a name server"]
+fn joins_a_service() {
+    let builder = villein::Agent::builder("library").bind("127.0.1.8");
+    let agent = builder.join(["dnssrv+_serf._tcp"]).start().unwrap();
+    villein_testing::wait_until(|| agent.members().len() == 4);
 }
 
 fn name_server(host: &Host, resolv_conf: &str) -> Process {
     host.replace("/etc/resolv.conf", resolv_conf);
-    let mut server = Command::new(std::env::current_exe().expect("has a path"));
-    server.args([
-        "--ignored",
-        "--exact",
-        "--nocapture",
-        "hosts::names::serves_names",
-    ]);
-    let server = host.spawn(server);
+    let server = host.spawn_test("hosts::names::serves_names");
     server.output.wait_for("serving names\n");
     server
 }

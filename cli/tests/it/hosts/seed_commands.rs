@@ -80,11 +80,13 @@ fn a_check_neither_runs_nor_shows_a_command() {
         return;
     };
     let [trace, file] = ["hunter2", "agent.json"].map(|name| host.folder.path(name));
-    let command = format!("exec=A=hunter2,b touch {trace}");
+    let command = format!("Exec=A=hunter2,b touch {trace}");
     fs::write(&file, format!(r#"{{"retry_join": "{command}"}}"#)).unwrap();
     for (words, wanted) in [
         (["-retry-join", &command], "exec=command#1"),
         (["-retry-join", "exec:x hunter2"], "must begin with exec="),
+        (["-retry-join", "EXEC = x hunter2"], "must begin with exec="),
+        (["-rejoin", &command], "in quotes"),
         (["-join", &command], "cannot name a command"),
         (["-config-file", &file], "retry_join"),
         (["-retry-join=exec=touch", &trace], "in quotes"),
@@ -104,5 +106,32 @@ fn a_check_neither_runs_nor_shows_a_command() {
             "{text}"
         );
     }
+    let key = "-encrypt=AAAAAAAAAAAAAAAAAAAAAA==";
+    let unquoted = ["-check", "-retry-join=exec=db", "list", "-phunter2", key];
+    let (_, text) = host.agent(&Program::Ours, &unquoted).end();
+    assert!(
+        text.contains("not be encrypted") && !text.contains("hunter2"),
+        "{text}"
+    );
     assert!(!fs::exists(trace).unwrap());
+}
+
+#[test]
+fn why_names_the_causes_for_each_kind_of_target_that_fails() {
+    let Some(host) = Host::new("true") else {
+        return;
+    };
+    host.replace("/etc/resolv.conf", "");
+    let words = [
+        "-bind=127.0.1.2",
+        "-retry-join=exec=false",
+        "-retry-join=dnssrv+a",
+    ];
+    let agent = host.agent(&Program::Ours, &words);
+    agent.output.wait_for("Join failed");
+    let (_, text) = host.spawn(Program::Ours.command(&["why"])).end();
+    assert!(
+        text.contains("no DNS record") && text.contains("the command in"),
+        "{text}"
+    );
 }

@@ -46,6 +46,13 @@ impl Host {
         Process::spawn(&mut self.namespace.command(command))
     }
 
+    /// Starts an ignored test that acts as a server.
+    pub(crate) fn spawn_test(&self, name: &str) -> Process {
+        let mut test = Command::new(std::env::current_exe().expect("has a path"));
+        test.args(["--ignored", "--exact", "--nocapture", name]);
+        self.spawn(test)
+    }
+
     /// Starts an agent with the settings that a host has without any: it listens on all addresses.
     pub(crate) fn agent(&self, program: &Program, words: &[&str]) -> Process {
         self.spawn(program.command(&[&["agent", "-node=n1"], words].concat()))

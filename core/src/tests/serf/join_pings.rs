@@ -15,18 +15,18 @@ fn start(targets: &[&str]) -> SingleNode {
     single
 }
 
-/// Lets these nodes answer their pings. Returns the number of all pings.
-pub(super) fn answer_pings(single: &mut SingleNode, live: &[usize]) -> usize {
-    let mut count = 0;
+/// Lets these nodes answer their pings. Returns the targets of all pings.
+pub(super) fn answer_pings(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
+    let mut pinged = Vec::new();
     for (to, message) in single.sent() {
         if let Message::Ping(ping) = message {
-            count += 1;
+            pinged.push(to);
             if let Some(&from) = live.iter().find(|&&it| addr(it).ip() == to.ip()) {
                 single.ack(from, ping.seq);
             }
         }
     }
-    count
+    pinged
 }
 
 /// Serves the streams of the next 600 ms, of which only `live` accept any. Returns their addresses.
@@ -50,16 +50,17 @@ fn serve(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
 fn silent_addresses_are_skipped_and_remain_seeds() {
     let mut single = start(&["10.0.0.1", "seeds", "10.0.0.2"]);
     single.resolve(Ok(&[3, 4].map(addr)));
-    assert_eq!(answer_pings(&mut single, &[2, 4]), 4);
+    assert_eq!(answer_pings(&mut single, &[2, 4]).len(), 4);
     assert_eq!(serve(&mut single, &[2, 4]), [2, 4].map(addr));
     assert!(single.logs().contains(&Log::JoinCompleted(2)));
-    single.wait(30 * SECOND);
-    assert!(
-        single
-            .sent()
-            .iter()
-            .any(|(to, _)| [1, 3].map(addr).contains(to))
-    );
+    single.sent();
+    let mut pinged = Vec::new();
+    for _ in 0..1_200 {
+        single.wait(100 * MILLISECOND);
+        pinged.extend(answer_pings(&mut single, &[2, 4]));
+    }
+    assert_eq!([2, 4].map(|it| single.status(it)), [Some(Status::Alive); 2]);
+    assert!(pinged.contains(&addr(1)) && pinged.contains(&addr(3)));
 }
 
 #[test]
@@ -77,7 +78,7 @@ fn every_port_of_one_host_is_pinged() {
     let mut single = start(&["dnssrv+seeds"]);
     let ports = (1..=200).map(|port| SocketAddr::new(addr(1).ip(), port));
     single.resolve(Ok(&Vec::from_iter(ports)));
-    assert_eq!(answer_pings(&mut single, &[]), 200);
+    assert_eq!(answer_pings(&mut single, &[]).len(), 200);
 }
 
 #[test]

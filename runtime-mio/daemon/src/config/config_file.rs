@@ -135,7 +135,7 @@ pub fn merge(file: &JsonFile<'_>, settings: &mut Settings) -> Result<(), String>
     let mut faults = Faults::default();
     merge_object(object, "", settings, &mut faults);
     faults.report().map_err(|error| {
-        let is_secret = file.is_confidential || error.contains("exec=");
+        let is_secret = file.is_confidential || crate::seed_command::is_mentioned(&error);
         let error = if is_secret { "" } else { &error };
         format!("{error}{}", hints::of_entries(file))
     })

@@ -108,7 +108,7 @@ fn of_entry(
         let is_hidden = file.is_confidential && setting.tunable().is_none();
         let example = if is_hidden {
             "'serf agent -check' shows"
-        } else if example.contains("exec=") {
+        } else if crate::seed_command::is_mentioned(example) {
             r#"["exec=COMMAND"]"#
         } else {
             example

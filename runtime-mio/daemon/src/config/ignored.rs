@@ -29,7 +29,7 @@ impl IgnoredArguments {
     /// not.
     pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
         let mut targets = settings.retry_join.iter().chain([&self.first]);
-        let has_command = targets.any(|it| it.contains("exec="));
+        let has_command = targets.any(|it| crate::seed_command::is_mentioned(it));
         // It may be a secret argument of a command without quotes.
         let word = if has_command { "..." } else { &self.first };
         let remedy = match word {
@@ -42,6 +42,7 @@ impl IgnoredArguments {
         };
         let flags = self.names.join(", ");
         if is_encrypted(&self.settings()) && !is_encrypted(settings) {
+            let flags = if has_command { "..." } else { &flags };
             return Err(format!(
                 "Unexpected argument '{word}': flags after it would be ignored ({flags}), and gossip would not be encrypted. {remedy}\n    \
                  HashiCorp's Serf ignores such flags. If the running cluster was started like this, it is probably not encrypted, \
