@@ -42,7 +42,7 @@ pub(super) struct Candidates {
     pub(super) has_found_member: bool,
     /// Set from the first ping of an address until `Timer::JoinPings`.
     pub(super) awaits_acks: bool,
-    /// The addresses that were contacted after an ack, or with success. They get no second turn.
+    /// The addresses that were tried after an ack, or with success. They get no second turn.
     pub(super) done: BTreeSet<Addr>,
 }
 

@@ -433,7 +433,7 @@ fn the_first_event_of_a_new_cluster_arrives_even_without_datagrams() {
 }
 
 #[test]
-fn a_lone_node_notices_a_jump_of_its_clock_only_while_it_has_events() {
+fn a_lone_node_notices_a_jump_of_its_clock_once_it_has_an_event() {
     for (peers, has_event) in [(0, false), (0, true), (1, true)] {
         let mut single = SingleNode::with_peers(peers, |_| ());
         if has_event {

@@ -189,3 +189,26 @@ fn gossip_on_the_ack_is_ignored() {
         assert_eq!(single.status(3), None);
     }
 }
+
+#[test]
+fn a_late_answer_is_checked_against_the_name_once_the_node_is_in_a_cluster() {
+    for listed in [5, 7] {
+        let mut single = start(&["seeds"]);
+        single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+        single.meet(9);
+        // Stop just before the join pings again.
+        single.live(2_450 * MILLISECOND, |number| number == 9);
+        single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+        // The first lookup that has the new list comes after the answer.
+        let mut last = 5;
+        for _ in 0..100 {
+            single.wait(100 * MILLISECOND);
+            if answer_pings(&mut single, &[5, 9]).contains(&addr(5)) {
+                last = listed;
+            }
+            single.resolve(Ok(&[1, 2, 3, 4, last].map(addr)));
+        }
+        let is_dialed = single.dials().iter().any(|it| it.1 == addr(5));
+        assert_eq!(is_dialed, listed == 5, "{listed}");
+    }
+}
