@@ -6,6 +6,9 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+/// The stack size that the standard library gives a thread.
+pub const DEFAULT_STACK_BYTES: usize = 2 << 20;
+
 /// Starts a thread with a name and a stack of this size.
 pub fn spawn(
     name: &str,

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use villein::internal::os::threads::{self, DEFAULT_STACK_BYTES};
 use villein_daemon::sys;
 
 use crate::client::stopwatch;
@@ -36,7 +37,7 @@ impl Stdout {
         let mut out = sys::stdout()?;
         let (chunks, unwritten) = sync_channel::<Vec<u8>>(1);
         let (written, results) = sync_channel(1);
-        std::thread::Builder::new().spawn(move || {
+        threads::spawn("stdout", DEFAULT_STACK_BYTES, move || {
             for chunk in unwritten {
                 let count = out.write(&chunk);
                 _ = written.send(count.and_then(|count| out.flush().map(|()| count)));

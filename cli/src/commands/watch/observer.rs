@@ -13,9 +13,9 @@ use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
+use villein::internal::os::threads::{self, DEFAULT_STACK_BYTES};
 use villein_core::msgpack::Value;
 use villein_core::{Status, Time};
 use villein_daemon::rpc_protocol::texts::{KnownError, read_status};
@@ -106,7 +106,7 @@ impl Observer {
             let error = self.run();
             self.mailbox.post(|mail| mail.fatal = Some(error));
         };
-        let thread = thread::Builder::new().spawn(observe);
+        let thread = threads::spawn("observer", DEFAULT_STACK_BYTES, observe);
         thread.map(drop).map_err(|error| format!("Error: {error}"))
     }
 

@@ -8,6 +8,7 @@ use mio::{Interest, Registry, Token, Waker};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::flag;
 use signal_hook_mio::v1_0::Signals as Pipe;
+use villein::internal::os::threads::{self, DEFAULT_STACK_BYTES};
 
 use crate::sys::Signal;
 
@@ -68,7 +69,7 @@ pub fn on_signal(wanted: &[Signal], act: impl FnMut(Signal) + Send + 'static) ->
     let numbers = NUMBERS.iter().filter(|(signal, _)| wanted.contains(signal));
     let mut signals = signal_hook::iterator::Signals::new(numbers.map(|(_, number)| number))?;
     let wait = move || signals.forever().filter_map(signal_of).for_each(act);
-    std::thread::Builder::new().spawn(wait).map(drop)
+    threads::spawn("signals", DEFAULT_STACK_BYTES, wait).map(drop)
 }
 
 /// Returns `true` if this process was started with SIGHUP ignored, as by `nohup`.
