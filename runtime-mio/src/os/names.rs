@@ -20,7 +20,7 @@ use villein_core::JoinTarget;
 use super::bounded::read_system_file;
 use crate::os::clock::Deadline;
 use crate::os::dns::{DomainName, Message, addresses};
-use crate::os::errors::{lower_first, os_error};
+use crate::os::errors::{attempt, lower_first, os_error};
 use crate::os::threads::{self, Watched};
 
 /// Stack size of a thread in bytes. The system's resolver needs far less.
@@ -294,13 +294,23 @@ impl Connection {
 
 impl Read for Connection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let left = self.deadline.remaining();
-        if left.is_zero() {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-        self.stream.set_read_timeout(Some(left))?;
-        self.stream.read(buffer)
+        read_until(&self.deadline, |left| {
+            self.stream.set_read_timeout(Some(left))?;
+            self.stream.read(buffer)
+        })
     }
+}
+
+/// Calls `read` with the time that is left, and again after a signal.
+pub(super) fn read_until(
+    deadline: &Deadline,
+    mut read: impl FnMut(Duration) -> io::Result<usize>,
+) -> io::Result<usize> {
+    let len = attempt(|| match deadline.remaining() {
+        Duration::ZERO => Err(io::ErrorKind::TimedOut.into()),
+        left => read(left),
+    });
+    len?.ok_or_else(|| io::ErrorKind::TimedOut.into())
 }
 
 #[cfg(test)]

@@ -7,9 +7,10 @@ use std::io;
 use std::net::SocketAddr;
 
 use super::bounded::read_system_file;
+use super::clock::Deadline;
 use super::dns::{Data, DomainName, Message, Record, TYPE_SRV};
-use super::errors::{attempt, os_error};
-use super::names::{Connection, TIMEOUT, look_up_all, name_server_of};
+use super::errors::os_error;
+use super::names::{Connection, TIMEOUT, look_up_all, name_server_of, read_until};
 use super::sockets::connect_udp;
 use crate::limits::NAME_ADDRESSES_MAX;
 
@@ -122,10 +123,12 @@ fn ask(server: SocketAddr, name: &DomainName) -> io::Result<Option<Vec<Record>>>
 
 fn ask_over_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let socket = connect_udp(server)?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
     socket.send(question)?;
     let mut answer = [0; 4096];
-    let len = attempt(|| socket.recv(&mut answer))?.ok_or(io::ErrorKind::TimedOut)?;
+    let len = read_until(&Deadline::after(TIMEOUT), |left| {
+        socket.set_read_timeout(Some(left))?;
+        socket.recv(&mut answer)
+    })?;
     Ok(answer[..len].to_vec())
 }
 
