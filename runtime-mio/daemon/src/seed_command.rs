@@ -25,13 +25,13 @@ use crate::limits::{SEED_COMMAND_TIMEOUT, SEED_ERROR_BYTES_MAX, SEED_OUTPUT_BYTE
 use crate::subprocess::{Runner, shell};
 use crate::sys::process::pipe_from_child;
 
-pub(crate) const MISSPELT: &str = "...exec=...";
+pub(crate) const MISSPELT: &str = "... exec=...";
 
 /// Returns `true` if the text may have a command, even a misspelt one, and so must not be shown.
 pub(crate) fn is_mentioned(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     // The handler `query:exec=...` and the host `web-exec:7946` are no commands.
-    let is_name = |char: char| char.is_ascii_alphanumeric() || "_:".contains(char);
+    let is_name = |char: char| char.is_ascii_alphanumeric() || "_:.".contains(char);
     text.match_indices("exec").any(|(at, word)| {
         !text[..at].trim_end_matches('-').ends_with(is_name)
             && text[at + word.len()..].trim_start().starts_with(['=', ':'])
@@ -42,6 +42,7 @@ pub(crate) fn is_mentioned(text: &str) -> bool {
 pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
     let mut commands = Vec::new();
     for target in targets {
+        let has_words = target.contains(char::is_whitespace);
         if let Some(line) = JoinTarget::command(target).map(str::to_owned) {
             let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/".contains(char);
             let word = line.split_whitespace().next();
@@ -50,9 +51,9 @@ pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
             let number = commands.len() + 1;
             *target = format!("exec={}#{number}", program.unwrap_or("command"));
             commands.push((target.clone(), line));
-        } else if target.contains(' ') && is_mentioned(target) {
+        } else if has_words && (is_mentioned(target) || target.starts_with("exec ")) {
             *target = MISSPELT.to_owned();
-        } else if target.contains("provider=") && target.contains(char::is_whitespace) {
+        } else if has_words && target.contains("provider=") {
             let keys = ["provider=", "region=", "tag_key=", "tag_value="];
             let is_public = |word: &&str| keys.iter().any(|key| word.starts_with(key));
             let text = target.replace(['"', '\''], "");

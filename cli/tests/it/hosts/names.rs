@@ -95,7 +95,10 @@ fn srv_records_name_the_ports_of_two_agents_on_one_host() {
         &Program::Ours,
         &["-bind=127.0.1.9", "-retry-join=dnssrv+_serf._tcp"],
     );
-    agent.output.wait_for("Synced with 2 initial agents");
+    for port in [21_002, 21_003] {
+        let joined = format!("EventMemberJoin: at-127.0.1.1:{port}");
+        agent.output.wait_for(&joined);
+    }
     for (target, wanted) in [
         ("dnssrvnoa+_serf._tcp.test.", "contacting 2 nodes"),
         ("dnssrv+_serf._tcp:21003", "contacting 1 nodes"),

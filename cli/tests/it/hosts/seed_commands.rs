@@ -86,6 +86,8 @@ fn a_check_neither_runs_nor_shows_a_command() {
         (["-retry-join", &command], "exec=command#1"),
         (["-retry-join", "exec:x hunter2"], "must begin with exec="),
         (["-retry-join", "EXEC = x hunter2"], "must begin with exec="),
+        (["-retry-join", "exec x hunter2"], "must begin with exec="),
+        (["-retry-join=exec=x", "-retry-join=-hunter2"], "one string"),
         (["-rejoin", &command], "in quotes"),
         (["-join", &command], "cannot name a command"),
         (["-config-file", &file], "retry_join"),

@@ -97,6 +97,11 @@ impl AgentConfig {
             ..
         } = merge_sources(&command_line.flags, sources)?;
         let commands = seed_command::extract(&mut settings.retry_join);
+        if !commands.is_empty() && settings.retry_join.iter().any(|it| it.starts_with('-')) {
+            let problem = "'retry_join' has a flag as a target";
+            let remedy = "write all of exec=COMMAND in one string";
+            return Err(Refusal::with_remedy("retry_join", problem, remedy).explain(&origins));
+        }
         if !seed_command::extract(&mut settings.start_join).is_empty() {
             let problem = "'start_join' (-join) cannot name a command";
             let remedy = "move exec= to 'retry_join' (-retry-join)";
