@@ -47,11 +47,11 @@ pub(super) struct Candidates {
 }
 
 impl Candidates {
-    pub(super) fn add(&mut self, target: &JoinTarget, endpoint: Endpoint) {
+    pub(super) fn add(&mut self, target: &JoinTarget, endpoint: Endpoint, ping: Ping) {
         self.waiting.push_back(Candidate {
             target: target.clone(),
             endpoint,
-            ping: Ping::Unsent,
+            ping,
         });
     }
 

@@ -86,6 +86,7 @@ impl Contacts {
         let known = self.joins.target_addrs(own);
         let endpoints = self.joins.own_ports(ctx.config).endpoints(target, addrs);
         self.joins.seeds.set(target.clone(), &endpoints);
+        self.joins.drop_outdated();
         for seed in self.absent_seeds(ctx.table, own) {
             if !known.contains(&seed) && ctx.is_member() {
                 self.ping_seed(ctx, swim, seed);

@@ -212,3 +212,34 @@ fn a_late_answer_is_checked_against_the_name_once_the_node_is_in_a_cluster() {
         assert_eq!(is_dialed, listed == 5, "{listed}");
     }
 }
+
+#[test]
+fn an_address_that_was_dropped_just_before_its_turn_is_not_dialed() {
+    // The turn of the third address comes after 8.5 s.
+    let mut single = start(&["seeds"]);
+    single.meet(9);
+    for tick in 0..100 {
+        let third = if tick < 64 { 3 } else { 7 };
+        single.resolve(Ok(&[1, 2, third, 4].map(addr)));
+        single.live(100 * MILLISECOND, |number| number == 9);
+    }
+    let dialed = Vec::from_iter(single.dials().iter().map(|it| it.1));
+    assert!(dialed.contains(&addr(4)) && !dialed.contains(&addr(3)));
+}
+
+#[test]
+fn a_seed_that_starts_after_its_turn_ends_the_attempt_of_a_member() {
+    let mut single = start(&["seeds"]);
+    single.meet(9);
+    for tick in 0..130 {
+        single.resolve(Ok(&[1, 2, 3, 4, 5, 6, 7, 8].map(addr)));
+        let is_up = tick > 50;
+        single.live(100 * MILLISECOND, |it| it == 9 || (it == 1 && is_up));
+        for (id, to) in single.dials() {
+            if to == addr(1) && is_up {
+                history::answer_one(&mut single, id, &view_of([1]));
+            }
+        }
+    }
+    assert!(single.logs().contains(&Log::JoinCompleted(1)));
+}
