@@ -247,7 +247,7 @@ impl<P: Parts> Driver<P> {
 
     fn carry_out_commands(&mut self) {
         for (id, queued) in mem::take(&mut self.commands.queue) {
-            let now = self.clock.now();
+            let now = self.prepare_command();
             match queued {
                 Queued::Command(command) => self.feed(now, Stimulus::Command { id, command }),
                 Queued::Request(request) => self.feed_request(now, id, request),

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `options.rs`, `start.rs` | The start |
 //! | `outputs.rs` | Performs the outputs and notes of the core |
+//! | `stall.rs` | Keeps the inputs in order after the process was stopped |
 //! | `parts.rs`, `context.rs` | How the loop calls its parts, and what they may use |
 //! | `controls.rs`, `program.rs` | Serve an `Agent` without I/O, for this driver and the simulated one |
 //! | `own_address.rs`, `moving.rs` | Watch the advertised address, and follow it |
@@ -41,10 +42,10 @@ pub mod parts;
 pub mod program;
 mod shutdown;
 pub(crate) mod stage;
+mod stall;
 mod start;
 
 use std::collections::VecDeque;
-use std::io::ErrorKind;
 use std::mem;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -104,6 +105,8 @@ pub struct Driver<P: Parts> {
     outputs: Vec<Output>,
     /// Notes of the core that wait until the outputs before them are performed.
     notes: VecDeque<Note>,
+    /// Set while the outputs and notes of an input are being performed.
+    is_performing: bool,
     /// The buffer for all reads.
     buffer: Box<[u8]>,
     /// Next time to give the core fresh entropy.
@@ -172,20 +175,17 @@ impl<P: Parts> Driver<P> {
             // Housekeeping passes the line on to `serf monitor`.
             self.needs_housekeeping = true;
         }
-        if let Err(error) = self.poll.poll(events, timeout)
-            && error.kind() != ErrorKind::Interrupted
-        {
-            self.logger
-                .error(format_args!("agent: the poll loop cannot go on: {error}"));
-            self.stage = Stage::Stopping(End::ABRUPT);
-            return Ok(());
-        }
-        let now = self.clock.now();
+        let now = match self.sleep(events, timeout) {
+            Ok(now) => now,
+            Err(error) => {
+                self.logger
+                    .error(format_args!("agent: the poll loop cannot go on: {error}"));
+                self.stage = Stage::Stopping(End::ABRUPT);
+                return Ok(());
+            }
+        };
         let suspended = self.take_suspension(now);
         self.log_pause(now, suspended.unwrap_or_default());
-        for readiness in events.iter() {
-            self.on_ready(readiness);
-        }
         // Input that had arrived before this wake-up is handled before a deadline that has passed
         // meanwhile. Otherwise a stall of this process would look like a silent peer
         // (ARCHITECTURE.md: the contract, 2).
@@ -394,6 +394,7 @@ impl<P: Parts> Driver<P> {
 
     /// Performs outputs and passes their feedback to the core, until no more follow. Notes come last.
     fn perform_all(&mut self, mut outputs: Vec<Output>) {
+        let was_performing = mem::replace(&mut self.is_performing, true);
         loop {
             for output in outputs.drain(..) {
                 self.perform(output);
@@ -407,6 +408,7 @@ impl<P: Parts> Driver<P> {
         while let Some(note) = self.notes.pop_front() {
             self.on_note(note);
         }
+        self.is_performing = was_performing;
     }
 
     /// Passes one stimulus to the core. No other function does this. The recorder gets the input
@@ -484,9 +486,13 @@ impl<P: Parts> Driver<P> {
                 None => {}
                 Some(Action::Command(id, command)) => {
                     let command = *command;
-                    self.feed(self.now(), Stimulus::Command { id, command });
+                    let at = self.prepare_command();
+                    self.feed(at, Stimulus::Command { id, command });
                 }
-                Some(Action::Request(id, request)) => self.feed_request(self.now(), id, request),
+                Some(Action::Request(id, request)) => {
+                    let at = self.prepare_command();
+                    self.feed_request(at, id, request);
+                }
                 Some(Action::Warn(warning)) => self.logger.warn(format_args!("{warning}")),
                 Some(Action::Leave) => {
                     self.call(now, |_, context| context.leave_and_stop(Asker::Nobody));

@@ -113,6 +113,7 @@ impl<P: Parts> Driver<P> {
             feedback: VecDeque::new(),
             outputs: Vec::new(),
             notes: VecDeque::new(),
+            is_performing: false,
             buffer: vec![0; BUFFER_BYTES].into(),
             entropy_at: now,
             suspended: clock.suspended(now),

@@ -1,17 +1,18 @@
 //! Tests of the agent's loop and shutdown.
 
 use std::io::{self, Read as _, Seek as _};
-use std::net::UdpSocket;
+use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex};
 
 use mio::{Interest, Token, Waker};
 use villein_core::Config;
+use villein_core::command::Command;
 use villein_core::config::Profile;
 use villein_core::io::{Persist, PersistId};
 use villein_core::log::Level;
-use villein_testing::settle;
+use villein_testing::{settle, wait_until};
 
 use super::*;
 use crate::driver::context::Context;
@@ -122,6 +123,32 @@ fn of_the_network_so_much_is_taken_in_one_turn() {
         agent.buffer = buffer;
         assert_eq!(waiting, left, "of {sent}");
     }
+}
+
+#[test]
+fn a_waiting_datagram_precedes_a_command_after_a_stall_within_a_turn() {
+    let mut agent = agent();
+    agent.stage = Stage::Running;
+    // A join that nobody answers arms a timer.
+    let silent = TcpListener::bind("127.0.0.1:0").expect("binds");
+    let target = silent.local_addr().expect("is bound").to_string();
+    let join = || Command::Join {
+        targets: vec![target.as_str().into()],
+        replay: false,
+    };
+    agent.command(Asker::Nobody, join());
+    let peer = UdpSocket::bind("127.0.0.1:0").expect("binds");
+    peer.send_to(b"junk", agent.gossip_addr()).expect("sends");
+    settle();
+    wait_until(|| agent.was_stalled(agent.now()));
+
+    agent.command(Asker::Nobody, join());
+    agent.network.on_ready(Source::Udp.token(), true, false);
+    let (now, registry) = (agent.now(), agent.poll.registry());
+    let unread = agent
+        .network
+        .next_arrival(now, registry, &mut agent.buffer, &Spent::default());
+    assert!(unread.is_none());
 }
 
 #[test]
