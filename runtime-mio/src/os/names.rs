@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::{SockRef, Socket};
 use villein_core::JoinTarget;
 
 use super::bounded::read_system_file;
@@ -294,21 +295,24 @@ impl Connection {
 
 impl Read for Connection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        read_until(&self.deadline, |left| {
-            self.stream.set_read_timeout(Some(left))?;
-            self.stream.read(buffer)
-        })
+        read_until(self.deadline, &SockRef::from(&self.stream), buffer)
     }
 }
 
-/// Calls `read` with the time that is left, and again after a signal.
+/// Reads from a connected socket, and again after a signal. What has arrived is read even after the
+/// deadline, because this process may have been stopped while the server answered in time.
 pub(super) fn read_until(
-    deadline: &Deadline,
-    mut read: impl FnMut(Duration) -> io::Result<usize>,
+    deadline: Deadline,
+    mut socket: &Socket,
+    buffer: &mut [u8],
 ) -> io::Result<usize> {
-    let len = attempt(|| match deadline.remaining() {
-        Duration::ZERO => Err(io::ErrorKind::TimedOut.into()),
-        left => read(left),
+    let len = attempt(|| {
+        match deadline.remaining() {
+            Duration::ZERO => socket.set_nonblocking(true)?,
+            // A timeout that is rounded down to zero would mean none.
+            left => socket.set_read_timeout(Some(left.max(Duration::from_millis(1))))?,
+        }
+        socket.read(buffer)
     });
     len?.ok_or_else(|| io::ErrorKind::TimedOut.into())
 }
@@ -423,6 +427,19 @@ mod tests {
         let text = read_system_file(file.path());
         assert_eq!(name_server_of(&text), "10.0.0.2:53".parse().ok());
         assert_eq!(hosts_of(&text, "db"), [IpAddr::from([10, 0, 0, 3])]);
+    }
+
+    #[test]
+    fn an_answer_that_has_arrived_is_read_after_the_deadline() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut connection = Connection::open(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        server.write_all(b"\0\x02ok").unwrap();
+        connection.stream.peek(&mut [0]).unwrap();
+        connection.deadline = Deadline::after(Duration::ZERO);
+        assert_eq!(connection.ask(b"first").unwrap(), b"ok");
+        let error = connection.ask(b"second").unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
     #[test]

@@ -125,10 +125,7 @@ fn ask_over_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let socket = connect_udp(server)?;
     socket.send(question)?;
     let mut answer = [0; 4096];
-    let len = read_until(&Deadline::after(TIMEOUT), |left| {
-        socket.set_read_timeout(Some(left))?;
-        socket.recv(&mut answer)
-    })?;
+    let len = read_until(Deadline::after(TIMEOUT), &socket.into(), &mut answer)?;
     Ok(answer[..len].to_vec())
 }
 

@@ -546,13 +546,16 @@ impl<'s> Socket<'s> {
     fn collect(&self, until: Instant, probers: &mut [Prober<'_>]) -> io::Result<()> {
         let mut buffer = [0; 1 << 16];
         let mut incoming = Incoming::default();
+        // If this process was stopped, an ack and a nack for each request may wait at the deadline.
+        let mut late_reads = 0..2 * self.sent.len();
         loop {
             let left = until.saturating_duration_since(stopwatch());
-            if left.is_zero() {
+            if left.is_zero() && late_reads.next().is_none() {
                 return Ok(());
             }
             match wait_readable(&self.socket, left) {
-                Err(error) if matches!(error.kind(), TimedOut | Interrupted) => continue,
+                Err(error) if error.kind() == TimedOut => return Ok(()),
+                Err(error) if error.kind() == Interrupted => continue,
                 ready => ready?,
             }
             let Ok((length, from)) = self.socket.recv_from(&mut buffer) else {

@@ -92,10 +92,15 @@ pub(crate) fn accept(socket: &UnixListener) -> io::Result<(UnixStream, LocalPeer
 pub fn connect(path: &Path, timeout: Duration) -> io::Result<Socket> {
     // Go returns this error for a path that is too long.
     let addr = SockAddr::unix(path).map_err(|_| Errno::INVAL)?;
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.set_write_timeout(Some(timeout))?;
-    socket.connect(&addr)?;
-    Ok(socket)
+    loop {
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        socket.set_write_timeout(Some(timeout))?;
+        match socket.connect(&addr) {
+            // With a timeout, the system does not restart the call after SIGSTOP and SIGCONT.
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            result => return result.map(|()| socket),
+        }
+    }
 }
 
 /// Returns the process at the other end of a connection.
