@@ -54,6 +54,9 @@ impl Rejected {
         let (began, mut checks, mut left_out) = (stopwatch(), 0, Vec::new());
         while let Some(mut group) = groups.pop() {
             let mut rendering = rules.render(&with_changes(&list, &group));
+            if let (Err(_), [(_, Some(member))]) = (&rendering.output, &group[..]) {
+                rendering = drained_by_deletion(rules, &list, member).unwrap_or(rendering);
+            }
             checks += usize::from(rendering.output.is_ok());
             let parts = || Some(renderer.printing_parts(&rendering.members));
             let verdict = match rendering.output.clone() {
@@ -137,6 +140,22 @@ impl Rejected {
             .filter(|it| !it.is_empty())
             .collect()
     }
+}
+
+/// Returns the rendering without `member`, if the tags that it has deleted suffice to leave it out.
+/// A bad value of another tag can fail the template before that asks for a deleted one.
+fn drained_by_deletion(rules: &Rules<'_>, list: &[Member], member: &Member) -> Option<Rendering> {
+    let index = list.iter().position(|it| it.name == member.name)?;
+    let mut trial = list.to_vec();
+    trial[index]
+        .tags
+        .retain(|key, _| member.tags.contains_key(key));
+    if trial[index] == list[index] {
+        return None;
+    }
+    let rendering = rules.render(&trial);
+    let is_left_out = !names(&rendering.members).contains(&member.name);
+    is_left_out.then_some(rendering)
 }
 
 /// Returns the changes that turn one list into another.

@@ -7,9 +7,11 @@
 //!
 //! 1. If the whole list renders and passes the check, it is installed.
 //! 2. Otherwise each change to the installed list that passes is made (`partial.rs`). A listed member
-//!    can be left out for a tag that it lacks, but never for a value (`template/blame.rs`).
+//!    can be left out for a tag that it lacks, but never for a value that its entry needs
+//!    (`template/blame.rs`).
 //! 3. If the installed list fails too, or no wanted member would remain, nothing is installed.
-//! 4. At a start, errors leave out at most half of the live members that the existing file names.
+//! 4. At a start, errors leave out at most half of the live members that the existing file names,
+//!    unless the new file names at least half as many members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,26 +77,21 @@ impl Rules<'_> {
     ) -> Result<(), String> {
         let output = new.output.as_deref().unwrap_or_default();
         let (before, after) = (mentions(existing), mentions(output));
-        // Agents may share an address, so it does not count if the file has the name of one of them.
-        let by_name = self.selected.iter().filter(|it| before(&it.name) > 0);
-        let taken = BTreeSet::from_iter(by_name.map(|it| it.addr.ip()));
         let listed = names(&new.members);
         let omits = has_passing(self.selected, &new.members);
-        let (mut named, mut lost) = (0, Vec::new());
-        for member in self.selected {
-            let word = match member.addr.ip() {
-                _ if missing.contains(&member.name) => continue,
-                ip if taken.contains(&ip) => member.name.clone(),
-                ip => ip.to_string().into_bytes(),
-            };
-            named += usize::from(before(&word) > 0);
+        let named_before = self.named_members(&before, missing);
+        let mut lost = Vec::new();
+        for (member, word) in &named_before {
             let is_left_out = !(listed.contains(&member.name) || omits && is_failing(member));
             // The template's own text may mention a member too, as in `bind 10.0.0.1`.
-            if is_left_out && after(&word) < before(&word) {
+            if is_left_out && after(word) < before(word) {
                 lost.push(member.name.clone());
             }
         }
-        if lost.len() * 2 <= named {
+        // The length of the list would also count the members that the template does not print.
+        let mut named_after = self.named_members(&after, missing);
+        named_after.retain(|(member, _)| !lost.contains(&member.name));
+        if lost.len() * 2 <= named_before.len() || named_after.len() * 2 >= named_before.len() {
             return Ok(());
         }
         Err(format!(
@@ -102,6 +99,28 @@ impl Rules<'_> {
              Fix the template or their tags, or delete the file",
             folded(&lost)
         ))
+    }
+
+    /// Returns the live members that a file names, each with the name or address that stands for it.
+    fn named_members(
+        &self,
+        mentions: impl Fn(&[u8]) -> usize,
+        missing: &BTreeSet<Name>,
+    ) -> Vec<(&Member, Vec<u8>)> {
+        // Agents may share an address, so it does not count if the file has the name of one of them.
+        let by_name = self.selected.iter().filter(|it| mentions(&it.name) > 0);
+        let taken = BTreeSet::from_iter(by_name.map(|it| it.addr.ip()));
+        let mut named = Vec::new();
+        for member in self.selected {
+            let word = match member.addr.ip() {
+                ip if taken.contains(&ip) => member.name.clone(),
+                ip => ip.to_string().into_bytes(),
+            };
+            if !missing.contains(&member.name) && mentions(&word) > 0 {
+                named.push((member, word));
+            }
+        }
+        named
     }
 }
 

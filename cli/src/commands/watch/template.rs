@@ -8,6 +8,7 @@
 
 mod blame;
 mod jinja;
+mod selector;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};

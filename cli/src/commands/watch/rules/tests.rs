@@ -128,8 +128,23 @@ fn drains_take_effect_and_no_value_removes_a_member() {
                                 *value = "1".into();
                             }
                         }
-                        let alone = watcher.renderer.render(&vec![fixed; 3], &[], &[]);
-                        assert!(alone.output.is_err(), "removed for a value: {place}");
+                        // Or its new values must be printable with the tags that it has deleted.
+                        let mut undeleted = new.clone();
+                        for key in old.tags.keys() {
+                            undeleted
+                                .tags
+                                .entry(key.clone())
+                                .or_insert_with(|| "1".into());
+                        }
+                        let prints = |member: &Member| {
+                            let alone = vec![member.clone(); 3];
+                            watcher.renderer.render(&alone, &[], &[]).output.is_ok()
+                        };
+                        let needs_deleted_tag = !prints(new) && prints(&undeleted);
+                        assert!(
+                            !prints(&fixed) || needs_deleted_tag,
+                            "removed for a value: {place}"
+                        );
                     }
                     None if is_listed => {
                         let others = Vec::from_iter(after.iter().filter(|it| *it != old).cloned());
@@ -161,6 +176,95 @@ fn a_deleted_tag_removes_its_member_only_while_another_has_it() {
     assert_eq!(watcher.want("a b/dc=east").unwrap(), "9");
 }
 
+/// Returns `true` if a member is still listed after it has changed its tags.
+fn stays_listed(line: &str, old_tags: &str, new_tags: &str) -> bool {
+    let mut watcher = Watcher::new(line);
+    watcher.want(&format!("a/{old_tags} b/{old_tags}")).unwrap();
+    watcher.want(&format!("a/{new_tags} b/{old_tags}"));
+    let listed = watcher.installed.unwrap();
+    assert_eq!(listed.last().unwrap().name, b"b");
+    listed.len() == 2
+}
+
+#[test]
+fn a_deleted_tag_drains_whatever_else_has_changed() {
+    for port in [
+        "{{ m.tags.http }}",
+        "{% set service = 'http' %}{{ m.tags[service] }}",
+        "{{ (m.tags.http | split('/'))[0] }}",
+        "{{ {'80': 'plain'}[m.tags.http] }}",
+    ] {
+        let line = format!("{{{{ m.tags.weight | int }}}} {port}");
+        for tags in ["weight=1/state=draining", "weight=0", "weight=", "weight=x"] {
+            assert!(
+                !stays_listed(&line, "http=80/weight=1", tags),
+                "{line}: {tags}"
+            );
+        }
+        assert!(stays_listed(&line, "http=80/weight=1", "http=/weight=0"));
+        assert!(stays_listed(
+            &line,
+            "http=80/weight=1/unused=1",
+            "http=80/weight=x"
+        ));
+    }
+}
+
+#[test]
+fn a_hidden_value_deselects_unless_the_entry_needs_its_tag() {
+    const OLD: &str = "role=web/port=80";
+    for condition in [
+        "m.tags.role",
+        "m.tags.role == 'web'",
+        "m.tags.role in ['api', 'web']",
+        "m.tags.role == 'api' or m.tags.role == 'web'",
+        "m.tags.role is startingwith('w') and m.tags.role != 'worker'",
+        "m.tags.port | int > 0 and m.tags.role == 'web'",
+    ] {
+        let line = |entry| format!("{{% if {condition} %}}{entry}{{% endif %}}");
+        for tags in ["role=/port=80", "role=db,cache/port=80"] {
+            assert!(
+                !stays_listed(&line(SERVER), OLD, tags),
+                "{condition}: {tags}"
+            );
+            assert!(
+                !stays_listed(&line(SERVER).repeat(2), OLD, tags),
+                "{condition}: {tags}"
+            );
+            for entry in ["{{ m.tags.role }}", "{{ {'web': 1}[m.tags.role] }}"] {
+                assert!(
+                    stays_listed(&line(entry), OLD, tags),
+                    "{condition}: {entry}"
+                );
+            }
+        }
+        assert!(
+            stays_listed(&line(SERVER), OLD, "role=web/port="),
+            "{condition}"
+        );
+    }
+    let line = "{% if m.tags.role == 'web' %}{{ m.tags.port | int }}{% endif %}";
+    for tags in ["role=/port=", "role=/port=x", "role="] {
+        assert!(!stays_listed(line, OLD, tags), "{tags}");
+    }
+    let line = "{{ m.name }}{{ ' backup' if m.tags.role == 'web' }}";
+    assert!(stays_listed(line, OLD, "role=/port=80"));
+}
+
+#[test]
+fn members_that_are_not_printed_replace_nobody_at_a_start() {
+    let watcher = Watcher::new("{{ m.name ~ ':' ~ m.tags.port if m.tags.db is undefined }}");
+    let selected = list("a/port=1 b c d/db=1 e/db=1");
+    let rules = watcher.rules(&selected);
+    let wanted = rules.wanted();
+    assert_eq!(wanted.members.len(), 3);
+    assert!(
+        rules
+            .require_half(b"a b c", &wanted, &BTreeSet::new())
+            .is_err()
+    );
+}
+
 #[test]
 fn a_bad_value_and_a_missing_tag_do_not_block_a_first_list() {
     let mut watcher = Watcher::new("{{ m.tags.port | int }}");
@@ -190,6 +294,10 @@ fn a_first_list_keeps_half_of_the_existing_file() {
             false,
         ),
         ("a b c", "a/port=1 b c", "c", true),
+        ("a", "a b/port=1", "", true),
+        ("[fd00::97]:1", "a b/port=1", "", true),
+        ("a b c e", "a b c e/port=1 f/port=1", "", true),
+        ("a b c e", "a b c e f/port=1", "", false),
         ("a b c1", "a/port=1 b c", "", true),
         ("bind d", "a/port=1 d", "", true),
         (

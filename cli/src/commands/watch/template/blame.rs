@@ -7,8 +7,9 @@
 //!
 //! # Invariants
 //!
-//! - A member is left out only for a tag that it lacks and another selected member has. A hidden
-//!   value counts as lacking only for a member that is not installed.
+//! - A member is left out only for a tag that it lacks and another selected member has.
+//! - A hidden value counts as lacking, unless the member is installed and the text of its entry needs
+//!   that tag (`selector.rs`).
 //! - If that tag only decides a condition, the member is left out only if it would print nothing
 //!   anyway. Otherwise `{% if m.tags.backup %}` would leave only the backup.
 
@@ -20,6 +21,7 @@ use minijinja::{Error, ErrorKind, Value};
 
 use super::RenderError;
 use super::jinja::{Template, is_about, is_in_print, is_wrong_call};
+use super::selector::only_selects;
 use super::values::{Anything, Lookups, Miss, Scope, View};
 use crate::client::stopwatch;
 use crate::commands::watch::member::Member;
@@ -49,7 +51,10 @@ impl Search<'_> {
         let (mut explained, mut printed) = (BTreeSet::new(), BTreeSet::new());
         loop {
             let failure = match self.attempt(BTreeMap::new()) {
-                Ok(output) => return self.check_conditions(output, printed),
+                Ok(output) => {
+                    self.check_hidden_values(&output, installed)?;
+                    return self.check_conditions(output, printed);
+                }
                 Err(failure) => failure,
             };
             let (error, Lookups { misses, member, .. }) = &failure;
@@ -104,13 +109,43 @@ impl Search<'_> {
         let Some(old) = installed.iter().find(|it| it.name == new.name) else {
             return false;
         };
-        let had = |it: &Miss| it.scope.tag(old, it.key.as_bytes()).is_some();
-        let is_hidden =
-            |it: &&Miss| it.member == miss.member && new.tags.contains_key(it.key.as_bytes());
-        let mut hidden = lookups.misses.iter().filter(is_hidden);
-        let is_old = |(key, value)| old.tags.get::<Vec<u8>>(key) == Some(value);
-        let is_deleted = had(miss) && new.tags.iter().all(is_old);
-        hidden.any(|it| it == miss || had(it)) || !(is_deleted || is_about(error, &miss.key))
+        let has_key = |member: &Member, it: &Miss| member.tags.contains_key(it.key.as_bytes());
+        if has_key(new, miss) {
+            // The value is hidden. If the list renders without it, `check_hidden_values` decides.
+            return tag_among(self.selected, miss).is_none();
+        }
+        if has_key(old, miss) {
+            // A deletion is deliberate, whatever else has changed.
+            return false;
+        }
+        // The installed entry did without this tag, so a new value has led the template to it.
+        let is_newly_hidden = |it: &Miss| {
+            it.member == miss.member
+                && has_key(new, it)
+                && it.scope.tag(old, it.key.as_bytes()).is_some()
+        };
+        lookups.misses.iter().any(is_newly_hidden) || !is_about(error, &miss.key)
+    }
+
+    /// Fails if `output` lacks an installed member because of a hidden value that its entry needs.
+    fn check_hidden_values(
+        &mut self,
+        output: &[u8],
+        installed: &[Member],
+    ) -> Result<(), RenderError> {
+        for (index, (cause, reason)) in self.blamed.clone() {
+            let new = &self.list[index];
+            if new.tags.contains_key(cause.key.as_bytes())
+                && let Some(old) = installed.iter().find(|it| it.name == new.name)
+            {
+                self.blamed.remove(&index);
+                if !only_selects(self, &cause, old, output) {
+                    return Err(RenderError::Unexplained(reason, None));
+                }
+                self.blamed.insert(index, (cause, reason));
+            }
+        }
+        Ok(())
     }
 
     /// Finds mistakes with a made-up member, which gets each tag that the template asks for.
@@ -162,7 +197,7 @@ impl Search<'_> {
         (variables, view)
     }
 
-    fn attempt(&self, substitutes: BTreeMap<Miss, Value>) -> Result<Vec<u8>, Failure> {
+    pub(super) fn attempt(&self, substitutes: BTreeMap<Miss, Value>) -> Result<Vec<u8>, Failure> {
         let (variables, view) = self.variables(substitutes);
         let result = self.template.render(variables);
         result.map_err(|error| (error, std::mem::take(&mut *view.lookups())))
@@ -220,7 +255,7 @@ impl Search<'_> {
             // does so for at least one, even if it is clamped, divided or cut off.
             let are_numbers_alike =
                 || as_text == with("-70000".into()) && with("70000".into()) == with("80000".into());
-            let is_silent = |it: &Vec<u8>| without_spaces(it).eq(without_spaces(&output));
+            let is_silent = |it: &Vec<u8>| is_same_text(it, &output);
             if !as_false.iter().chain(&as_text).any(is_silent)
                 && (as_false.is_some() && as_false == with(vec![0; 0].into())
                     || as_text.is_some() && are_numbers_alike())
@@ -244,6 +279,11 @@ impl Search<'_> {
 fn tag_among(members: &[Member], miss: &Miss) -> Option<Value> {
     let value = |member| miss.scope.tag(member, miss.key.as_bytes());
     members.iter().find_map(value)
+}
+
+/// Compares two outputs, apart from white space.
+pub(super) fn is_same_text(one: &[u8], other: &[u8]) -> bool {
+    without_spaces(one).eq(without_spaces(other))
 }
 
 fn without_spaces(text: &[u8]) -> impl Iterator<Item = &u8> {

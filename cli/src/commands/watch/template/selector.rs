@@ -1,0 +1,69 @@
+//! Tells a tag that only selects members from one that the text of an entry needs.
+//!
+//! `role=` takes a server out of `for m in members if m.tags.role == "web"` on purpose. But `port=`
+//! is what an unset variable in a script produces, and must not remove a healthy server. The engine
+//! reports both alike. So the rendering is repeated with made-up values, as in `blame.rs`.
+
+use std::collections::BTreeMap;
+
+use minijinja::Value;
+
+use super::blame::{Search, is_same_text};
+use super::values::Miss;
+use crate::commands::watch::member::Member;
+use crate::output::lossy;
+
+/// Lookups of one member's tag that are examined. Nested loops repeat them for each other member.
+const LOOKUPS_MAX: usize = 16;
+
+/// Returns `true` if `tag` decides only whether its member is printed. `old` is the member's installed
+/// entry, and `without_member` the output if it is left out.
+pub(super) fn only_selects(
+    search: &Search<'_>,
+    tag: &Miss,
+    old: &Member,
+    without_member: &[u8],
+) -> bool {
+    // Several tags may have become hidden at once.
+    let mut old_values = BTreeMap::from([(tag.clone(), Value::from("1"))]);
+    for key in old.tags.keys() {
+        if let Some(value) = tag.scope.tag(old, key) {
+            let key = lossy(key);
+            old_values.insert(Miss { key, ..*tag }, value);
+        }
+    }
+    let deselects = |value: Value| {
+        let substitutes = old_values.keys().map(|it| (it.clone(), value.clone()));
+        let output = search.attempt(substitutes.collect());
+        output.is_ok_and(|it| is_same_text(&it, without_member))
+    };
+    (deselects(false.into()) || deselects("-80000".into())) && !is_printed(search, tag, &old_values)
+}
+
+/// Returns `true` if a tag that selects its member is printed too.
+///
+/// A made-up value would not get past the condition, so the first lookups get the old value. The
+/// later ones get one of two values, which a condition treats alike, and which print differently.
+fn is_printed(search: &Search<'_>, tag: &Miss, old_values: &BTreeMap<Miss, Value>) -> bool {
+    let render = |old_lookups: usize, later_value: &str| {
+        let mut substitutes = old_values.clone();
+        substitutes.insert(tag.clone(), later_value.into());
+        let (variables, view) = search.variables(substitutes);
+        view.lookups().first_substitutes =
+            vec![(tag.clone(), old_values[tag].clone()); old_lookups];
+        let output = search.template.render(variables).ok();
+        let lookups = view.lookups().misses.iter().filter(|it| *it == tag).count();
+        (output, lookups)
+    };
+    for old_lookups in 0..LOOKUPS_MAX {
+        let (output, lookups) = render(old_lookups, "70000");
+        if lookups <= old_lookups {
+            break;
+        }
+        // A lookup table fails for a made-up value.
+        if output.is_none() || output != render(old_lookups, "80000").0 {
+            return true;
+        }
+    }
+    false
+}
