@@ -74,7 +74,7 @@ fn a_rotation_leaves_the_new_key_alone_and_says_how_it_goes_on() {
 }
 
 /// A response has room for about twenty keys. The new key is not among them, and the rest appears
-/// only after others are removed.
+/// only after others are removed. Removals that succeed need no patience, however long they take.
 #[test]
 fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
     let folder = Folder::new();
@@ -89,7 +89,7 @@ fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
     let words = format!("  truncated key list response, showing first {shown} of 30 keys\n");
     assert!(status.ends_with(&words), "{status}");
 
-    let text = one.ask(&["keys", "-rotate", NEW, "-grace", "0s", "-patience", "5s"]);
+    let text = one.ask(&["keys", "-rotate", NEW, "-grace", "0s", "-patience", "0s"]);
     assert_eq!(
         text.matches("==> Installing the new key").count(),
         1,

@@ -104,6 +104,28 @@ fn a_member_that_fails_or_vanishes_fails_the_rotation() {
 }
 
 #[test]
+fn a_failed_member_is_only_a_warning_if_the_rotation_was_finished_before() {
+    let rotate_from = |keys_of_n3: &[&str]| {
+        let finished = || status(&[NEW], &[NEW]);
+        let steps = vec![
+            status(&[NEW], keys_of_n3),
+            keys("install-key", Value::Nil),
+            finished(),
+            finished(),
+        ];
+        rotate(with_lists(steps, &["failed"; 3]))
+    };
+    let repeated = rotate_from(&[NEW]);
+    assert_eq!(repeated.code, Some(0), "{repeated}");
+    assert!(
+        repeated.stderr.contains("may keep an old one: n3."),
+        "{repeated}"
+    );
+    let shown = failure(rotate_from(&[NEW, OLD]));
+    assert!(shown.contains("may keep an old one: n3."), "{shown}");
+}
+
+#[test]
 fn the_old_key_is_kept_for_a_member_that_has_missed_the_switch() {
     let mut steps = only_removal();
     steps.truncate(3);
@@ -174,6 +196,8 @@ fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
                 then: vec![Value::Nil],
             },
         ),
+        status(&[NEW], &[NEW, INVENTED]),
+        done("remove-key"),
         status(&[NEW], &[NEW, INVENTED]),
     ];
     let (run, bodies) = against(
