@@ -17,7 +17,7 @@ jobs:
       matrix:
         include:
           - { group: lint, steps: setup lint doc }
-          - { group: test, steps: setup test slow portable }
+          - { group: test, steps: setup test slow portable upgrade }
           - { group: simulator, steps: scenarios sweep experiments }
           - { group: package, steps: setup readme package kills xray }
           - { group: api, steps: api }
@@ -32,7 +32,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # .ci/api needs the last release.
+          fetch-depth: 0 # The steps api and upgrade need the last release.
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none

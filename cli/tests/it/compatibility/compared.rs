@@ -1,30 +1,21 @@
 //! Situations in which the agents of two releases must behave alike. Each runs with any program and
 //! returns what a user would observe.
 
-use std::collections::BTreeMap;
+mod differences;
+mod states;
+mod templates;
+
 use std::fs;
 use std::sync::Mutex;
 
 use rustix::process::Signal;
 use villein_testing::{Folder, KEY, OTHER_KEY, installed, side_by_side, wait_until};
 
-use crate::compatibility::upgrade::earlier_release;
+use self::differences::{Observations, compare_releases};
+use crate::compatibility::upgrade::{earlier_release, later_release};
 use crate::support::namespaces::{Namespace, not_permitted};
 use crate::support::play::canonical_line;
 use crate::support::process::{Agent, Net, Process, Program, wait_for_members};
-
-/// Observations that differ on purpose from those of a release. The changelog has the reasons.
-const CHANGED: [(&str, &str); 9] = [
-    ("0.2.0", "leave with another name"),
-    ("0.2.0", "serf run nothing"),
-    ("0.2.0", "missed events, seed down"),
-    ("0.2.0", "missed events, seed is itself"),
-    ("0.2.0", "output of 16380 bytes"),
-    ("0.2.0", "output of 20000 bytes"),
-    ("0.2.0", "late output of 20000 bytes"),
-    ("0.2.0", "join at the bound port"),
-    ("0.2.0", "relayed large response"),
-];
 
 const RAISED_LIMITS: &str = r#"{"query_response_size_limit": 16384, "query_size_limit": 9000,
     "user_event_size_limit": 9000}"#;
@@ -264,7 +255,7 @@ fn relays_rescue_a_large_response() {
 }
 
 /// Returns the observations of all situations, by name.
-fn observe(program: &Program) -> BTreeMap<String, String> {
+fn observe(program: &Program) -> Observations {
     let net = || Net::new().expect("the host has 127.0.0.0/8");
     let situations: [(&str, &(dyn Fn() -> String + Sync)); 10] = [
         ("leave with another name", &|| {
@@ -298,7 +289,7 @@ fn observe(program: &Program) -> BTreeMap<String, String> {
             relayed_large_response(program).expect("nft and network namespaces")
         }),
     ];
-    let observed = Mutex::new(BTreeMap::from_iter(commands(program, program, net())));
+    let observed = Mutex::new(Observations::from_iter(commands(program, program, net())));
     side_by_side(situations, |(name, situation)| {
         let result = situation();
         observed
@@ -313,37 +304,18 @@ fn observe(program: &Program) -> BTreeMap<String, String> {
 #[test]
 #[ignore = "needs VILLEIN_BEFORE: the path of the binary of an earlier release"]
 fn agents_and_commands_behave_as_in_an_earlier_release() {
-    let earlier = earlier_release();
-    let version = earlier.client("", &["version"]).stdout;
-    let is_intended = |name: &str| {
-        let mut changed = CHANGED.iter();
-        changed.any(|(release, it)| version.contains(&format!("villein {release})")) && *it == name)
-    };
-    let (before, now) = (observe(&earlier), observe(&Program::Ours));
-    let mut problems = Vec::new();
-    let mut compare = |name: &str, pairing: &str, now: &str| {
-        let before = &before[name];
-        match (before == now, is_intended(name)) {
-            (true, false) => println!("same     {name}{pairing}"),
-            (false, true) => println!("changed  {name}{pairing}: {before:?} is now {now:?}"),
-            (false, false) => {
-                problems.push(format!(
-                    "{name}{pairing}\n--- before\n{before}\n--- now\n{now}"
-                ));
+    let [before, now] = compare_releases(observe);
+    let (earlier, later) = (earlier_release(), later_release());
+    let pairings = [
+        (&earlier, &later, "earlier agents"),
+        (&later, &earlier, "earlier client"),
+    ];
+    side_by_side(pairings, |(agents, client, pairing)| {
+        for (name, mixed) in commands(agents, client, net!()) {
+            // An intended change may be in either program.
+            if mixed != now[&name] {
+                assert_eq!(mixed, before[&name], "{name} ({pairing})");
             }
-            // In a mixed pairing, the change may be in the other program.
-            (true, true) if !pairing.is_empty() => (),
-            (true, true) => problems.push(format!("{name}: listed in CHANGED, but the same")),
         }
-    };
-    now.iter().for_each(|(name, now)| compare(name, "", now));
-    for (agents, client, pairing) in [
-        (&earlier, &Program::Ours, " (earlier agents)"),
-        (&Program::Ours, &earlier, " (earlier client)"),
-    ] {
-        for (name, now) in commands(agents, client, net!()) {
-            compare(&name, pairing, &now);
-        }
-    }
-    assert!(problems.is_empty(), "{}", problems.join("\n\n"));
+    });
 }

@@ -13,6 +13,11 @@ pub(crate) fn earlier_release() -> Program {
     Program::Original(PathBuf::from(path))
 }
 
+/// Returns the binary to compare that one with. It is ours, unless that script has built a second one.
+pub(crate) fn later_release() -> Program {
+    std::env::var_os("VILLEIN_AFTER").map_or(Program::Ours, |path| Program::Original(path.into()))
+}
+
 /// Replaces the program of each host in turn, with the same flags and files, and checks that nobody
 /// notices more than a restart.
 fn replace_all(agents: &mut [Agent; 3], program: &Program, net: Net, folder: &Folder) {
@@ -22,6 +27,7 @@ fn replace_all(agents: &mut [Agent; 3], program: &Program, net: Net, folder: &Fo
             agents[index].name.clone(),
         );
         agents[index].process.signal(Signal::KILL);
+        agents[index].process.output.wait_for_end();
         agents[index] = start(program, net, host, &name, folder);
         wait_for_members(agents.iter(), "n1 alive, n2 alive, n3 alive");
         let event = format!("step-{index}");
@@ -73,7 +79,7 @@ fn a_cluster_is_upgraded_and_downgraded_one_host_at_a_time() {
     for agent in &agents {
         agent.ask(&["tags", "-set", &format!("role={}", agent.name)]);
     }
-    replace_all(&mut agents, &Program::Ours, net, &folder);
+    replace_all(&mut agents, &later_release(), net, &folder);
     // All agents are of one release again, so they use the native encoding.
     agents[0]
         .process

@@ -1,0 +1,102 @@
+//! Compares what a user observes with two releases, and lists the intended differences.
+
+use std::collections::BTreeMap;
+use std::thread;
+
+use crate::compatibility::upgrade::{earlier_release, later_release};
+use crate::support::process::Program;
+
+/// What a user observes, by the name of the situation.
+pub(super) type Observations = BTreeMap<String, String>;
+
+/// A difference from an earlier release that the changelog announces.
+struct Change {
+    /// The release that behaves otherwise.
+    since: &'static str,
+    reason: &'static str,
+    /// The name of each situation that differs, and what it gives now.
+    results: &'static [(&'static str, &'static str)],
+}
+
+const CHANGED: &[Change] = &[
+    Change {
+        since: "0.2.4",
+        reason: "At a start, new members make up for those that are left out",
+        results: &[("watch -once: leader, new leader", "exit Some(0): n2")],
+    },
+    Change {
+        since: "0.2.4",
+        reason: "A deleted tag drains its member, whatever else has changed",
+        results: &[
+            (
+                "watch: computed key, no port and a state",
+                "n2:80 n3:80 n4:80",
+            ),
+            ("watch: split, no port and a state", "n2:80 n3:80 n4:80"),
+            (
+                "watch: table, no port and a state",
+                "n2:http n3:http n4:http",
+            ),
+        ],
+    },
+    Change {
+        since: "0.2.4",
+        reason: "A hidden value of a tag that only selects deselects its member",
+        results: &[
+            ("watch: role, empty role", "n2:80 n3:80 n4:80"),
+            ("watch: role, two roles", "n2:80 n3:80 n4:80"),
+        ],
+    },
+    Change {
+        since: "0.2.4",
+        reason: "A rotation that was already finished only warns of failed members",
+        results: &[("rotate to the same key: MemberFailed", "exit Some(0)")],
+    },
+];
+
+/// Observes both releases at the same time. Panics unless they differ exactly as [`CHANGED`] says.
+#[track_caller]
+pub(super) fn compare_releases(
+    observe: impl Fn(&Program) -> Observations + Sync,
+) -> [Observations; 2] {
+    let [before, now] = thread::scope(|scope| {
+        let before = scope.spawn(|| observe(&earlier_release()));
+        let now = observe(&later_release());
+        [before.join().expect("the earlier release works"), now]
+    });
+    assert!(!now.is_empty() && before.keys().eq(now.keys()));
+    let version = earlier_release().client("", &["version"]).stdout;
+    let mut problems = Vec::new();
+    for (name, now) in &now {
+        let before = &before[name];
+        let difference = format!("{name}: {before:?} is now {now:?}");
+        match intended(&version, name) {
+            None if before == now => {}
+            None => problems.push(difference),
+            Some((wanted, reason)) if now == wanted && before != now => {
+                println!("{difference}. {reason}")
+            }
+            Some((wanted, _)) => problems.push(format!(
+                "{difference}, but CHANGED expects a change to {wanted:?}"
+            )),
+        }
+    }
+    println!("compared {} situations", now.len());
+    assert!(
+        problems.is_empty(),
+        "{}\nFix these differences, or add them to CHANGED in {} and to the changelog.",
+        problems.join("\n"),
+        file!()
+    );
+    [before, now]
+}
+
+/// Returns the new result and the reason, if a situation has changed since the release that prints
+/// this `version`.
+fn intended(version: &str, name: &str) -> Option<(&'static str, &'static str)> {
+    let applies = |change: &&Change| version.contains(&format!("villein {})", change.since));
+    CHANGED.iter().filter(applies).find_map(|change| {
+        let (_, result) = change.results.iter().find(|(it, _)| *it == name)?;
+        Some((*result, change.reason))
+    })
+}
