@@ -7,6 +7,8 @@ n1 and n2 run all the time; their anonymous memory, file descriptors and zombie 
 return, while all agents get events, queries and tags. If n1 or n2 reports a failure of a member that was not killed, that is a false one.
 The agents are encrypted, with snapshots and event handlers, on 127.77.0.1 to 127.77.0.5. Exit code 1: a leak or a false report.
 """
+import bisect
+import itertools
 import json
 import os
 import random
@@ -24,6 +26,8 @@ WARM_UP = 60
 # Limits for the second half of the run. In the first half the buffers of recent events and queries fill up; after that the allocator
 # still keeps some memory of each burst.
 SLOPE_MAX_KIB_PER_HOUR, DESCRIPTORS_MAX = 64, 12
+# One step of memory within these limits does not count as growth.
+STEP_MAX_KIB, STEP_SECONDS = 256, 30
 # Seconds after a kill within which its failure may be reported.
 DETECTION = 90
 
@@ -56,12 +60,26 @@ class Member(Agent):
                 for when, name in re.findall(r"(\S+ \S+) \[INFO\] serf: EventMemberFailed: (\S+)", self.log())]
 
 
-def slope(times, values):
-    """Returns the growth per hour by least squares."""
-    if len(times) < 2:
+def growth(times: list[float], memory: list[int]) -> float:
+    """Returns the growth per hour of the memory that is never given back, without its largest step.
+
+    A leak keeps growing. But the heap also grows once, by about 80 KiB, when a large temporary buffer no longer fits into any gap.
+    """
+    kept = list(itertools.accumulate(reversed(memory), min))[::-1]
+    # The last samples cannot show whether their memory is given back.
+    settled = [(when, size) for when, size in zip(times, kept) if when <= times[-1] - STEP_SECONDS]
+    seconds = settled[-1][0] - settled[0][0] - STEP_SECONDS if settled else 0
+    if seconds <= 0:
         return 0.0
-    middle, mean = sum(times) / len(times), sum(values) / len(values)
-    return 3600 * sum((t - middle) * (v - mean) for t, v in zip(times, values)) / sum((t - middle) ** 2 for t in times)
+    step = max(size - kept[bisect.bisect_left(times, when - STEP_SECONDS)] for when, size in settled)
+    return 3600 * (settled[-1][1] - settled[0][1] - min(step, STEP_MAX_KIB)) / seconds
+
+
+def keep_busy(agents: dict[str, Member]) -> None:
+    """Sends enough events and queries to fill their buffers in the first half of a run of 30 minutes."""
+    for name in WITNESSES:
+        agents[name].command("event", "tick", str(time.time()))
+        agents[name].command("query", "-timeout=100ms", "load")
 
 
 def act(rng, agents, down, counts):
@@ -116,6 +134,7 @@ def play(arguments, folder):
         while (passed := time.time() - begin) < arguments.seconds:
             time.sleep(arguments.every)
             act(rng, agents, down, counts)
+            keep_busy(agents)
             zombies = max(zombies, watch(agents, samples, passed))
             if passed - printed >= 60:
                 printed = passed
@@ -135,7 +154,7 @@ def play(arguments, folder):
 def summary(samples):
     times, memory, descriptors = zip(*samples) if samples else ([], [], [])
     half = len(times) // 2
-    return {"own memory, kB": [memory[0], memory[-1]] if samples else [], "slope KiB/h": round(slope(times[half:], memory[half:]), 1),
+    return {"own memory, kB": [memory[0], memory[-1]] if samples else [], "slope KiB/h": round(growth(times[half:], memory[half:]), 1),
             "descriptors": [min(descriptors, default=0), max(descriptors, default=0)]}
 
 
