@@ -58,6 +58,7 @@ impl Client {
     }
 
     /// Reads the next value. Returns `None` if the connection has ended.
+    #[track_caller]
     pub fn receive(&mut self) -> Option<Value> {
         match Value::read(&mut self.stream) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no answer in time"),
@@ -67,6 +68,7 @@ impl Client {
 
     /// Reads the next header, which must be for the request `seq`. Returns its error, which is
     /// empty for success.
+    #[track_caller]
     pub fn header(&mut self, seq: u64) -> String {
         let header = self.receive().expect("a header");
         assert_eq!(header.field("Seq").uint(), seq, "{header:?}");
@@ -74,12 +76,14 @@ impl Client {
     }
 
     /// Reads the next record of the stream, monitor or query `seq`.
+    #[track_caller]
     pub fn record(&mut self, seq: u64) -> Value {
         assert_eq!(self.header(seq), "");
         self.receive().expect("a record")
     }
 
     /// Sends a request and returns the error of its response, which is empty for success.
+    #[track_caller]
     pub fn call(&mut self, command: &str, body: Option<Value>) -> String {
         let seq = self.send(command, body);
         self.header(seq)
@@ -87,6 +91,7 @@ impl Client {
 
     /// Sends a request that must succeed, and starts a stream, a monitor or a query. Returns the
     /// number for [`Client::record`].
+    #[track_caller]
     pub fn subscribe(&mut self, command: &str, body: Option<Value>) -> u64 {
         let seq = self.send(command, body);
         assert_eq!(self.header(seq), "", "{command}");
@@ -115,6 +120,7 @@ impl Client {
     }
 
     /// Sends a request that must succeed, and returns the body of its response.
+    #[track_caller]
     pub fn ask(&mut self, command: &str, body: Option<Value>) -> Value {
         assert_eq!(self.call(command, body), "", "{command}");
         self.receive().expect("a body")

@@ -19,7 +19,7 @@ pub use random::Random;
 pub use releases::releases;
 pub use slow_reader::{SlowReader, stalled};
 pub use sockets::{lock_many_files, settle, wait_for_events};
-pub use wait::{Output, PATIENCE, poll, side_by_side, untimed, wait_until};
+pub use wait::{Output, PATIENCE, poll, poll_progress, side_by_side, untimed, wait_until};
 
 /// Keys of 32 bytes in base64.
 pub const KEY: &str = "HvY8ubRZMgafUOWvrOadwOckVa1wN3QWAo46FVKbVN8=";

@@ -12,9 +12,9 @@ pub fn settle() {
     socket.recv(&mut [0; 1]).expect("arrives");
 }
 
-/// Waits up to 10 s for an event. Other tests of the process cause signals, which interrupt a poll.
+/// Waits for an event. Other tests of the process cause signals, which interrupt a poll.
 pub fn wait_for_events(poll: &mut mio::Poll, events: &mut mio::Events) {
-    while let Err(error) = poll.poll(events, Some(std::time::Duration::from_secs(10))) {
+    while let Err(error) = poll.poll(events, Some(crate::PATIENCE)) {
         assert_eq!(error.kind(), std::io::ErrorKind::Interrupted, "{error}");
     }
 }

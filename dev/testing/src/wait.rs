@@ -31,7 +31,27 @@ pub fn poll<T>(mut look: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> Resul
     Err(look())
 }
 
+/// Like [`poll`], for work that takes longer on a slower machine. `done` measures it, as in the number
+/// of handled events.
+///
+/// # Errors
+/// Returns the last result if `done` has not grown for [`PATIENCE`].
+pub fn poll_progress<T>(
+    mut look: impl FnMut() -> T,
+    holds: impl Fn(&T) -> bool,
+    done: impl Fn(&T) -> usize,
+) -> Result<T, T> {
+    let mut done_before = 0;
+    loop {
+        match poll(&mut look, &holds) {
+            Err(last) if done(&last) > done_before => done_before = done(&last),
+            result => return result,
+        }
+    }
+}
+
 /// Waits until `holds` returns `true`.
+#[track_caller]
 pub fn wait_until(holds: impl FnMut() -> bool) {
     assert!(
         poll(holds, |now| *now).is_ok(),
@@ -87,17 +107,20 @@ impl Output {
     }
 
     /// Waits until the output contains `wanted`.
+    #[track_caller]
     pub fn wait_for(&self, wanted: &str) {
         self.wait_until(wanted, |text| text.contains(wanted));
     }
 
     /// Waits until `holds` is true of the whole output. Panics if the output ends before, or after
     /// [`PATIENCE`].
+    #[track_caller]
     pub fn wait_until(&self, what: &str, holds: impl Fn(&str) -> bool) {
         self.wait(what, |printed| holds(&printed.text));
     }
 
     /// Waits until the output has ended, and returns it.
+    #[track_caller]
     pub fn wait_for_end(&self) -> String {
         self.wait("the end", |printed| printed.ended)
     }
@@ -108,6 +131,7 @@ impl Output {
         self.0.1.notify_all();
     }
 
+    #[track_caller]
     fn wait(&self, what: &str, holds: impl Fn(&Printed) -> bool) -> String {
         let printed = self.0.0.lock().expect("no panic");
         let waits = |printed: &mut Printed| !holds(printed) && !printed.ended;

@@ -61,6 +61,7 @@ impl Net {
         }
     }
 
+    #[track_caller]
     fn wait_until(&self, mut holds: impl FnMut() -> bool) {
         let Self::Simulated(cluster) = self else {
             return villein_testing::wait_until(holds);

@@ -50,11 +50,13 @@ impl Host {
         self.restart_after(signal, || ())
     }
 
+    #[track_caller]
     fn wait_for_log(&self, text: &str) {
         self.agent.process.output.wait_for(text);
     }
 
     /// Waits until the agent has recorded a running handler.
+    #[track_caller]
     fn wait_for_record(&self, folder: &Folder) {
         let path = folder.path(&format!("snapshot{}.handlers", self.number));
         wait_until(|| fs::read_to_string(&path).is_ok_and(|state| state.contains("\"pid\"")));

@@ -5,6 +5,7 @@ use villein_testing::Folder;
 
 use crate::support::process::{Agent, original, three};
 
+#[track_caller]
 fn wait_for_contact(agent: &Agent, state: &str) {
     let line = format!("contact = {state}\n");
     agent.wait_until(&line, |it| it.ask(&["info"]), |info| info.contains(&line));

@@ -1,10 +1,12 @@
 //! `serf run` with real agents, while the command, an agent or a handler is interrupted.
 
 use std::fs::{self, File};
+use std::os::fd::OwnedFd;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use socket2::{Domain, Socket, Type};
 use villein_testing::{Folder, Value as Packed, map, side_by_side, text, wait_until};
 
 use crate::support::fake_agent::{Answer, FakeAgent, Step, header};
@@ -382,12 +384,15 @@ fn sigterm_gets_past_a_blocked_or_slow_reader() {
         ("-format=text", 100),
     ] {
         let mut line = command(&["run", "-rpc-addr", &agent.rpc_addr, format, "x"]);
-        let mut child = line
-            .stdout(Stdio::piped())
+        // A pipe has room for a whole write, so a slow command might never wait for its reader.
+        let (mut reader, writer) = Socket::pair(Domain::UNIX, Type::STREAM, None).expect("sockets");
+        writer.set_send_buffer_size(4_096).expect("is set");
+        let child = line
+            .stdout(OwnedFd::from(writer))
             .stderr(Stdio::piped())
             .spawn()
             .expect("it starts");
-        let mut reader = child.stdout.take().expect("a pipe");
+        drop(line);
         std::io::Read::read_exact(&mut reader, &mut [0; 1_000]).expect("it prints");
         kill_process(Pid::from_child(&child), Signal::TERM).expect("it runs");
         let _open = std::thread::spawn(move || {

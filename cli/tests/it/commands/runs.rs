@@ -83,12 +83,17 @@ fn only_handlers_with_the_name_run_until_the_first_failure() {
 fn output_is_whole_up_to_one_mebibyte_and_a_cut_is_marked() {
     let dump =
         r"-event-handler=query:dump=read n; head -c $n /dev/zero | tr '\0' '#'; printf '\377' >&2";
-    let agents = three(net!(), &[dump]);
+    // With `local`, a member would have only one second to encode its output.
+    let agents = three(net!(), &["-profile=lan", dump]);
     for (bytes, truncated) in [("1048576", false), ("2097152", true)] {
         let report = json(&agents[0], &["dump", bytes]);
         assert_eq!(report["summary"].to_string(), r#"{"selected":3,"ok":3}"#);
         for member in report["members"].as_array().expect("a list") {
-            assert!(member["stdout"] == "#".repeat(1 << 20));
+            assert!(
+                member["stdout"] == "#".repeat(1 << 20),
+                "{}",
+                member["reason"]
+            );
             assert_eq!(
                 (&member["truncated"], &member["exit_code"]),
                 (&truncated.into(), &0.into())

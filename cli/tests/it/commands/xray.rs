@@ -31,6 +31,7 @@ pub(crate) fn findings(reply: &Value) -> String {
 }
 
 /// Looks until all of this many members agree.
+#[track_caller]
 fn wait_for_agreement(words: &[&str], count: usize) {
     let agreed = format!("all agree, {count} alive\n");
     let text = || serf(&[&["xray"], words].concat()).stdout;

@@ -35,6 +35,7 @@ fn against_both(words: &[&str], attack: impl Fn(Net, [Agent; 3]) + Sync) {
 }
 
 /// Waits until `agent` lists `member` with this status and its real address.
+#[track_caller]
 fn wait_for_member(agent: &Agent, member: &Agent, status: &str) {
     let row = format!("{}  {}:7946  {status}", member.name, member.ip);
     let name = format!("-name=^{}$", member.name);
@@ -61,6 +62,7 @@ fn still_works(net: Net, ours: &[&Agent]) {
 }
 
 /// Waits until the agent has won the vote on its name, or the vote has ended without a majority.
+#[track_caller]
 fn wait_for_vote(agent: &Agent) {
     agent
         .process
@@ -389,7 +391,7 @@ fn silent_connections_keep_nobody_from_joining() {
     if !can_open(300) {
         return;
     }
-    // The profile `local` would close silent connections after one second.
+    // The profile `local` would close silent connections after one second, and give up a join as soon.
     let target = Agent::start(net, 11, "n1", &["-profile=lan"]);
     std::thread::scope(|scope| {
         let (_sender, end) = sync_channel(0);
@@ -400,7 +402,8 @@ fn silent_connections_keep_nobody_from_joining() {
             .output
             .wait_for("[WARN] serf: inbound streams exceeds limit (128), dropping");
         for (host, program) in (12..).zip([Some(Program::Ours), original()].into_iter().flatten()) {
-            let newcomer = Agent::start_program(program, net, host, &format!("n{host}"), &[]);
+            let newcomer =
+                Agent::start_program(program, net, host, &format!("n{host}"), &["-profile=lan"]);
             newcomer.ask(&["join", &target.ip]);
             wait_for_member(&target, &newcomer, "alive");
         }

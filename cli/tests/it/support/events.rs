@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use villein_testing::Folder;
+use villein_testing::{Folder, poll_progress};
 
 use crate::support::process::Agent;
 
@@ -18,9 +18,11 @@ pub(crate) fn send(agent: &Agent, name: &str, payload: &str) {
 }
 
 /// Waits until the last line of the file `seen` is `last`, and returns the whole file.
+#[track_caller]
 pub(crate) fn seen_until(agent: &Agent, folder: &Folder, last: &str) -> String {
     let is_last = |seen: &String| seen.lines().last() == Some(last);
-    agent.wait_until(last, |_| folder.read("seen"), is_last)
+    let seen = poll_progress(|| folder.read("seen"), is_last, String::len);
+    agent.expect_shown(last, seen)
 }
 
 /// Runs a command line of `serf` on the terminal that the program `script` provides.
@@ -33,6 +35,7 @@ pub(crate) fn on_terminal(script: &Path, agent: &Agent, words: &str) -> String {
     String::from_utf8_lossy(&output.expect("it starts").stdout).into_owned()
 }
 
+#[track_caller]
 pub(crate) fn wait_for_info(agent: &Agent, wanted: &str) {
     let has_it = |info: &String| info.contains(wanted);
     agent.wait_until(wanted, |agent| agent.ask(&["info"]), has_it);

@@ -94,6 +94,7 @@ impl FakeAgent {
     }
 
     /// Waits until the agent has answered a command of this name.
+    #[track_caller]
     pub(crate) fn wait_for(&self, command: &str) {
         while self.commands.recv().expect("the client gives the command") != command {}
     }

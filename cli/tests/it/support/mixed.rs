@@ -29,6 +29,7 @@ pub(crate) fn gossip(agent: &Agent) -> serde_json::Value {
     json["gossip"].clone()
 }
 
+#[track_caller]
 pub(crate) fn wait_for_encoding(agent: &Agent, encoding: &str) {
     agent.wait_until(encoding, gossip, |gossip| gossip["encoding"] == encoding);
 }

@@ -122,12 +122,14 @@ impl Process {
     }
 
     /// Waits until the process ends. Returns its exit code and stdout.
+    #[track_caller]
     pub(crate) fn end(mut self) -> (Option<i32>, String) {
         let text = self.output.wait_for_end();
         (self.child.wait().expect("it ends").code(), text)
     }
 
     /// Waits until the process ends with this exit code. Returns its stdout.
+    #[track_caller]
     pub(crate) fn end_with(self, wanted: i32) -> String {
         let (code, text) = self.end();
         assert_eq!(code, Some(wanted), "{text}");
@@ -135,6 +137,7 @@ impl Process {
     }
 
     /// Ends the process with a signal, as [`Process::end_with`].
+    #[track_caller]
     pub(crate) fn end_by(self, signal: Signal, wanted: i32) -> String {
         self.signal(signal);
         self.end_with(wanted)
@@ -183,6 +186,7 @@ impl Agent {
     }
 
     /// Waits until the agent is up.
+    #[track_caller]
     pub(crate) fn up(self) -> Self {
         self.process.output.wait_for(UP);
         self
@@ -240,6 +244,7 @@ impl Agent {
     }
 
     /// Runs a command that must succeed. Returns its stdout.
+    #[track_caller]
     pub(crate) fn ask(&self, words: &[&str]) -> String {
         let run = self.run(words);
         assert_eq!(
@@ -273,12 +278,14 @@ impl Agent {
     }
 
     /// Waits until the members are as `wanted`, for example `n1 alive, n2 failed`.
+    #[track_caller]
     pub(crate) fn wait_for_members(&self, wanted: &str) {
         let mut client = self.client();
         self.wait(wanted, || client.members(), |members| members == wanted);
     }
 
     /// Repeats `ask` until `holds` accepts the result, and returns that result.
+    #[track_caller]
     pub(crate) fn wait_until<T: Debug>(
         &self,
         what: &str,
@@ -288,26 +295,36 @@ impl Agent {
         self.wait(what, || ask(self), holds)
     }
 
+    #[track_caller]
     fn wait<T: Debug>(&self, what: &str, ask: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
-        poll(ask, holds).unwrap_or_else(|now| {
-            panic!(
-                "{} shows {now:?}, not {what:?}; it printed:\n{}",
+        self.expect_shown(what, poll(ask, holds))
+    }
+
+    /// Returns the result of a wait. If that has failed, panics with the agent's log.
+    #[track_caller]
+    pub(crate) fn expect_shown<T: Debug>(&self, what: &str, result: Result<T, T>) -> T {
+        match result {
+            Ok(shown) => shown,
+            Err(last) => panic!(
+                "{} shows {last:?}, not {what:?}; it printed:\n{}",
                 self.name,
                 self.process.output.text()
-            )
-        })
+            ),
+        }
     }
 }
 
 /// Waits until each of the agents lists the members as `wanted`.
+#[track_caller]
 pub(crate) fn wait_for_members<'a>(agents: impl IntoIterator<Item = &'a Agent>, wanted: &str) {
-    agents
-        .into_iter()
-        .for_each(|agent| agent.wait_for_members(wanted));
+    for agent in agents {
+        agent.wait_for_members(wanted);
+    }
 }
 
 /// Waits until each agent has received gossip from every other. It then has handled all datagrams
 /// sent to it before.
+#[track_caller]
 pub(crate) fn wait_for_gossip(agents: &[Agent]) {
     for agent in agents {
         agent.ask(&["event", &format!("after-all-from-{}", agent.name)]);

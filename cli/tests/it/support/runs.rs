@@ -51,6 +51,7 @@ pub(crate) fn blocked() -> Folder {
     folder
 }
 
+#[track_caller]
 pub(crate) fn wait_for_start(folder: &Folder, names: &str) {
     wait_until(|| folder.read("started") == names);
 }

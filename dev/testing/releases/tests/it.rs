@@ -176,6 +176,7 @@ fn beside_an_agent(name: &str, version: &str) -> (Agent, Feed<villein::Event>, P
     (agent, events, program)
 }
 
+#[track_caller]
 fn wait_for(events: &mut Feed<villein::Event>, is_it: impl Fn(&villein::Event) -> bool) {
     while !is_it(&events.wait_for(PATIENCE).expect("an event arrives")) {}
 }

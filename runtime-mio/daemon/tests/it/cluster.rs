@@ -147,6 +147,7 @@ impl Stall {
         self.1.notify_all();
     }
 
+    #[track_caller]
     fn wait(&self) {
         let over = self.0.lock().expect("no panic");
         let (_guard, result) = self

@@ -118,6 +118,7 @@ impl Running {
     }
 
     /// Waits until the agent ends. Returns how it ended and its output.
+    #[track_caller]
     pub(crate) fn wait(mut self) -> (Exit, Output) {
         (
             self.thread
@@ -136,6 +137,7 @@ impl Running {
     }
 
     /// Waits until the members are as `wanted`, for example `n1 alive, n2 failed`.
+    #[track_caller]
     pub(crate) fn wait_for_members(&self, wanted: &str) {
         let mut client = self.client();
         let members = poll(|| client.members(), |members| members == wanted);
@@ -150,10 +152,11 @@ impl Running {
 }
 
 /// Waits until each of the agents lists the members as `wanted`.
+#[track_caller]
 pub(crate) fn wait_for_members<'a>(agents: impl IntoIterator<Item = &'a Running>, wanted: &str) {
-    agents
-        .into_iter()
-        .for_each(|agent| agent.wait_for_members(wanted));
+    for agent in agents {
+        agent.wait_for_members(wanted);
+    }
 }
 
 impl Drop for Running {

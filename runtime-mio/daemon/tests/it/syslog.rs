@@ -35,6 +35,7 @@ impl Server {
     }
 
     /// Receives lines up to the one with the text `wanted`. Returns their priorities and texts.
+    #[track_caller]
     fn until(&self, wanted: &str) -> Vec<(String, String)> {
         let mut lines = Vec::new();
         loop {

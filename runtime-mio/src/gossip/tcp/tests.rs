@@ -47,6 +47,7 @@ fn pair() -> Pair {
 }
 
 /// Polls until `each` returns something.
+#[track_caller]
 fn wait<T>(poll: &mut Poll, mut each: impl FnMut(bool) -> Option<T>) -> T {
     let mut events = Events::with_capacity(8);
     for _ in 0..1_000 {

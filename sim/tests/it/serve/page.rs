@@ -24,6 +24,7 @@ fn open(server: &Server) -> Browser {
 }
 
 /// Waits until the page has a text, and shows its run.
+#[track_caller]
 fn wait_for_run(page: &mut Browser, text: &str) {
     page.wait_for("body:not(.outdated) #text", text);
 }

@@ -8,6 +8,7 @@ use crate::support::fake_agent::{FakeAgent, Step};
 use crate::support::process::{Agent, Program, original};
 use crate::support::serf::serf;
 
+#[track_caller]
 fn wait_for_tag(agent: &Agent, value: &str) {
     wait_until(|| {
         agent
