@@ -4,6 +4,7 @@
 //! `selection.rs` and `node_set.rs` select members by name and tag, `explain.rs` says why a result
 //! may be empty or incomplete, and `service.rs` has what `watch` and `check` share.
 
+pub(crate) mod countdown;
 pub(crate) mod explain;
 pub(crate) mod node_set;
 pub(crate) mod selection;

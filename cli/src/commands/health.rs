@@ -17,6 +17,7 @@ use villein_core::{Cause, Contact, faults, go};
 use villein_daemon::EVENTS_WAITING_MAX;
 use villein_daemon::rpc_protocol::{Member, Request, Stats};
 
+use crate::client::countdown::Countdown;
 use crate::client::explain::contact;
 use crate::error::ErrorMessage;
 use crate::output::{self, Form, OutputArgs, lossy};
@@ -223,7 +224,14 @@ impl Health {
         let (sender, answer) = sync_channel(1);
         let asked = thread::Builder::new().spawn(move || sender.send(ask(&rpc)));
         asked.map_err(|error| error.to_string())?;
-        let problem = match answer.recv_timeout(timeout) {
+        let mut countdown = Countdown(timeout);
+        let received = loop {
+            match countdown.spend(|slice| answer.recv_timeout(slice)) {
+                Err(RecvTimeoutError::Timeout) if !countdown.is_over() => {}
+                received => break received,
+            }
+        };
+        let problem = match received {
             Ok(Ok(answer)) => {
                 return Ok(HealthReport {
                     verdict: judge(&answer, checks),

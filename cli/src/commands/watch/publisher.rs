@@ -24,6 +24,7 @@ use super::schedule::{Due, Schedule, Step};
 use super::target::{CheckOutput, Target};
 use super::template::{LEFT_OUT, RenderError, Renderer, Rendering};
 use super::{Clock, Error, Level, log};
+use crate::client::countdown::Countdown;
 use crate::commands::check::tag::CheckTag;
 
 /// The time between searches for a first list to install. Without an installed list, a broken check
@@ -126,9 +127,9 @@ impl Publisher {
     }
 
     fn first_list(&mut self) -> Result<Vec<Member>, Error> {
-        let deadline = Time::ZERO + self.target.timeout;
+        let mut countdown = Countdown(self.target.timeout);
         loop {
-            let is_late = self.clock.now() >= deadline;
+            let is_late = countdown.is_over();
             // `-timeout` limits only the wait for a first answer. If witnesses (see `roster.rs`)
             // are answering at the deadline, keep waiting until `-grace` is over or they fall
             // silent.
@@ -136,8 +137,7 @@ impl Publisher {
                 let is_decided = |mail: &Mail| mail.has_news() || !mail.has_witness;
                 self.mailbox.take(Duration::MAX, is_decided)
             } else {
-                let wait = deadline.since(self.clock.now());
-                self.mailbox.take(wait, Mail::has_news)
+                countdown.spend(|slice| self.mailbox.take(slice, Mail::has_news))
             };
             if let Some(error) = mail.fatal {
                 return Err(Error::Fatal(error));

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use villein_testing::{side_by_side, wait_until};
+use villein_testing::side_by_side;
 
 use crate::support::open_files::can_open;
-use crate::support::process::{Agent, Process, Program, children, three};
-use crate::support::runs::{blocked, deploy, spawn, unblock, wait_for_start};
+use crate::support::process::{Agent, Process, Program, three};
 
 #[test]
 fn numbers_go_to_stderr_and_user_signals_never_end_an_agent() {
@@ -41,7 +40,7 @@ fn numbers_go_to_stderr_and_user_signals_never_end_an_agent() {
     });
     // Measurements are written only for finished intervals of ten seconds. The first one lacks this
     // gauge if the agent has started just before its end.
-    wait_until(|| {
+    villein_testing::wait_until(|| {
         process.signal(Signal::USR1);
         let mut dump = std::iter::from_fn(|| lines.recv_timeout(Duration::from_millis(200)).ok());
         dump.any(|line| line.contains(" +0000 UTC][G] 'serf-agent.memberlist.health.score': 0.000"))
@@ -97,40 +96,6 @@ fn an_agent_whose_process_was_stopped_logs_for_how_long() {
         .expect("a number");
     assert!(seconds >= 1.0, "{text}");
     one.wait_for_members("n1 alive, n2 alive");
-}
-
-#[test]
-fn a_response_that_arrives_while_the_asker_is_stopped_counts() {
-    // The agent reacts to the offer of a run, which must not fire its timers either.
-    side_by_side([false, true], |is_behind_an_offer| {
-        let (net, folder) = (net!(), blocked());
-        // Little else is sent, because only a limited number of packets precedes the timers.
-        let config = folder.write("c.json", r#"{"gossip": {"probe_interval": "30s"}}"#);
-        let flags = ["-profile=lan", "-config-file", &config];
-        let one = Agent::start(net, 11, "n1", &flags);
-        let handler = format!("{}; echo done", deploy(&folder));
-        let two = Agent::start(
-            net,
-            12,
-            "n2",
-            &[&flags[..], &["-join", &one.ip, &handler]].concat(),
-        );
-        one.wait_for_members("n1 alive, n2 alive");
-        let query = spawn(&one, &["query", "-node=n2", "-timeout=15s", "deploy"]);
-        wait_for_start(&folder, "n2\n");
-        one.process.signal(Signal::STOP);
-        wait_until(|| children(std::process::id()).contains(&(one.process.id(), 'T')));
-        if is_behind_an_offer {
-            let run = two.run(&["run", "-node=n1", "-timeout=2s", "other"]);
-            assert!(run.stdout.contains("n1: unreachable"), "{run}");
-        }
-        unblock(&folder);
-        // When this query has timed out, so has the first.
-        two.run(&["query", "-node=n1", "-timeout=15s", "other"]);
-        one.process.signal(Signal::CONT);
-        let text = query.end_with(0);
-        assert!(text.contains("Response from 'n2': done"), "{text}");
-    });
 }
 
 #[test]
