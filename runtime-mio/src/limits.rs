@@ -17,8 +17,6 @@ pub(crate) const INPUTS_PER_TURN: usize = 64;
 pub(crate) const STREAM_BYTES_PER_TURN: usize = 1 << 20;
 /// Readiness events taken from the system per poll.
 pub(crate) const EVENTS_PER_TURN: usize = 64;
-/// Further polls of a turn whose first one may have missed ready sources, as after a stall.
-pub(crate) const POLLS_AFTER_STALL_MAX: usize = 32;
 /// Queued control messages from other threads.
 pub(crate) const CONTROLS_MAX: usize = 1_024;
 /// Events of one kind (user events, queries, all others) that wait for one reader of the program.

@@ -4,6 +4,7 @@
 //! The node also carries the events of the SWIM layer up to the Serf layer, and saves and restores
 //! itself (`checkpoint/`). [`Node::check`] verifies the invariants between its parts.
 
+mod backlog;
 #[cfg(feature = "record")]
 mod checkpoint;
 mod push_pull;

@@ -8,26 +8,37 @@
 //!
 //! - After a stall, a turn knows the sockets that were ready at its time, even if its poll has
 //!   reported none of them. SIGCONT ends a poll in that way.
+//! - What starts a timeout of its own follows the timers, with the current time: a new connection, and
+//!   the datagrams that the core names, such as a query.
 //! - A command that reacts to an output has the time of that output, so it fires no timer between two
 //!   waiting packets.
 //! - If a running agent was stalled in the middle of a turn, waiting datagrams precede the next
 //!   command.
 
 use std::io::{self, ErrorKind};
+use std::mem;
 use std::time::Duration;
 
 use mio::Events;
-use villein_core::Time;
+use villein_core::{Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
 use crate::driver::stage::Stage;
-use crate::limits::{EVENTS_PER_TURN, POLLS_AFTER_STALL_MAX};
+use crate::gossip::{Arrival, Network};
+use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN};
 use crate::os::tokens::Source;
 
 /// The delay of a timer that counts as a stall. An ordinary wake-up is less late, and should cost no
 /// further system call.
-const STALL_MIN: Duration = Duration::from_millis(20);
+const STALL_MIN: Duration = Duration::from_millis(100);
+/// The time after which reading a backlog stops. It is below [`STALL_MIN`], so that a flood cannot
+/// turn one stall into the next.
+const CATCH_UP_TIME: Duration = Duration::from_millis(50);
+/// The size of the postponed datagrams at which it stops too. The rest stays in the sockets.
+const POSTPONED_BYTES: usize = 1 << 20;
+/// The further polls of a turn after which it goes on, even if more sources are ready.
+const EXTRA_POLLS: usize = 32;
 
 impl<P: Parts> Driver<P> {
     /// Sleeps until a source is ready or `timeout` has passed, and records the ready sources. Returns
@@ -41,7 +52,7 @@ impl<P: Parts> Driver<P> {
         let now = self.now();
         // The stall may have begun between the poll and the reading of the clock.
         is_complete &= !self.was_stalled(now);
-        for _ in 0..POLLS_AFTER_STALL_MAX {
+        for _ in 0..EXTRA_POLLS {
             if is_complete {
                 break;
             }
@@ -62,6 +73,39 @@ impl<P: Parts> Driver<P> {
         Ok(events.iter().count() < EVENTS_PER_TURN)
     }
 
+    /// Passes in what has waited during a stall, and fires the due timers.
+    pub(super) fn catch_up(&mut self, now: Time) {
+        let mut buffer = mem::take(&mut self.buffer);
+        let (mut postponed, mut postponed_bytes) = (Vec::new(), 0);
+        for next_arrival in [Network::next_datagram, Network::next_on_open_stream] {
+            let mut count = 0;
+            while let Some(arrival) = next_arrival(&mut self.network, &mut buffer) {
+                self.parts.measure_arrival(&arrival, now);
+                match arrival {
+                    Arrival::Datagram(from, len)
+                        if self.node.needs_current_time(&buffer[..len]) =>
+                    {
+                        postponed.push((from, buffer[..len].to_vec()));
+                        postponed_bytes += len;
+                    }
+                    _ => self.feed_before_timers(now, arrival.stimulus(&buffer)),
+                }
+                count += 1;
+                let has_read_enough =
+                    self.now().since(now) >= CATCH_UP_TIME || postponed_bytes >= POSTPONED_BYTES;
+                if count >= INPUTS_PER_TURN && has_read_enough {
+                    break;
+                }
+            }
+        }
+        self.buffer = buffer;
+        self.feed(now, Stimulus::Tick);
+        for (from, bytes) in postponed {
+            let bytes = &bytes;
+            self.feed(now, Stimulus::Datagram { from, bytes });
+        }
+    }
+
     /// Passes in the datagrams that must precede a command or request, and returns its time.
     pub(super) fn prepare_command(&mut self) -> Time {
         if self.is_performing {
@@ -71,7 +115,7 @@ impl<P: Parts> Driver<P> {
         if matches!(self.stage, Stage::Running) && self.was_stalled(now) {
             // A poll would also consume the wake-ups of parts that this turn has already served.
             self.network.on_ready(Source::Udp.token(), true, false);
-            self.take_network(now);
+            self.catch_up(now);
         }
         now
     }

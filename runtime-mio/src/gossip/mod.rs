@@ -200,7 +200,15 @@ impl Network {
         self.next_datagram(buffer)
     }
 
-    fn next_datagram(&mut self, buffer: &mut [u8]) -> Option<Arrival> {
+    /// Returns what has arrived on a stream that is already open.
+    pub(crate) fn next_on_open_stream(&mut self, buffer: &mut [u8]) -> Option<Arrival> {
+        match self.stream_events.pop_front() {
+            Some((id, event)) => Some(Arrival::Stream(id, event)),
+            None => self.streams.read(buffer),
+        }
+    }
+
+    pub(crate) fn next_datagram(&mut self, buffer: &mut [u8]) -> Option<Arrival> {
         let (len, from) = self.udp.receive(buffer)?;
         Some(Arrival::Datagram(from, len))
     }

@@ -8,5 +8,6 @@ mod monitoring;
 mod recorded;
 mod refusals;
 mod reload;
+mod resumed;
 mod signals;
 mod start;
