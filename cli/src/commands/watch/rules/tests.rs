@@ -117,7 +117,7 @@ fn drains_take_effect_and_no_value_removes_a_member() {
                 match selected.iter().find(|it| it.name == old.name) {
                     Some(new) if is_listed => kept += usize::from(!after.contains(new)),
                     Some(new) => {
-                        // With good values in place of its new ones, it must still be unprintable.
+                        // With good values in place of its new ones, it must still have no entry.
                         let mut fixed = new.clone();
                         for (key, value) in &mut fixed.tags {
                             let is_hidden = |it: &Vec<u8>| it.is_empty() || it.contains(&b',');
@@ -136,13 +136,14 @@ fn drains_take_effect_and_no_value_removes_a_member() {
                                 .entry(key.clone())
                                 .or_insert_with(|| "1".into());
                         }
-                        let prints = |member: &Member| {
-                            let alone = vec![member.clone(); 3];
-                            watcher.renderer.render(&alone, &[], &[]).output.is_ok()
+                        let alone = |member: &Member| {
+                            let list = vec![member.clone(); 3];
+                            watcher.renderer.render(&list, &[], &[]).output.ok()
                         };
-                        let needs_deleted_tag = !prints(new) && prints(&undeleted);
+                        let needs_deleted_tag = alone(new).is_none() && alone(&undeleted).is_some();
+                        let has_entry = alone(&fixed).is_some_and(|it| !it.trim_ascii().is_empty());
                         assert!(
-                            !prints(&fixed) || needs_deleted_tag,
+                            !has_entry || needs_deleted_tag,
                             "removed for a value: {place}"
                         );
                     }
@@ -249,6 +250,30 @@ fn a_hidden_value_deselects_unless_the_entry_needs_its_tag() {
     }
     let line = "{{ m.name }}{{ ' backup' if m.tags.role == 'web' }}";
     assert!(stays_listed(line, OLD, "role=/port=80"));
+}
+
+#[test]
+fn an_empty_number_keeps_the_entry_that_prints_it_after_a_range_check() {
+    for line in [
+        "{% set p = m.tags.port | int %}{% if p > 0 and p < 65536 %}{{ p }}{% endif %}",
+        "{% if m.tags.port | int > 0 %}{{ [m.tags.port | int, 80] | min }}{% endif %}",
+    ] {
+        assert!(stays_listed(line, "port=80", "port="), "{line}");
+    }
+    for line in [
+        "{{ m.name if m.tags.on == '1' }}",
+        "{{ m.name if m.tags.on | int > 0 }}",
+    ] {
+        assert!(!stays_listed(line, "on=1", "on="), "{line}");
+    }
+}
+
+#[test]
+fn a_count_of_members_keeps_nobody_listed() {
+    let line = "{% if m.tags.role == 'web' %}s{{ loop.index }}/{{ members | length }}{% endif %}";
+    for tags in ["role=", "other=1"] {
+        assert!(!stays_listed(line, "role=web", tags), "{tags}");
+    }
 }
 
 #[test]

@@ -281,11 +281,18 @@ fn tag_among(members: &[Member], miss: &Miss) -> Option<Value> {
     members.iter().find_map(value)
 }
 
-/// Compares two outputs, apart from white space.
+/// Compares two outputs, apart from white space and the values of numbers. A member that prints
+/// nothing still changes a total such as `members | length`.
 pub(super) fn is_same_text(one: &[u8], other: &[u8]) -> bool {
-    without_spaces(one).eq(without_spaces(other))
+    outline(one).eq(outline(other))
 }
 
-fn without_spaces(text: &[u8]) -> impl Iterator<Item = &u8> {
-    text.iter().filter(|byte| !byte.is_ascii_whitespace())
+/// Returns a text without its white space, and with a zero for each number.
+fn outline(text: &[u8]) -> impl Iterator<Item = u8> {
+    let pieces = text.chunk_by(|left, right| left.is_ascii_digit() && right.is_ascii_digit());
+    pieces.filter_map(|piece| match piece[0] {
+        b'0'..=b'9' => Some(b'0'),
+        byte if byte.is_ascii_whitespace() => None,
+        byte => Some(byte),
+    })
 }

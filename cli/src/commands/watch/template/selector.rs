@@ -10,6 +10,7 @@ use minijinja::Value;
 
 use super::blame::{Search, is_same_text};
 use super::values::Miss;
+use super::words;
 use crate::commands::watch::member::Member;
 use crate::output::lossy;
 
@@ -37,7 +38,29 @@ pub(super) fn only_selects(
         let output = search.attempt(substitutes.collect());
         output.is_ok_and(|it| is_same_text(&it, without_member))
     };
-    (deselects(false.into()) || deselects("-80000".into())) && !is_printed(search, tag, &old_values)
+    (deselects(false.into()) || deselects("-80000".into()))
+        && !is_printed(search, tag, &old_values)
+        && !is_printed_number(search, tag, &old_values)
+}
+
+/// Returns `true` if a neighbour of the old number changes the numbers in the output, and nothing else.
+/// Unlike a made-up value, it passes a range check, as in `{% set port = … %}{% if port < 65536 %}`.
+fn is_printed_number(search: &Search<'_>, tag: &Miss, old_values: &BTreeMap<Miss, Value>) -> bool {
+    let Ok(number) = old_values[tag].to_string().parse::<u32>() else {
+        return false;
+    };
+    let Ok(old_output) = search.attempt(old_values.clone()) else {
+        return false;
+    };
+    [number.saturating_add(1), number.saturating_sub(1)]
+        .into_iter()
+        .any(|neighbour| {
+            let mut substitutes = old_values.clone();
+            substitutes.insert(tag.clone(), neighbour.to_string().into());
+            let output = search.attempt(substitutes);
+            output
+                .is_ok_and(|it| is_same_text(&it, &old_output) && words(&it) != words(&old_output))
+        })
 }
 
 /// Returns `true` if a tag that selects its member is printed too.
