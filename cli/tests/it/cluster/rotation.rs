@@ -105,24 +105,28 @@ fn a_member_that_fails_or_vanishes_fails_the_rotation() {
 
 #[test]
 fn a_failed_member_is_only_a_warning_if_the_rotation_was_finished_before() {
-    let rotate_from = |keys_of_n3: &[&str]| {
+    let rotate_from = |first_status: Step| {
         let finished = || status(&[NEW], &[NEW]);
         let steps = vec![
-            status(&[NEW], keys_of_n3),
+            first_status,
             keys("install-key", Value::Nil),
             finished(),
             finished(),
         ];
         rotate(with_lists(steps, &["failed"; 3]))
     };
-    let repeated = rotate_from(&[NEW]);
+    let repeated = rotate_from(status(&[NEW], &[NEW]));
     assert_eq!(repeated.code, Some(0), "{repeated}");
     assert!(
         repeated.stderr.contains("may keep an old one: n3."),
         "{repeated}"
     );
-    let shown = failure(rotate_from(&[NEW, OLD]));
-    assert!(shown.contains("may keep an old one: n3."), "{shown}");
+    let ring = || Value::Array(vec![text(NEW)]);
+    let n3_is_silent = keys("key-status", map([("n1", ring()), ("n2", ring())]));
+    for first_status in [status(&[NEW], &[NEW, OLD]), n3_is_silent] {
+        let shown = failure(rotate_from(first_status));
+        assert!(shown.contains("may keep an old one: n3."), "{shown}");
+    }
 }
 
 #[test]
