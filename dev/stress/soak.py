@@ -17,12 +17,13 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 
 from villein import proc, script
 from villein.agent import KEYS, Agent, wait_until
 
 WITNESSES, ALL = ("n1", "n2"), ("n1", "n2", "n3", "n4", "n5")
-WARM_UP = 60
+WARM_UP, LONG_RUN = 60, 1800
 # Limits for the second half of the run. In the first half the buffers of recent events and queries fill up; after that the allocator
 # still keeps some memory of each burst.
 SLOPE_MAX_KIB_PER_HOUR, DESCRIPTORS_MAX = 64, 12
@@ -60,7 +61,7 @@ class Member(Agent):
                 for when, name in re.findall(r"(\S+ \S+) \[INFO\] serf: EventMemberFailed: (\S+)", self.log())]
 
 
-def growth(times: list[float], memory: list[int]) -> float:
+def growth(times: Sequence[float], memory: Sequence[int], step_max: int = STEP_MAX_KIB) -> float:
     """Returns the growth per hour of the memory that is never given back, without its largest step.
 
     A leak keeps growing. But the heap also grows once, by about 80 KiB, when a large temporary buffer no longer fits into any gap.
@@ -72,7 +73,20 @@ def growth(times: list[float], memory: list[int]) -> float:
     if seconds <= 0:
         return 0.0
     step = max(size - kept[bisect.bisect_left(times, when - STEP_SECONDS)] for when, size in settled)
-    return 3600 * (settled[-1][1] - settled[0][1] - min(step, STEP_MAX_KIB)) / seconds
+    return 3600 * (settled[-1][1] - settled[0][1] - min(step, step_max)) / seconds
+
+
+def needs_more_time(samples: dict[str, list[tuple[float, int, int]]], seconds: int, passed: float) -> bool:
+    """Tells whether the run goes on. If memory has grown in its second half, it takes twice as long, so that a leak shows a second step."""
+    if passed < seconds:
+        return True
+    if seconds < LONG_RUN or passed >= 2 * seconds:
+        return False
+    for rows in samples.values():
+        times, memory, _ = zip(*(row for row in rows if seconds / 2 <= row[0] <= seconds))
+        if growth(times, memory, step_max=0) > SLOPE_MAX_KIB_PER_HOUR:
+            return True
+    return False
 
 
 def keep_busy(agents: dict[str, Member]) -> None:
@@ -131,7 +145,7 @@ def play(arguments, folder):
         for agent in agents.values():
             agent.start(joins=agents.values())
         begin, printed = time.time(), 0
-        while (passed := time.time() - begin) < arguments.seconds:
+        while needs_more_time(samples, arguments.seconds, passed := time.time() - begin):
             time.sleep(arguments.every)
             act(rng, agents, down, counts)
             keep_busy(agents)
@@ -142,18 +156,18 @@ def play(arguments, folder):
         while down:
             down.pop(0).start(joins=agents.values())
         wait_until(lambda: alive() == len(ALL), limit=90, pause=1)
-        return {"seconds": arguments.seconds, "seed": arguments.seed, "deeds": counts, "alive at the end": alive(),
+        return {"seconds": int(passed), "seed": arguments.seed, "deeds": counts, "alive at the end": alive(),
                 "false failures": [(name, failed) for name in WITNESSES for when, failed in agents[name].failures()
                                    if not any(0 <= when + 1 - killed <= DETECTION for killed in agents[failed].killed)],
-                "zombies": zombies, **{name: summary(samples[name]) for name in WITNESSES}}
+                "zombies": zombies, **{name: summary(samples[name], arguments.seconds) for name in WITNESSES}}
     finally:
         for agent in agents.values():
             agent.kill()
 
 
-def summary(samples):
+def summary(samples, seconds):
     times, memory, descriptors = zip(*samples) if samples else ([], [], [])
-    half = len(times) // 2
+    half = bisect.bisect_left(times, seconds / 2)
     return {"own memory, kB": [memory[0], memory[-1]] if samples else [], "slope KiB/h": round(growth(times[half:], memory[half:]), 1),
             "descriptors": [min(descriptors, default=0), max(descriptors, default=0)]}
 
@@ -168,7 +182,7 @@ def problems(found):
         yield f"{found['zombies']} zombie children at the same time"
     for name in WITNESSES:
         # In a short run the slope shows the warm-up only.
-        if found["seconds"] >= 1800 and found[name]["slope KiB/h"] > SLOPE_MAX_KIB_PER_HOUR:
+        if found["seconds"] >= LONG_RUN and found[name]["slope KiB/h"] > SLOPE_MAX_KIB_PER_HOUR:
             yield f"memory of {name} grows by {found[name]['slope KiB/h']} KiB per hour (limit {SLOPE_MAX_KIB_PER_HOUR} KiB)"
         low, high = found[name]["descriptors"]
         if high - low > DESCRIPTORS_MAX:
@@ -177,7 +191,7 @@ def problems(found):
 
 def main():
     parser = script.parser(__doc__)
-    parser.add_argument("--seconds", type=int, default=3600, help="length of the run (default 3600)")
+    parser.add_argument("--seconds", type=int, default=3600, help="length of the run, which doubles after a step of memory (default 3600)")
     parser.add_argument("--every", type=float, default=2.0, help="seconds between two actions (default 2)")
     parser.add_argument("--seed", type=int, default=1, help="seed of the random actions (default 1)")
     arguments = parser.parse_args()
