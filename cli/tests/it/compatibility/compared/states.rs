@@ -142,7 +142,9 @@ fn observe(program: &Program) -> Observations {
         let folder = Folder::new();
         let (n1, _others) = enter(state, program, &folder);
         for (name, words) in COMMANDS {
-            record(name, program.client(&n1.rpc_addr, words).code);
+            let run = program.client(&n1.rpc_addr, words);
+            println!("{state:?}, {program:?}: {run}");
+            record(name, run.code);
         }
         n1.process.signal(Signal::INT);
         record("stop", n1.process.end().0);

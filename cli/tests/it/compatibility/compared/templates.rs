@@ -170,5 +170,12 @@ fn observe(program: &Program) -> Observations {
 #[test]
 #[ignore = "needs VILLEIN_BEFORE: the path of the binary of an earlier release"]
 fn templates_behave_as_in_an_earlier_release() {
-    compare_releases(observe);
+    let [_, now] = compare_releases(observe);
+    // Watchers that change nothing would compare as equal too.
+    let changed = "n1:81 n2:80 n3:80 n4:80";
+    assert_eq!(now["watch: plain, new port"], changed);
+    assert_eq!(
+        now["watch -once: plain, new port"],
+        format!("exit Some(0): {changed}")
+    );
 }
