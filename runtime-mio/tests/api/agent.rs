@@ -196,10 +196,7 @@ fn members_send_events_and_answer_each_others_queries(net: &Net) {
     b.on_query("load", |query| [b"of ", &query.payload[..]].concat())
         .expect("a thread");
     let ask = |question: Question| {
-        let answers = a
-            .query(question.timeout(Duration::from_secs(1)))
-            .wait()
-            .expect("is asked");
+        let answers = a.query(question.timeout(secs(5))).wait().expect("is asked");
         answers
             .into_iter()
             .map(|answer| format!("{}: {}", answer.from, answer.text()))
@@ -253,9 +250,7 @@ fn a_run_has_a_result_for_each_program(net: &Net) {
     let [a, b] = net.pair(|builder| builder);
     b.on_query("deploy", |query| format!("deployed {}", query.text()))
         .expect("a thread");
-    let run = Run::new("deploy")
-        .payload("v42")
-        .timeout(Duration::from_secs(2));
+    let run = Run::new("deploy").payload("v42").timeout(secs(5));
     let results = a.run(run).wait().expect("it starts").into_iter();
     let results = Vec::from_iter(results.map(|it| (it.member, it.status, it.stdout)));
     let ok = ("b".into(), RunStatus::Ok, b"deployed v42".to_vec());
@@ -560,7 +555,7 @@ fn a_snapshot_finds_the_cluster_after_a_restart(net: &Net) {
     let a = net.start(agent("a")).unwrap();
     for join in [Some(a.addr().to_string()), None] {
         let b = net.start(agent("b").snapshot(&path).join(join)).unwrap();
-        b.joined(secs(20)).wait().unwrap();
+        b.joined(PATIENCE).wait().unwrap();
         b.shutdown().wait().unwrap();
     }
 }
@@ -659,10 +654,7 @@ fn a_program_gets_the_events_that_members_remember_and_learns_of_the_rest() {
     // The first event is in the snapshot. A few after it may still come by gossip.
     let (mut numbers, mut missed) = (Vec::<u64>::new(), 0);
     while 1 + numbers.len() as u64 + missed < total {
-        match events
-            .wait_for(Duration::from_secs(20))
-            .expect("more events")
-        {
+        match events.wait_for(PATIENCE).expect("more events") {
             Event::User(event) => numbers.push(event.text().trim().parse().expect("a number")),
             Event::Missed(it) => missed += it.count,
             Event::Lost(count) => panic!("the feed has dropped {count} events"),

@@ -144,7 +144,7 @@ fn a_long_queue_delays_no_stream_and_no_member_event_and_fails_the_health_check(
 fn health_warns_of_missed_events_unless_told_not_to() {
     let (net, folder) = (net!(), Folder::new());
     let config = folder.write("serf.json", r#"{"user_event_size_limit": 9000}"#);
-    let one = Agent::start(net, 11, "n1", &["-config-file", &config]);
+    let one = Agent::start(net, 11, "n1", &["-profile=lan", "-config-file", &config]);
     let mut client = one.client();
     // These are more than the members remember.
     (0..600).for_each(|_| client.event("e", &"x".repeat(8_900)));
@@ -153,7 +153,11 @@ fn health_warns_of_missed_events_unless_told_not_to() {
         net,
         12,
         "n2",
-        &["-snapshot", &folder.write("snapshot", &snapshot)],
+        &[
+            "-profile=lan",
+            "-snapshot",
+            &folder.write("snapshot", &snapshot),
+        ],
     );
     two.process.output.wait_for("Missed user events");
     assert!(
@@ -243,7 +247,8 @@ fn one_setting_allows_answers_of_one_mebibyte() {
     let (net, folder) = (net!(), Folder::new());
     let config = folder.write("c.json", r#"{"query_response_size_limit": 1048576}"#);
     let handler = r"-event-handler=query=head -c 1048576 /dev/zero | tr '\0' '#'";
-    let agents = crate::support::process::three(net, &["-config-file", &config, handler]);
+    let flags = ["-profile=lan", "-config-file", &config, handler];
+    let agents = crate::support::process::three(net, &flags);
     let output = agents[1].ask(&["query", "-timeout=60s", "dump"]);
     assert_eq!(output.matches('#').count(), 3 << 20);
 }

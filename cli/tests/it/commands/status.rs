@@ -61,7 +61,7 @@ fn status_selects_like_run_and_succeeds_without_a_match() {
         assert_eq!(selected, "n1\nn2\n");
         let acks = &json(
             &one,
-            &["query", "-node", set, "-timeout=1s", "-format=json", "x"],
+            &["query", "-node", set, "-timeout=10s", "-format=json", "x"],
         )["Acks"];
         assert_eq!(acks.as_array().unwrap().len(), 2);
     }

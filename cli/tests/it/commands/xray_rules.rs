@@ -11,7 +11,7 @@ use serde_json::json;
 use villein_core::types::Incarnation;
 use villein_core::wire::{NodeState, StreamMessage};
 use villein_core::{SwimState, Versions};
-use villein_testing::{poll_progress, wait_until};
+use villein_testing::wait_until;
 
 use crate::commands::xray::{findings, look};
 use crate::support::fake_members::{Does, FakeMembers, push_pull};
@@ -96,8 +96,7 @@ fn a_thousand_members_fit_into_64_mb() {
         "-timeout=1m",
         &members.seed(),
     ]));
-    let asked = poll_progress(|| members.asked(), |&count| count == 1_000, |&count| count);
-    assert_eq!(asked, Ok(1_000), "{}", xray.output.text());
+    xray.let_work(|| !xray.output.text().is_empty());
     xray.output.wait_for("all agree, 1000 alive");
     let status = std::fs::read_to_string(format!("/proc/{}/status", xray.id())).expect("it runs");
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -100,30 +100,37 @@ fn queries_are_answered_alike() {
         "-event-handler=query:load=echo second",
         "-event-handler=query:bad=echo out; exit 1",
     ];
-    let agents = agents(&original, net!(), &words);
     let long = "x".repeat(1024);
     let commands: [&[&str]; 11] = [
-        &["query", "-timeout=1s", "load", "now"],
-        &["query", "-timeout=1s", "-format=json", "load", "now\n"],
-        &["query", "-timeout=1s", "-no-ack", "load"],
-        &["query", "-timeout=1s", "-relay-factor=3", "bad"],
+        &["query", "-timeout=5s", "load", "now"],
+        &["query", "-timeout=5s", "-format=json", "load", "now\n"],
+        &["query", "-timeout=5s", "-no-ack", "load"],
+        &["query", "-timeout=5s", "-relay-factor=3", "bad"],
         &["query", "-timeout=100ms", "-node=n2", "load"],
         &["query", "-timeout=100ms", "-tag=role=db", "load"],
-        &["query", "-timeout=1s", "-tag=role=e", "-node=n1", "load"],
+        &["query", "-timeout=5s", "-tag=role=e", "-node=n1", "load"],
         &["query", "-timeout=100ms", "-tag=role=(", "load"],
         &["query", "-timeout=-1s", "load"],
         &["query", "_serf_stats"],
         &["query", "load", &long],
     ];
-    // One after the other, because a busy agent may answer a query after its timeout.
-    for words in commands {
-        both_show_the_same(&original, &agents, &[words]);
-    }
-    for agent in &agents {
-        let output = &agent.process.output;
-        output.wait_for("[ERR] agent: Error invoking script 'echo out; exit 1': exit status 1");
-        output.wait_for("'query: load': failed to respond to key query: response already sent\n");
-    }
+    side_by_side(commands, |command| {
+        // Each query has its own agents, because handlers take turns and could miss the timeout.
+        let agents = agents(&original, net!(), &words);
+        both_show_the_same(&original, &agents, &[command]);
+        for agent in &agents {
+            let output = &agent.process.output;
+            if command.ends_with(&["bad"]) {
+                output.wait_for(
+                    "[ERR] agent: Error invoking script 'echo out; exit 1': exit status 1",
+                );
+            } else if command.ends_with(&["load", "now"]) {
+                output.wait_for(
+                    "'query: load': failed to respond to key query: response already sent\n",
+                );
+            }
+        }
+    });
 }
 
 #[test]

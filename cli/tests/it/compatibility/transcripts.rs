@@ -367,7 +367,7 @@ impl Play {
         two.wait_until(
             "the clocks in the snapshot",
             |_| self.folder.read("s.snap"),
-            |text| text.ends_with("event-clock: 1\n"),
+            |text| text.contains("\nclock: 1\n") && text.contains("\nevent-clock: 1\n"),
         );
         drop(one);
         self.like(

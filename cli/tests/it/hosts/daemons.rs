@@ -4,7 +4,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use villein_testing::{Folder, wait_until};
+use villein_testing::{Folder, PATIENCE, wait_until};
 
 use crate::support::process::{Agent, Process, Program, UP};
 use crate::support::surroundings::{Host, programs};
@@ -79,9 +79,7 @@ fn a_service_manager_that_does_not_read_stops_nothing() {
     });
     agent.process.output.wait_for(UP);
     assert_eq!(agent.members(), "n1 alive");
-    manager
-        .set_read_timeout(Some(Duration::from_secs(10)))
-        .expect("a socket");
+    manager.set_read_timeout(Some(PATIENCE)).expect("a socket");
     let mut message = [0; 512];
     wait_until(|| {
         let len = manager.recv(&mut message).expect("a message");

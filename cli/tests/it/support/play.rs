@@ -272,10 +272,15 @@ impl Play {
                 "serf: Contact changed to ",
                 "serf: Learned of failed members from ",
             ];
+            // These lines report the speed of the machine.
+            const LOAD: [&str; 2] = [
+                " slow, execution exceeding ",
+                "process was paused or too busy",
+            ];
             let said = |line: &&str| {
                 !RACES.iter().any(|race| line.ends_with(race))
                     && !line.contains(RECONNECT)
-                    && !OURS.iter().any(|part| line.contains(part))
+                    && !OURS.iter().chain(&LOAD).any(|part| line.contains(part))
             };
             let mut lines: Vec<String> = text.lines().filter(said).map(without_chance).collect();
             if name == "agent-n2-joined" {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
-use villein_testing::{Client, Output, hashicorp_serf, poll, untimed};
+use villein_testing::{Client, Output, PATIENCE, hashicorp_serf, poll, poll_progress, untimed};
 
 use crate::support::serf::{Finished, command_of};
 
@@ -121,9 +121,17 @@ impl Process {
         String::from_utf8_lossy(&fs::read(path).expect("it runs")).replace('\0', " ")
     }
 
+    /// Waits until `is_done`, for as long as the process keeps computing. A busy machine stretches its
+    /// work, so the limit is [`PATIENCE`] of CPU time. The caller checks the result.
+    pub(crate) fn let_work(&self, is_done: impl FnMut() -> bool) {
+        let cpu_seconds = |_: &bool| cpu_seconds(self.id()).min(PATIENCE.as_secs() as usize);
+        _ = poll_progress(is_done, |&is_done| is_done, cpu_seconds);
+    }
+
     /// Waits until the process ends. Returns its exit code and stdout.
     #[track_caller]
     pub(crate) fn end(mut self) -> (Option<i32>, String) {
+        self.let_work(|| !is_running(&self.id().to_string()));
         let text = self.output.wait_for_end();
         (self.child.wait().expect("it ends").code(), text)
     }
@@ -155,6 +163,16 @@ impl Drop for Process {
 /// Returns `true` if the process with this pid, as a script prints it, has not exited.
 pub(crate) fn is_running(pid: &str) -> bool {
     fs::read_to_string(format!("/proc/{}/stat", pid.trim())).is_ok_and(|it| !it.contains(") Z"))
+}
+
+/// Returns the CPU time of a process, rounded up, or 0 if the system does not tell.
+fn cpu_seconds(pid: u32) -> usize {
+    const TICKS_PER_SECOND: usize = 100;
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let (_, fields) = stat.rsplit_once(") ").unwrap_or_default();
+    let user_and_system = fields.split(' ').skip(11).take(2);
+    let ticks: usize = user_and_system.flat_map(str::parse::<usize>).sum();
+    ticks.div_ceil(TICKS_PER_SECOND)
 }
 
 /// The last line of an agent's output before its log.
