@@ -256,6 +256,7 @@ fn a_hidden_value_deselects_unless_the_entry_needs_its_tag() {
 fn an_empty_number_keeps_the_entry_that_prints_it_after_a_range_check() {
     for line in [
         "{% set p = m.tags.port | int %}{% if p > 0 and p < 65536 %}{{ p }}{% endif %}",
+        "{% set p = m.tags.port %}{% if p in ['80', '443'] %}{{ p }}{% endif %}",
         "{% if m.tags.port | int > 0 %}{{ [m.tags.port | int, 80] | min }}{% endif %}",
     ] {
         assert!(stays_listed(line, "port=80", "port="), "{line}");
@@ -273,6 +274,14 @@ fn a_count_of_members_keeps_nobody_listed() {
     let line = "{% if m.tags.role == 'web' %}s{{ loop.index }}/{{ members | length }}{% endif %}";
     for tags in ["role=", "other=1"] {
         assert!(!stays_listed(line, "role=web", tags), "{tags}");
+    }
+}
+
+#[test]
+fn a_member_is_not_mistaken_for_one_that_differs_only_in_digits() {
+    let line = "{% if loop.first %}{{ m.ip }} {{ 10 if m.tags.role == 'web' else 1 }}{% endif %}";
+    for tags in ["role=", "other=1"] {
+        assert!(stays_listed(line, "role=web", tags), "{tags}");
     }
 }
 

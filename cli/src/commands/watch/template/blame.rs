@@ -109,21 +109,15 @@ impl Search<'_> {
         let Some(old) = installed.iter().find(|it| it.name == new.name) else {
             return false;
         };
-        let has_key = |member: &Member, it: &Miss| member.tags.contains_key(it.key.as_bytes());
-        if has_key(new, miss) {
-            // The value is hidden. If the list renders without it, `check_hidden_values` decides.
-            return tag_among(self.selected, miss).is_none();
-        }
-        if has_key(old, miss) {
-            // A deletion is deliberate, whatever else has changed.
-            return false;
+        let had = |it: &Miss| it.scope.tag(old, it.key.as_bytes()).is_some();
+        let is_hidden = |it: &Miss| new.tags.contains_key(it.key.as_bytes());
+        if had(miss) {
+            // A deletion is deliberate, whatever else has changed. For a hidden value,
+            // `check_hidden_values` decides, unless no member is left with that tag.
+            return is_hidden(miss) && tag_among(self.selected, miss).is_none();
         }
         // The installed entry did without this tag, so a new value has led the template to it.
-        let is_newly_hidden = |it: &Miss| {
-            it.member == miss.member
-                && has_key(new, it)
-                && it.scope.tag(old, it.key.as_bytes()).is_some()
-        };
+        let is_newly_hidden = |it: &Miss| it.member == miss.member && is_hidden(it) && had(it);
         lookups.misses.iter().any(is_newly_hidden) || !is_about(error, &miss.key)
     }
 
@@ -255,7 +249,7 @@ impl Search<'_> {
             // does so for at least one, even if it is clamped, divided or cut off.
             let are_numbers_alike =
                 || as_text == with("-70000".into()) && with("70000".into()) == with("80000".into());
-            let is_silent = |it: &Vec<u8>| is_same_text(it, &output);
+            let is_silent = |it: &Vec<u8>| prints_nothing(&self.list[index], it, &output);
             if !as_false.iter().chain(&as_text).any(is_silent)
                 && (as_false.is_some() && as_false == with(vec![0; 0].into())
                     || as_text.is_some() && are_numbers_alike())
@@ -281,8 +275,20 @@ fn tag_among(members: &[Member], miss: &Miss) -> Option<Value> {
     members.iter().find_map(value)
 }
 
-/// Compares two outputs, apart from white space and the values of numbers. A member that prints
-/// nothing still changes a total such as `members | length`.
+/// Returns `true` if a member adds nothing to an output, apart from indentation and a total such as
+/// `members | length`.
+pub(super) fn prints_nothing(member: &Member, with: &[u8], without: &[u8]) -> bool {
+    // Another member may have taken its place, and differ only in digits.
+    let is_mentioned_equally = |word: &[u8]| {
+        let count = |text: &[u8]| text.windows(word.len()).filter(|it| *it == word).count();
+        count(with) == count(without)
+    };
+    is_same_text(with, without)
+        && is_mentioned_equally(&member.name)
+        && is_mentioned_equally(member.addr.ip().to_string().as_bytes())
+}
+
+/// Compares two outputs, apart from white space and the values of numbers.
 pub(super) fn is_same_text(one: &[u8], other: &[u8]) -> bool {
     outline(one).eq(outline(other))
 }

@@ -21,6 +21,9 @@ const FUEL_MAX: u64 = 5_000_000;
 const RECURSION_MAX: usize = 100;
 /// `elif` branches, and operators in one expression. The engine's parser recurses for each, unchecked.
 const CHAIN_MAX: usize = 25_000;
+/// A variable that makes a trial rendering show which values are marked as safe (`selector.rs`). No
+/// template can spell its name.
+pub(super) const SHOWS_MARKS: &str = "shows marks";
 
 /// A compiled template. Its errors start with the file and the line.
 pub(in crate::commands::watch) struct Template {
@@ -201,6 +204,9 @@ fn configure(environment: &mut Environment<'_>) -> Result<(), Error> {
         // The only undefined value that the engine passes on is that of an `if` without `else`.
         if !value.is_undefined() {
             require_defined(state, value)?;
+        }
+        if value.is_safe() && state.lookup(SHOWS_MARKS).is_some() {
+            out.write_str("!")?;
         }
         escape_formatter(out, state, value)
     });

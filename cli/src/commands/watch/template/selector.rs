@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use minijinja::Value;
 
-use super::blame::{Search, is_same_text};
-use super::values::Miss;
+use super::blame::{Search, is_same_text, prints_nothing};
+use super::jinja::SHOWS_MARKS;
+use super::values::{Miss, Scope};
 use super::words;
 use crate::commands::watch::member::Member;
 use crate::output::lossy;
@@ -36,11 +37,34 @@ pub(super) fn only_selects(
     let deselects = |value: Value| {
         let substitutes = old_values.keys().map(|it| (it.clone(), value.clone()));
         let output = search.attempt(substitutes.collect());
-        output.is_ok_and(|it| is_same_text(&it, without_member))
+        output.is_ok_and(|it| prints_nothing(&search.list[tag.member], &it, without_member))
     };
     (deselects(false.into()) || deselects("-80000".into()))
         && !is_printed(search, tag, &old_values)
+        && !is_printed_unchanged(search, tag, &old_values)
         && !is_printed_number(search, tag, &old_values)
+}
+
+/// Returns `true` if the old value itself reaches the output, for example through a variable. It is
+/// marked as safe HTML for that, which no comparison notices.
+fn is_printed_unchanged(
+    search: &Search<'_>,
+    tag: &Miss,
+    old_values: &BTreeMap<Miss, Value>,
+) -> bool {
+    let mut substitutes = old_values.clone();
+    let switch = Miss {
+        member: 0,
+        scope: Scope::Variables,
+        key: SHOWS_MARKS.into(),
+    };
+    substitutes.insert(switch, true.into());
+    let unmarked = search.attempt(substitutes.clone()).ok();
+    substitutes.insert(
+        tag.clone(),
+        Value::from_safe_string(old_values[tag].to_string()),
+    );
+    search.attempt(substitutes).ok() != unmarked
 }
 
 /// Returns `true` if a neighbour of the old number changes the numbers in the output, and nothing else.
