@@ -6,38 +6,45 @@
 //! the timers, which to the node is the same as a delay in the network.
 
 use crate::node::Node;
-use crate::wire::{Accused, Budget, Envelope, Incoming, Message, SerfMessage};
+use crate::state::members::Member;
+use crate::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
 
 impl Node {
-    /// Returns `true` if a datagram that has waited during a stall should follow the due timers: it
-    /// starts a timeout, and has no answer that such a timer may wait for.
+    /// Returns `true` if a datagram that has waited during a stall should follow the due timers.
+    ///
+    /// That holds if it starts a timeout, or if an earlier one is postponed, because handlers expect
+    /// the order of arrival. It never holds for an answer that one of those timers may wait for.
     #[doc(hidden)]
-    pub fn needs_current_time(&self, datagram: &[u8]) -> bool {
+    pub fn needs_current_time(&self, datagram: &[u8], follows_postponed: bool) -> bool {
         let envelope = Envelope {
             keyring: &self.keyring,
             label: &self.config.label,
         };
         let mut incoming = Incoming::default();
-        let opened = incoming.open(datagram, envelope, &mut Budget::datagram(datagram.len()));
-        // This node refutes at once, and a member that declares itself dead has left.
-        let starts_suspicion = |it: &Accused| it.node != self.config.name && it.node != it.from;
+        // An unreadable datagram has no messages.
+        _ = incoming.open(datagram, envelope, &mut Budget::datagram(datagram.len()));
+        let is_suspect = |name| self.table.named(name).is_some_and(Member::is_suspect);
         let (mut starts_timeout, mut has_answer) = (false, false);
         for received in &incoming.messages {
             match &received.message {
                 Message::Ack(_) | Message::Nack(_) | Message::Serf(SerfMessage::Response(_)) => {
                     has_answer = true;
                 }
+                // A refutation or a leave ends a suspicion.
+                Message::Alive(alive) => has_answer |= is_suspect(&alive.node),
+                Message::Dead(left) if left.node == left.from => {
+                    has_answer |= is_suspect(&left.node)
+                }
                 Message::Suspect(accused) | Message::Dead(accused) => {
-                    starts_timeout |= starts_suspicion(accused);
+                    starts_timeout |= accused.node != self.config.name;
                 }
                 Message::IndirectPing(_) | Message::Serf(SerfMessage::Query(_)) => {
                     starts_timeout = true;
                 }
-                Message::Ping(_) | Message::Alive(_) | Message::Serf(_) => {}
+                Message::Ping(_) | Message::Serf(_) => {}
             }
         }
         incoming.clear();
-        // An unreadable datagram may need a key that an earlier, postponed query installs.
-        opened.is_err() || (starts_timeout && !has_answer)
+        (starts_timeout || follows_postponed) && !has_answer
     }
 }

@@ -9,7 +9,7 @@
 //! - After a stall, a turn knows the sockets that were ready at its time, even if its poll has
 //!   reported none of them. SIGCONT ends a poll in that way.
 //! - What starts a timeout of its own follows the timers, with the current time: a new connection, and
-//!   the datagrams that the core names, such as a query.
+//!   the datagrams that the core names, such as a query. Only answers overtake such a datagram.
 //! - A command that reacts to an output has the time of that output, so it fires no timer between two
 //!   waiting packets.
 //! - If a running agent was stalled in the middle of a turn, waiting datagrams precede the next
@@ -83,7 +83,9 @@ impl<P: Parts> Driver<P> {
                 self.parts.measure_arrival(&arrival, now);
                 match arrival {
                     Arrival::Datagram(from, len)
-                        if self.node.needs_current_time(&buffer[..len]) =>
+                        if self
+                            .node
+                            .needs_current_time(&buffer[..len], !postponed.is_empty()) =>
                     {
                         postponed.push((from, buffer[..len].to_vec()));
                         postponed_bytes += len;

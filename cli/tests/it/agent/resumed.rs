@@ -50,7 +50,7 @@ fn a_waiting_response_counts_although_its_query_has_timed_out() {
 }
 
 #[test]
-fn a_query_from_the_end_of_the_stop_has_its_whole_timeout() {
+fn a_query_from_the_end_of_the_stop_keeps_its_timeout_and_its_turn() {
     let folder = Folder::new();
     let [one, two] = pair(net!(), &folder, "-event-handler=query:load=echo low");
     // The gossip of this event arms a timer that is due early in the stop.
@@ -59,8 +59,14 @@ fn a_query_from_the_end_of_the_stop_has_its_whole_timeout() {
     outlast(&two, "-timeout=15s");
     let query = spawn(&two, &["query", "-timeout=10s", "load"]);
     query.output.wait_for("Response from 'n2'");
+    two.client().event("later", "");
+    outlast(&two, "-timeout=1s");
     one.process.signal(Signal::CONT);
     query.output.wait_for("Response from 'n1': low");
+    one.process.output.wait_for("user-event: later");
+    let log = one.process.output.text();
+    let (before_event, _) = log.split_once("user-event: later").expect("it is logged");
+    assert!(before_event.contains("query: load"), "{log}");
 }
 
 #[test]
