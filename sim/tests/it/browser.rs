@@ -7,6 +7,9 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+/// Seconds after which Chromium counts as hung. On a busy machine, one page can take over a minute.
+pub(crate) const HUNG_AFTER: &str = "600";
+
 /// Returns `true` if Chromium and `timeout` are installed. Otherwise the test is skipped.
 pub(crate) fn has_chromium() -> bool {
     ["chromium", "timeout"]
@@ -48,7 +51,7 @@ impl Browser {
         let mut process = Command::new("sh")
             .args([
                 "-c",
-                r#"exec timeout 600 chromium "$@" 3<&0 4>&1 >/dev/null 2>&1"#,
+                &format!(r#"exec timeout {HUNG_AFTER} chromium "$@" 3<&0 4>&1 >/dev/null 2>&1"#),
                 "sh",
             ])
             .args(["--remote-debugging-pipe", "--window-size=1400,950"])

@@ -139,7 +139,7 @@ impl Seen {
 fn chromium(dir: &Path, file: &str, more: &[&str]) -> Output {
     let profile = tempfile::tempdir().expect("a directory");
     let output = Command::new("timeout")
-        .args(["60", "chromium", "--window-size=1500,1300"])
+        .args([browser::HUNG_AFTER, "chromium", "--window-size=1500,1300"])
         .args(browser::flags(profile.path()))
         .args(more)
         .arg(format!("file://{}/{file}", dir.display()))
@@ -147,7 +147,8 @@ fn chromium(dir: &Path, file: &str, more: &[&str]) -> Output {
         .expect("timeout is there");
     assert!(
         output.status.success(),
-        "{}",
+        "{}: {}",
+        output.status,
         String::from_utf8_lossy(&output.stderr)
     );
     output
