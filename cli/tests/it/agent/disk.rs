@@ -74,8 +74,9 @@ fn a_full_disk_and_one_that_cannot_be_written_are_lived_through() {
     );
     assert_refused(&one, "no space left on device");
     // The agent has closed the snapshot after the failure. An open file would prevent the remount
-    // as read-only.
-    disk.run("mount -o remount,ro .");
+    // as read-only. Without the source, `mount` would pass on a `uid` that an ordinary user's
+    // namespace does not have.
+    disk.run("mount -o remount,ro tmpfs .");
     assert_refused(&one, "read-only file system");
     for number in 0..3 {
         one.ask(&["event", &format!("unheard-{number}")]);
@@ -86,7 +87,7 @@ fn a_full_disk_and_one_that_cannot_be_written_are_lived_through() {
         "what is refused is not done"
     );
 
-    disk.run("mount -o remount,rw . && rm fill");
+    disk.run("mount -o remount,rw tmpfs . && rm fill");
     one.ask(&["tags", "-set", "healed=1"]);
     one.ask(&["keys", "-install", SHORT_KEY]);
     output.wait_for(RECOVERY);
@@ -149,7 +150,7 @@ fn a_file_that_cannot_be_replaced_is_written_where_it_is() {
     disk.run(&format!(
         "mkdir closed && echo '[\"{KEY}\"]' >open && mount -t tmpfs none closed && touch closed/keyring"
     ));
-    disk.run("mount --bind open closed/keyring && mount -o remount,ro closed");
+    disk.run("mount --bind open closed/keyring && mount -o remount,ro tmpfs closed");
     let (tags, keyring) = (disk.path("tags"), disk.path("closed/keyring"));
     let words = ["-tags-file", &tags, "-keyring-file", &keyring];
     let one = Agent::spawn(net, 21, "t1", &words, |line| {

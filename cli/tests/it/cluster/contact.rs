@@ -52,6 +52,8 @@ fn commands_warn_while_the_agent_is_joining_or_cut_off() {
     assert_eq!(one.run(&["health"]).code, Some(2));
 
     one.wait_for_members("n1 alive, n2 failed");
+    // A failure is reported to its member only if it has lasted longer than the notice takes.
+    one.process.output.wait_for("Received event: member-failed");
     two.process.signal(Signal::CONT);
     two.process
         .output
