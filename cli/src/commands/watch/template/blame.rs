@@ -29,6 +29,8 @@ use crate::output::lossy;
 
 /// Time for all renderings of a list. The limits of a single one are in `jinja.rs`.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+/// Members that can be left out even after that time, so that a busy host refuses no ordinary list.
+const LEFT_OUT_UNTIMED: usize = 100;
 /// A template that computes the keys of tags could ask for new ones without end.
 const TRIAL_TAGS_MAX: usize = 100;
 const HINT: &str = "If it is optional, test it with `is defined`";
@@ -62,7 +64,7 @@ impl Search<'_> {
             if is_wrong_call(error) {
                 return Err(RenderError::Mistake(message));
             }
-            if began.elapsed() > SEARCH_TIME_MAX {
+            if self.blamed.len() >= LEFT_OUT_UNTIMED && began.elapsed() > SEARCH_TIME_MAX {
                 let advice = "too many members lack a tag. Select the others with -tag";
                 return Err(RenderError::Mistake(format!("{message}: {advice}")));
             }
