@@ -512,3 +512,20 @@ pub enum InheritedHandlers {
     /// They have ended with this result, which has no output.
     Finished(RunResult),
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    #[test]
+    fn text_is_cut_between_characters_and_binary_data_exactly() {
+        let most = limits::RUN_OUTPUT_BYTES_MAX;
+        let mut result = RunResult::new(RunStatus::Ok, "");
+        (result.stdout, result.stderr) = ("€".repeat(most / 2).into(), vec![0x80; most + 1]);
+        result.limit();
+        assert!(result.stdout == "€".repeat(most / 3).as_bytes());
+        assert_eq!(result.stderr.len(), most);
+    }
+}

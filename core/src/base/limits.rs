@@ -134,6 +134,10 @@ pub const RESOLVED_MAX: usize = 256;
 pub const BROADCAST_WAITS_MAX: usize = 1_024;
 /// Maximum members in one coalescing window. A full window is flushed.
 pub const COALESCED_MAX: usize = 16_384;
+/// A joining node gossips the member list that it receives only if the list is shorter than this. A
+/// short list costs little, and makes up for lost gossip when many nodes join at once. A list of
+/// thousands would keep the node busy for minutes.
+pub const REGOSSIP_LIST_BELOW: usize = 512;
 /// Maximum messages and nodes of one push/pull (gossip-wire.md 10.1).
 pub const PUSH_PULL_NODES_MAX: usize = 1_048_576;
 /// Maximum bytes that the decoded lists of one push/pull may take: as many as on the stream.

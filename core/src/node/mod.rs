@@ -9,6 +9,8 @@ mod backlog;
 mod checkpoint;
 mod push_pull;
 mod reach;
+#[cfg(feature = "record")]
+mod testing;
 mod views;
 
 use alloc::boxed::Box;
@@ -34,9 +36,7 @@ use crate::base::rng::{Purpose, Rng, Seed};
 use crate::base::time::Time;
 use crate::formats::snapshot::parse;
 #[cfg(feature = "record")]
-pub(crate) use crate::node::checkpoint::CHECKPOINT_VERSION;
-#[cfg(feature = "record")]
-pub use crate::node::checkpoint::RestoreError;
+pub use crate::node::checkpoint::{CHECKPOINT_VERSION, RestoreError};
 use crate::node::push_pull::{answer_state, compare_digests, merge, prove, send_state};
 pub use crate::node::reach::Reach;
 pub use crate::node::views::{Checked, MemberView, Stats, Violation};
@@ -122,7 +122,7 @@ pub struct Node {
     evidence: Evidence,
     queues: Queues,
     swim: Swim,
-    pub(crate) serf: Serf,
+    serf: Serf,
     now: Time,
     started: bool,
     rejected: Rejected,
@@ -672,29 +672,5 @@ impl Node {
     /// input.
     pub fn next_deadline(&self) -> Option<Deadline> {
         self.timers.next()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::api::config::Profile;
-    use crate::base::types::Slot;
-
-    #[test]
-    fn a_missing_member_is_logged_once_and_fails_every_later_check() {
-        let addr = SocketAddr::from(([127, 0, 0, 1], 7946)).into();
-        let config = Config::new("a".into(), addr, Profile::Lan);
-        let mut node = Node::new(config, Seed::simulated(1), Time::ZERO, Saved::default()).unwrap();
-        let mut out = Vec::new();
-        for _ in 0..3 {
-            assert!(node.table.entry(Slot(7)).is_none());
-            let (at, stimulus) = (Time::ZERO, Stimulus::Tick);
-            node.handle_into(Input { at, stimulus }, &mut out);
-        }
-        out.retain(|output| matches!(output, Output::Log(log) if log.name() == "Defect"));
-        assert_eq!(out.len(), 1);
-        let Violation(text) = node.check().unwrap_err();
-        assert!(text.contains(file!()) && text.ends_with(": 3)"), "{text}");
     }
 }

@@ -152,7 +152,7 @@ fn frame(content: &Frame<'_>, out: &mut Vec<u8>) {
 }
 
 /// Returns the checksum of a length.
-pub(crate) fn guard(length: u32) -> [u8; 2] {
+pub fn guard(length: u32) -> [u8; 2] {
     let [low, high, ..] = crc32fast::hash(&length.to_le_bytes()).to_le_bytes();
     [low, high]
 }

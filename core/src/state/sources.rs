@@ -143,3 +143,20 @@ pub(crate) fn network(ip: IpAddr) -> u128 {
         IpAddr::V6(ip) => ip.to_bits() >> 64 << 64,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_host_has_as_many_addresses_of_ipv6_as_it_likes_and_counts_once() {
+        let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
+        assert_eq!(
+            network(ip("2001:db8::1")),
+            network(ip("2001:db8::ffff:1:2:3"))
+        );
+        assert_ne!(network(ip("2001:db8::1")), network(ip("2001:db8:0:1::1")));
+        assert_ne!(network(ip("10.0.0.1")), network(ip("10.0.0.2")));
+        assert_eq!(network(ip("10.0.0.1")), network(ip("::ffff:10.0.0.1")));
+    }
+}

@@ -52,7 +52,7 @@ impl Budget {
     }
 
     /// Returns the bytes read, copied or decompressed so far.
-    pub(crate) const fn work_done(&self) -> usize {
+    pub const fn work_done(&self) -> usize {
         self.work
     }
 

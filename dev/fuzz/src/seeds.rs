@@ -33,7 +33,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "rpc_client" => prefixed(&[9], [rpc("response_hex"), replies()].concat()),
         "msgpack" => rpc("request_hex"),
         "snapshot" => {
-            let text = include_str!("../../../core/src/tests/vectors/snapshot.txt");
+            let text = include_str!("../../../core/tests/vectors/snapshot.txt");
             [vec![text.into(), SNAPSHOT.into()], released("snapshot")].concat()
         }
         "mdns" => MDNS.map(<[u8]>::to_vec).into(),
@@ -121,12 +121,12 @@ const PATTERNS: [&str; 6] = [
 /// Returns the captured packets that `wanted` selects.
 fn captures(wanted: impl Fn(&Value) -> bool) -> Vec<Vec<u8>> {
     let files = [
-        include_str!("../../../core/src/tests/vectors/gossip/01-udp-memberlist.json"),
-        include_str!("../../../core/src/tests/vectors/gossip/02-udp-serf.json"),
-        include_str!("../../../core/src/tests/vectors/gossip/03-tcp.json"),
-        include_str!("../../../core/src/tests/vectors/gossip/04-compression.json"),
-        include_str!("../../../core/src/tests/vectors/gossip/08-protocol-versions.json"),
-        include_str!("../../../core/src/tests/vectors/gossip/09-newest-codec.json"),
+        include_str!("../../../core/tests/vectors/gossip/01-udp-memberlist.json"),
+        include_str!("../../../core/tests/vectors/gossip/02-udp-serf.json"),
+        include_str!("../../../core/tests/vectors/gossip/03-tcp.json"),
+        include_str!("../../../core/tests/vectors/gossip/04-compression.json"),
+        include_str!("../../../core/tests/vectors/gossip/08-protocol-versions.json"),
+        include_str!("../../../core/tests/vectors/gossip/09-newest-codec.json"),
     ];
     let all = files
         .iter()

@@ -4,16 +4,23 @@ use super::*;
 use crate::base::rng::{Purpose, Rng, Seed};
 use alloc::format;
 
+fn identity(number: usize) -> Arc<Identity> {
+    let name = Name::from(format!("n{number}").as_str());
+    let addr = GossipAddr::from_bytes(&[127, 0, 0, 1], 7946).expect("4 bytes");
+    Arc::new(Identity::new(name, addr))
+}
+
+/// Makes a table that has only the node itself.
+fn lone(bounds: Bounds) -> Table {
+    let mut table = Table::new(HashKey(1, 2), identity(0), Time::ZERO, bounds);
+    table.set_state(table.me(), Some(SwimState::Alive), Time::ZERO);
+    table
+}
+
 /// Makes a table of `count` live members.
 fn table(count: usize) -> Table {
-    let identity = |number: usize| {
-        let name = Name::from(format!("n{number}").as_str());
-        let addr = GossipAddr::from_bytes(&[127, 0, 0, 1], 7946).expect("4 bytes");
-        Arc::new(Identity::new(name, addr))
-    };
     let mut rng = Rng::new(Seed::simulated(1));
-    let mut table = Table::new(HashKey(1, 2), identity(0), Time::ZERO, Bounds::default());
-    table.set_state(table.me(), Some(SwimState::Alive), Time::ZERO);
+    let mut table = lone(Bounds::default());
     for number in 1..count {
         let slot = table
             .insert(identity(number), Time::ZERO)
@@ -141,4 +148,73 @@ fn identity_stays_small() {
         "{} bytes",
         size_of::<Identity>()
     );
+}
+
+/// Adds a member and marks it as dead and then as forgotten at `at`. Returns `None` if the table is
+/// full.
+fn forgotten(table: &mut Table, number: usize, at: Time) -> Option<Slot> {
+    let slot = table.insert(identity(number), at)?;
+    table.set_state(slot, Some(SwimState::Dead), at);
+    table.set_state(slot, None, at);
+    Some(slot)
+}
+
+#[test]
+fn a_full_member_table_takes_nobody_in_but_in_the_place_of_a_forgotten_one() {
+    let mut table = lone(Bounds {
+        members: 100,
+        tombstones: 10,
+    });
+    for number in 1..99 {
+        let slot = table
+            .insert(identity(number), Time::ZERO)
+            .expect("there is room");
+        table.set_state(slot, Some(SwimState::Alive), Time::ZERO);
+    }
+    forgotten(&mut table, 99, Time::ZERO).expect("there is room");
+    let slot = table
+        .insert(identity(100), Time::ZERO)
+        .expect("the forgotten one makes room");
+    assert_eq!(
+        (
+            table.tombstones.take_evicted(),
+            table.slot(&identity(99).name)
+        ),
+        (1, None)
+    );
+    table.set_state(slot, Some(SwimState::Alive), Time::ZERO);
+    assert_eq!(
+        (table.known(), table.insert(identity(101), Time::ZERO)),
+        (100, None)
+    );
+    table.check().expect("the invariants hold");
+    table.set_state(slot, Some(SwimState::Dead), Time::ZERO);
+    table.set_state(slot, None, Time::ZERO);
+    assert!(
+        table.insert(identity(101), Time::ZERO).is_some(),
+        "who is forgotten makes room"
+    );
+}
+
+#[test]
+fn one_more_forgotten_member_than_the_bound_costs_the_oldest() {
+    let mut table = lone(Bounds::default());
+    for number in 1..=limits::TOMBSTONES_MAX {
+        forgotten(&mut table, number, Time::from_millis(number as u64));
+    }
+    assert_eq!(table.tombstones.take_evicted(), 0);
+    assert!(table.slot(&identity(1).name).is_some());
+    let beyond = limits::TOMBSTONES_MAX + 1;
+    forgotten(&mut table, beyond, Time::from_millis(beyond as u64));
+    assert_eq!(
+        (
+            table.tombstones.take_evicted(),
+            table.slot(&identity(1).name)
+        ),
+        (1, None)
+    );
+    assert!(
+        table.slot(&identity(2).name).is_some() && table.slot(&identity(beyond).name).is_some()
+    );
+    table.check().expect("the invariants hold");
 }

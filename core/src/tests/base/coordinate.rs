@@ -9,6 +9,8 @@ use crate::base::coordinate::{AXES, Coordinate, RTT_MAX, Rejected, Vivaldi};
 use crate::base::types::Slot;
 use crate::tests::*;
 
+const MILLISECOND: Duration = Duration::from_millis(1);
+
 type Truth = Vec<Vec<Duration>>;
 
 /// Returns the real round-trip times, which `rtt` computes for each pair.

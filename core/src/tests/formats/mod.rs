@@ -1,5 +1,3 @@
-//! Go's regular expressions, MessagePack and the snapshot file.
+//! The snapshot file.
 
-mod go_regex;
-mod msgpack;
 mod snapshot;

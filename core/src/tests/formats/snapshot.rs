@@ -1,16 +1,17 @@
 //! The snapshot file: a captured file, damaged files, and properties of random files.
 
+use crate::api::log::Level;
 use crate::base::limits::{
     NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_FAILED_MAX, SNAPSHOT_LINE_BYTES_MAX,
     SNAPSHOT_NOTICES_MAX,
 };
 use crate::formats::snapshot::{
-    Line, NoticeKind, Parsed, Removal, SnapshotState, is_foreign, parse, should_compact,
+    Line, NoticeKind, Parsed, Removal, Removals, SnapshotState, is_foreign, parse, should_compact,
 };
 use crate::tests::*;
 
 /// A file that a Serf 0.9.4 agent wrote.
-const CAPTURED: &[u8] = include_bytes!("../vectors/snapshot.txt");
+const CAPTURED: &[u8] = include_bytes!("../../../tests/vectors/snapshot.txt");
 
 fn addr(text: &str) -> GossipAddr {
     GossipAddr::from(text.parse::<SocketAddr>().expect("an address"))
@@ -567,4 +568,33 @@ fn a_file_without_a_record_is_foreign() {
     ] {
         assert!(is_foreign(file.as_bytes()), "{file}");
     }
+}
+
+#[test]
+fn the_record_of_events_is_bounded_and_repeats_nothing() {
+    let most = limits::EVENTS_RECORDED_MAX as u64;
+    let lines = (1..=most + 10).map(|ltime| format!("# handled: {ltime} 1\n"));
+    let file = lines.collect::<String>() + &format!("# events: {} 1 1\n", most + 10);
+    let record = parse(file.as_bytes(), true).book.events();
+    let kept = record.handled().count() as u64;
+    assert_eq!((kept, record.marks().floor), (most, LamportTime(11)));
+}
+
+#[test]
+fn beyond_the_limit_the_oldest_removal_is_forgotten() {
+    let name = |number: usize| Name::new(format!("n{number}"));
+    let at = |number: usize| Removal {
+        ltime: LamportTime(number as u64),
+        is_prune: false,
+    };
+    let mut removals = Removals::default();
+    for number in 1..=limits::REMOVALS_MAX + 1 {
+        assert!(removals.insert(&name(number), at(number)));
+    }
+    assert!(!removals.insert(&name(0), at(0)));
+    assert_eq!(removals.iter().count(), limits::REMOVALS_MAX);
+    assert_eq!(
+        [1, 2].map(|it| removals.get(&name(it))),
+        [None, Some(at(2))]
+    );
 }

@@ -1,8 +1,8 @@
 //! Keys in base64, decoded as in Go, and the rules of the keyring.
 
-use crate::api::config::ConfigError;
+use crate::api::config::{Config, ConfigError, Profile};
 use crate::tests::*;
-use crate::wire::keyring::{KeyError, SEALED_MAX, decode_base64};
+use crate::wire::keyring::{Key, KeyError, Keyring, SEALED_MAX, decode_base64};
 
 fn key(byte: u8) -> Key {
     Key::new(&[byte; 16]).expect("16 bytes")
@@ -125,9 +125,10 @@ fn one_more_key_than_the_bound_is_refused() {
     assert_eq!(ring.add(key(most)), Err(KeyError::Full));
     assert_eq!(ring.add(key(0)), Ok(()), "it is there already");
     assert_eq!(ring.keys().len(), limits::KEYS_MAX);
+    let addr = SocketAddr::from(([10, 0, 0, 1], 7946));
     let config = |keys| Config {
         keys: (0..keys).map(key).collect(),
-        ..config(0, Profile::Lan)
+        ..Config::new("a".into(), addr.into(), Profile::Lan)
     };
     assert_eq!(config(most).validate(), Ok(()));
     assert_eq!(

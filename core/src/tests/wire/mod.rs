@@ -1,9 +1,4 @@
-//! The two encodings, and the keyring.
+//! The native encoding, and the keyring.
 
 mod keyring;
-mod memberlist_junk;
-mod memberlist_peers;
-mod memberlist_serf;
-mod memberlist_vectors;
 mod native;
-mod tags;

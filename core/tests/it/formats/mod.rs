@@ -1,0 +1,4 @@
+//! Go's regular expressions, and MessagePack.
+
+mod go_regex;
+mod msgpack;

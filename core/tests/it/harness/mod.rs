@@ -1,0 +1,111 @@
+//! Test harness: a cluster on a simulated network with one virtual clock, and a single node whose
+//! input comes from the test.
+
+mod cluster;
+mod messages;
+mod single_node;
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use villein_core::node::MemberView;
+use villein_core::wire::native;
+
+use super::*;
+
+pub(crate) use cluster::*;
+pub(crate) use messages::*;
+pub(crate) use single_node::*;
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// The envelope of nodes without keys and label.
+pub(crate) const OPEN: Envelope<'static> = Envelope {
+    keyring: &Keyring::empty(),
+    label: &[],
+};
+
+pub(crate) const ACTIVITIES: [Activity; Activity::COUNT] = [
+    Activity::Probe,
+    Activity::Gossip,
+    Activity::PushPull,
+    Activity::Receiver,
+    Activity::Nack,
+    Activity::Stream,
+    Activity::Serf,
+    Activity::Upkeep,
+];
+
+/// Returns the address of node `number`.
+pub(crate) fn addr(number: usize) -> SocketAddr {
+    let number = u16::try_from(number).expect("a small cluster");
+    SocketAddr::from((
+        Ipv4Addr::new(10, 0, (number >> 8) as u8, number as u8),
+        7946,
+    ))
+}
+
+/// Returns the name of node `number`.
+pub(crate) fn name(number: usize) -> Name {
+    Name::from(format!("n{number}").as_str())
+}
+
+/// Returns the configuration of node `number`, which uses only the native encoding.
+pub(crate) fn config(number: usize, profile: Profile) -> Config {
+    Config {
+        simulation: true,
+        wire: Wire::Native,
+        ..Config::new(name(number), GossipAddr::from(addr(number)), profile)
+    }
+}
+
+/// Returns a key of 16, 24 or 32 bytes.
+pub(crate) fn key(bytes: &[u8]) -> Key {
+    Key::new(bytes).expect("a key's length")
+}
+
+/// Checks the invariants of nodes. A check visits every member, so nodes with hundreds of them are
+/// checked less often.
+#[derive(Default)]
+struct Checks {
+    /// Number of inputs until the next check.
+    skip: usize,
+}
+
+impl Checks {
+    fn after_input(&mut self, node: &Node, now: Time) {
+        if self.skip > 0 {
+            self.skip -= 1;
+            return;
+        }
+        node.check()
+            .unwrap_or_else(|violation| panic!("{} at {now}: {violation}", node.config().name));
+        self.skip = node.entries().saturating_sub(50);
+    }
+}
+
+/// Formats an event as one line.
+pub(crate) fn show(event: &Event) -> String {
+    match event {
+        Event::Members { kind, members } => {
+            let names: Vec<String> = members
+                .iter()
+                .map(|member| format!("{}", member.name))
+                .collect();
+            format!("{kind} {}", names.join(","))
+        }
+        Event::User(event) => {
+            let (name, payload) = (
+                String::from_utf8_lossy(&event.name),
+                String::from_utf8_lossy(&event.payload),
+            );
+            format!("user {} {name} {payload}", event.ltime)
+        }
+        Event::Query(query) => format!(
+            "query {} {}",
+            query.key.ltime,
+            String::from_utf8_lossy(&query.name)
+        ),
+        Event::Shutdown(reason) => format!("shutdown {reason:?}"),
+    }
+}

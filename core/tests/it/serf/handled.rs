@@ -1,0 +1,189 @@
+//! The snapshot's record of handled user events, and the events that a restart repeats or keeps.
+
+use villein_core::lamport::EventId;
+use villein_core::snapshot::parse;
+
+use super::history::{handled, state};
+use crate::*;
+
+/// A process with the snapshot file that it writes.
+struct Host {
+    single: SingleNode,
+    file: String,
+    writes: usize,
+}
+
+impl Host {
+    /// Starts a process whose driver says when handlers start, and lets a member contact it.
+    fn start(file: &str) -> Self {
+        let mut config = config(0, Profile::Lan);
+        config.serf.coalesce = Some(Coalesce::AGENT);
+        config.serf.snapshot = Some(SnapshotConfig {
+            rejoin_after_leave: true,
+        });
+        let saved = Saved {
+            snapshot: Some(file.as_bytes().into()),
+            ..Saved::default()
+        };
+        let mut options = Options::default();
+        options.replay = true;
+        options.reports_handled = true;
+        let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
+        let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+        single.is_told(1, state(0, &[1, 0]));
+        let (file, writes) = (file.to_owned(), 0);
+        Self {
+            single,
+            file,
+            writes,
+        }
+    }
+
+    fn hear(&mut self, events: &[UserEvent]) {
+        let message = |event: &UserEvent| Message::Serf(SerfMessage::Event(event.clone()));
+        self.single.hear_all(events.iter().map(message));
+    }
+
+    fn start_handlers(&mut self, events: &[UserEvent]) {
+        let request = Request::EventsHandled(events.iter().map(EventId::of).collect());
+        let outputs = self
+            .single
+            .node
+            .request(self.single.now, RequestId(2), request);
+        self.single.out.extend(outputs);
+    }
+
+    fn run(&mut self, duration: Duration) {
+        self.single.live(duration, |_| true);
+        for (id, record) in self.single.persists() {
+            if let Persist::Snapshot { lines, replace } = record {
+                self.writes += 1;
+                self.file.retain(|_| !replace);
+                self.file += &String::from_utf8_lossy(&lines);
+            }
+            self.single.persisted(id, Ok(()));
+        }
+    }
+}
+
+fn plain(ltime: u64, name: &str) -> UserEvent {
+    UserEvent {
+        ltime: LamportTime(ltime),
+        name: name.as_bytes().into(),
+        payload: [].into(),
+        coalesce: false,
+    }
+}
+
+fn coalescing(ltime: u64, name: &str) -> UserEvent {
+    UserEvent {
+        coalesce: true,
+        ..plain(ltime, name)
+    }
+}
+
+/// Returns the Lamport times of the `events` that a process with this snapshot delivers.
+fn after_restart(file: &str, events: &[UserEvent]) -> Vec<u64> {
+    let mut host = Host::start(file);
+    host.hear(events);
+    host.run(4 * SECOND);
+    handled(&mut host.single)
+}
+
+/// Returns the snapshot of a process that has received `events`, and started handlers for some.
+fn snapshot_after(events: &[UserEvent], started: &[UserEvent]) -> String {
+    let mut host = Host::start("");
+    host.hear(events);
+    host.run(2 * SECOND);
+    host.start_handlers(started);
+    host.run(SECOND);
+    host.file
+}
+
+#[test]
+fn a_restart_delivers_exactly_the_events_whose_handlers_had_not_started() {
+    let events = [
+        plain(1, "a"),
+        plain(2, "a"),
+        plain(2, "b"),
+        plain(3, "a"),
+        plain(1, "b"),
+    ];
+    let file = snapshot_after(&events[..4], &[0, 1, 3].map(|it| events[it].clone()));
+    assert_eq!(after_restart(&file, &events), [1, 2], "{file}");
+    let compacted = parse(file.as_bytes(), true).book.compact();
+    assert_eq!(
+        after_restart(&String::from_utf8_lossy(&compacted), &events),
+        [1, 2]
+    );
+}
+
+#[test]
+fn the_record_is_void_once_an_older_program_has_handled_an_event() {
+    let events = [plain(1, "a"), plain(2, "a"), plain(3, "a"), plain(4, "a")];
+    let file = snapshot_after(&events[1..2], &events[1..2]);
+    assert!(file.contains("\nevent-clock: 2\n"), "{file}");
+    assert_eq!(
+        after_restart(&(file.clone() + "event-clock: 2\n"), &events),
+        [1, 3, 4]
+    );
+    assert_eq!(after_restart(&(file + "event-clock: 3\n"), &events), [4]);
+}
+
+#[test]
+fn a_file_that_is_cut_anywhere_loses_no_event() {
+    let events = [plain(1, "a"), plain(2, "a"), plain(2, "b")];
+    let file = snapshot_after(&events, &events[1..2]);
+    for end in (0..=file.len()).step_by(7) {
+        let delivered = after_restart(&file[..end], &[events[0].clone(), events[2].clone()]);
+        assert_eq!(delivered, [1, 2], "{}", &file[..end]);
+    }
+}
+
+#[test]
+fn a_late_coalescing_event_is_still_skipped_after_a_restart() {
+    let newer = [coalescing(2, "deploy")];
+    let file = snapshot_after(&newer, &newer);
+    assert_eq!(after_restart(&file, &[coalescing(1, "deploy")]), [0; 0]);
+}
+
+#[test]
+fn a_stream_causes_four_writes_per_second_and_a_stop_completes_the_record() {
+    let mut host = Host::start("");
+    host.run(SECOND);
+    host.writes = 0;
+    let events = Vec::from_iter((1..=200).map(|ltime| plain(ltime, "a")));
+    for event in events.chunks(1) {
+        host.hear(event);
+        host.start_handlers(event);
+        host.run(10 * MILLISECOND);
+    }
+    assert_eq!(host.writes, 9);
+    let last = [plain(201, "a")];
+    host.hear(&last);
+    host.start_handlers(&last);
+    host.single.command(Command::Stop);
+    host.run(Duration::ZERO);
+    assert_eq!(
+        after_restart(&host.file, &[&events[..], &last].concat()),
+        [0; 0]
+    );
+}
+
+#[test]
+fn a_plain_event_lets_the_waiting_one_of_its_name_go_first() {
+    let events = [coalescing(1, "deploy"), plain(2, "deploy")];
+    assert_eq!(after_restart("", &events), [1, 2]);
+    // Both wait in the log before either is delivered.
+    let mut host = Host::start("");
+    host.single
+        .node
+        .request(Time::ZERO, RequestId(2), Request::PauseEvents);
+    host.hear(&events);
+    host.run(limits::EVENTS_PAUSE_MAX + SECOND);
+    assert_eq!(handled(&mut host.single), [1, 2]);
+    assert_eq!(
+        after_restart("", &[plain(2, "deploy"), coalescing(1, "deploy")]),
+        [2]
+    );
+}

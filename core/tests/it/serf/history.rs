@@ -1,0 +1,449 @@
+//! The past events that a process handles: the table in docs/reference/events.md.
+
+use villein_core::wire::{EventsAt, Fired, native};
+
+use crate::node::upgrade;
+use crate::*;
+
+/// A snapshot whose process has seen the first event.
+const SNAPSHOT: &str = "alive: n1 10.0.0.1:7946\nevent-clock: 1\n";
+
+/// Returns the push/pull of node 1, which has `count` events and lists these members.
+pub(super) fn state(count: u64, members: &[usize]) -> PushPull {
+    let deploy = || Fired {
+        name: b"deploy"[..].into(),
+        payload: [].into(),
+    };
+    let events = (1..=count).map(|ltime| EventsAt {
+        ltime: LamportTime(ltime),
+        events: vec![deploy()],
+    });
+    let mut state = view_of(members.iter().copied());
+    state.serf.event_ltime = LamportTime(count + 1);
+    state.serf.events = events.collect();
+    state
+}
+
+/// Starts a process, which has a retry-join through a load balancer if `joins` is set.
+fn start(snapshot: Option<&str>, joins: bool, replay: bool) -> SingleNode {
+    start_with(snapshot, if joins { &["10.0.0.9"] } else { &[] }, replay)
+}
+
+fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> SingleNode {
+    let mut config = config(0, Profile::Lan);
+    config.serf.snapshot = snapshot.map(|_| SnapshotConfig {
+        rejoin_after_leave: false,
+    });
+    let retry = retry_join(targets, SECOND, 0).filter(|_| !targets.is_empty());
+    config.serf.retry_join = retry.map(|retry| RetryJoin { replay, ..retry });
+    let saved = Saved {
+        snapshot: snapshot.map(|text| text.as_bytes().into()),
+        ..Saved::default()
+    };
+    let mut options = Options::default();
+    options.replay = replay;
+    let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
+    let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+    single.wait(MILLISECOND);
+    single
+}
+
+/// Answers the push/pulls that the node has started. Returns their number.
+fn answer(single: &mut SingleNode, state: &PushPull) -> usize {
+    let dials = single.dials();
+    for &(id, _) in &dials {
+        answer_one(single, id, state);
+    }
+    dials.len()
+}
+
+pub(super) fn answer_one(single: &mut SingleNode, id: StreamId, state: &PushPull) {
+    single.stream(id, StreamEvent::Connected);
+    let message = StreamMessage::PushPull(state.clone());
+    let frame = native::seal_stream(&message, OPEN, [0; 12], false);
+    single.stream(id, StreamEvent::Bytes(&frame));
+}
+
+/// Restarts a process with [`SNAPSHOT`] and a join. Returns it with its streams to the member in
+/// the snapshot and to the first join target.
+fn restart(targets: &[&str], is_retried: bool) -> (SingleNode, StreamId, StreamId) {
+    let mut single = start_with(
+        Some(SNAPSHOT),
+        if is_retried { targets } else { &[] },
+        false,
+    );
+    if !is_retried {
+        single.command(Command::Join {
+            targets: targets.iter().map(|&target| target.into()).collect(),
+            replay: false,
+        });
+    }
+    super::join_pings::answer_pings(&mut single, &[8, 9]);
+    let [(member, _), (target, _)] = single.dials()[..] else {
+        panic!("the snapshot and the join each open a stream");
+    };
+    (single, member, target)
+}
+
+/// Takes the Lamport times of the user events that the node has delivered.
+pub(super) fn handled(single: &mut SingleNode) -> Vec<u64> {
+    let ltime = |text: &String| text.strip_prefix("user ")?.split(' ').next()?.parse().ok();
+    single.events().iter().filter_map(ltime).collect()
+}
+
+/// Runs a process that started with [`SNAPSHOT`] for four seconds, and returns its snapshot file.
+fn written_snapshot(single: &mut SingleNode) -> String {
+    let mut file = String::from(SNAPSHOT);
+    for _ in 0..4 {
+        single.live(SECOND, |_| true);
+        for (id, record) in single.persists() {
+            if let Persist::Snapshot { lines, replace } = record {
+                file.retain(|_| !replace);
+                file += &String::from_utf8_lossy(&lines);
+            }
+            single.persisted(id, Ok(()));
+        }
+    }
+    file
+}
+
+#[test]
+fn the_table_holds_whichever_side_makes_contact() {
+    let cleared = "alive: n1 10.0.0.1:7946\nevent-clock: 1\nleave\nevent-clock: 2\n";
+    let rows: [(_, _, _, &[u64]); 10] = [
+        (None, false, false, &[]),
+        (None, true, false, &[]),
+        (None, false, true, &[1, 2, 3]),
+        (None, true, true, &[1, 2, 3]),
+        (Some(SNAPSHOT), false, false, &[2, 3]),
+        (Some(SNAPSHOT), true, false, &[]),
+        (Some(SNAPSHOT), true, true, &[2, 3]),
+        (Some(""), false, false, &[]),
+        (Some(cleared), false, false, &[]),
+        (Some(cleared), true, true, &[1, 2, 3]),
+    ];
+    for (snapshot, joins, replay, wanted) in rows {
+        for is_found_first in [false, true] {
+            let mut single = start(snapshot, joins, replay);
+            // Gossip about the last event is still going round.
+            single.hear(1, &[event(3, "deploy")]);
+            if !is_found_first {
+                answer(&mut single, &state(3, &[1, 0]));
+            }
+            single.is_told(1, state(3, &[1, 0]));
+            answer(&mut single, &state(3, &[1, 0]));
+            single.hear(1, &[event(4, "deploy")]);
+            let mut times = handled(&mut single);
+            times.sort_unstable();
+            let row = (snapshot, joins, replay, is_found_first);
+            assert_eq!(times, [wanted, &[4]].concat(), "{row:?}");
+        }
+    }
+}
+
+#[test]
+fn missed_events_are_handled_if_no_join_target_is_another_member() {
+    type End = fn(&mut SingleNode, StreamId);
+    let ends: [(_, End); 3] = [
+        ("10.0.0.9", |single, id| single.refuse(id)),
+        ("10.0.0.9", |single, _| single.live(11 * SECOND, |_| true)),
+        ("10.0.0.0", |single, id| {
+            answer_one(single, id, &state(1, &[0]))
+        }),
+    ];
+    for (row, (target, end_join)) in ends.into_iter().enumerate() {
+        for (is_retried, ends_first) in [(true, true), (true, false), (false, true), (false, false)]
+        {
+            let (mut single, member, join) = restart(&[target], is_retried);
+            if ends_first {
+                end_join(&mut single, join);
+                single.is_told(1, state(3, &[1, 0]));
+            } else {
+                answer_one(&mut single, member, &state(3, &[1, 0]));
+            }
+            single.hear(1, &[event(4, "deploy")]);
+            if !ends_first {
+                assert_eq!(handled(&mut single), [0; 0]);
+                end_join(&mut single, join);
+            }
+            let case = (row, is_retried, ends_first);
+            assert_eq!(handled(&mut single), [2, 3, 4], "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn missed_events_are_handled_if_the_join_target_does_not_resolve() {
+    let mut single = start_with(Some(SNAPSHOT), &["seed"], false);
+    answer(&mut single, &state(3, &[1, 0]));
+    assert_eq!(handled(&mut single), [0; 0]);
+    let (id, result) = (ResolveId(1), Ok([].into()));
+    single.give(Stimulus::Resolved { id, result });
+    assert_eq!(handled(&mut single), [2, 3]);
+}
+
+#[test]
+fn a_slow_join_skips_only_the_events_before_the_first_contact() {
+    for is_retried in [true, false] {
+        let (mut single, member, dead) = restart(&["10.0.0.8", "10.0.0.9"], is_retried);
+        answer_one(&mut single, member, &state(3, &[1, 0]));
+        let (failed_members, _) = single.dials()[0];
+        single.refuse(failed_members);
+        single.hear(1, &[event(4, "deploy")]);
+        single.refuse(dead);
+        assert_eq!(handled(&mut single), [0; 0]);
+        assert_eq!(answer(&mut single, &state(5, &[1, 0])), 1);
+        assert_eq!(handled(&mut single), [4, 5]);
+    }
+}
+
+#[test]
+fn only_the_first_attempt_of_a_retry_join_skips_missed_events() {
+    let (mut single, member, join) = restart(&["10.0.0.9"], true);
+    single.refuse(member);
+    single.refuse(join);
+    single.wait(SECOND);
+    assert_eq!(answer(&mut single, &state(3, &[1, 0])), 1);
+    assert_eq!(handled(&mut single), [2, 3]);
+}
+
+#[test]
+fn new_events_do_not_wait_for_the_join_if_none_was_missed() {
+    let (mut single, member, _) = restart(&["10.0.0.9"], true);
+    answer_one(&mut single, member, &state(1, &[1, 0]));
+    single.hear(1, &[event(2, "deploy")]);
+    assert_eq!(handled(&mut single), [2]);
+}
+
+#[test]
+fn deferred_events_survive_a_leave_an_upgrade_and_a_flood() {
+    let deferring = || {
+        let (mut single, member, _) = restart(&["10.0.0.9"], true);
+        answer_one(&mut single, member, &state(3, &[1, 0]));
+        single
+    };
+    let mut single = deferring();
+    single.command(Command::Leave);
+    assert_eq!(handled(&mut single), [2, 3]);
+
+    let before = deferring();
+    let mut single = SingleNode::running(upgrade::upgraded(&before.node), before.now);
+    single.is_told(1, state(3, &[1, 0]));
+    assert_eq!(handled(&mut single), [2, 3]);
+
+    let (mut single, last) = (deferring(), limits::DEFERRED_EVENTS_MAX as u64 + 1);
+    single.hear_all((4..last).map(|ltime| event(ltime, "deploy")));
+    assert_eq!(handled(&mut single), [0; 0]);
+    single.hear(1, &[event(last, "deploy")]);
+    single.wait(20 * MILLISECOND);
+    assert_eq!(handled(&mut single), Vec::from_iter(2..=last));
+}
+
+#[test]
+fn deferred_events_still_count_as_missed_after_a_stop() {
+    let (mut single, member, join) = restart(&["10.0.0.9"], true);
+    single.stream(join, StreamEvent::Connected);
+    answer_one(&mut single, member, &state(3, &[1, 0]));
+    single.hear(1, &[event(4, "deploy")]);
+    // Only the handler of the oldest event could start now, and the host would end on that one.
+    single.command(Command::Stop);
+    assert_eq!(handled(&mut single), [0; 0]);
+    let (started, waiting) = (LamportTime(0), Vec::new());
+    let request = Request::RecordUnhandled { started, waiting };
+    single.node.request(single.now, RequestId(2), request);
+    assert_eq!(single.node.notes(), [Note::Undecided(3)]);
+    let file = written_snapshot(&mut single);
+    let mut next = start(Some(&file), false, false);
+    answer(&mut next, &state(4, &[1, 0]));
+    assert_eq!(handled(&mut next), [2, 3, 4], "{file}");
+}
+
+#[test]
+fn a_repeated_retry_join_skips_nothing() {
+    let mut single = start(None, true, false);
+    assert_eq!(answer(&mut single, &state(2, &[1])), 1);
+    assert_eq!(handled(&mut single), [0; 0]);
+    // No member has the balancer's address, so the node joins there again.
+    let rejoined = (0..120).any(|_| {
+        single.live(SECOND, |number| number == 1);
+        let is_balancer = |output: &Output| {
+            matches!(output, Output::Stream { action: StreamAction::Connect(to), .. } if *to == addr(9))
+        };
+        let is_joining = single.out.iter().any(is_balancer);
+        answer(&mut single, &state(if is_joining { 3 } else { 2 }, &[1, 0]));
+        is_joining
+    });
+    assert!(rejoined);
+    // It asks for the event's age. This peer answers no fetch, so a second push/pull follows.
+    for _ in 0..2 {
+        assert_eq!(answer(&mut single, &state(3, &[1, 0])), 1);
+    }
+    assert_eq!(handled(&mut single), [3]);
+}
+
+#[test]
+fn an_operator_can_replay_what_the_first_contact_skipped() {
+    for (replay, wanted) in [(false, &[][..]), (true, &[1, 2])] {
+        let mut single = start(None, false, false);
+        single.is_told(1, state(2, &[1, 0]));
+        assert_eq!(handled(&mut single), [0; 0]);
+        single.command(Command::Join {
+            targets: ["10.0.0.1".into()].into(),
+            replay,
+        });
+        answer(&mut single, &state(2, &[1, 0]));
+        assert_eq!(handled(&mut single), wanted);
+    }
+}
+
+#[test]
+fn a_new_agent_takes_the_events_of_a_member_that_joins_it() {
+    let mut single = start(None, false, false);
+    single.is_told(1, state(2, &[1]));
+    assert_eq!(handled(&mut single), [1, 2]);
+}
+
+#[test]
+fn unhandled_events_are_delivered_to_the_next_process() {
+    for (started, wanted) in [(2, &[3][..]), (4, &[])] {
+        let mut single = start(Some(SNAPSHOT), false, false);
+        answer(&mut single, &state(4, &[1, 0]));
+        let request = Request::RecordUnhandled {
+            started: LamportTime(started),
+            waiting: vec![LamportTime(3)],
+        };
+        let outputs = single.node.request(single.now, RequestId(2), request);
+        single.out.extend(outputs);
+        let file = written_snapshot(&mut single);
+        let mut next = start(Some(&file), false, false);
+        answer(&mut next, &state(4, &[1, 0]));
+        assert_eq!(handled(&mut next), wanted, "{file}");
+    }
+}
+
+#[test]
+fn coalescing_names_the_event_that_it_skips() {
+    let mut single = SingleNode::new(|config| {
+        config.serf.coalesce = Some(Coalesce {
+            period: 3 * SECOND,
+            quiet: SECOND,
+        });
+    });
+    let deploy = || Command::UserEvent {
+        name: b"deploy"[..].into(),
+        payload: [].into(),
+        coalesce: true,
+    };
+    single.command(deploy());
+    assert_eq!(single.node.notes(), []);
+    single.command(deploy());
+    let skipped = Note::Coalesced(b"deploy"[..].into(), LamportTime(1));
+    assert_eq!(single.node.notes(), [skipped]);
+}
+
+#[test]
+fn a_whole_side_catches_up_after_a_partition() {
+    for seconds in [2, 8, 100] {
+        let mut cluster = Cluster::joined(12, |_| ());
+        cluster.cut(&[0, 1, 2, 3, 4, 5], &[6, 7, 8, 9, 10, 11]);
+        cluster.command(0, send_event("deploy", b"a"));
+        cluster.command(6, send_event("deploy", b"b"));
+        cluster.run(seconds * SECOND);
+        cluster.heal();
+        cluster
+            .seconds_until(60, Cluster::all_see_all)
+            .expect("the partition ends");
+        let has_all = |cluster: &Cluster| cluster.count_events("user 1 deploy") == 24;
+        assert!(cluster.seconds_until(9, has_all).is_some(), "{seconds} s");
+    }
+}
+
+/// Sends three events, and restarts all nodes but 0 without snapshots. They have only met each other.
+fn restarted_together(size: usize, seed: u64) -> Cluster {
+    let mut cluster = Cluster::joined(size, |_| ());
+    for _ in 0..3 {
+        cluster.command(0, send_event("restart", b""));
+    }
+    cluster.run(2 * SECOND);
+    cluster.cut(&[0], &Vec::from_iter(1..size));
+    for number in 1..size {
+        cluster.crash(number);
+        cluster.start(number, seed * 100 + number as u64);
+    }
+    cluster.join_all(2..size, 1);
+    cluster.run(SECOND / 10);
+    cluster.log.clear();
+    cluster
+}
+
+fn count_named(cluster: &Cluster, number: usize, name: &str) -> usize {
+    let events = cluster.events(number);
+    events.iter().filter(|it| it.contains(name)).count()
+}
+
+#[test]
+fn agents_that_restart_together_skip_what_was_sent_before_and_nothing_else() {
+    for seed in 10..22 {
+        let size = if seed < 20 { 4 } else { 40 };
+        let mut cluster = restarted_together(size, seed);
+        let (booted, missed) = (seed % 2, seed / 2 % 2);
+        for (sender, name, count) in [(2, "booted", booted), (0, "missed", missed)] {
+            (0..count).for_each(|_| _ = cluster.command(sender, send_event(name, b"")));
+        }
+        cluster.run(seed as u32 % 3 * 20 * SECOND);
+        cluster.heal();
+        cluster.run(3 * limits::EVENTS_SKIPPED_BY_AGE_FOR);
+        assert!(cluster.all_see_all());
+        for number in 1..size {
+            let counts =
+                ["restart", "booted", "missed"].map(|it| count_named(&cluster, number, it) as u64);
+            assert_eq!(counts, [0, booted, missed], "{seed}, n{number}");
+        }
+    }
+}
+
+#[test]
+fn an_operator_can_replay_what_was_skipped_for_its_age() {
+    let mut cluster = restarted_together(4, 10);
+    cluster.heal();
+    cluster.run(40 * SECOND);
+    assert_eq!(count_named(&cluster, 1, "restart"), 0);
+    let targets = ["10.0.0.0".into()].into();
+    cluster.command(
+        1,
+        Command::Join {
+            targets,
+            replay: true,
+        },
+    );
+    cluster.run(5 * SECOND);
+    assert_eq!(count_named(&cluster, 1, "restart"), 3);
+}
+
+#[test]
+fn the_first_event_of_a_new_cluster_arrives_even_without_datagrams() {
+    let mut cluster = Cluster::new(4, |_| ());
+    cluster.deaf.extend(0..4);
+    cluster.join_all(1..4, 0);
+    cluster.run(SECOND / 10);
+    cluster.command(3, send_event("first", b""));
+    cluster.run(120 * SECOND);
+    assert_eq!(cluster.count_events("user 1 first"), 4);
+}
+
+#[test]
+fn a_lone_node_notices_a_jump_of_its_clock_once_it_has_an_event() {
+    for (peers, has_event) in [(0, false), (0, true), (1, true)] {
+        let mut single = SingleNode::with_peers(peers, |_| ());
+        if has_event {
+            single.command(send_event("deploy", b""));
+        }
+        single.live(900 * SECOND, |_| true);
+        // The peer fails and is no longer probed.
+        single.wait(900 * SECOND);
+        single.now = single.now + 90 * SECOND;
+        single.give(Stimulus::Tick);
+        let pause = single.node.longest_pause(SECOND);
+        assert_eq!(pause >= Some(89 * SECOND), has_event, "{peers}: {pause:?}");
+    }
+}

@@ -1,0 +1,245 @@
+//! A retry-join with many addresses, or with a command.
+
+use super::history;
+use crate::*;
+
+fn start(targets: &[&str]) -> SingleNode {
+    let mut config = config(0, Profile::Lan);
+    config.serf.retry_join = retry_join(targets, 600 * SECOND, 0);
+    config.sends_from_advertise = true;
+    let node = Node::new(config, Seed::simulated(1), Time::ZERO, Saved::default());
+    let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+    // After a first contact, it would open one more stream to ask for failed members.
+    single.node.assume_contact();
+    single.wait(MILLISECOND);
+    single
+}
+
+/// Lets these nodes answer their pings. Returns the targets of all pings.
+pub(super) fn answer_pings(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
+    let mut pinged = Vec::new();
+    for (to, message) in single.sent() {
+        if let Message::Ping(ping) = message {
+            pinged.push(to);
+            if let Some(&from) = live.iter().find(|&&it| addr(it).ip() == to.ip()) {
+                single.ack(from, ping.seq);
+            }
+        }
+    }
+    pinged
+}
+
+/// Serves the streams of the next 600 ms, of which only `live` accept any. Returns their addresses.
+fn serve(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
+    let mut dialed = Vec::new();
+    for _ in 0..12 {
+        for (id, to) in single.dials() {
+            dialed.push(to);
+            match live.iter().find(|&&it| addr(it) == to) {
+                Some(&number) => history::answer_one(single, id, &view_of([number])),
+                None => single.refuse(id),
+            }
+        }
+        single.wait(50 * MILLISECOND);
+        answer_pings(single, live);
+    }
+    dialed
+}
+
+#[test]
+fn silent_addresses_are_skipped_and_remain_seeds() {
+    let mut single = start(&["10.0.0.1", "seeds", "10.0.0.2"]);
+    single.resolve(Ok(&[3, 4].map(addr)));
+    assert_eq!(answer_pings(&mut single, &[2, 4]).len(), 4);
+    assert_eq!(serve(&mut single, &[2, 4]), [2, 4].map(addr));
+    assert!(single.logs().contains(&Log::JoinCompleted(2)));
+    single.sent();
+    let mut pinged = Vec::new();
+    for _ in 0..1_200 {
+        single.wait(100 * MILLISECOND);
+        pinged.extend(answer_pings(&mut single, &[2, 4]));
+    }
+    assert_eq!([2, 4].map(|it| single.status(it)), [Some(Status::Alive); 2]);
+    assert!(pinged.contains(&addr(1)) && pinged.contains(&addr(3)));
+}
+
+#[test]
+fn silent_addresses_are_tried_unless_an_answer_leads_to_a_member() {
+    for (answering, order) in [(&[][..], [1, 2, 3]), (&[3], [3, 1, 2])] {
+        let mut single = start(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+        answer_pings(&mut single, answering);
+        single.wait(500 * MILLISECOND);
+        assert_eq!(serve(&mut single, &[1, 2]), order.map(addr));
+    }
+}
+
+#[test]
+fn every_port_of_one_host_is_pinged() {
+    let mut single = start(&["dnssrv+seeds"]);
+    let ports = (1..=200).map(|port| SocketAddr::new(addr(1).ip(), port));
+    single.resolve(Ok(&Vec::from_iter(ports)));
+    assert_eq!(answer_pings(&mut single, &[]).len(), 200);
+}
+
+#[test]
+fn a_slow_command_delays_neither_an_address_nor_an_operator() {
+    let mut single = start(&["exec=aws#1", "10.0.0.1"]);
+    answer_pings(&mut single, &[1]);
+    assert_eq!(serve(&mut single, &[1]), [addr(1)]);
+    single.command(join_through("10.0.0.2"));
+    assert!(
+        single
+            .resolve(Ok(&[addr(3)]))
+            .contains(&"exec=aws#1".into())
+    );
+    assert_eq!(serve(&mut single, &[1, 2, 3]), [2, 3].map(addr));
+    assert!(single.logs().contains(&Log::JoinCompleted(2)));
+}
+
+#[test]
+fn a_join_that_names_a_command_is_refused() {
+    for target in [
+        "exec=aws#1",
+        "n/exec=aws#1:1",
+        "dns+exec=aws#1",
+        "exec=x hunter2/10.0.0.1",
+    ] {
+        let mut single = SingleNode::new(|_| ());
+        single.command(join_through(target));
+        let outputs = format!("{:?}", single.out);
+        assert!(
+            outputs.contains("can name a command") && !outputs.contains("hunter2"),
+            "{outputs}"
+        );
+        assert!(single.resolve(Ok(&[])).is_empty() && single.dials().is_empty());
+    }
+}
+
+#[test]
+fn a_ping_can_be_sent_from_a_spare_socket() {
+    let mut single = start(&["10.0.0.1", "10.0.0.2"]);
+    let is_probe = |it: &Output| {
+        matches!(
+            it,
+            Output::Datagram {
+                activity: Activity::Probe,
+                ..
+            }
+        )
+    };
+    assert!(!single.out.iter().any(is_probe));
+    assert!(matches!(&single.sent()[0].1, Message::Ping(ping) if ping.source.is_some()));
+}
+
+#[test]
+fn a_seed_that_appears_late_overtakes_the_dead_ones() {
+    for late in [5, 9] {
+        let mut single = start(&["seeds"]);
+        single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+        single.sent();
+        for _ in 0..90 {
+            single.resolve(Ok(&[addr(late)]));
+            single.wait(100 * MILLISECOND);
+            answer_pings(&mut single, &[late]);
+            if let Some(&(id, _)) = single.dials().iter().find(|it| it.1 == addr(late)) {
+                history::answer_one(&mut single, id, &view_of([late]));
+            }
+        }
+        assert!(single.logs().contains(&Log::JoinCompleted(1)), "{late}");
+    }
+}
+
+#[test]
+fn a_long_attempt_skips_addresses_that_the_name_has_dropped() {
+    let mut single = start(&["seeds"]);
+    single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+    single.meet(9);
+    for _ in 0..200 {
+        single.resolve(Ok(&[1, 2, 3, 5].map(addr)));
+        single.wait(100 * MILLISECOND);
+        answer_pings(&mut single, &[9]);
+    }
+    let dialed = Vec::from_iter(single.dials().iter().map(|it| it.1));
+    assert!(dialed.contains(&addr(5)) && !dialed.contains(&addr(4)));
+}
+
+#[test]
+fn gossip_on_the_ack_is_ignored() {
+    // With one target, the first ping is that of an absent seed.
+    for targets in [&["10.0.0.1", "10.0.0.2"][..], &["10.0.0.1"]] {
+        let mut single = start(targets);
+        let mut pings = (0..100).filter_map(|_| {
+            single.wait(100 * MILLISECOND);
+            single.sent().pop()
+        });
+        let Some((_, Message::Ping(Ping { seq, .. }))) = pings.next() else {
+            panic!("no seed was pinged");
+        };
+        let gossip = Message::Alive(view_of([3]).nodes[0].alive.clone());
+        single.hear(
+            1,
+            &[
+                Message::Ack(Ack {
+                    seq,
+                    coordinate: None,
+                }),
+                gossip,
+            ],
+        );
+        assert_eq!(single.status(3), None);
+    }
+}
+
+#[test]
+fn a_late_answer_is_checked_against_the_name_once_the_node_is_in_a_cluster() {
+    for listed in [5, 7] {
+        let mut single = start(&["seeds"]);
+        single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+        single.meet(9);
+        // Stop just before the join pings again.
+        single.live(2_450 * MILLISECOND, |number| number == 9);
+        single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
+        // The first lookup that has the new list comes after the answer.
+        let mut last = 5;
+        for _ in 0..100 {
+            single.wait(100 * MILLISECOND);
+            if answer_pings(&mut single, &[5, 9]).contains(&addr(5)) {
+                last = listed;
+            }
+            single.resolve(Ok(&[1, 2, 3, 4, last].map(addr)));
+        }
+        let is_dialed = single.dials().iter().any(|it| it.1 == addr(5));
+        assert_eq!(is_dialed, listed == 5, "{listed}");
+    }
+}
+
+#[test]
+fn an_address_that_was_dropped_just_before_its_turn_is_not_dialed() {
+    // The turn of the third address comes after 8.5 s.
+    let mut single = start(&["seeds"]);
+    single.meet(9);
+    for tick in 0..100 {
+        let third = if tick < 64 { 3 } else { 7 };
+        single.resolve(Ok(&[1, 2, third, 4].map(addr)));
+        single.live(100 * MILLISECOND, |number| number == 9);
+    }
+    let dialed = Vec::from_iter(single.dials().iter().map(|it| it.1));
+    assert!(dialed.contains(&addr(4)) && !dialed.contains(&addr(3)));
+}
+
+#[test]
+fn a_seed_that_starts_after_its_turn_ends_the_attempt_of_a_member() {
+    let mut single = start(&["seeds"]);
+    single.meet(9);
+    for tick in 0..130 {
+        single.resolve(Ok(&[1, 2, 3, 4, 5, 6, 7, 8].map(addr)));
+        let is_up = tick > 50;
+        single.live(100 * MILLISECOND, |it| it == 9 || (it == 1 && is_up));
+        for (id, to) in single.dials() {
+            if to == addr(1) && is_up {
+                history::answer_one(&mut single, id, &view_of([1]));
+            }
+        }
+    }
+    assert!(single.logs().contains(&Log::JoinCompleted(1)));
+}

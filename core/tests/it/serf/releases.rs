@@ -1,0 +1,99 @@
+//! The releases of members, and the age of their status.
+
+use villein_core::{MemberDetails, Release};
+
+use crate::*;
+
+fn this_release() -> Option<Release> {
+    Some(Release::Villein(env!("CARGO_PKG_VERSION").into()))
+}
+
+/// Asks as `serf status` does, and returns what node `at` then knows about a member.
+fn settled(cluster: &mut Cluster, at: usize, member: usize) -> MemberDetails {
+    for _ in 0..100 {
+        cluster.request(at, Request::AskReleases(vec![name(member)]));
+        cluster.run(50 * MILLISECOND);
+        let details = cluster.node(at).details(&name(member)).expect("is listed");
+        if !details.is_pending {
+            return details;
+        }
+    }
+    panic!("the result stays pending");
+}
+
+#[test]
+fn a_release_is_learned_on_request_and_kept_after_a_failure() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    assert_eq!(cluster.node(0).details(&name(1)).unwrap().release, None);
+    assert_eq!(settled(&mut cluster, 0, 1).release, this_release());
+    cluster.crash(1);
+    cluster.run(60 * SECOND);
+    let details = settled(&mut cluster, 0, 1);
+    assert_eq!(details.release, this_release());
+    assert!((25 * SECOND..60 * SECOND).contains(&details.status_age.unwrap()));
+}
+
+#[test]
+fn an_unreachable_member_is_not_taken_for_an_old_one() {
+    let mut cluster = Cluster::joined(4, |_| ());
+    cluster.cut(&[0], &[1]);
+    assert_eq!(settled(&mut cluster, 0, 1).release, None);
+}
+
+#[test]
+fn a_new_agent_takes_the_age_of_old_members_from_their_uptime() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    cluster.run(600 * SECOND);
+    cluster.crash(0);
+    cluster.start_as(0, 0);
+    cluster.run(30 * SECOND);
+    assert_eq!(cluster.node(0).details(&name(1)).unwrap().status_age, None);
+    assert!(settled(&mut cluster, 0, 1).status_age >= Some(630 * SECOND));
+}
+
+#[test]
+fn a_restart_shows_in_the_age_and_voids_the_release() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    cluster.run(600 * SECOND);
+    assert_eq!(settled(&mut cluster, 0, 1).release, this_release());
+    cluster.crash(1);
+    cluster.run(20 * SECOND);
+    cluster.start_as(1, 1);
+    cluster.run(30 * SECOND);
+    cluster.crash(1);
+    cluster.run(20 * SECOND);
+    assert_eq!(cluster.node(0).details(&name(1)).unwrap().release, None);
+    cluster.start_as(1, 1);
+    cluster.run(30 * SECOND);
+    cluster.crash(1);
+    cluster.start_as(1, 1);
+    cluster.run(5 * SECOND);
+    assert!(settled(&mut cluster, 0, 1).status_age.unwrap() < 6 * SECOND);
+}
+
+#[test]
+fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
+    let mut single = SingleNode::with_peers(1, |_| ());
+    let mut attempts = 0;
+    for _ in 0..50 {
+        single.out = single.node.request(
+            single.now,
+            RequestId(1),
+            Request::AskReleases(vec![name(1)]),
+        );
+        for (_, message) in single.sent() {
+            if let Message::Ping(ping) = message {
+                attempts += 1;
+                let (seq, coordinate) = (ping.seq, None);
+                single.hear(1, &[Message::Ack(Ack { seq, coordinate })]);
+            }
+        }
+        single.wait(5 * MILLISECOND);
+    }
+    let release = single.node.details(&name(1)).unwrap().release;
+    assert!(matches!(
+        release,
+        Some(Release::OlderVillein | Release::Serf)
+    ));
+    assert_eq!(attempts, 4);
+}
