@@ -71,6 +71,8 @@ pub use results::digest::Digest;
 pub use snapshots::{SnapshotError, snapshot};
 pub use units::{Chance, Delay, Seconds};
 pub use world::Owed;
+#[doc(hidden)]
+pub use world::testing;
 
 /// Parses a duration such as `90s` or `1h30m`.
 ///

@@ -141,8 +141,14 @@ impl Verdict {
 ///
 /// Equal digests also show that a restored node behaves exactly as the original would.
 pub fn play_twice(scenario: &Scenario, seed: u64) -> Outcome {
+    play_pair(scenario, [seed; 2], Plays::InTurn)
+}
+
+/// Same as [`play_twice`] with a seed for each play, so that a test can make them differ.
+#[doc(hidden)]
+pub fn play_pair(scenario: &Scenario, seeds: [u64; 2], plays: Plays) -> Outcome {
     let detail = Detail::Full(Collectors::default());
-    run(scenario, [seed; 2], Plays::InTurn, detail, &|_| {})
+    run(scenario, seeds, plays, detail, &|_| {})
 }
 
 /// How often a scenario is played, and on how many threads.
@@ -384,42 +390,4 @@ fn still_apart(scenario: &Scenario, links: &Links) -> Vec<Warning> {
         }
     }
     warnings
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_second_play_restores_often() {
-        let text = "[run]\nuntil = \"60s\"\n[cluster]\ncount = 4\n";
-        let scenario = Scenario::parse("test.toml", text).expect("a scenario");
-        let quick = play_once(&scenario, 1);
-        let usual = play_twice(&scenario, 1);
-        assert_eq!(quick.digest, usual.digest);
-        assert!((1..usual.faults.restores / 4).contains(&quick.faults.restores));
-    }
-
-    #[test]
-    fn two_plays_that_differ_are_told_apart_and_the_first_difference_is_shown() {
-        let text = "[run]\nuntil = \"9s\"\n[cluster]\nnodes = [\"a\", \"b\"]\n";
-        let scenario = Scenario::parse("test.toml", text).expect("a scenario");
-        let outcome = run(
-            &scenario,
-            [1, 2],
-            Plays::SideBySide,
-            Detail::Verdict,
-            &|_| {},
-        );
-        let Verdict::Differs {
-            first: Some((one, other)),
-            ..
-        } = &outcome.verdict
-        else {
-            panic!("two seeds came to the same: {:?}", outcome.verdict);
-        };
-        assert_ne!(one, other);
-        assert_eq!(outcome.verdict.exit_code(), 3);
-        assert!(crate::report::text(&scenario, &outcome).contains("\n  first run:  "));
-    }
 }

@@ -36,6 +36,7 @@ mod schedule;
 mod start;
 mod state;
 mod steps;
+pub mod testing;
 mod verdicts;
 #[cfg(feature = "cli")]
 pub(crate) mod view_log;
@@ -67,8 +68,6 @@ use crate::world::schedule::{ProcessEvent, Schedule, WorldEvent};
 use crate::world::state::WorldState;
 
 pub use self::deliveries::Owed;
-#[cfg(test)]
-pub(crate) use self::meter::MemberReport;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::observer::{Narration, ProcessChange};
 pub(crate) use self::pending_commands::Invocation;
@@ -89,7 +88,7 @@ const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
 const EVENTS_PER_TICK: u64 = 256;
 
 /// A run in progress.
-pub(crate) struct World<'a> {
+pub struct World<'a> {
     scenario: &'a Scenario,
     schedule: Schedule,
     pub(crate) hosts: Hosts<'a>,
@@ -168,7 +167,7 @@ impl<'a> World<'a> {
 
     /// Creates a world for a measurement and lets its cluster form and settle. The counters then
     /// start at zero.
-    pub(crate) fn settled(scenario: &'a Scenario, seed: u64, settling: Duration) -> Self {
+    pub fn settled(scenario: &'a Scenario, seed: u64, settling: Duration) -> Self {
         Self::settled_with(scenario, seed, settling, &|_| {})
     }
 
@@ -256,7 +255,7 @@ impl<'a> World<'a> {
     }
 
     /// Returns the true time.
-    pub(crate) const fn now(&self) -> Time {
+    pub const fn now(&self) -> Time {
         self.schedule.now()
     }
 
@@ -271,7 +270,7 @@ impl<'a> World<'a> {
     }
 
     /// Returns the counts of all faults.
-    pub(crate) fn faults(&self) -> Faults {
+    pub fn faults(&self) -> Faults {
         let mut faults = self.faults.clone();
         faults.add(self.hosts.faults());
         faults.add(self.network.faults());
@@ -305,7 +304,7 @@ impl<'a> World<'a> {
     }
 
     /// Handles all events up to a true time. After a broken rule, only the time advances.
-    pub(crate) fn run_until(&mut self, end: Time) {
+    pub fn run_until(&mut self, end: Time) {
         while self.observer.violation().is_none()
             && let Some(event) = self.schedule.next(end)
         {
@@ -319,7 +318,7 @@ impl<'a> World<'a> {
     }
 
     /// Lets some time pass.
-    pub(crate) fn run_for(&mut self, duration: Duration) {
+    pub fn run_for(&mut self, duration: Duration) {
         self.run_until(self.now() + duration);
     }
 

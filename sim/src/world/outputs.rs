@@ -134,7 +134,7 @@ impl World<'_> {
     }
 
     /// Handles an event that a node reports.
-    pub(super) fn on_node_event(&mut self, host: HostId, event: Event) {
+    fn on_node_event(&mut self, host: HostId, event: Event) {
         match event {
             Event::Members { kind, members } => self.observe(|observer, world| {
                 for member in members {

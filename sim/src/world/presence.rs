@@ -129,7 +129,7 @@ impl WorldState<'_> {
 
     /// Returns `true` if a node does not list a process as alive that lists the node. Returns
     /// `false` if another process has the same name, because only one of them can be listed.
-    pub(super) fn is_evicted(&self, host: HostId, other: HostId) -> bool {
+    fn is_evicted(&self, host: HostId, other: HostId) -> bool {
         let name = self.hosts[other].name();
         let namesakes = self
             .hosts

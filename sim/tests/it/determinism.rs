@@ -1,6 +1,7 @@
 //! Determinism: one seed always gives the same history.
 
-use villein_sim::play::{Verdict, play_twice};
+use villein_sim::play::{Plays, Verdict, play_once, play_pair, play_twice};
+use villein_sim::scenario::Scenario;
 
 #[test]
 fn one_seed_gives_one_digest_and_another_seed_another() {
@@ -74,4 +75,31 @@ fn the_output_of_several_files_does_not_depend_on_the_threads() {
         assert!(one.1.contains("d.toml"), "{}", one.1);
         assert_eq!(one, many);
     }
+}
+
+#[test]
+fn only_a_second_play_restores_often() {
+    let text = "[run]\nuntil = \"60s\"\n[cluster]\ncount = 4\n";
+    let scenario = Scenario::parse("test.toml", text).expect("a scenario");
+    let quick = play_once(&scenario, 1);
+    let usual = play_twice(&scenario, 1);
+    assert_eq!(quick.digest, usual.digest);
+    assert!((1..usual.faults.restores / 4).contains(&quick.faults.restores));
+}
+
+#[test]
+fn two_plays_that_differ_are_told_apart_and_the_first_difference_is_shown() {
+    let text = "[run]\nuntil = \"9s\"\n[cluster]\nnodes = [\"a\", \"b\"]\n";
+    let scenario = Scenario::parse("test.toml", text).expect("a scenario");
+    let outcome = play_pair(&scenario, [1, 2], Plays::SideBySide);
+    let Verdict::Differs {
+        first: Some((one, other)),
+        ..
+    } = &outcome.verdict
+    else {
+        panic!("two seeds came to the same: {:?}", outcome.verdict);
+    };
+    assert_ne!(one, other);
+    assert_eq!(outcome.verdict.exit_code(), 3);
+    assert!(villein_sim::report::text(&scenario, &outcome).contains("\n  first run:  "));
 }

@@ -1,4 +1,7 @@
 //! Integration tests of the simulator: shipped scenarios, determinism, faults and checkers.
+//!
+//! A test that runs a world belongs here. As a unit test, it would make the compiler optimise the
+//! whole simulator a second time.
 
 mod agent_config;
 mod browser;
@@ -7,6 +10,7 @@ mod checkers;
 mod clusters;
 mod contact;
 mod controls;
+mod defects;
 mod deliveries;
 mod determinism;
 mod expectations;
@@ -35,7 +39,9 @@ mod suggest;
 mod suite;
 mod surroundings;
 mod sweep;
+mod theory;
 mod timeline;
+mod timing;
 mod tune;
 mod warnings;
 mod why;

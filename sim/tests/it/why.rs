@@ -1,8 +1,13 @@
 //! What `serf why` says about particular faults.
 
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
+use villein_core::fact::{Fact, Observed};
 use villein_sim::measure::experiment::why::combined;
+use villein_sim::measure::experiment::why::truth::{Moment, refute};
+use villein_sim::scenario::{HostId, Scenario};
+use villein_sim::testing::World;
 
 use crate::{expects, joined, met, play, steps};
 
@@ -219,4 +224,48 @@ fn a_sample_decides_about_the_mtu() {
     let script = steps(&[("1s", "link = { mtu = 1250 }"), ("2s", "why = 'n1'")])
         + &expects(&["at = 'n1'\nreplies = 'why: no fault'"]);
     met(&play(&joined("n1..130", "16s", &script)));
+}
+
+#[test]
+fn a_wrong_protocol_direction_or_host_is_refuted() {
+    let text = "[run]\nuntil = \"9s\"\n[cluster]\ncount = 4\nstart = \"joined\"\n\
+        [[link]]\nfrom = \"n1\"\nto = \"n2\"\nblock = \"udp\"\n\
+        [[link]]\nfrom = \"n3\"\nto = \"n4\"\nblock = \"all\"\nstateful = true\n\
+        [[link]]\nfrom = \"n1\"\nto = \"n4\"\nloss = \"20%\"\n";
+    let scenario = Scenario::parse("test", text).unwrap();
+    let mut world = World::settled(&scenario, 1, Duration::ZERO);
+    let moments = [Moment::of(&world, &scenario)];
+    let members = world.node(HostId(0)).expect("it runs").members();
+    let holds = |observed, figure, from: &[u32], to: &[u32]| {
+        let end = |&it: &u32| {
+            let info = &members[it as usize - 1].info;
+            (info.name.clone(), info.addr.socket_addr())
+        };
+        let [from, to] = [from, to].map(|it| it.iter().map(end).collect());
+        refute(
+            &Fact {
+                observed,
+                figure,
+                from,
+                to,
+                is_both_ways: false,
+            },
+            &moments,
+        )
+        .is_none()
+    };
+    for (observed, from, to) in [
+        (Observed::UdpLost, 1, 2),
+        (Observed::UdpArrives, 2, 1),
+        (Observed::TcpLost, 3, 4),
+        (Observed::TcpWorks, 4, 3),
+        (Observed::PacketLoss, 1, 4),
+    ] {
+        assert!(holds(observed, 0, &[from], &[to]) && !holds(observed, 0, &[to], &[from]));
+    }
+    assert!(!holds(Observed::TcpLost, 0, &[1], &[2]));
+    assert!(!holds(Observed::UdpLost, 0, &[1, 3], &[2]));
+    assert!(!holds(Observed::PacketLoss, 90, &[1], &[4]));
+    assert!(!holds(Observed::PacketLoss, 10, &[1], &[3]));
+    assert!(!holds(Observed::PingLoss, 10, &[1, 2], &[3, 4]));
 }

@@ -19,7 +19,8 @@ mod lifeguard;
 mod published;
 mod recovery;
 pub mod store;
-mod swim;
+#[doc(hidden)]
+pub mod swim;
 mod tables;
 pub mod why;
 

@@ -84,8 +84,10 @@ pub struct SwimPlan {
 /// Measured samples of each point, in hundredths.
 #[derive(Clone, Debug, Default)]
 pub struct SwimFigures {
-    load: Vec<(u32, u64)>,
-    detection: Vec<(u32, u64)>,
+    /// Cluster sizes, with the messages per member and period.
+    pub load: Vec<(u32, u64)>,
+    /// Cluster sizes, with the periods until the first detection.
+    pub detection: Vec<(u32, u64)>,
     infection: Vec<(u32, u64)>,
     group: Vec<u64>,
 }
@@ -167,7 +169,8 @@ fn measure(Job { seed, point }: Job) -> SwimFigures {
     }
 }
 
-fn load(seed: u64, nodes: u32) -> SwimFigures {
+/// Measures the messages that a member of an idle cluster sends per period.
+pub fn load(seed: u64, nodes: u32) -> SwimFigures {
     let scenario = scenario(nodes, "joined", "0%");
     let mut world = World::settled(&scenario, seed, SETTLE);
     let before = world.network.faults().packets;
@@ -182,7 +185,7 @@ fn load(seed: u64, nodes: u32) -> SwimFigures {
 
 /// Crashes one member. Measures the time to the first failure report, without the suspicion
 /// timeout, and from there to the median member's report.
-fn crash(seed: u64, nodes: u32) -> SwimFigures {
+pub fn crash(seed: u64, nodes: u32) -> SwimFigures {
     let scenario = scenario(nodes, "joined", "0%");
     let mut world = World::settled(&scenario, seed, SETTLE);
     // Crashes must not always hit the same point of the period.
@@ -270,22 +273,4 @@ fn mean(samples: &[u64]) -> Option<u64> {
         .iter()
         .sum::<u64>()
         .checked_div(samples.len() as u64)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_idle_member_sends_two_messages_a_period_and_a_crash_is_detected_soon() {
-        let load = load(1, 13);
-        assert!((198..=202).contains(&load.load[0].1), "{:?}", load.load);
-        let found: Vec<u64> = (1..=20)
-            .filter_map(|seed| crash(seed, 10).detection.first().map(|(_, at)| *at))
-            .collect();
-        let mean = mean(&found).expect("every crash is detected");
-        // One period until the probe ends, and one on average until another member probes the
-        // victim.
-        assert!(found.len() == 20 && (100..300).contains(&mean), "{found:?}");
-    }
 }

@@ -39,23 +39,23 @@ const SENDING: Duration = Duration::from_secs(10);
 pub(super) const RATE_MAX: u64 = 4_096;
 
 /// The cluster of a measurement.
-pub(super) struct Cluster<'a> {
-    pub(super) scenario: &'a Scenario,
-    pub(super) seed: u64,
+pub struct Cluster<'a> {
+    pub scenario: &'a Scenario,
+    pub seed: u64,
     /// Cancels the measurement after Ctrl-C.
-    pub(super) tick: &'a dyn Fn(Time),
+    pub tick: &'a dyn Fn(Time),
 }
 
 impl Cluster<'_> {
-    fn settled(&self) -> World<'_> {
+    pub fn settled(&self) -> World<'_> {
         World::settled_with(self.scenario, self.seed, QUIET, self.tick)
     }
 }
 
-pub(super) type Measure = fn(&Cluster<'_>) -> Findings;
+pub type Measure = fn(&Cluster<'_>) -> Findings;
 
 /// All measurements.
-pub(super) const ALL: [Measure; 6] = [kills, losses, quiet, spread, capacity, partition];
+pub const ALL: [Measure; 6] = [kills, losses, quiet, spread, capacity, partition];
 
 fn kills(cluster: &Cluster<'_>) -> Findings {
     Findings {
@@ -240,90 +240,4 @@ fn send_event(world: &mut World<'_>, host: HostId, number: u64) {
         coalesce: false,
     };
     world.command(host, Invocation::new("", command));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::measure::tune::{Plan, read};
-    use crate::workers::{cancel, unless_cancelled};
-
-    fn crashes_with(nodes: u32, config: &str, down: Down) -> Detection {
-        let settings = read("a.json", config.as_bytes()).expect("an agent's file");
-        let plan = Plan {
-            nodes,
-            loss: "5%".to_owned(),
-            delay: "1ms..5ms".to_owned(),
-            settings,
-            seeds: 1,
-        };
-        let scenario = &plan.scenario().expect("a scenario");
-        crashes(
-            &Cluster {
-                scenario,
-                seed: 1,
-                tick: &|_| {},
-            },
-            down,
-        )
-    }
-
-    #[test]
-    fn every_measurement_can_be_cancelled_after_its_cluster_has_formed() {
-        let scenario =
-            &Scenario::generated("[run]\nuntil = '1h'\n[cluster]\ncount = 9\nstart = 'joined'");
-        let ticks = std::cell::Cell::new(0);
-        let tick = &|_| ticks.set(ticks.get() + 1);
-        Cluster {
-            scenario,
-            seed: 1,
-            tick,
-        }
-        .settled();
-        for measure in ALL {
-            let left = ticks.clone();
-            let tick = &|_| {
-                if left.replace(left.get() - 1) == 0 {
-                    cancel()
-                }
-            };
-            assert_eq!(
-                unless_cancelled(|| measure(&Cluster {
-                    scenario,
-                    seed: 1,
-                    tick
-                })),
-                None
-            );
-        }
-    }
-
-    #[test]
-    fn a_crash_is_measured_in_a_cluster_of_two() {
-        let found = crashes_with(2, "{}", Down::Power);
-        assert_eq!(
-            (found.first_ms.len(), found.last_ms.len(), found.unnoticed),
-            (1, 1, 0)
-        );
-    }
-
-    #[test]
-    fn a_killed_process_is_noticed_before_a_lost_host_unless_that_is_switched_off() {
-        let time = |config, down| crashes_with(6, config, down).first_ms.iter().sum::<u64>();
-        let killed = time("{}", Down::Process);
-        let off = r#"{ "refused_grace": "-1s" }"#;
-        assert!(killed + 2_000 < time("{}", Down::Power), "{killed}");
-        assert!(killed + 2_000 < time(off, Down::Process), "{killed}");
-    }
-
-    #[test]
-    fn a_profile_for_a_slower_network_notices_a_crash_later() {
-        let times = |config| crashes_with(6, config, Down::Power).first_ms;
-        let local = times(r#"{ "profile": "local" }"#);
-        let wan = times(r#"{ "profile": "wan" }"#);
-        assert!(
-            local.iter().max() < wan.iter().min(),
-            "{local:?} and {wan:?}"
-        );
-    }
 }

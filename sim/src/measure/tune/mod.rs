@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 mod config;
-mod measures;
+#[doc(hidden)]
+pub mod measures;
 mod table;
 
 pub use config::{AgentSettings, read};

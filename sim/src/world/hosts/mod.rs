@@ -168,7 +168,7 @@ impl Host {
         }
     }
 
-    const fn core_mut(&mut self) -> Option<&mut Node> {
+    pub(super) const fn core_mut(&mut self) -> Option<&mut Node> {
         match &mut self.node {
             Some(Agent::Villein(node)) => Some(node),
             _ => None,

@@ -52,12 +52,6 @@ impl Host {
         self.down = Down::Power;
     }
 
-    /// Replaces the node of the running process.
-    #[cfg(test)]
-    pub(crate) fn replace(&mut self, node: Node) {
-        self.node = Some(Agent::Villein(node));
-    }
-
     /// Ends the process and discards its memory.
     fn stop(&mut self, down: Down) {
         self.node = None;

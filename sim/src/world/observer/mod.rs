@@ -20,8 +20,6 @@ mod events;
 mod inspection;
 mod narration;
 mod operations;
-#[cfg(test)]
-mod tests;
 pub(super) mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -97,8 +97,20 @@ impl Observer<'_> {
             } else if !changed.is_empty() {
                 self.time_expectation(world, index, Some(&changed));
             }
-            #[cfg(test)]
-            tests::compare_with_full_test(self, world, index);
+        }
+    }
+
+    /// Asserts that [`Self::time_expectations`] has found what tests without its shortcuts find.
+    pub(crate) fn compare_with_full_tests(&self, world: WorldState<'_>) {
+        for index in (0..self.scenario.expects.len()).filter(|&index| self.is_awaited(index)) {
+            let check = ExpectCheck::new(world, &self.judge, &self.deliveries, index);
+            assert_eq!(
+                check.has_happened(None),
+                self.judge.watches[index].reached.is_some(),
+                "expectation {index} of {} at {}",
+                self.scenario.file,
+                world.schedule.scenario_time()
+            );
         }
     }
 
@@ -135,50 +147,5 @@ impl Observer<'_> {
         } else if reached.is_none() {
             *reached = Some(world.schedule.scenario_time());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::play::play_timed;
-    use crate::scenario::Scenario;
-
-    pub(super) fn compare_with_full_test(
-        observer: &Observer<'_>,
-        world: WorldState<'_>,
-        index: usize,
-    ) {
-        if observer.is_awaited(index) {
-            let verdict = ExpectCheck::new(world, &observer.judge, &observer.deliveries, index);
-            assert_eq!(
-                verdict.has_happened(None),
-                observer.judge.watches[index].reached.is_some()
-            );
-        }
-    }
-
-    #[test]
-    fn skipped_tests_would_have_had_the_same_result() {
-        let mut text = "[run]\nuntil = '90s'\n[cluster]\ncount = 5\n[[node]]\nname = 'n5'\nlike = 'serf-0.9'\n".to_owned();
-        for (at, action) in [
-            (5, "cut = ['n1..n2', '*']"),
-            (25, "heal = 'all'"),
-            (45, "tags = { nodes = 'n2', set = { a = 'b' } }"),
-            (50, "crash = 'n3'"),
-            (65, "restart = 'n3'"),
-            (75, "leave = { nodes = 'n1', stay = true }"),
-        ] {
-            text += &format!("[[step]]\nat = '{at}s'\n{action}\n");
-        }
-        for what in [
-            "converged = true",
-            "tags_agree = true",
-            "sees = { '*' = 'alive' }",
-        ] {
-            text += &format!("[[expect]]\n{what}\n");
-        }
-        let outcome = play_timed(&Scenario::generated(&text), 1).expect("no comparison fails");
-        assert!(outcome.reached[0].is_some() && outcome.reached[2].is_none());
     }
 }

@@ -15,7 +15,8 @@ use crate::world::World;
 
 pub mod combined;
 mod incident;
-mod truth;
+#[doc(hidden)]
+pub mod truth;
 
 use incident::{KINDS, Truth};
 use truth::Moment;

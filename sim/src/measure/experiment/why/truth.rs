@@ -32,7 +32,7 @@ const OVERHEAD: usize = 28 + 24;
 
 /// The hosts and links at one moment.
 #[derive(PartialEq)]
-pub(super) struct Moment {
+pub struct Moment {
     hosts: Vec<Host>,
     /// By sender and receiver. `None` if the link is cut.
     links: Vec<Vec<Option<Link>>>,
@@ -57,7 +57,7 @@ struct Credentials {
 }
 
 /// Describes the first link for which a fact is false.
-pub(super) fn refute(fact: &Fact, moments: &[Moment]) -> Option<String> {
+pub fn refute(fact: &Fact, moments: &[Moment]) -> Option<String> {
     let observed = fact.observed;
     let pairs = pairs(fact);
     let paths = |pair: Pair<'_>| {
@@ -127,7 +127,7 @@ fn pairs(fact: &Fact) -> Vec<Pair<'_>> {
 }
 
 impl Moment {
-    pub(super) fn of(world: &World<'_>, scenario: &Scenario) -> Self {
+    pub fn of(world: &World<'_>, scenario: &Scenario) -> Self {
         let host = |id: HostId| {
             let host = &world.hosts[id];
             let spec = &scenario.nodes[id.index()];
@@ -311,53 +311,5 @@ fn delay_max(link: Option<Link>) -> Duration {
         Some(Delay::Normal(..) | Delay::Exponential(..)) => {
             unreachable!("incidents have bounded delays")
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::scenario::addr;
-
-    #[test]
-    fn a_wrong_protocol_direction_or_host_is_refuted() {
-        let text = "[run]\nuntil = \"9s\"\n[cluster]\ncount = 4\nstart = \"joined\"\n\
-            [[link]]\nfrom = \"n1\"\nto = \"n2\"\nblock = \"udp\"\n\
-            [[link]]\nfrom = \"n3\"\nto = \"n4\"\nblock = \"all\"\nstateful = true\n\
-            [[link]]\nfrom = \"n1\"\nto = \"n4\"\nloss = \"20%\"\n";
-        let scenario = Scenario::parse("test", text).unwrap();
-        let moments = [Moment::of(
-            &World::settled(&scenario, 1, Duration::ZERO),
-            &scenario,
-        )];
-        let holds = |observed, figure, from: &[u32], to: &[u32]| {
-            let end = |&it: &u32| (Name::new(format!("n{it}")), addr(HostId(it - 1)));
-            let [from, to] = [from, to].map(|it| it.iter().map(end).collect());
-            refute(
-                &Fact {
-                    observed,
-                    figure,
-                    from,
-                    to,
-                    is_both_ways: false,
-                },
-                &moments,
-            )
-            .is_none()
-        };
-        for (observed, from, to) in [
-            (Observed::UdpLost, 1, 2),
-            (Observed::UdpArrives, 2, 1),
-            (Observed::TcpLost, 3, 4),
-            (Observed::TcpWorks, 4, 3),
-            (Observed::PacketLoss, 1, 4),
-        ] {
-            assert!(holds(observed, 0, &[from], &[to]) && !holds(observed, 0, &[to], &[from]));
-        }
-        assert!(!holds(Observed::TcpLost, 0, &[1], &[2]));
-        assert!(!holds(Observed::UdpLost, 0, &[1, 3], &[2]));
-        assert!(!holds(Observed::PacketLoss, 90, &[1], &[4]));
-        assert!(!holds(Observed::PacketLoss, 10, &[1], &[3]));
-        assert!(!holds(Observed::PingLoss, 10, &[1, 2], &[3, 4]));
     }
 }

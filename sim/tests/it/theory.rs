@@ -8,13 +8,12 @@ use villein_core::command::Command;
 use villein_core::event::MemberEventKind;
 use villein_core::scale::suspicion_min;
 use villein_core::types::Name;
+use villein_sim::measure::experiment::swim;
+use villein_sim::scenario::{HostId, Scenario};
+use villein_sim::testing::{MemberReport, Meter, World};
+use villein_testing::Random;
 
-use crate::draw::{Draw, Purpose};
-use crate::scenario::{HostId, Scenario};
-use crate::units::{SECOND, millis};
-use crate::world::hosts::Down;
-use crate::world::{Invocation, MemberReport, Meter, World};
-
+const SECOND: Duration = Duration::from_secs(1);
 const A: HostId = HostId(0);
 
 fn scenario(nodes: u32, config: &str, link: &str) -> Scenario {
@@ -31,12 +30,8 @@ fn world(scenario: &Scenario, seed: u64) -> World<'_> {
     World::settled(scenario, seed, 15 * SECOND)
 }
 
-fn meter<'a>(world: &'a World<'_>) -> &'a Meter {
-    world.observer.meter()
-}
-
 fn failures<'a>(world: &'a World<'_>) -> impl Iterator<Item = &'a MemberReport> {
-    meter(world).reports(MemberEventKind::Failed)
+    world.meter().reports(MemberEventKind::Failed)
 }
 
 fn send_event(world: &mut World<'_>, name: &str) {
@@ -45,7 +40,7 @@ fn send_event(world: &mut World<'_>, name: &str) {
         payload: b"needle in the haystack".as_slice().into(),
         coalesce: false,
     };
-    world.command(A, Invocation::new("", command));
+    world.give(A, command);
 }
 
 /// 5.4: in an idle cluster of any size, each node sends one ping and one ack per period.
@@ -54,10 +49,10 @@ fn an_idle_node_sends_two_packets_a_period() {
     for nodes in [5, 25] {
         let scenario = scenario(nodes, "push_pull_interval = \"0s\"", "");
         let mut world = world(&scenario, 1);
-        let before = world.network.faults().packets;
+        let before = world.faults().packets;
         world.run_for(1_000 * SECOND);
         let wanted = u64::from(nodes) * 1_000 * 2;
-        let sent = world.network.faults().packets - before;
+        let sent = world.faults().packets - before;
         assert!(
             sent.abs_diff(wanted) * 100 <= wanted,
             "{sent} packets of {nodes} nodes in 1000 periods"
@@ -77,21 +72,21 @@ fn slow_the_first_verdict_comes_after_an_exponential_time() {
     let mut waits: Vec<f64> = Vec::new();
     for seed in 0..334 {
         let mut world = world(&scenario, seed);
-        let mut draw = Draw::new(seed, Purpose::RandomScenario);
+        let mut random = Random::new(seed);
         for victim in 1..=6 {
-            world.run_for(draw.duration_below(SECOND));
+            world.run_for(Duration::from_nanos(random.within(0..1_000_000_000)));
             let victim = HostId(victim);
             let begun = world.now();
             // The suspicion timeout depends on the number of members, including the victim.
             let members = u64::from(nodes - victim.0 + 1);
             let rest = SECOND + suspicion_min(2, members, SECOND);
-            world.stop(victim, Down::Power);
+            world.power_off(victim);
             world.run_for(15 * SECOND);
             let first = failures(&world)
                 .map(|report| report.at.since(begun))
                 .min()
                 .expect("somebody notices");
-            world.observer.measure(Meter::default());
+            world.set_meter(Meter::default());
             // H = N - 1, because members that failed earlier are no longer probed.
             waits.push(first.as_secs_f64() - rest.as_secs_f64());
         }
@@ -131,7 +126,7 @@ fn a_single_observer_finds_every_failure_within_two_rounds() {
     for seed in 0..20 {
         let mut world = world(&scenario, seed);
         let begun = world.now();
-        (1..nodes).for_each(|victim| world.stop(HostId(victim), Down::Power));
+        (1..nodes).for_each(|victim| world.power_off(HostId(victim)));
         world.run_until(begun + rounds + suspicion + 2 * SECOND);
         let times: Vec<Duration> = failures(&world)
             .filter(|report| report.by == A)
@@ -163,7 +158,7 @@ fn probes_fail_as_often_as_packets_are_lost() {
         let q = 1.0 - f64::from(percent) / 100.0;
         let probes = (10 * seconds) as f64;
         let chance = (1.0 - q * q) * (1.0 - q.powi(4)).powi(3);
-        let found = meter(&world).suspicions as f64;
+        let found = world.meter().suspicions as f64;
         let deviation = (probes * chance * (1.0 - chance)).sqrt();
         let wanted = probes * chance;
         assert!(
@@ -182,15 +177,14 @@ fn failed_members_are_tried_as_often_as_there_are_some_or_living_ones() {
             "push_pull_interval = \"0s\", reconnect_interval = \"5s\", reconnect_timeout = \"24h\"";
         let scenario = scenario(12, config, "");
         let mut world = world(&scenario, 1);
-        (12 - failed..12).for_each(|victim| {
-            world.stop(HostId(u32::try_from(victim).expect("small")), Down::Power)
-        });
+        (12 - failed..12)
+            .for_each(|victim| world.power_off(HostId(u32::try_from(victim).expect("small"))));
         world.run_for(120 * SECOND);
-        let before = world.network.faults().streams;
+        let before = world.faults().streams;
         let intervals = 400;
         world.run_for(Duration::from_secs(intervals * 5));
         let alive = 12 - failed;
-        let tried = (world.network.faults().streams - before) as f64;
+        let tried = (world.faults().streams - before) as f64;
         let chance = (failed as f64 / alive as f64).min(1.0);
         let wanted = (intervals * alive) as f64 * chance;
         // With a probability of 1, only the start of the interval is random.
@@ -211,7 +205,7 @@ fn loss_alone_makes_nobody_fail_while_streams_get_through() {
         world.run_for(120 * SECOND);
         let failed: Vec<_> = failures(&world).collect();
         assert!(failed.is_empty(), "seed {seed}: {failed:?}");
-        let faults = world.network.faults();
+        let faults = world.faults();
         assert!(
             faults.lost * 12 > faults.packets,
             "a tenth is lost: {faults:?}"
@@ -232,7 +226,7 @@ fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_time
             // Waits until the broadcasts from forming the cluster are sent.
             world.run_for(30 * SECOND);
             for number in 0..6 {
-                world.observer.measure(Meter {
+                world.set_meter(Meter {
                     needle: b"needle in the haystack",
                     ..Meter::default()
                 });
@@ -244,7 +238,7 @@ fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_time
                     meter
                         .deliveries
                         .iter()
-                        .map(|delivery| millis(delivery.at.since(begun)))
+                        .map(|delivery| delivery.at.since(begun).as_millis())
                         .max(),
                 );
                 let most = u64::from(nodes * 4 * if nodes < 100 { 2 } else { 3 });
@@ -279,7 +273,7 @@ fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_time
 
 /// Returns the counters. Fails if any node has not delivered the event exactly once.
 fn meter_of<'a>(world: &'a World<'_>, nodes: u32) -> &'a Meter {
-    let meter = meter(world);
+    let meter = world.meter();
     assert_eq!(
         meter.deliveries.len(),
         nodes as usize,
@@ -304,7 +298,7 @@ fn gossip_stays_below_its_ceiling_however_much_there_is_to_say() {
     }
     world.run_until(begun + 10 * SECOND);
     let ceiling = nodes * 10 * 3 * 1_400 * 5;
-    let sent = meter(&world).gossiped;
+    let sent = world.meter().gossiped;
     assert!(
         sent <= ceiling && sent * 3 > ceiling,
         "{sent} bytes of at most {ceiling}"
@@ -319,13 +313,14 @@ fn a_leave_is_known_to_all_before_the_leaver_is_gone() {
     let scenario = scenario(nodes, "", "");
     let mut world = world(&scenario, 1);
     let leaver = HostId(nodes - 1);
-    world.command(leaver, Invocation::new("", Command::Leave));
-    while world.hosts[leaver].node().is_some() {
+    world.give(leaver, Command::Leave);
+    while world.node(leaver).is_some() {
         world.run_for(SECOND / 10);
     }
     let gone = world.now();
     world.run_for(60 * SECOND);
-    let left = meter(&world)
+    let left = world
+        .meter()
         .reports(MemberEventKind::Leave)
         .filter(|report| report.by != leaver && report.at <= gone);
     assert_eq!(left.count(), nodes as usize - 1);
@@ -340,11 +335,12 @@ fn a_leave_is_known_to_all_before_the_leaver_is_gone() {
 fn a_failed_member_is_forgotten_after_its_time_and_at_the_next_look() {
     let scenario = scenario(6, "reconnect_timeout = \"20s\", reap_interval = \"5s\"", "");
     let mut world = world(&scenario, 1);
-    world.stop(HostId(5), Down::Power);
+    world.power_off(HostId(5));
     world.run_for(60 * SECOND);
     let times = |kind| -> BTreeMap<HostId, Time> {
         let victim = Name::from("n6");
-        meter(&world)
+        world
+            .meter()
             .reports(kind)
             .filter(|report| report.member == victim)
             .map(|report| (report.by, report.at))
@@ -357,4 +353,17 @@ fn a_failed_member_is_forgotten_after_its_time_and_at_the_next_look() {
         let after = at.since(failed[&host]);
         assert!(after > 20 * SECOND && after <= 25 * SECOND, "{after:?}");
     }
+}
+
+#[test]
+fn an_idle_member_sends_two_messages_a_period_and_a_crash_is_detected_soon() {
+    let load = swim::load(1, 13);
+    assert!((198..=202).contains(&load.load[0].1), "{:?}", load.load);
+    let found: Vec<u64> = (1..=20)
+        .filter_map(|seed| swim::crash(seed, 10).detection.first().map(|(_, at)| *at))
+        .collect();
+    let mean = found.iter().sum::<u64>() / 20;
+    // One period until the probe ends, and one on average until another member probes the
+    // victim.
+    assert!(found.len() == 20 && (100..300).contains(&mean), "{found:?}");
 }

@@ -1,24 +1,18 @@
 //! Plants defects in a running world, to show that the safety rules catch them unless a fault excuses them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use villein_core::event::{Event, MemberEventKind, MemberInfo, QueryEvent, QueryKey, Status};
 use villein_core::types::QueryId;
-use villein_core::{Input, LamportTime, Node, Saved, Stimulus};
-
-use crate::draw::Purpose;
-use crate::scenario::{HostId, Scenario};
-use crate::world::World;
-use crate::world::observer::Observer;
+use villein_core::{Input, LamportTime, Log, Node, Output, Saved, Seed, Stimulus};
+use villein_sim::scenario::{HostId, Scenario};
+use villein_sim::testing::World;
 
 /// Runs a scenario for some seconds. No rule may be broken.
 fn run_for(scenario: &Scenario, seconds: u64) -> World<'_> {
-    let mut world = World::new(scenario, 1, Purpose::RestoreFirst, None, None);
-    assert!(world.bring_up(), "a cluster forms on a perfect network");
-    world.run_until(world.zero() + Duration::from_secs(seconds));
-    let broken = world.observer.violation();
-    assert!(broken.is_none(), "{broken:?}");
+    let mut world = World::checked(scenario, 1);
+    world.run_for(Duration::from_secs(seconds));
+    assert_eq!(world.broken(), None);
     world
 }
 
@@ -37,34 +31,30 @@ fn report_breaks(rule: &str, seconds: u64, steps: &str) -> bool {
     let more = format!("start = \"joined\"\nencrypt = true\n{steps}");
     let scenario = scenario(r#"["a", "b", "c"]"#, &more);
     let mut world = run_for(&scenario, seconds);
-    let [here, there] = [HostId(0), HostId(1)].map(|host| world.hosts[host].name().clone());
-    let node = world.hosts[HostId(0)].node().expect("it runs");
-    assert_eq!(node.status(&here), Status::Alive, "{steps}");
+    let node = world.node(HostId(0)).expect("it runs");
+    assert_eq!(node.status(&"a".into()), Status::Alive, "{steps}");
     let member = MemberInfo {
         status: Status::Failed,
-        ..node.member(&there).expect("it is listed").info
+        ..node.member(&"b".into()).expect("it is listed").info
     };
-    world.on_node_event(
-        HostId(0),
-        Event::Members {
-            kind: MemberEventKind::Failed,
-            members: vec![member],
-        },
-    );
+    let event = Event::Members {
+        kind: MemberEventKind::Failed,
+        members: vec![member],
+    };
+    world.forge(HostId(0), Output::Event(event.into()));
     is_broken(&world, rule)
 }
 
 fn is_broken(world: &World<'_>, rule: &str) -> bool {
-    let broken = world.observer.violation();
-    broken.is_some_and(|violation| violation.broken.rule == rule)
+    world.broken().is_some_and(|broken| broken.rule == rule)
 }
 
 #[test]
 fn a_defect_that_a_node_logs_is_caught_at_once() {
     let scenario = scenario(r#"["a"]"#, "");
     let mut world = run_for(&scenario, 1);
-    let defect = villein_core::Log::Defect("somewhere".into());
-    world.observe(|observer, world| observer.on_log(world, HostId(0), &defect));
+    let defect = Log::Defect("somewhere".into());
+    world.forge(HostId(0), Output::Log(defect.into()));
     assert!(is_broken(&world, "the node's own invariants hold"));
 }
 
@@ -103,27 +93,18 @@ fn a_member_that_keeps_its_neighbours_and_is_missing_in_a_list_for_long_is_caugh
 fn seconds_until_missing(nodes: &str) -> u64 {
     let scenario = scenario(nodes, "start = \"joined\"\n");
     let mut world = run_for(&scenario, 40);
-    let mut evicted = BTreeMap::new();
-    assert!(world.state().missing(&mut evicted).is_none());
-    assert!(evicted.is_empty(), "{evicted:?}");
+    let at = world.now();
+    let node = world.node(HostId(0)).expect("it runs");
+    assert_eq!(node.members().len(), scenario.nodes.len());
     // An empty member list, as an attack might leave it.
-    let alone = crate::scenario::config(&scenario, HostId(0), 1);
-    let at = world.hosts[HostId(0)].last_at();
-    let mut node = Node::new(
-        alone,
-        crate::scenario::seed(1, HostId(0), 9),
-        at,
-        Saved::default(),
-    )
-    .expect("it is valid");
+    let config = node.config().clone();
+    *node = Node::new(config, Seed::simulated(9), at, Saved::default()).expect("it is valid");
     let _ = node.handle(Input {
         at,
         stimulus: Stimulus::Tick,
     });
-    world.hosts[HostId(0)].replace(node);
     let is_caught = |_: &u64| {
-        world.observe(Observer::check_present);
-        world.schedule.reach(world.now() + Duration::from_secs(1));
+        world.skip_second();
         is_broken(&world, "a healthy, reachable member keeps its place")
     };
     (0..1_000).find(is_caught).expect("it is caught")
@@ -134,21 +115,20 @@ fn a_silent_member_of_a_healthy_cluster_is_caught() {
     let (nodes, joined) = (r#"["a", "b", "c"]"#, "start = \"joined\"\n");
     let blocked = "[link]\nfrom = \"a\"\nto = \"b\"\nblock = \"udp\"";
     let blocked = scenario(nodes, &format!("{joined}{blocked}"));
-    let alarmed = run_for(&blocked, 100);
-    let checkpoint = alarmed.hosts[HostId(0)]
-        .core()
-        .expect("it runs")
-        .checkpoint_exact();
+    let mut alarmed = run_for(&blocked, 100);
     let healthy = scenario(nodes, joined);
     let mut world = run_for(&healthy, 100);
     let has_alarm = |world: &mut World<'_>| {
         (0..3).any(|_| {
-            world.schedule.reach(world.now() + Duration::from_secs(1));
-            world.state().false_alarm().is_some()
+            world.skip_second();
+            is_broken(world, "a healthy cluster raises no alarm")
         })
     };
     assert!(!has_alarm(&mut world));
-    world.hosts[HostId(0)].replace(Node::restore_exact(&checkpoint).expect("a node"));
+    std::mem::swap(
+        world.node(HostId(0)).expect("it runs"),
+        alarmed.node(HostId(0)).expect("it runs"),
+    );
     assert!(has_alarm(&mut world));
 }
 
@@ -170,7 +150,7 @@ fn a_query_that_reaches_a_member_outside_its_filter_is_caught() {
             name: b"q".as_slice().into(),
             payload: Box::default(),
         };
-        world.on_node_event(host, Event::Query(event));
+        world.forge(host, Output::Event(Event::Query(event).into()));
         assert_eq!(
             is_broken(&world, "a filtered query reaches only its targets"),
             !is_target
@@ -181,11 +161,11 @@ fn a_query_that_reaches_a_member_outside_its_filter_is_caught() {
 #[test]
 fn a_member_that_restarts_while_streams_are_blocked_may_miss_others() {
     let steps = step("5s", "link = { block = \"tcp\" }") + &step("10s", "restart = [\"b\"]");
-    assert!(
-        run_for(&scenario(r#"["a", "b"]"#, &steps), 59)
-            .state()
-            .is_evicted(HostId(1), HostId(0))
-    );
+    let scenario = scenario(r#"["a", "b"]"#, &steps);
+    let mut world = run_for(&scenario, 59);
+    let mut lists =
+        |host, name: &str| world.node(host).expect("it runs").status(&name.into()) == Status::Alive;
+    assert!(lists(HostId(0), "b") && !lists(HostId(1), "a"));
 }
 
 #[test]

@@ -1,3 +1,0 @@
-//! Tests that measure simulated clusters.
-
-mod theory;

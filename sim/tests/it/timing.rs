@@ -1,0 +1,43 @@
+//! The shortcuts with which a run finds the times at which its expectations come true.
+
+use villein_sim::play::play_timed;
+use villein_sim::scenario::Scenario;
+use villein_sim::testing::World;
+
+/// Runs a scenario, and compares the shortcuts with full tests ten times a second.
+fn compare(scenario: &Scenario) {
+    let mut world = World::checked(scenario, scenario.seed);
+    let end = world.now() + scenario.until.since(villein_core::Time::ZERO);
+    while world.now() < end {
+        world.poll_expectations();
+    }
+    assert_eq!(world.broken(), None);
+}
+
+#[test]
+fn skipped_tests_would_have_had_the_same_result() {
+    let mut text =
+        "[run]\nuntil = '90s'\n[cluster]\ncount = 5\n[[node]]\nname = 'n5'\nlike = 'serf-0.9'\n"
+            .to_owned();
+    for (at, action) in [
+        (5, "cut = ['n1..n2', '*']"),
+        (25, "heal = 'all'"),
+        (45, "tags = { nodes = 'n2', set = { a = 'b' } }"),
+        (50, "crash = 'n3'"),
+        (65, "restart = 'n3'"),
+        (75, "leave = { nodes = 'n1', stay = true }"),
+    ] {
+        text += &format!("[[step]]\nat = '{at}s'\n{action}\n");
+    }
+    for what in [
+        "converged = true",
+        "tags_agree = true",
+        "sees = { '*' = 'alive' }",
+    ] {
+        text += &format!("[[expect]]\n{what}\n");
+    }
+    let scenario = Scenario::parse("test.toml", &text).expect("a scenario");
+    compare(&scenario);
+    let outcome = play_timed(&scenario, 1).expect("no panic");
+    assert!(outcome.reached[0].is_some() && outcome.reached[2].is_none());
+}
