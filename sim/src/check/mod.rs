@@ -48,8 +48,8 @@ pub use self::own::Remembered;
 pub(crate) const ONE_REPLY: &str = "each command has one reply";
 pub(crate) const INVARIANTS_HOLD: &str = "the node's own invariants hold";
 
-/// Time after which all invariants of a node are checked again. Otherwise a defect that changes an
-/// event without any counter would look like an unchanged log.
+/// Time after which all invariants of a node are checked again. The checks in between skip the
+/// events and queries of the past.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Prefix of the names of the members that an attacker invents.

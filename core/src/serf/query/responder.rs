@@ -125,8 +125,8 @@ impl Responder {
         self.process
     }
 
-    pub(super) fn check(&self) -> Result<(), String> {
-        self.open.check()?;
+    pub(super) fn check(&self, is_full: bool) -> Result<(), String> {
+        self.open.check(is_full)?;
         self.cache.check()
     }
 

@@ -1,7 +1,6 @@
 //! The user events that agents have accepted. They are the reference for every delivery and every
 //! report, whether or not any process has handled them.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -52,8 +51,6 @@ pub(super) struct Acceptance {
     pub(super) coalesce: bool,
     /// Set if the sender is the model of HashiCorp's agent.
     pub(super) is_from_serf: bool,
-    /// The number of hosts that the last audit has found to have handled it, which they cannot undo.
-    pub(super) handled_by: Cell<usize>,
 }
 
 /// A user event whose command has no reply yet, so that it has no Lamport time.
@@ -67,6 +64,8 @@ struct Offered {
 #[derive(Default)]
 pub(super) struct Accepted {
     pub(super) events: BTreeMap<EventId, Acceptance>,
+    /// The highest Lamport time of each name.
+    pub(super) newest: BTreeMap<Box<[u8]>, u64>,
     /// The commands that wait for their reply.
     commands: BTreeMap<(HostId, RequestId), Offered>,
     /// Set if a clock jumps, which makes its member forget events early.
@@ -135,12 +134,13 @@ impl Accepted {
                 payload,
             };
             let acceptance = Acceptance {
-                handled_by: Cell::new(0),
                 at: world.schedule.now(),
                 sender,
                 coalesce,
                 is_from_serf,
             };
+            let newest = self.newest.entry(event.name.clone()).or_default();
+            *newest = ltime.max(*newest);
             self.events.entry(event.clone()).or_insert(acceptance);
             accepted.push(event);
         }
@@ -183,7 +183,7 @@ pub(super) fn unnoticed_jumps(world: WorldState<'_>, since: Time) -> Duration {
     let now = world.schedule.scenario_time();
     let times = now.earlier_by(world.schedule.now().since(since))..=now;
     let mut by_host = BTreeMap::<HostId, Duration>::new();
-    for step in &world.scenario.steps {
+    for step in &world.hosts.interventions {
         if let Verb::Clock { nodes, forward } = &step.verb
             && times.contains(&step.at)
         {

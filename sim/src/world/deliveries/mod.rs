@@ -3,12 +3,14 @@
 //!
 //! This file routes what happens to the records: the accepted events (`accepted.rs`), what each host
 //! has done with them (`receiver.rs`), and the queries (`queries.rs`). A wrong delivery or report is
-//! a mistake at once. Missing deliveries are found when the expectation is due (`owed.rs`).
+//! a mistake at once. Missing deliveries are found when the expectation is due (`owed.rs`), and
+//! while a run looks for the time at which it comes true (`unsettled.rs`).
 
 mod accepted;
 mod owed;
 mod queries;
 mod receiver;
+mod unsettled;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use self::accepted::{Accepted, EventId};
 pub use self::owed::Owed;
 use self::queries::Queries;
 use self::receiver::{Direction, Handled, Receiver};
+use self::unsettled::Unsettled;
 use crate::check::Mismatch;
 use crate::scenario::{Expectation, HostId, Scenario, Verb};
 use crate::units::TimeExt;
@@ -39,6 +42,7 @@ pub(crate) struct Deliveries {
     is_expected: bool,
     has_keyed_attacker: bool,
     accepted: Accepted,
+    unsettled: Unsettled,
     /// The hosts on which a process has run.
     receivers: BTreeMap<HostId, Receiver>,
     queries: Queries,
@@ -62,10 +66,16 @@ impl Deliveries {
     /// Returns the first mistake, or else the first event that hosts have missed.
     pub(crate) fn problem(&self, world: WorldState<'_>) -> Option<Mismatch> {
         // An attacker with the key sends events that nobody has accepted, and forges clocks.
-        if self.mistake.is_some() && !self.has_keyed_attacker {
-            return self.mistake.clone();
+        if self.has_keyed_attacker {
+            return None;
         }
-        self.audit(world).first_missed
+        let mistake = self.mistake.clone();
+        mistake.or_else(|| self.audit(world).first_missed)
+    }
+
+    /// Returns `true` if there is no [`Self::problem`]. It reads only the unsettled events.
+    pub(crate) fn is_met(&mut self, world: WorldState<'_>) -> bool {
+        self.has_keyed_attacker || (self.mistake.is_none() && !self.is_any_missed(world))
     }
 
     /// Records a mistake, unless there is an earlier one.
@@ -153,7 +163,10 @@ impl Deliveries {
             return;
         };
         let own = self.accepted.on_outputs(world, host, outputs);
-        receiver.process.held.extend(own);
+        for id in own {
+            self.unsettled.insert(id.clone());
+            receiver.process.held.insert(id);
+        }
         let Some(node) = world.hosts[host].core() else {
             // No rule applies to the model of HashiCorp's agent.
             for output in outputs {

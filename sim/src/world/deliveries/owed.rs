@@ -27,7 +27,7 @@ const CERTAIN_GAP_MIN: u64 = 64;
 
 /// Why a host need not have handled an event.
 #[derive(Clone, Copy)]
-enum Exemption {
+pub(super) enum Exemption {
     /// The host coalesces, and an event of this name has a higher Lamport time.
     Coalesced,
     /// The table of past events lets the host skip it.
@@ -115,63 +115,56 @@ pub(crate) struct Audit {
     pub(crate) first_missed: Option<Mismatch>,
 }
 
-/// What an audit needs for many events or hosts. It runs ten times a second, so each is found once.
-struct Facts {
-    kept_since: u64,
+/// What has become of one event at one host.
+#[derive(Clone, Copy)]
+pub(super) enum Delivery {
+    Handled,
+    InFlight,
+    Excused(Exemption),
+    Missed,
+}
+
+/// What an audit needs for many events or hosts, so that each is found at most once.
+pub(super) struct Facts {
+    kept_since: OnceCell<u64>,
     /// For each host, whether it [`is_member`].
-    members: Vec<bool>,
+    pub(super) members: Vec<bool>,
     /// For each host and each other one, whether they list each other.
     in_touch: Vec<OnceCell<Vec<bool>>>,
     /// The holders of the current event.
     holders: OnceCell<Vec<HostId>>,
 }
 
+impl Facts {
+    pub(super) fn new(world: WorldState<'_>) -> Self {
+        let hosts = world.scenario.hosts();
+        Self {
+            kept_since: OnceCell::new(),
+            members: hosts.map(|host| is_member(world, host)).collect(),
+            in_touch: vec![OnceCell::new(); world.hosts.len()],
+            holders: OnceCell::new(),
+        }
+    }
+}
+
 impl Deliveries {
     /// Compares each accepted event with what each host has handled.
     pub(crate) fn audit(&self, world: WorldState<'_>) -> Audit {
-        let events = &self.accepted.events;
-        // Ids sort in Lamport order, so the last one of each name stays.
-        let newest = BTreeMap::from_iter(events.keys().map(|id| (&id.name, id.ltime)));
-        let mut facts = Facts {
-            kept_since: self.accepted.kept_since(world.schedule.now()),
-            members: world
-                .scenario
-                .hosts()
-                .map(|host| is_member(world, host))
-                .collect(),
-            in_touch: vec![OnceCell::new(); world.hosts.len()],
-            holders: OnceCell::new(),
-        };
+        let mut facts = Facts::new(world);
         let mut owed = Owed::default();
         let mut first_missed = None;
-        for (id, acceptance) in events {
-            if acceptance.handled_by.get() == self.receivers.len() {
-                owed.count += self.receivers.len() as u64;
-                continue;
-            }
-            acceptance.handled_by.set(0);
-            facts.holders.take();
-            let is_in_flight = self.is_in_flight(world, id, acceptance);
-            let is_replaced = acceptance.coalesce && newest[&id.name] > id.ltime;
+        for id in self.accepted.events.keys() {
             let mut hosts = Vec::new();
-            for (&host, receiver) in &self.receivers {
-                if receiver.handled.contains_key(id) {
-                    acceptance.handled_by.update(|count| count + 1);
-                    owed.count += 1;
-                    continue;
-                }
-                let coalesces = world.scenario.nodes[host.index()].serf.coalesce.is_some();
-                if is_in_flight {
-                    continue;
-                }
-                owed.count += 1;
-                let coalesced = (is_replaced && coalesces).then_some(Exemption::Coalesced);
-                match coalesced.or_else(|| self.exemption(world, host, id, acceptance, &facts)) {
-                    Some(exemption) => {
+            for (host, delivery) in self.deliveries_of(world, id, &mut facts) {
+                match delivery {
+                    Delivery::Handled => {}
+                    Delivery::InFlight => continue,
+                    Delivery::Excused(exemption) => {
                         *owed.excused.entry(exemption.name().to_owned()).or_default() += 1
                     }
-                    None => hosts.push(world.scenario.name(host).to_owned()),
+                    Delivery::Missed => hosts.push(world.scenario.name(host).to_owned()),
                 }
+                owed.count += 1;
             }
             if first_missed.is_none() && !hosts.is_empty() {
                 first_missed = Some(Mismatch::MissedEvent {
@@ -181,6 +174,32 @@ impl Deliveries {
             }
         }
         Audit { owed, first_missed }
+    }
+
+    /// Returns what has become of an accepted event at each host.
+    pub(super) fn deliveries_of(
+        &self,
+        world: WorldState<'_>,
+        id: &EventId,
+        facts: &mut Facts,
+    ) -> impl Iterator<Item = (HostId, Delivery)> {
+        facts.holders.take();
+        let acceptance = &self.accepted.events[id];
+        let is_in_flight = self.is_in_flight(world, id, acceptance);
+        let is_replaced = acceptance.coalesce && self.accepted.newest[&id.name] > id.ltime;
+        self.receivers.iter().map(move |(&host, receiver)| {
+            let delivery = if receiver.handled.contains_key(id) {
+                Delivery::Handled
+            } else if is_in_flight {
+                Delivery::InFlight
+            } else if is_replaced && world.scenario.nodes[host.index()].serf.coalesce.is_some() {
+                Delivery::Excused(Exemption::Coalesced)
+            } else {
+                let exemption = self.exemption(world, host, id, acceptance, facts);
+                exemption.map_or(Delivery::Missed, Delivery::Excused)
+            };
+            (host, delivery)
+        })
     }
 
     /// Returns `true` if a recent event has reached no other host yet, or may wait in a coalescing
@@ -202,7 +221,7 @@ impl Deliveries {
         acceptance: &Acceptance,
         facts: &Facts,
     ) -> Option<Exemption> {
-        let (receiver, kept_since) = (&self.receivers[&host], facts.kept_since);
+        let receiver = &self.receivers[&host];
         if self.has_keyed_attacker {
             return Some(Exemption::Attacker);
         }
@@ -217,6 +236,9 @@ impl Deliveries {
         if !facts.members[host.index()] {
             return Some(Exemption::Unreachable);
         }
+        let kept_since = *facts
+            .kept_since
+            .get_or_init(|| self.accepted.kept_since(world.schedule.now()));
         if id.ltime < kept_since && receiver.has_reported(id.ltime) {
             return Some(Exemption::ForgottenReported);
         }

@@ -321,6 +321,11 @@ impl Receiver {
         after.map_or(u64::MAX, |(it, _)| it.ltime.saturating_sub(start))
     }
 
+    /// Returns a Lamport time below which [`Self::skips`] excuses every event.
+    pub(super) const fn skips_below(&self) -> u64 {
+        self.skip.below
+    }
+
     pub(super) fn has_reported(&self, ltime: u64) -> bool {
         self.reported.iter().any(|it| it.contains(&ltime))
     }

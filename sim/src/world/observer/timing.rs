@@ -136,6 +136,7 @@ impl Observer<'_> {
             (Expectation::Converged, Some(_)) => {
                 world.disagreement_with(&mut self.agreement).is_none()
             }
+            (Expectation::Delivered, _) => self.deliveries.is_met(world),
             _ => {
                 let only = changed.filter(|_| self.judge.watches[index].reached.is_some());
                 ExpectCheck::new(world, &self.judge, &self.deliveries, index).has_happened(only)
