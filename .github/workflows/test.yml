@@ -62,3 +62,5 @@ jobs:
       - run: cargo run --bin serf -- demo
       - run: cargo install --locked --path cli
       - run: cargo test --workspace --locked --no-fail-fast
+        env:
+          VILLEIN_TESTS: thorough

@@ -31,7 +31,7 @@ use villein_core::wire::{
     SwimState, UserEvent, WireError,
 };
 use villein_core::{Contact, Note, Options, Request, Seed};
-use villein_testing::Random;
+use villein_testing::{Random, is_thorough, repetitions};
 
 use crate::harness::*;
 

@@ -1,5 +1,5 @@
-//! Shared code of the tests of `villein`, the daemon and `serf`: an RPC client, output and
-//! conditions to wait for, temporary files, random numbers, and keys.
+//! Shared code of the tests of all packages: an RPC client, output and conditions to wait for,
+//! temporary files, random numbers, repetitions, and keys.
 
 mod client;
 mod files;
@@ -9,6 +9,7 @@ mod random;
 mod releases;
 mod slow_reader;
 mod sockets;
+mod thorough;
 mod wait;
 
 pub use client::Client;
@@ -19,6 +20,7 @@ pub use random::Random;
 pub use releases::releases;
 pub use slow_reader::{SlowReader, stalled};
 pub use sockets::{lock_many_files, settle, wait_for_events};
+pub use thorough::{is_thorough, repetitions};
 pub use wait::{Output, PATIENCE, poll, poll_progress, side_by_side, untimed, wait_until};
 
 /// Keys of 32 bytes in base64.

@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -118,7 +119,17 @@ async fn a_write_survives_the_crash_and_restart_of_its_writer() {
 
 #[tokio::test(start_paused = true)]
 async fn invalidations_arrive_despite_packet_loss() {
-    for seed in 0..100 {
+    write_under_packet_loss(0..3).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "run by .ci/run"]
+async fn slow_invalidations_arrive_with_many_seeds() {
+    write_under_packet_loss(3..100).await;
+}
+
+async fn write_under_packet_loss(seeds: Range<u64>) {
+    for seed in seeds {
         let (site, caches, key) = Site::new(seed).await;
         site.cluster.loss(0.2);
         for (writer, value) in caches.iter().zip(["one", "two", "three"]) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use villein_sim::play::play_once;
 use villein_sim::scenario::Scenario;
+use villein_testing::repetitions;
 
 /// The comment above the expectation that the control of a file does not meet.
 const MARK: &str = "# The control fails here.";
@@ -62,7 +63,7 @@ fn every_incident_has_one_row_and_every_row_a_file() {
 
 #[test]
 fn every_control_fails_at_the_marked_expectation() {
-    for mut row in rows() {
+    for mut row in repetitions(3, rows()) {
         let Some(seed) = row.seed else { continue };
         let (file, text) = (&row.file, read(&row.file));
         row.settings.insert(0, "like=serf-0.9".to_owned());

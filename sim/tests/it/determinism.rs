@@ -50,7 +50,8 @@ fn a_clock_that_drifts_changes_the_history_and_not_the_outcome() {
 
 #[test]
 fn every_node_is_replaced_by_its_checkpoint_even_in_a_short_run() {
-    let outcome = super::play(
+    let scenario = Scenario::parse(
+        "test.toml",
         r#"
         [run]
         until = "8s"
@@ -58,6 +59,7 @@ fn every_node_is_replaced_by_its_checkpoint_even_in_a_short_run() {
         count = 40
         "#,
     );
+    let outcome = play_twice(&scenario.expect("a scenario"), 1);
     super::met(&outcome);
     assert!(outcome.faults.restores >= 40, "{}", outcome.faults.restores);
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use villein_sim::describe::expected::expected;
 use villein_sim::scenario::{Scenario, Step};
 use villein_sim::search::trials::{Score, trials};
+use villein_testing::repetitions;
 
 /// The milliseconds of something that did not happen.
 const NEVER: u64 = u64::MAX;
@@ -231,7 +232,7 @@ fn a_setting_or_command_that_only_villein_has_is_not_lost_in_silence() {
 
 #[test]
 fn random_scenarios_break_no_rule_when_every_second_node_is_a_model() {
-    for seed in 0..30 {
+    for seed in repetitions(2, 0..30) {
         let text = villein_sim::search::random::scenario(seed)
             .replace("wire = \"native\"", "wire = \"auto\"");
         let scenario = Scenario::parse("random", &text).expect("a scenario");

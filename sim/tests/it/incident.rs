@@ -10,6 +10,7 @@ use villein_sim::replay::incident::Incident;
 use villein_sim::replay::{End, Plan, replay};
 use villein_sim::results::recordings::Recordings;
 use villein_sim::scenario::{HostId, Scenario};
+use villein_testing::is_thorough;
 
 /// A freeze, a lossy link and a kill.
 pub(crate) const NIGHT: [(&str, &str); 5] = [
@@ -110,8 +111,8 @@ fn faults(incident: &Incident<'_>) -> String {
     Vec::from_iter(lines_of(&json, "fault").iter().map(fault)).join(", ")
 }
 
-/// Checks the faults that the recordings of some members show, and that their scenario repeats the
-/// reports.
+/// Checks the faults that the recordings of some members show. A thorough run also checks that
+/// their scenario repeats the reports, which takes a search among many seeds.
 #[track_caller]
 fn check(steps: &[(&str, &str)], recorded: &str, want: &str) {
     let dir = record(steps, recorded, Recordings::default());
@@ -127,6 +128,9 @@ fn check(steps: &[(&str, &str)], recorded: &str, want: &str) {
         .expect("a window")
         .expect("inputs");
     assert_eq!(faults(&incident), want, "{}", incident.text());
+    if !is_thorough() {
+        return;
+    }
     let rehearsal = incident.rehearsal().expect("a scenario");
     let scenario = Scenario::parse("x.toml", &rehearsal.text).expect("a scenario");
     let outcome = play_once(&scenario, scenario.seed);

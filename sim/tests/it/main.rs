@@ -50,6 +50,7 @@ use std::path::PathBuf;
 
 use villein_sim::play::{Outcome, Verdict, play_once, play_twice};
 use villein_sim::scenario::Scenario;
+use villein_testing::is_thorough;
 
 /// Returns the directory of the shipped scenarios.
 fn shipped() -> PathBuf {
@@ -78,10 +79,15 @@ fn run(text: &str, flags: &str) -> (i32, String) {
     incident::sim(&dir, format!("run x.toml {flags}").trim_end())
 }
 
-/// Plays a scenario from text, with its own seed.
+/// Plays a scenario from text, with its own seed. A thorough run also compares it with a second
+/// play.
 fn play(text: &str) -> Outcome {
     let scenario = Scenario::parse("test.toml", text).unwrap_or_else(|error| panic!("{error}"));
-    play_twice(&scenario, scenario.seed)
+    if is_thorough() {
+        play_twice(&scenario, scenario.seed)
+    } else {
+        play_once(&scenario, scenario.seed)
+    }
 }
 
 /// Plays a scenario from text once, with settings as `--set` takes them.

@@ -1,5 +1,7 @@
 //! Snapshots of scenarios, from the command line and from Rust.
 
+use villein_testing::repetitions;
+
 use super::incident::sim;
 use super::{expects, joined, run, shipped, steps, write};
 
@@ -21,7 +23,10 @@ fn added_by(scenario: &str, setting: &str) -> Vec<String> {
 
 #[test]
 fn seeds_comments_and_timing_make_no_difference() {
-    for name in ["partition", "retry-join", "query-fanout", "rolling-reboot"] {
+    for name in repetitions(
+        1,
+        ["partition", "retry-join", "query-fanout", "rolling-reboot"],
+    ) {
         let path = shipped().join(format!("{name}.toml"));
         let commented = format!("# A comment.\n{}", std::fs::read_to_string(&path).unwrap());
         let other = snapshot(&commented, "--seeds 0..10 --set logs=info");

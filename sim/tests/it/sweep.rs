@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use villein_sim::play::play_caught;
 use villein_sim::scenario::Scenario;
 use villein_sim::search::sweep::{Plan, Shard, sweep};
+use villein_testing::is_thorough;
 
 fn plan(seeds: std::ops::Range<u64>, shard: Shard) -> Plan {
     let out = std::env::temp_dir().join(format!("villein-sweep-{}", std::process::id()));
@@ -21,14 +22,18 @@ fn plan(seeds: std::ops::Range<u64>, shard: Shard) -> Plan {
 
 #[test]
 fn no_seed_fails_and_every_fault_fires() {
-    // CI plays hundreds of seeds with a release build. These few contain every fault.
+    // CI plays hundreds of seeds with a release build. These 64 contain every fault.
+    let count = if is_thorough() { 64 } else { 4 };
     let tally = sweep(
-        &plan(228..292, Shard::WHOLE),
+        &plan(228..228 + count, Shard::WHOLE),
         &AtomicBool::new(false),
         &|_, _| {},
     )
     .expect("nothing is written");
-    assert_eq!((tally.played, tally.failed), (64, vec![]));
+    assert_eq!((tally.played, tally.failed), (count, vec![]));
+    if !is_thorough() {
+        return;
+    }
     // Some faults are rare in a sweep and have their own tests. A small cluster does not fill the 2
     // MiB buffer of a frozen process. Few seeds lose power during a write to disk. Sweeps draw
     // neither gateways nor slow processors.

@@ -11,7 +11,7 @@ use villein_core::types::Name;
 use villein_sim::measure::experiment::swim;
 use villein_sim::scenario::{HostId, Scenario};
 use villein_sim::testing::{MemberReport, Meter, World};
-use villein_testing::Random;
+use villein_testing::{Random, is_thorough, repetitions};
 
 const SECOND: Duration = Duration::from_secs(1);
 const A: HostId = HostId(0);
@@ -147,7 +147,7 @@ fn a_single_observer_finds_every_failure_within_two_rounds() {
 /// q²)(1 - q⁴)³.
 #[test]
 fn probes_fail_as_often_as_packets_are_lost() {
-    for (percent, seconds) in [(25, 400), (10, 4_000)] {
+    for (percent, seconds) in repetitions(1, [(25, 400), (10, 4_000)]) {
         // With long suspicion timeouts every suspect refutes in time, so all members are probed all
         // the time.
         let config = "stream_ping = false, awareness = false, suspicion_mult = 10, suspicion_max_mult = 64, \
@@ -200,7 +200,7 @@ fn failed_members_are_tried_as_often_as_there_are_some_or_living_ones() {
 #[test]
 fn loss_alone_makes_nobody_fail_while_streams_get_through() {
     let scenario = scenario(32, "", "loss = \"10%\"");
-    for seed in 0..3 {
+    for seed in repetitions(1, 0..3) {
         let mut world = world(&scenario, seed);
         world.run_for(120 * SECOND);
         let failed: Vec<_> = failures(&world).collect();
@@ -218,7 +218,7 @@ fn loss_alone_makes_nobody_fail_while_streams_get_through() {
 #[test]
 fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_times() {
     let mut medians = Vec::new();
-    for (nodes, seeds) in [(32_u32, 2), (64, 2), (128, 2), (256, 1)] {
+    for (nodes, seeds) in repetitions(1, [(32_u32, 2), (64, 2), (128, 2), (256, 1)]) {
         let scenario = scenario(nodes, "", "");
         let mut spreads = Vec::new();
         for seed in 0..seeds {
@@ -257,6 +257,9 @@ fn an_event_reaches_all_in_logarithmic_time_and_is_sent_a_bounded_number_of_time
             "{median} ms among {nodes} nodes, {formula} by the law"
         );
         medians.push(median);
+    }
+    if !is_thorough() {
+        return;
     }
     // Each doubling of the cluster adds 2 G ln 2 / f = 92 ms. A gossip round is 200 ms.
     assert!(

@@ -8,6 +8,7 @@ use villein_sim::measure::experiment::why::combined;
 use villein_sim::measure::experiment::why::truth::{Moment, refute};
 use villein_sim::scenario::{HostId, Scenario};
 use villein_sim::testing::World;
+use villein_testing::is_thorough;
 
 use crate::{expects, joined, met, play, steps};
 
@@ -39,7 +40,8 @@ fn newcomer(target: &str, keys: &str) -> String {
 
 #[test]
 fn overlapping_faults_give_no_false_fact() {
-    let (report, is_true) = combined::run(0..100, 2, &AtomicBool::new(false), &|_| ());
+    let seeds = 0..if is_thorough() { 100 } else { 4 };
+    let (report, is_true) = combined::run(seeds, 2, &AtomicBool::new(false), &|_| ());
     assert!(is_true, "{report}");
 }
 

@@ -1,7 +1,7 @@
 //! Events and queries of real agents: restarts, handlers under pressure, and large answers.
 
 use rustix::process::Signal;
-use villein_testing::{Folder, installed};
+use villein_testing::{Folder, installed, is_thorough};
 
 use crate::support::events::{blocking_handler, on_terminal, seen_until, send, wait_for_info};
 use crate::support::process::{Agent, wait_for_members};
@@ -94,10 +94,12 @@ fn a_stop_sends_the_large_events_that_wait_for_their_batch() {
 
 #[test]
 fn a_repair_of_many_events_reaches_the_handlers_in_order() {
+    // The larger count exceeds what a push/pull carries, and each event starts a shell.
+    let count = if is_thorough() { 1_300 } else { 100 };
     let (net, folder) = (net!(), Folder::new());
     let one = Agent::start(net, 11, "n1", &[]);
     let mut client = one.client();
-    (1..=1_300).for_each(|number| client.event("deploy", &number.to_string()));
+    (1..=count).for_each(|number| client.event("deploy", &number.to_string()));
     let snapshot = folder.write("snapshot", &format!("alive: n1 {}:7946\n", one.ip));
     let two = Agent::start(
         net,
@@ -105,8 +107,8 @@ fn a_repair_of_many_events_reaches_the_handlers_in_order() {
         "n2",
         &[&deploy_handler(&folder), "-snapshot", &snapshot],
     );
-    let wanted: String = (1..=1_300).map(|number| format!("{number}\n")).collect();
-    assert!(seen_until(&two, &folder, "1300") == wanted);
+    let wanted: String = (1..=count).map(|number| format!("{number}\n")).collect();
+    assert!(seen_until(&two, &folder, &count.to_string()) == wanted);
     assert!(!two.run(&["health"]).stdout.contains("missed"));
 }
 
@@ -136,8 +138,16 @@ fn a_long_queue_delays_no_stream_and_no_member_event_and_fails_the_health_check(
     two.ask(&["leave"]);
     wait_for_info(&one, "events_waiting = 1101");
     std::fs::remove_file(folder.path("blocked")).expect("it exists");
-    let seen = seen_until(&one, &folder, "1100");
-    assert!(seen.starts_with("n2\n1\n") && seen.lines().count() == 1_101);
+    one.wait_until(
+        "n2 first",
+        |_| folder.read("seen"),
+        |seen| seen.starts_with("n2\n1\n"),
+    );
+    // Each of the other events starts a shell.
+    if is_thorough() {
+        let seen = seen_until(&one, &folder, "1100");
+        assert_eq!(seen.lines().count(), 1_101);
+    }
 }
 
 #[test]

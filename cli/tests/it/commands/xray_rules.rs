@@ -83,9 +83,9 @@ fn only_the_addresses_of_members_that_have_not_left_are_asked() {
     assert!(range.stdout.contains("not a URL or a range"), "{range}");
 }
 
-#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 #[test]
-fn a_thousand_members_fit_into_64_mb() {
+#[ignore = "run by .ci/run; needs /proc"]
+fn slow_a_thousand_members_fit_into_64_mb() {
     if !can_open(2 * 1_000) {
         return;
     }

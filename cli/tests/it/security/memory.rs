@@ -29,14 +29,20 @@ fn memory(agent: &Agent) -> Vec<Vec<u8>> {
     maps.lines().filter_map(read).collect()
 }
 
+/// Searches only the blocks that have the first byte, because unoptimised code needs seconds to
+/// compare every position, and most of the memory is zero.
+fn contains(area: &[u8], bytes: &[u8]) -> bool {
+    const BLOCK: usize = 256;
+    (0..area.len()).step_by(BLOCK).any(|start| {
+        let block = &area[start..area.len().min(start + BLOCK + bytes.len())];
+        block.contains(&bytes[0]) && block.windows(bytes.len()).any(|window| window == bytes)
+    })
+}
+
 /// Returns which keys are in memory, and in which form: `1 raw`, `2 text`. Half of a key is enough.
 fn found(agent: &Agent, keys: &[&str]) -> Vec<String> {
     let memory = memory(agent);
-    let holds = |bytes: &[u8]| {
-        memory
-            .iter()
-            .any(|area| area.windows(bytes.len()).any(|window| window == bytes))
-    };
+    let holds = |bytes: &[u8]| memory.iter().any(|area| contains(area, bytes));
     let mut found = Vec::new();
     for (number, text) in (1..).zip(keys) {
         let key = Key::from_base64(text).expect("a key");

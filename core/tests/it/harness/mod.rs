@@ -64,8 +64,8 @@ pub(crate) fn key(bytes: &[u8]) -> Key {
     Key::new(bytes).expect("a key's length")
 }
 
-/// Checks the invariants of nodes. A check visits every member, so nodes with hundreds of them are
-/// checked less often.
+/// Checks the invariants of nodes. A check visits every member and every event, so only a thorough
+/// run has one after each input, and not for nodes with hundreds of members.
 #[derive(Default)]
 struct Checks {
     /// Number of inputs until the next check.
@@ -80,7 +80,8 @@ impl Checks {
         }
         node.check()
             .unwrap_or_else(|violation| panic!("{} at {now}: {violation}", node.config().name));
-        self.skip = node.entries().saturating_sub(50);
+        let at_least = if is_thorough() { 0 } else { 30 };
+        self.skip = node.entries().saturating_sub(50).max(at_least);
     }
 }
 

@@ -39,7 +39,8 @@ fn all(range: std::ops::RangeInclusive<usize>) -> Vec<u64> {
 
 #[test]
 fn a_member_that_was_away_gets_all_events_in_order() {
-    for (count, away) in [(513, 60), (560, 60), (3_000, 0), (3_000, 500), (KEPT, 60)] {
+    let cases = [(513, 60), (3_000, 0), (560, 60), (3_000, 500), (KEPT, 60)];
+    for (count, away) in repetitions(2, cases) {
         let mut cluster = after_absence(count, BYTES, away * SECOND);
         cluster.run(40 * SECOND);
         let mut times = handled(&cluster, 2);

@@ -260,7 +260,7 @@ fn a_checkpoint_of_another_release_changes_no_contact() {
 
 #[test]
 fn only_the_member_that_was_cut_off_is_told_that_it_was_declared_failed() {
-    for size in [3, 5, 20] {
+    for size in repetitions(1, [3, 5, 20]) {
         for outage in [15, 45, 300] {
             let mut cluster = formed(size);
             for round in 1..=2 {

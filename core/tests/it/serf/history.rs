@@ -383,7 +383,7 @@ fn count_named(cluster: &Cluster, number: usize, name: &str) -> usize {
 
 #[test]
 fn agents_that_restart_together_skip_what_was_sent_before_and_nothing_else() {
-    for seed in 10..22 {
+    for seed in repetitions(4, 10..22) {
         let size = if seed < 20 { 4 } else { 40 };
         let mut cluster = restarted_together(size, seed);
         let (booted, missed) = (seed % 2, seed / 2 % 2);

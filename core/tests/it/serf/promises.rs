@@ -82,7 +82,7 @@ fn a_query_reaches_everybody_with_the_profile_local() {
     let mut missed = 0;
     for size in 2..10 {
         let mut cluster = Cluster::joined(size, local);
-        for _ in 0..50 {
+        for _ in repetitions(10, 0..50) {
             cluster.run(3 * SECOND);
             let before = cluster.queries.len();
             cluster.command(

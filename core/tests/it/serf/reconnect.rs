@@ -44,7 +44,7 @@ fn sides_that_have_forgotten_each_other_find_together_without_join_targets() {
 
 #[test]
 fn halves_find_together_within_seconds_whenever_the_network_heals() {
-    for wait in 0..10 {
+    for wait in repetitions(3, 0..10) {
         let mut cluster = Cluster::joined(10, |_| ());
         cluster.cut(&[0, 1, 2, 3, 4], &[5, 6, 7, 8, 9]);
         cluster.run((60 + 3 * wait) * SECOND);

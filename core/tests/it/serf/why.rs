@@ -277,7 +277,7 @@ fn a_host_that_was_cut_off_does_not_blame_the_others() {
 
 #[test]
 fn a_stateful_firewall_is_found_in_every_run_and_from_every_host() {
-    for size in [2, 7, 30] {
+    for size in repetitions(2, [2, 7, 30]) {
         let mut cluster = Cluster::joined(size, |_| ());
         cluster.filtered.insert(1);
         for asker in [0, 1, 0] {
@@ -307,7 +307,7 @@ fn a_damaged_packet_or_an_http_request_is_no_wrong_key() {
 
 #[test]
 fn a_killed_agent_is_no_dead_host_if_refusals_take_as_long_as_on_windows() {
-    for size in [2, 5, 40] {
+    for size in repetitions(2, [2, 5, 40]) {
         let mut cluster = Cluster::joined(size, |_| ());
         cluster.refusal_delay = Duration::from_millis(2_100);
         cluster.crash(1);
@@ -535,7 +535,7 @@ fn forged_members_at_one_address_get_few_and_small_tests() {
 fn damaged_messages_do_not_keep_a_command_from_its_reply() {
     let mut rng = Random::new(1);
     let mut draw = |count| rng.below(count);
-    for _ in 0..100 {
+    for _ in repetitions(20, 0..100) {
         let mut nodes = [0, 1, 2].map(|number| {
             let mut single = SingleNode::new(|config| {
                 (config.name, config.advertise) = (name(number), addr(number).into())

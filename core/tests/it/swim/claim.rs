@@ -69,7 +69,7 @@ fn every_second_as_upstream(config: &mut Config) {
 
 #[test]
 fn agents_of_hashicorps_see_the_new_address_within_seconds() {
-    for turn in 0..40 {
+    for turn in repetitions(8, 0..40) {
         let mut cluster = Cluster::new(11, every_second_as_upstream);
         cluster.crash(10);
         cluster.join_all(1..10, 0);

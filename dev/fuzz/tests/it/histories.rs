@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use villein_core::{Command, Request};
 use villein_fuzz::{history, seeds};
+use villein_testing::{is_thorough, repetitions};
 
 /// What must occur besides each command and request: carriers, outputs, and the starts of log lines.
 const REACHED: &[&str] = &[
@@ -60,13 +61,16 @@ fn variants(kind: &str, error: &serde_json::Error) -> Vec<String> {
 fn the_contract_holds_whatever_comes() {
     let mut seen = BTreeSet::new();
     let mut failed = Vec::new();
-    for seed in 0..100 {
+    for seed in repetitions(5, 0..100) {
         match std::panic::catch_unwind(|| history(&seeds::random(seed, 3_000))) {
             Ok(kinds) => seen.extend(kinds),
             Err(_) => failed.push(seed),
         }
     }
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    if !is_thorough() {
+        return;
+    }
 
     let unknown = r#""?""#;
     let mut missing = Vec::from_iter(REACHED.iter().map(ToString::to_string));

@@ -6,6 +6,7 @@ mod histories;
 use std::thread;
 
 use villein_fuzz::{TARGETS, Target, corpus, seeds};
+use villein_testing::repetitions;
 
 /// Runs a target on one input. Names the input if the target panics.
 fn give(target: Target, what: &str, bytes: &[u8]) {
@@ -21,7 +22,7 @@ fn replay_corpus(target: Target) {
         "{} needs a search with --keep",
         target.name
     );
-    for (number, bytes) in inputs.iter().enumerate() {
+    for (number, bytes) in repetitions(50, inputs.iter().enumerate()) {
         give(target, &format!("line {} of its corpus", number + 1), bytes);
     }
 }
@@ -49,7 +50,7 @@ fn every_target_bears_its_seeds_cut_short_and_with_one_byte_wrong() {
         for (number, seed) in seeds.iter().enumerate() {
             give(target, &format!("seed {number}"), seed);
             let step = seed.len().div_ceil(64).max(1);
-            for at in (0..seed.len()).step_by(step) {
+            for at in repetitions(8, (0..seed.len()).step_by(step)) {
                 give(target, &format!("seed {number} up to {at}"), &seed[..at]);
                 let mut wrong = seed.clone();
                 wrong[at] ^= 0x81;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use villein::{Agent, Feed};
 use villein_core::{Config, Event, Node, Status};
 use villein_releases::{Cluster, config, describe, event};
-use villein_testing::{Folder, PATIENCE, releases, side_by_side, wait_until};
+use villein_testing::{Folder, PATIENCE, is_thorough, releases, side_by_side, wait_until};
 
 const IP: &str = "127.0.0.1";
 
@@ -101,9 +101,10 @@ fn a_restored_node_rejoins_a_cluster_that_has_reported_it() {
 
 #[test]
 fn a_damaged_checkpoint_causes_no_panic() {
+    let step = if is_thorough() { 1 } else { 7 };
     for (_, files) in releases() {
         let bytes = fs::read(files.join("n1.checkpoint")).expect("a checkpoint");
-        for place in 0..bytes.len() {
+        for place in (0..bytes.len()).step_by(step) {
             let mut damaged = bytes.clone();
             damaged[place] ^= 0x81;
             _ = Node::restore(&damaged, &[0; 32]);

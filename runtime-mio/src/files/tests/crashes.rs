@@ -11,7 +11,7 @@ use villein_core::io::PersistError;
 use villein_core::lamport::LamportTime;
 use villein_core::snapshot::{Line, Numbers, SnapshotState, parse};
 use villein_core::types::{GossipAddr, Incarnation, Name};
-use villein_testing::Random;
+use villein_testing::{Random, is_thorough};
 
 use crate::files::durable::tests::simulated::{DIRECTORY, Loss, SimulatedDisk, Trouble};
 use crate::files::durable::{Disk, PRIVATE, replace};
@@ -413,14 +413,16 @@ pub(super) fn is_full() -> bool {
 fn check<K: Kind>(kind: &str, seeds: u64, step: usize, states_min: usize) {
     let (seeds, step) = if is_full() {
         (seeds * 8, 1)
-    } else {
+    } else if is_thorough() {
         (seeds, step)
+    } else {
+        (1, step)
     };
     let counts =
         sweep::<K>(seeds, step, real).unwrap_or_else(|problem| panic!("{kind}: {problem}"));
     println!("{kind}: {counts:?}");
     assert!(
-        counts.states >= states_min && counts.between * 2 >= counts.states,
+        !is_thorough() || (counts.states >= states_min && counts.between * 2 >= counts.states),
         "{kind}: the sweep is thin: {counts:?}"
     );
 }

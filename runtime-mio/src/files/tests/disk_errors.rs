@@ -22,6 +22,7 @@ use villein_core::snapshot::parse;
 use villein_core::types::{GossipAddr, Incarnation, Name, Tags};
 use villein_core::wire::{Alive, Envelope, Message, native};
 use villein_core::{Config, Input, Node, Output, Saved, Seed, Stimulus, Time};
+use villein_testing::{is_thorough, repetitions};
 
 use crate::files::durable::tests::simulated::{Loss, SimulatedDisk, Trouble};
 use crate::files::writer::{Job, Writer};
@@ -447,7 +448,7 @@ fn an_agent_lives_through_every_call_that_its_disk_refuses() {
     // Number of failing calls, and number of jobs that wait for the disk meanwhile.
     let ways = [(1, 0), (1, 2), (7, 2), (calls, 0)];
     for at in 0..calls {
-        for (number, (length, slowness)) in ways.into_iter().enumerate() {
+        for (number, (length, slowness)) in repetitions(1, ways.into_iter().enumerate()) {
             for (place, errno) in ERRORS.iter().enumerate() {
                 if !full && place != (at as usize + number) % ERRORS.len() {
                     continue;
@@ -464,7 +465,7 @@ fn an_agent_lives_through_every_call_that_its_disk_refuses() {
         "{calls} calls, {runs} runs, {refusals} changes refused, {failures} times the snapshot could not be written"
     );
     assert!(
-        calls > 100 && refusals > 300 && failures > 100,
+        !is_thorough() || (calls > 100 && refusals > 300 && failures > 100),
         "{calls} calls, {refusals} refusals, {failures} failures"
     );
 }
@@ -505,7 +506,7 @@ fn half_a_record_never_becomes_one_with_the_next() {
         })
         .collect();
     let (mut states, mut refused) = (0, 0);
-    for length in 1..12 {
+    for length in repetitions(2, 1..12) {
         for at in 0.. {
             let disk = SimulatedDisk::new(u64::from(at), Trouble::None);
             let mut writer =
@@ -544,7 +545,7 @@ fn half_a_record_never_becomes_one_with_the_next() {
     }
     println!("{states} states, {refused} jobs refused");
     assert!(
-        states > 10_000 && refused > 500,
+        !is_thorough() || (states > 10_000 && refused > 500),
         "{states} states, {refused} jobs refused"
     );
 }

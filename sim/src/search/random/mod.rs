@@ -349,13 +349,15 @@ fn others(all: &[String], some: &[String]) -> Vec<String> {
 mod tests {
     use std::time::Duration;
 
+    use villein_testing::repetitions;
+
     use super::*;
     use crate::scenario::{Block, HostFault, Lasting, Link, Scenario, Verb};
     use crate::units::{Chance, Delay};
 
     #[test]
-    fn a_thousand_seeds_draw_scenarios_that_can_be_played() {
-        for seed in 0..1_000 {
+    fn seeds_draw_scenarios_that_can_be_played() {
+        for seed in repetitions(30, 0..1_000) {
             let text = scenario(seed);
             let read = Scenario::parse("random.toml", &text);
             assert!(
@@ -406,7 +408,7 @@ mod tests {
 
     #[test]
     fn the_calm_phase_ends_all_faults_of_nodes() {
-        for seed in (0..400).step_by(2) {
+        for seed in repetitions(15, (0..400).step_by(2)) {
             let read = Scenario::parse("random.toml", &scenario(seed)).expect("it can be played");
             let mut open = BTreeSet::new();
             for Lasting {

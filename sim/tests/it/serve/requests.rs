@@ -1,7 +1,7 @@
 //! What the server refuses, and how it edits and saves a text.
 
 use serde_json::{Value, json};
-use villein_testing::wait_until;
+use villein_testing::{is_thorough, wait_until};
 
 use super::Server;
 use crate::incident::sim;
@@ -294,7 +294,12 @@ fn an_added_expectation_holds_for_other_seeds_or_is_refused() {
         text = edit(&server, &text, expect(at));
     }
     assert!(text.contains("left") && text.contains("failed"), "{text}");
-    assert_eq!(crate::run(&text, "--seeds 100..130").0, 0, "{text}");
+    let end = if is_thorough() { 130 } else { 103 };
+    assert_eq!(
+        crate::run(&text, &format!("--seeds 100..{end}")).0,
+        0,
+        "{text}"
+    );
     let mut call = expect(33_000);
     call["text"] = text.into();
     assert!(server.call(call).1.to_string().contains("comes too early"));

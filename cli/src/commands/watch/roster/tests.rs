@@ -1,4 +1,4 @@
-use villein_testing::Random;
+use villein_testing::{Random, repetitions};
 
 use super::*;
 use crate::commands::check::tag::Health;
@@ -440,7 +440,7 @@ impl Incidents {
 
 #[test]
 fn random_incidents_remove_all_dead_servers_and_no_serving_one() {
-    for seed in 0..100 {
+    for seed in repetitions(10, 0..100) {
         let mut incidents = Incidents {
             bench: Bench::running(SERVERS),
             random: Random::new(seed),

@@ -1,5 +1,6 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use villein_testing::{is_thorough, repetitions};
 
 use super::*;
 use crate::commands::check::tag::CheckTag;
@@ -89,7 +90,7 @@ fn drains_take_effect_and_no_value_removes_a_member() {
     ];
     const VALUES: [&str; 9] = ["1", "1", "80", "80", "0", "x", "80800", "80,443", ""];
     let (mut hard_drains, mut kept) = (0, 0);
-    for (seed, line) in (0..90).zip(LINES.iter().cycle()) {
+    for (seed, line) in repetitions(LINES.len(), 0..90).zip(LINES.iter().cycle()) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut below = |count: usize| random.next_u32() as usize % count;
         let mut all = list(&"a b c d e ".replace(' ', "/port=80/tls=1 "));
@@ -162,7 +163,10 @@ fn drains_take_effect_and_no_value_removes_a_member() {
             }
         }
     }
-    assert!(hard_drains > 100 && kept > 100, "{hard_drains}, {kept}");
+    assert!(
+        !is_thorough() || (hard_drains > 100 && kept > 100),
+        "{hard_drains}, {kept}"
+    );
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Sessions and clients with truncated or corrupted input.
 
+use villein_testing::repetitions;
+
 use super::vectors::*;
 use crate::rpc_protocol::{Client, CloseReason, Reply, Request, Session, SessionAction};
 
@@ -55,7 +57,7 @@ fn no_flipped_bit_upsets_a_session() {
     for vector in Vector::all() {
         let bytes = vector.request_bytes();
         for at in 0..bytes.len() {
-            for flip in [0x01, 0x80, 0xff, 0xc1 ^ bytes[at]] {
+            for flip in repetitions(1, [0x01, 0x80, 0xff, 0xc1 ^ bytes[at]]) {
                 let mut wrong = bytes.clone();
                 wrong[at] ^= flip;
                 let end = drive(&mut vector.session(), &wrong, true);
@@ -83,7 +85,7 @@ fn no_flipped_bit_upsets_a_client() {
     for vector in Vector::all() {
         let bytes = vector.response_bytes();
         for at in 0..bytes.len() {
-            for flip in [0x01, 0x80, 0xff] {
+            for flip in repetitions(1, [0x01, 0x80, 0xff]) {
                 let mut client = Client::new();
                 for request in &asked {
                     client.request(request);
