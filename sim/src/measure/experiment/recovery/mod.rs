@@ -36,7 +36,8 @@ pub struct Part {
 type Case = (&'static str, Measure);
 
 /// All parts, in the order of their tables.
-pub static PARTS: [Part; 6] = [
+// Not a `static`, because then the build of the unit tests would optimise all that it refers to.
+pub const PARTS: [Part; 6] = [
     Part {
         name: "kill",
         title: "Kill: time from a crash to its first report and until all other members have reported it",
