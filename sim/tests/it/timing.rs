@@ -1,13 +1,17 @@
 //! The shortcuts with which a run finds the times at which its expectations come true.
 
+use villein_core::Time;
 use villein_sim::play::play_timed;
 use villein_sim::scenario::Scenario;
 use villein_sim::testing::World;
+use villein_testing::repetitions;
+
+use super::{expects, joined, steps};
 
 /// Runs a scenario, and compares the shortcuts with full tests ten times a second.
 fn compare(scenario: &Scenario) {
     let mut world = World::checked(scenario, scenario.seed);
-    let end = world.now() + scenario.until.since(villein_core::Time::ZERO);
+    let end = world.now() + scenario.until.since(Time::ZERO);
     while world.now() < end {
         world.poll_expectations();
     }
@@ -40,4 +44,40 @@ fn skipped_tests_would_have_had_the_same_result() {
     compare(&scenario);
     let outcome = play_timed(&scenario, 1).expect("no panic");
     assert!(outcome.reached[0].is_some() && outcome.reached[2].is_none());
+}
+
+#[test]
+fn settled_events_are_never_missed_in_random_scenarios() {
+    for seed in repetitions(2, 0..12) {
+        let text = villein_sim::search::random::scenario(seed);
+        compare(&Scenario::parse(&format!("seed {seed}"), &text).expect("a scenario"));
+    }
+}
+
+#[test]
+fn a_host_that_returns_misses_the_events_of_its_absence_until_it_has_them() {
+    for (away, back) in [
+        ("crash = 'c'", "restart = 'c'"),
+        ("pause = 'c'", "resume = 'c'"),
+        ("cut = ['c', '*']", "heal = 'all'"),
+    ] {
+        let script = steps(&[
+            ("1s", "event = { nodes = 'a', name = 'before' }"),
+            ("5s", away),
+            // That is more than a push/pull carries, so the host is back before it has them all.
+            ("50s", "event = { nodes = 'a', name = 'e', count = 600 }"),
+            ("60s", "link = { delay = '150ms' }"),
+            ("60s", back),
+        ]);
+        let text = joined("a b c", "100s", "snapshot = true\nreplay = true")
+            + &script
+            + &expects(&["delivered = true"]);
+        let scenario = Scenario::parse(away, &text).expect("a scenario");
+        compare(&scenario);
+        let reached = play_timed(&scenario, 1).expect("no panic").reached[0];
+        assert!(
+            reached > Some(Time::from_millis(60_000)),
+            "{away}: {reached:?}"
+        );
+    }
 }

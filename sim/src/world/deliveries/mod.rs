@@ -236,6 +236,7 @@ impl Deliveries {
         match output {
             Output::Event(event) => match &**event {
                 Event::User(event) => {
+                    self.unsettled.on_handled(event);
                     if let Err(reason) = receiver.on_event(world.schedule.now(), event, node) {
                         self.note(Mismatch::WrongDelivery {
                             at: world.schedule.scenario_time(),

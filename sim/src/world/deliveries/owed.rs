@@ -145,6 +145,24 @@ impl Facts {
             holders: OnceCell::new(),
         }
     }
+
+    /// Returns for each host whether it and `host` list each other.
+    fn peers(&self, world: WorldState<'_>, host: HostId) -> &[bool] {
+        let is_mutual = |other| world.lists(host, other) && world.lists(other, host);
+        self.in_touch[host.index()].get_or_init(|| world.scenario.hosts().map(is_mutual).collect())
+    }
+
+    /// Returns the pairs of members that list each other.
+    pub(super) fn pairs_in_touch(&self, world: WorldState<'_>) -> Vec<(HostId, HostId)> {
+        let members = world.scenario.hosts().filter(|it| self.members[it.index()]);
+        let mut pairs = Vec::new();
+        for host in members.clone() {
+            let peers = self.peers(world, host);
+            let others = members.clone().filter(|other| peers[other.index()]);
+            pairs.extend(others.map(|other| (host, other)));
+        }
+        pairs
+    }
 }
 
 impl Deliveries {
@@ -275,9 +293,7 @@ impl Deliveries {
         {
             return Some(Exemption::ForgottenSharedGap);
         }
-        let is_mutual = |other| world.lists(host, other) && world.lists(other, host);
-        let peers = facts.in_touch[host.index()]
-            .get_or_init(|| world.scenario.hosts().map(is_mutual).collect());
+        let peers = facts.peers(world, host);
         let mut in_touch = holders.iter().filter(|it| peers[it.index()]).peekable();
         if in_touch.peek().is_none() {
             return Some(Exemption::Unreachable);

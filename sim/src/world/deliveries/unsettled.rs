@@ -10,9 +10,15 @@
 //!   that is no member owes none. If a floor falls, as at a restart, the events above it that the
 //!   host has not handled become unsettled again.
 //!
-//! Invariant: an audit finds no settled event missed. `tests/it/timing.rs` compares the two.
+//! During a partition no event settles, so an event whose holders are out of reach is *parked* until
+//! another host handles it, or the members get in or out of touch.
+//!
+//! Invariant: an audit finds no settled or parked event missed.
+//! `tests/it/timing.rs` compares the two.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use villein_core::UserEvent;
 
 use crate::scenario::HostId;
 use crate::world::deliveries::Deliveries;
@@ -27,14 +33,33 @@ const OWES_NOTHING: u64 = u64::MAX;
 #[derive(Default)]
 pub(super) struct Unsettled {
     events: BTreeSet<EventId>,
-    /// The floors with which all other events are settled.
+    /// The floors with which all other events are settled or parked.
     floors: BTreeMap<HostId, u64>,
+    parked: BTreeSet<EventId>,
+    /// The pairs of members that were in touch when those were parked.
+    in_touch: Vec<(HostId, HostId)>,
+}
+
+/// The state of an event at one host. The highest of all hosts is the state of the event.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Settled,
+    Parked,
+    Open,
+    Missed,
 }
 
 impl Unsettled {
     /// Adds an event that has just been accepted.
     pub(super) fn insert(&mut self, id: EventId) {
         self.events.insert(id);
+    }
+
+    /// Records that a host has handled an event, and so can pass it on.
+    pub(super) fn on_handled(&mut self, event: &UserEvent) {
+        if !self.parked.is_empty() {
+            self.events.extend(self.parked.take(&EventId::of(event)));
+        }
     }
 }
 
@@ -43,32 +68,52 @@ impl Deliveries {
     pub(super) fn is_any_missed(&mut self, world: WorldState<'_>) -> bool {
         let mut facts = Facts::new(world);
         self.update_floors(&facts.members);
-        let mut settled = Vec::new();
-        let is_any_missed = self.unsettled.events.iter().any(|id| {
-            let mut is_settled = true;
-            for (host, delivery) in self.deliveries_of(world, id, &mut facts) {
-                match delivery {
-                    Delivery::Missed => return true,
-                    Delivery::Handled
-                    | Delivery::Excused(Exemption::Coalesced | Exemption::ForgottenReported) => {}
-                    Delivery::InFlight | Delivery::Excused(_) => {
-                        is_settled &= id.ltime < self.unsettled.floors[&host];
-                    }
-                }
-            }
-            if is_settled {
-                settled.push(id.clone());
-            }
-            false
-        });
-        for id in settled {
-            self.unsettled.events.remove(&id);
+        let Unsettled {
+            events,
+            parked,
+            in_touch,
+            ..
+        } = &mut self.unsettled;
+        if !parked.is_empty() && *in_touch != facts.pairs_in_touch(world) {
+            events.append(parked);
         }
-        is_any_missed
+        let mut open = Vec::new();
+        let mut is_missed = false;
+        while !is_missed && let Some(id) = self.unsettled.events.pop_first() {
+            let state = self.state(world, &id, &mut facts);
+            is_missed = state == State::Missed;
+            match state {
+                State::Settled => {}
+                State::Parked => {
+                    if self.unsettled.parked.is_empty() {
+                        self.unsettled.in_touch = facts.pairs_in_touch(world);
+                    }
+                    self.unsettled.parked.insert(id);
+                }
+                State::Open | State::Missed => open.push(id),
+            }
+        }
+        self.unsettled.events.extend(open);
+        is_missed
+    }
+
+    fn state(&self, world: WorldState<'_>, id: &EventId, facts: &mut Facts) -> State {
+        let at_host = |(host, delivery)| match delivery {
+            Delivery::Missed => State::Missed,
+            Delivery::Handled
+            | Delivery::Excused(Exemption::Coalesced | Exemption::ForgottenReported) => {
+                State::Settled
+            }
+            _ if id.ltime < self.unsettled.floors[&host] => State::Settled,
+            Delivery::Excused(Exemption::Unreachable) => State::Parked,
+            Delivery::InFlight | Delivery::Excused(_) => State::Open,
+        };
+        let states = self.deliveries_of(world, id, facts).map(at_host);
+        states.max().unwrap_or(State::Settled)
     }
 
     fn update_floors(&mut self, members: &[bool]) {
-        let Unsettled { events, floors } = &mut self.unsettled;
+        let Unsettled { events, floors, .. } = &mut self.unsettled;
         for (&host, receiver) in &self.receivers {
             let floor = if members[host.index()] {
                 receiver.skips_below()
