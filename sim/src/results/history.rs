@@ -339,7 +339,7 @@ impl History {
     }
 
     /// Extends the history to a time.
-    pub(crate) fn reach(&mut self, now: Time) {
+    pub fn reach(&mut self, now: Time) {
         self.end = self.end.max(now.whole_millis());
     }
 }

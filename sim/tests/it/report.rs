@@ -4,7 +4,11 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
+use villein_core::Time;
+use villein_sim::report::html::{self, Ending};
+use villein_sim::results::history::History;
 use villein_sim::results::recordings::Recordings;
+use villein_sim::scenario::Scenario;
 
 use crate::browser::{self, has_chromium};
 use crate::incident;
@@ -477,5 +481,27 @@ fn a_scenario_in_another_encoding_is_refused_with_its_line() {
         (code, error.contains("x.toml:2: a character is not UTF-8")),
         (Some(2), true),
         "{error}"
+    );
+}
+
+#[test]
+fn the_page_of_a_panic_has_what_is_known() {
+    let scenario =
+        Scenario::parse("<x>.toml", &crate::joined("a b c d", "9s", "")).expect("a scenario");
+    let mut history = History::new(&scenario).expect("few nodes");
+    history.reach(Time::from_millis(4_000));
+    let page = html::page(
+        &scenario,
+        7,
+        &history,
+        Ending::Panicked("index out of bounds"),
+    );
+    assert!(
+        page.contains(r#""findings":[[4000,"the core panicked: index out of bounds"]]"#),
+        "{page}"
+    );
+    assert!(
+        page.contains("<title>&lt;x>.toml</title>")
+            && page.contains(r#""heading":"\u003cx>.toml""#)
     );
 }

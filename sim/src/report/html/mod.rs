@@ -233,34 +233,3 @@ fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<Hos
     });
     entries.collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn scenario() -> Scenario {
-        let text = "[run]\nuntil = \"9s\"\n[cluster]\nnodes = [\"a\", \"b\", \"c\", \"d\"]\n";
-        Scenario::parse("<x>.toml", text).expect("a scenario")
-    }
-
-    #[test]
-    fn the_page_of_a_panic_has_what_is_known() {
-        let scenario = scenario();
-        let mut history = History::new(&scenario).expect("few nodes");
-        history.reach(Time::from_millis(4_000));
-        let page = page(
-            &scenario,
-            7,
-            &history,
-            Ending::Panicked("index out of bounds"),
-        );
-        assert!(
-            page.contains(r#""findings":[[4000,"the core panicked: index out of bounds"]]"#),
-            "{page}"
-        );
-        assert!(
-            page.contains("<title>&lt;x>.toml</title>")
-                && page.contains(r#""heading":"\u003cx>.toml""#)
-        );
-    }
-}
