@@ -24,6 +24,7 @@ mod link;
 mod node;
 mod parse;
 mod step;
+mod steps;
 mod warning;
 pub(crate) mod writer;
 
@@ -38,6 +39,7 @@ pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
 pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Series, Step};
 pub(crate) use step::{HostFault, Lasting, Rolling, Turn, Verb, across, one_way};
+pub use steps::Steps;
 pub(crate) use warning::WarningGroup;
 pub use warning::{Doubt, NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
 
@@ -154,7 +156,7 @@ pub struct Scenario {
     /// Changes of some links. Later rules override earlier ones.
     pub rules: Vec<LinkRule>,
     /// The steps, sorted by time.
-    pub steps: Vec<Step>,
+    pub steps: Steps,
     /// The expectations, in the order of the file.
     pub expects: Vec<Expect>,
     /// Warnings about values that are valid, but probably mean something else than intended.
@@ -382,10 +384,15 @@ impl Scenario {
         self.steps.iter().flat_map(|step| step.verb.with_parts())
     }
 
+    /// Returns `true` if any of those verbs passes a test. Repeated steps are tested only once.
+    pub(crate) fn has_verb(&self, test: impl FnMut(&Verb) -> bool) -> bool {
+        let steps = self.steps.distinct();
+        steps.flat_map(|step| step.verb.with_parts()).any(test)
+    }
+
     /// Returns `true` if an attacker forges messages that the nodes can decrypt.
     pub(crate) fn has_keyed_attacker(&self) -> bool {
-        self.verbs()
-            .any(|verb| matches!(verb, Verb::Forge { key: true, .. }))
+        self.has_verb(|verb| matches!(verb, Verb::Forge { key: true, .. }))
     }
 
     /// Returns `true` if a node runs the model of HashiCorp's agent at any time.
@@ -399,7 +406,7 @@ impl Scenario {
                 }
             )
         };
-        self.nodes.iter().any(|node| node.like == Like::Serf) || self.verbs().any(starts_one)
+        self.nodes.iter().any(|node| node.like == Like::Serf) || self.has_verb(starts_one)
     }
 
     /// Parses a scenario that the simulator has written for a measurement.
@@ -476,8 +483,7 @@ impl Scenario {
 
     /// Returns `true` if a step sends forged packets.
     pub(crate) fn has_attacker(&self) -> bool {
-        let mut steps = self.steps.iter();
-        steps.any(|step| matches!(step.verb, Verb::Forge { .. }))
+        self.has_verb(|verb| matches!(verb, Verb::Forge { .. }))
     }
 
     /// Returns all hosts.

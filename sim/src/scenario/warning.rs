@@ -530,6 +530,6 @@ impl Scenario {
             Verb::Restart { nodes, .. } => nodes.contains(&member),
             _ => false,
         };
-        self.nodes[member.index()].down && !self.verbs().any(starts_it)
+        self.nodes[member.index()].down && !self.has_verb(starts_it)
     }
 }

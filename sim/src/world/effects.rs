@@ -246,7 +246,7 @@ impl WorldState<'_> {
             .iter()
             .filter_map(|node| node.serf.retry_join.as_ref());
         retries.any(|retry| has_name(&retry.targets))
-            || self.scenario.verbs().any(|verb| {
+            || self.scenario.has_verb(|verb| {
                 matches!(verb,
                     Verb::Restart {
                         join: Some(targets),

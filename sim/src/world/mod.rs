@@ -148,7 +148,7 @@ impl<'a> World<'a> {
             observer: Observer::new(scenario, seed, window, history),
             faults: Faults::default(),
             rolling: BTreeMap::new(),
-            changes_keys: scenario.verbs().any(|it| matches!(it, Verb::Key { .. })),
+            changes_keys: scenario.has_verb(|it| matches!(it, Verb::Key { .. })),
             warnings: BTreeMap::new(),
             outputs: Vec::new(),
             tick: &|_| {},
@@ -203,6 +203,9 @@ impl<'a> World<'a> {
         if has_formed {
             self.run_to_end();
             self.check_overdue();
+            for host in self.scenario.hosts() {
+                self.observe(|observer, world| observer.check_at_end(world, host));
+            }
         }
         self.observe(Observer::record_all_views);
         self.warn_about_rolling();

@@ -226,8 +226,11 @@ impl WorldState<'_> {
     /// Returns `true` if an operator has forced the member to leave.
     fn is_forced_out(&self, name: &Name) -> bool {
         let now = self.schedule.scenario_time();
-        let steps = self.hosts.interventions.iter();
-        let mut past = steps.take_while(|step| step.at <= now);
+        let mut past = self
+            .scenario
+            .steps
+            .distinct()
+            .take_while(|step| step.at <= now);
         past.any(|step| matches!(step.verb.command(), Some(Command::ForceLeave { node, .. }) if node == name))
     }
 }

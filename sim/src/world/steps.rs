@@ -229,6 +229,7 @@ impl World<'_> {
             }
             return;
         }
+        self.observe(|observer, world| observer.check_at_end(world, host));
         self.network.close_streams(host, down, &mut self.schedule);
         if exit == Exit::Orderly {
             self.hosts.finish_writes(host, &mut self.schedule);

@@ -66,7 +66,7 @@ impl<'a> World<'a> {
     /// Runs until the expectations are next timed, and times them.
     ///
     /// # Panics
-    /// Panics if one of the shortcuts in that has changed a result.
+    /// Panics if the incremental and the full test of an expectation disagree.
     pub fn poll_expectations(&mut self) {
         self.run_for(POLL_INTERVAL);
         self.observe(Observer::time_expectations);

@@ -287,7 +287,7 @@ impl<'w> ExpectCheck<'w> {
         let scenario = self.world.scenario;
         let mut names = BTreeSet::from_iter(wanted);
         names.extend(scenario.nodes.iter().filter_map(|node| node.key.as_ref()));
-        for step in &scenario.steps {
+        for step in scenario.steps.distinct() {
             if let Verb::Key {
                 operation: KeyOperation::Install(name),
                 ..

@@ -58,6 +58,21 @@ fn a_defect_that_a_node_logs_is_caught_at_once() {
     assert!(is_broken(&world, "the node's own invariants hold"));
 }
 
+#[test]
+fn a_node_is_checked_once_more_when_its_process_ends() {
+    let scenario = scenario(r#"["a"]"#, "");
+    let mut world = run_for(&scenario, 1);
+    let at = world.now();
+    let node = world.node(HostId(0)).expect("it runs");
+    node.provoke_defect();
+    let _ = node.handle(Input {
+        at,
+        stimulus: Stimulus::Tick,
+    });
+    world.power_off(HostId(0));
+    assert!(is_broken(&world, "the node's own invariants hold"));
+}
+
 fn step(at: &str, verb: &str) -> String {
     format!("[[step]]\nat = \"{at}\"\n{verb}\n")
 }

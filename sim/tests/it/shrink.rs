@@ -1,7 +1,7 @@
 //! Shrinking of failing scenarios. The result has no unneeded parts and is still the same incident.
 
 use villein_sim::play::{Verdict, play_once};
-use villein_sim::scenario::Scenario;
+use villein_sim::scenario::{Scenario, Steps};
 use villein_sim::search::shrink::{ShrinkError, shrink};
 
 const SERF: &[&str] = &["like=serf-0.9"];
@@ -457,7 +457,7 @@ fn slow_the_result_passes_without_its_faults() {
             let small = shrunk(&asking(fault, command, expect), &[]);
             let mut scenario = parsed(&small);
             assert_eq!(scenario.nodes.len(), nodes, "{small}");
-            scenario.steps.remove(0);
+            scenario.steps = Steps::new(scenario.steps[1..].to_vec());
             super::met(&play_once(&scenario, scenario.seed));
         }
     }
@@ -477,7 +477,7 @@ fn a_leave_counts_as_a_fault() {
         [[step]]\nat = '20s'\nquery = { nodes = 'n2..n5', name = 'e' }\n\
         [[expect]]\nat = 'n1'\nevents = { kind = 'query', name = 'e', count = 4 }\n";
     let mut scenario = parsed(&shrunk(text, &[]));
-    scenario.steps.remove(0);
+    scenario.steps = Steps::new(scenario.steps[1..].to_vec());
     super::met(&play_once(&scenario, scenario.seed));
 }
 

@@ -20,7 +20,7 @@ use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
     AgentConfig, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Selection,
-    Start, Stateful, Warning, addr, host_at,
+    Start, Stateful, Steps, Warning, addr, host_at,
 };
 use crate::units::{Delay, SECOND, time};
 
@@ -149,7 +149,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Wire) -> Parsed<Scenari
         nodes,
         link,
         rules,
-        steps: Vec::new(),
+        steps: Steps::default(),
         expects: Vec::new(),
         doubts: BTreeSet::new(),
     };

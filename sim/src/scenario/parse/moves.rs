@@ -12,7 +12,7 @@ pub(super) fn step(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<V
 /// Gives each host that a step moves its second address.
 pub(super) fn assign_addresses(source: &Source<'_>, scenario: &mut Scenario) -> Parsed<()> {
     let mut programs = Vec::from_iter(scenario.nodes.iter().map(|node| node.like));
-    for step in &scenario.steps {
+    for step in scenario.steps.iter() {
         for verb in step.verb.with_parts() {
             if let Verb::Restart {
                 nodes,

@@ -12,7 +12,7 @@ use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
 use super::{Names, budget, commands, moves, restarts};
 use crate::scenario::{
-    Answer, DiskFault, Doubt, HostId, LinkRule, Scenario, Series, Step, Verb, addr,
+    Answer, DiskFault, Doubt, HostId, LinkRule, Scenario, Series, Step, Steps, Verb, addr,
 };
 use crate::units::{Delay, Seconds, duration, join, signed_nanos, time};
 
@@ -91,7 +91,7 @@ const VERBS: &[(&str, Form)] = &[
 /// Maximum number of repetitions of a step, and of packets per `forge`.
 const TIMES_MAX: i64 = 100_000;
 
-pub(super) fn steps(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Parsed<Vec<Step>> {
+pub(super) fn steps(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Parsed<Steps> {
     let mut steps = Vec::new();
     for (index, item) in root.items("step")?.iter().enumerate() {
         let table = item.table()?.named("[[step]]");
@@ -139,9 +139,7 @@ pub(super) fn steps(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Par
             });
         }
     }
-    // The sort is stable, so that steps with the same time keep the order of the file.
-    steps.sort_by_key(|step| step.at);
-    Ok(steps)
+    Ok(Steps::new(steps))
 }
 
 /// Parses `every` and `times`.

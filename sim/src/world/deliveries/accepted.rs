@@ -75,7 +75,7 @@ pub(super) struct Accepted {
 impl Accepted {
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
-            has_jumps: scenario.verbs().any(|it| matches!(it, Verb::Clock { .. })),
+            has_jumps: has_jumps(scenario),
             ..Self::default()
         }
     }
@@ -176,14 +176,21 @@ impl Accepted {
     }
 }
 
+fn has_jumps(scenario: &Scenario) -> bool {
+    scenario.has_verb(|it| matches!(it, Verb::Clock { .. }))
+}
+
 /// Returns the most time by which a member can overrate the age of an event that was sent at `since`,
 /// because its clock has made jumps that are too short to notice. A node notices only a timer that is
 /// [`PAUSE_MIN`] late, and its next timer can be a probe interval away.
 pub(super) fn unnoticed_jumps(world: WorldState<'_>, since: Time) -> Duration {
+    if !has_jumps(world.scenario) {
+        return Duration::ZERO;
+    }
     let now = world.schedule.scenario_time();
     let times = now.earlier_by(world.schedule.now().since(since))..=now;
     let mut by_host = BTreeMap::<HostId, Duration>::new();
-    for step in &world.hosts.interventions {
+    for step in world.scenario.steps.iter() {
         if let Verb::Clock { nodes, forward } = &step.verb
             && times.contains(&step.at)
         {

@@ -322,8 +322,10 @@ fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
         | Verb::Dns(_)
         | Verb::Unstall { .. } => false,
     };
-    let mut verbs = world.scenario.verbs();
-    if verbs.any(|verb| prevents_writes(verb) && verb.nodes().contains(&host)) {
+    if world
+        .scenario
+        .has_verb(|verb| prevents_writes(verb) && verb.nodes().contains(&host))
+    {
         Time::ZERO
     } else if exit == Exit::Orderly {
         world.schedule.now()

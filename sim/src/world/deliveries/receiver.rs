@@ -322,8 +322,18 @@ impl Receiver {
     }
 
     /// Returns a Lamport time below which [`Self::skips`] excuses every event.
-    pub(super) const fn skips_below(&self) -> u64 {
-        self.skip.below
+    pub(super) fn skips_below(&self) -> u64 {
+        self.skip.below.max(self.replay_start())
+    }
+
+    /// Returns the Lamport time to which a replay at the first contact has gone back.
+    fn replay_start(&self) -> u64 {
+        if self.joined_at.is_none() {
+            return 0;
+        }
+        self.cluster_clock
+            .min(self.process.clock)
+            .saturating_sub(SEEN_TIMES)
     }
 
     pub(super) fn has_reported(&self, ltime: u64) -> bool {
@@ -340,7 +350,7 @@ impl Receiver {
         }
         let skipped_at = if ltime < self.skip.below {
             self.skip.at
-        } else if ltime.saturating_add(SEEN_TIMES) < self.cluster_clock.min(self.process.clock) {
+        } else if ltime < self.replay_start() {
             self.joined_at?
         } else {
             return None;

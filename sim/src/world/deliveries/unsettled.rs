@@ -7,14 +7,14 @@
 //! - The host has handled it, has reported it as forgotten, or may coalesce it with a newer one.
 //!   Nothing undoes that.
 //! - The event is below the host's *floor*, the Lamport time from which the host owes events. A host
-//!   that is no member owes none. If a floor falls, as at a restart, the events above it that the
+//!   that is not a member owes none. If a floor falls, as at a restart, the events above it that the
 //!   host has not handled become unsettled again.
 //!
 //! During a partition no event settles, so an event whose holders are out of reach is *parked* until
 //! another host handles it, or the members get in or out of touch.
 //!
 //! Invariant: an audit finds no settled or parked event missed.
-//! `tests/it/timing.rs` compares the two.
+//! `tests/it/timing.rs` compares the result with a full audit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,14 +26,14 @@ use crate::world::deliveries::accepted::EventId;
 use crate::world::deliveries::owed::{Delivery, Exemption, Facts};
 use crate::world::state::WorldState;
 
-/// The floor of a host that is no member.
+/// The floor of a host that is not a member.
 const OWES_NOTHING: u64 = u64::MAX;
 
 /// The events that a host may yet turn out to miss.
 #[derive(Default)]
 pub(super) struct Unsettled {
     events: BTreeSet<EventId>,
-    /// The floors with which all other events are settled or parked.
+    /// Each host's floor at the last check.
     floors: BTreeMap<HostId, u64>,
     parked: BTreeSet<EventId>,
     /// The pairs of members that were in touch when those were parked.

@@ -31,14 +31,14 @@ use villein_core::identity::Interner;
 use villein_core::io::Activity;
 use villein_core::keyring::Key;
 use villein_core::types::Name;
-use villein_core::{Command, Node, Note, Output, Time};
+use villein_core::{Node, Note, Output, Time};
 
 use self::clock::Clock;
 use self::cpu::SlowCpu;
 use self::disk::Disk;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
-use crate::scenario::{Address, HostId, Like, Scenario, Step, Verb};
+use crate::scenario::{Address, HostId, Like, Scenario};
 use crate::world::schedule::Schedule;
 
 pub(crate) use self::agent::Agent;
@@ -278,9 +278,6 @@ pub(crate) struct Hosts<'a> {
     restores_due: u64,
     /// Only every n-th of them happens.
     restore_every: u64,
-    /// The steps that force a member to leave or make a clock jump. Checks search them many times a
-    /// second, and steady traffic adds thousands of other steps.
-    pub(super) interventions: Vec<&'a Step>,
     faults: Faults,
 }
 
@@ -313,10 +310,6 @@ impl<'a> Hosts<'a> {
             };
             Host::new(Name::from(node.name.as_str()), node.like, node.wire, clock)
         });
-        let is_intervention = |step: &&Step| {
-            matches!(step.verb, Verb::Clock { .. })
-                || matches!(step.verb.command(), Some(Command::ForceLeave { .. }))
-        };
         Self {
             scenario,
             list: list.collect(),
@@ -331,7 +324,6 @@ impl<'a> Hosts<'a> {
             } else {
                 restore::RARELY
             },
-            interventions: scenario.steps.iter().filter(is_intervention).collect(),
             faults: Faults::default(),
         }
     }

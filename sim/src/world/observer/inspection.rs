@@ -12,7 +12,7 @@ use villein_core::{Log, Node};
 use villein_page::Process;
 
 use super::Observer;
-use crate::check::{Broken, Remembered, Revision};
+use crate::check::{Broken, INVARIANTS_HOLD, Remembered, Revision};
 use crate::scenario::{Expectation, HostId};
 use crate::world::hosts::Host;
 use crate::world::state::WorldState;
@@ -157,6 +157,20 @@ impl Observer<'_> {
         self.judge.view(now, host, &members);
         if let Some(history) = &mut self.history {
             history.view(now, host, &members, stats.health_score);
+        }
+    }
+
+    /// Checks all invariants of a node that gets no more inputs. Its last scans may have skipped some.
+    pub(crate) fn check_at_end(&mut self, world: WorldState<'_>, host: HostId) {
+        if !self.measures()
+            && self.watches(host)
+            && let Some(Err(violation)) = world.hosts[host].core().map(Node::check)
+        {
+            let broken = Broken {
+                rule: INVARIANTS_HOLD,
+                seen: violation.0,
+            };
+            self.fail(world.schedule, Some(host), broken);
         }
     }
 
