@@ -94,8 +94,8 @@ fn a_stop_sends_the_large_events_that_wait_for_their_batch() {
 
 #[test]
 fn a_repair_of_many_events_reaches_the_handlers_in_order() {
-    // The larger count exceeds what a push/pull carries, and each event starts a shell.
-    let count = if is_thorough() { 1_300 } else { 100 };
+    // Both counts exceed what a push/pull carries, and each event starts a shell.
+    let count = if is_thorough() { 1_300 } else { 520 };
     let (net, folder) = (net!(), Folder::new());
     let one = Agent::start(net, 11, "n1", &[]);
     let mut client = one.client();

@@ -64,12 +64,14 @@ pub(crate) fn key(bytes: &[u8]) -> Key {
     Key::new(bytes).expect("a key's length")
 }
 
-/// Checks the invariants of nodes. A check visits every member and every event, so only a thorough
-/// run has one after each input, and not for nodes with hundreds of members.
+/// Checks the invariants of nodes. A check visits every member and every event, so nodes with
+/// hundreds of members are checked less often. So are those of a long test, unless the run is thorough.
 #[derive(Default)]
 struct Checks {
     /// Number of inputs until the next check.
     skip: usize,
+    /// Number of checks so far.
+    done: usize,
 }
 
 impl Checks {
@@ -80,7 +82,12 @@ impl Checks {
         }
         node.check()
             .unwrap_or_else(|violation| panic!("{} at {now}: {violation}", node.config().name));
-        let at_least = if is_thorough() { 0 } else { 30 };
+        self.done += 1;
+        let at_least = if is_thorough() || self.done < 1_000 {
+            0
+        } else {
+            30
+        };
         self.skip = node.entries().saturating_sub(50).max(at_least);
     }
 }

@@ -6,7 +6,7 @@ mod histories;
 use std::thread;
 
 use villein_fuzz::{TARGETS, Target, corpus, seeds};
-use villein_testing::repetitions;
+use villein_testing::{is_thorough, repetitions};
 
 /// Runs a target on one input. Names the input if the target panics.
 fn give(target: Target, what: &str, bytes: &[u8]) {
@@ -44,13 +44,14 @@ fn every_target_bears_its_corpus() {
 
 #[test]
 fn every_target_bears_its_seeds_cut_short_and_with_one_byte_wrong() {
+    let stride = if is_thorough() { 1 } else { 7 };
     for target in TARGETS {
         let seeds = seeds::of(target.name);
         assert!(!seeds.is_empty(), "{} has no seeds", target.name);
         for (number, seed) in seeds.iter().enumerate() {
             give(target, &format!("seed {number}"), seed);
             let step = seed.len().div_ceil(64).max(1);
-            for at in repetitions(8, (0..seed.len()).step_by(step)) {
+            for at in (0..seed.len()).step_by(step * stride) {
                 give(target, &format!("seed {number} up to {at}"), &seed[..at]);
                 let mut wrong = seed.clone();
                 wrong[at] ^= 0x81;

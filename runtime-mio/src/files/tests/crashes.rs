@@ -411,18 +411,18 @@ pub(super) fn is_full() -> bool {
 /// Runs the sweep that the environment requests and prints its statistics.
 #[expect(clippy::print_stdout, reason = "a test's figures")]
 fn check<K: Kind>(kind: &str, seeds: u64, step: usize, states_min: usize) {
-    let (seeds, step) = if is_full() {
-        (seeds * 8, 1)
+    let (seeds, step, states_min) = if is_full() {
+        (seeds * 8, 1, states_min)
     } else if is_thorough() {
-        (seeds, step)
+        (seeds, step, states_min)
     } else {
-        (1, step)
+        (1, step, 1_000)
     };
     let counts =
         sweep::<K>(seeds, step, real).unwrap_or_else(|problem| panic!("{kind}: {problem}"));
     println!("{kind}: {counts:?}");
     assert!(
-        !is_thorough() || (counts.states >= states_min && counts.between * 2 >= counts.states),
+        counts.states >= states_min && counts.between * 2 >= counts.states,
         "{kind}: the sweep is thin: {counts:?}"
     );
 }

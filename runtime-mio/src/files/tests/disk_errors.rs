@@ -4,7 +4,7 @@
 //! The agent must stay a member, log once that the snapshot cannot be written, and report an error
 //! for each refused change. When the disk works again, all data must reach it without a restart.
 //!
-//! `VILLEIN_CRASH_SWEEP=full` tries every error in every way for each call.
+//! `VILLEIN_CRASH_SWEEP=full .ci/tests files::` tries every error in every way for each call.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -464,8 +464,9 @@ fn an_agent_lives_through_every_call_that_its_disk_refuses() {
     println!(
         "{calls} calls, {runs} runs, {refusals} changes refused, {failures} times the snapshot could not be written"
     );
+    let (refusals_min, failures_min) = if is_thorough() { (300, 100) } else { (30, 30) };
     assert!(
-        !is_thorough() || (calls > 100 && refusals > 300 && failures > 100),
+        calls > 100 && refusals > refusals_min && failures > failures_min,
         "{calls} calls, {refusals} refusals, {failures} failures"
     );
 }
@@ -544,8 +545,9 @@ fn half_a_record_never_becomes_one_with_the_next() {
         }
     }
     println!("{states} states, {refused} jobs refused");
+    let refused_min = if is_thorough() { 500 } else { 20 };
     assert!(
-        !is_thorough() || (states > 10_000 && refused > 500),
+        states > 10_000 && refused > refused_min,
         "{states} states, {refused} jobs refused"
     );
 }

@@ -163,10 +163,8 @@ fn drains_take_effect_and_no_value_removes_a_member() {
             }
         }
     }
-    assert!(
-        !is_thorough() || (hard_drains > 100 && kept > 100),
-        "{hard_drains}, {kept}"
-    );
+    let min = if is_thorough() { 100 } else { 5 };
+    assert!(hard_drains > min && kept > min, "{hard_drains}, {kept}");
 }
 
 #[test]
