@@ -1,7 +1,7 @@
 //! What a measurement (`measure/`) collects in place of the checks. Times are *true times*, which
 //! count from the creation of the world (`schedule.rs`).
 
-#![allow(missing_docs, reason = "only the tests see these fields")]
+#![allow(missing_docs, reason = "public only for the integration tests")]
 
 use villein_core::event::MemberEventKind;
 use villein_core::io::Activity;

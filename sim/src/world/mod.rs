@@ -518,6 +518,9 @@ impl<'a> World<'a> {
         for note in notes {
             self.on_note(host, at, note);
         }
+        if self.changes_keys && !self.observer.measures() {
+            self.observe(|observer, world| observer.follow_keys(world, host));
+        }
         self.observe(|observer, world| observer.after_input(world, host));
         self.hosts.plan_wake(host, &mut self.schedule);
     }

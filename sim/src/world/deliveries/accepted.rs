@@ -188,12 +188,12 @@ pub(super) fn unnoticed_jumps(world: WorldState<'_>, since: Time) -> Duration {
         return Duration::ZERO;
     }
     let now = world.schedule.scenario_time();
-    let times = now.earlier_by(world.schedule.now().since(since))..=now;
+    let sent = now.earlier_by(world.schedule.now().since(since));
+    let steps = &world.scenario.steps;
+    let later = &steps[steps.partition_point(|step| step.at < sent)..];
     let mut by_host = BTreeMap::<HostId, Duration>::new();
-    for step in world.scenario.steps.iter() {
-        if let Verb::Clock { nodes, forward } = &step.verb
-            && times.contains(&step.at)
-        {
+    for step in later.iter().take_while(|step| step.at <= now) {
+        if let Verb::Clock { nodes, forward } = &step.verb {
             for &host in nodes {
                 if *forward < PAUSE_MIN + world.scenario.nodes[host.index()].swim.probe_interval {
                     *by_host.entry(host).or_default() += *forward;

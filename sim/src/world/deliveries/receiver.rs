@@ -344,7 +344,7 @@ impl Receiver {
     pub(super) fn skips(&self, world: WorldState<'_>, ltime: u64, at: Time) -> Option<Skipped> {
         if self
             .skips_before
-            .is_some_and(|start| at < start + unnoticed_jumps(world, at))
+            .is_some_and(|start| at < start || at < start + unnoticed_jumps(world, at))
         {
             return Some(Skipped::SentBefore);
         }

@@ -55,7 +55,6 @@ impl Observer<'_> {
         if self.measures() {
             return;
         }
-        self.follow_keys(world, host);
         if world.hosts[host].inputs().is_multiple_of(self.scan_every) {
             self.changed.clear();
             if self.is_model[host.index()] {

@@ -67,7 +67,7 @@ impl Observer<'_> {
     }
 
     /// Records whom a key operation counts, if the last input has started one, and checks the keys.
-    pub(super) fn follow_keys(&mut self, world: WorldState<'_>, host: HostId) {
+    pub(crate) fn follow_keys(&mut self, world: WorldState<'_>, host: HostId) {
         self.keys.after_input(host, || counted(world, host));
         self.check_keys(world, host);
     }
