@@ -40,6 +40,8 @@ pub(crate) enum Purpose {
     Move = 12,
     /// The tags, keys, moves and inquiries of a random scenario, and whether its cluster is large.
     RandomOperations = 13,
+    /// The age of a cluster that starts as "joined".
+    Age = 14,
 }
 
 /// A stream of random numbers for one purpose.

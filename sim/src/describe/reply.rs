@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
-use villein_core::{Finding, JoinError, Reply};
+use villein_core::{Finding, JoinError, KeyOutcome, Reply};
 
-use crate::describe::words::{answer, counted, name_list, sorted_names};
-use crate::scenario::Series;
+use crate::describe::words::{
+    answer, counted, key_name, key_outcome, name_list, sorted_names, value,
+};
+use crate::scenario::{Scenario, Series};
 use crate::units::{Seconds, join};
 
 /// Acks and responses to a query so far.
@@ -115,11 +117,31 @@ impl ReplyLine {
         line
     }
 
+    /// Names the listed keys in the line for a snapshot.
+    pub(crate) fn name_keys(&mut self, outcome: &KeyOutcome, names: &BTreeMap<String, &str>) {
+        let keys = outcome.keys.iter().map(|(key, count)| {
+            let name = key_name(names, key);
+            match outcome.primaries.get(key) {
+                Some(primaries) => format!("{name} on {count} (primary on {primaries})"),
+                None => format!("{name} on {count}"),
+            }
+        });
+        // The keys depend on the seed, and so would their order.
+        let keys = join(BTreeSet::from_iter(keys), ", ");
+        self.parts = vec![Part::new(key_outcome(outcome, &keys), "")];
+    }
+
     /// Describes a query that has ended.
-    pub(crate) fn of_query(command: &str, mut tally: QueryTally, took: Duration) -> Self {
+    pub(crate) fn of_query(
+        scenario: &Scenario,
+        command: &str,
+        mut tally: QueryTally,
+        took: Duration,
+    ) -> Self {
         let (mut singly, mut grouped) = (Vec::new(), Vec::new());
         for (payload, names) in &tally.answers {
             singly.extend(names.iter().map(|name| format!("{name} \"{payload}\"")));
+            let payload = value(scenario, payload);
             grouped.push(format!("{} \"{payload}\"", sorted_names(names)));
         }
         singly.sort();

@@ -74,41 +74,65 @@ pub(crate) fn answer(reply: &Reply) -> String {
         Reply::QueryResponse { from, payload } => {
             format!("{from} \"{}\"", String::from_utf8_lossy(payload))
         }
-        Reply::Keys(outcome) => key_outcome(outcome),
+        Reply::Keys(outcome) => key_outcome(outcome, &key_counts(outcome)),
         Reply::Failed(error) => format!("refused: {error}"),
     }
 }
 
 /// Returns a change of tags in the form of the command line.
 pub(crate) fn tags(set: &Tags, delete: &[Vec<u8>]) -> String {
-    tags_up_to(VALUE_MAX, set, delete)
+    tags_with(set, delete, |value| {
+        if value.chars().count() > VALUE_MAX {
+            format!("{value:.8}… ({} bytes)", value.len())
+        } else {
+            value.to_owned()
+        }
+    })
 }
 
-fn tags_up_to(value_max: usize, set: &Tags, delete: &[Vec<u8>]) -> String {
+fn tags_with(set: &Tags, delete: &[Vec<u8>], shown: impl Fn(&str) -> String) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let set = set.iter().map(|(key, value)| match text(value) {
-        long if long.chars().count() > value_max => {
-            format!(" -set {}={long:.8}… ({} bytes)", text(key), value.len())
-        }
-        value => format!(" -set {}={value}", text(key)),
-    });
+    let set = set
+        .iter()
+        .map(|(key, value)| format!(" -set {}={}", text(key), shown(&text(value))));
     set.chain(delete.iter().map(|key| format!(" -delete {}", text(key))))
         .collect()
 }
 
-/// Summarizes the result of a key operation. The keys themselves are not shown.
-fn key_outcome(outcome: &KeyOutcome) -> String {
-    let mut text = format!("{} of {} nodes answered", outcome.responses, outcome.nodes);
+/// Returns a payload or the value of a tag as a snapshot has it. A long one is shortened, and a hash
+/// shows changes of the rest. The full timeline has whole values.
+pub(crate) fn value(scenario: &Scenario, text: &str) -> String {
+    if scenario.selection.is_unfolded || text.chars().count() <= scenario.edition.value_chars_max {
+        return text.to_owned();
+    }
+    let hash = crc32fast::hash(text.as_bytes());
+    format!("{text:.24}… ({} bytes, crc32 {hash:08x})", text.len())
+}
+
+/// Counts the keys of a list, without telling which is which.
+fn key_counts(outcome: &KeyOutcome) -> String {
     let list = |counts: &BTreeMap<String, u32>| {
         let mut counts: Vec<u32> = counts.values().copied().collect();
         counts.sort_unstable_by(|one, other| other.cmp(one));
         join(counts, ", ")
     };
+    let (keys, primaries) = (list(&outcome.keys), list(&outcome.primaries));
+    format!(
+        "{} keys on {keys} nodes, primary on {primaries}",
+        outcome.keys.len()
+    )
+}
+
+/// Returns the name of a key in base64. Only damage to a packet can bring an unknown one.
+pub(crate) fn key_name<'n>(names: &BTreeMap<String, &'n str>, key: &str) -> &'n str {
+    names.get(key).copied().unwrap_or("an unknown key")
+}
+
+/// Summarizes the result of a key operation. `keys` describes the keys that it lists, if any.
+pub(super) fn key_outcome(outcome: &KeyOutcome, keys: &str) -> String {
+    let mut text = format!("{} of {} nodes answered", outcome.responses, outcome.nodes);
     if !outcome.keys.is_empty() {
-        let keys = list(&outcome.keys);
-        let primaries = list(&outcome.primaries);
-        let count = outcome.keys.len();
-        text += &format!("; {count} keys on {keys} nodes, primary on {primaries}");
+        text = format!("{text}; {keys}");
     }
     if let Some(error) = outcome.error() {
         text = format!("{text}; {error}");
@@ -138,6 +162,13 @@ pub(crate) fn event(name: &str, payload: &str) -> String {
         "" => format!("event {name}"),
         _ => format!("event {name} \"{payload}\""),
     }
+}
+
+/// Returns a text of [`event`] with a shortened payload, if that is long.
+pub(crate) fn shortened_event(scenario: &Scenario, text: &str) -> Option<String> {
+    let (head, payload) = text.strip_suffix('"')?.split_once(" \"")?;
+    let short = value(scenario, payload);
+    (short != payload).then(|| format!("{head} \"{short}\""))
 }
 
 /// Returns one line with its control characters as `\n` or `\x1b`, so that text from a scenario can
@@ -268,11 +299,13 @@ pub(crate) fn command(scenario: &Scenario, command: &Command) -> String {
     }
 }
 
-/// Returns that text with whole tag values, and with the filters of a query.
+/// Returns that text with the tag values of a snapshot, and with the filters of a query.
 pub(crate) fn whole_command(scenario: &Scenario, what: &Command) -> String {
     let text = String::from_utf8_lossy;
     match what {
-        Command::SetTags { set, delete } => format!("tags{}", tags_up_to(usize::MAX, set, delete)),
+        Command::SetTags { set, delete } => {
+            format!("tags{}", tags_with(set, delete, |it| value(scenario, it)))
+        }
         Command::Query(question) => {
             let filters = question.filters.iter().map(|filter| match filter {
                 Filter::Nodes(names) => format!(" -node {}", sorted_names(names)),
@@ -438,6 +471,7 @@ fn verb_with(scenario: &Scenario, verb: &Verb, named: &dyn Fn(&[HostId]) -> Stri
         } => {
             // A step that sends several events numbers them at `{}`. This shows the first.
             let text = event(name, payload).replace("{}", &numbers.start.to_string());
+            let text = shortened_event(scenario, &text).unwrap_or(text);
             match numbers.end - numbers.start - 1 {
                 0 => format!("{text} at {}", named(nodes)),
                 more => format!("{text} and {more} more at {}", named(nodes)),

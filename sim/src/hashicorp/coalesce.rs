@@ -14,7 +14,10 @@ use super::io::{Io, Timer};
 
 #[derive(Default)]
 pub(super) struct Coalescer {
-    window: Option<Window>,
+    /// From the edition. Without it, the two windows are always the same.
+    repeats_updates: bool,
+    member_window: Option<Window>,
+    user_window: Option<Window>,
     members: BTreeMap<Name, (MemberEventKind, MemberInfo)>,
     /// The last kind of event that was emitted about each member.
     emitted: BTreeMap<Name, MemberEventKind>,
@@ -22,6 +25,7 @@ pub(super) struct Coalescer {
 }
 
 /// The time in which events are collected.
+#[derive(Clone, Copy)]
 struct Window {
     /// The latest end, however many events come.
     period_end: Time,
@@ -30,49 +34,83 @@ struct Window {
 }
 
 impl Coalescer {
+    pub(super) fn new(repeats_updates: bool) -> Self {
+        Self {
+            repeats_updates,
+            ..Self::default()
+        }
+    }
+
     /// Keeps an event for later. Returns it if it must be emitted at once.
     pub(super) fn take(&mut self, io: &mut Io, event: Event) -> Option<Event> {
         let Some(times) = io.config.serf.coalesce else {
             return Some(event);
         };
-        match event {
+        let (own, other) = match event {
             Event::Members { kind, members } => {
                 let entry = |info: MemberInfo| (info.name.clone(), (kind, info));
                 self.members.extend(members.into_iter().map(entry));
+                (&mut self.member_window, &mut self.user_window)
             }
-            Event::User(event) if event.coalesce => self.events.push(event),
+            Event::User(event) if event.coalesce => {
+                self.events.push(event);
+                (&mut self.user_window, &mut self.member_window)
+            }
             other => return Some(other),
-        }
-        let period_end = match &self.window {
-            Some(window) => window.period_end,
-            None => io.now + times.period,
         };
+        let period_end = own.map_or(io.now + times.period, |window| window.period_end);
         let end = period_end.min(io.now + times.quiet);
-        self.window = Some(Window { period_end, end });
+        *own = Some(Window { period_end, end });
+        if !self.repeats_updates {
+            *other = *own;
+        }
         io.at(end, Timer::Coalesce);
         None
     }
 
-    /// Returns the events of a window that has ended: the last about each member, and the newest
-    /// of each name.
+    /// Returns the events of the windows that have ended.
     pub(super) fn flush(&mut self, now: Time) -> Vec<Event> {
-        if self.window.take_if(|window| window.end <= now).is_none() {
-            return Vec::new();
+        let has_ended = |window: &mut Option<Window>| window.take_if(|it| it.end <= now).is_some();
+        let mut events = Vec::new();
+        if has_ended(&mut self.member_window) {
+            events.extend(self.flush_members());
         }
+        if has_ended(&mut self.user_window) {
+            events.extend(self.flush_user_events());
+        }
+        events
+    }
+
+    /// Returns the last event about each member.
+    fn flush_members(&mut self) -> Vec<Event> {
         let mut kinds: BTreeMap<MemberEventKind, Vec<MemberInfo>> = BTreeMap::new();
         for (name, (kind, info)) in std::mem::take(&mut self.members) {
-            if self.emitted.insert(name, kind) != Some(kind) || kind == MemberEventKind::Update {
+            let is_update = kind == MemberEventKind::Update;
+            // The real agent keeps all entries, but only an update is ever emitted again.
+            if is_update && self.repeats_updates {
+                self.members.insert(name.clone(), (kind, info.clone()));
+            }
+            if self.emitted.insert(name, kind) != Some(kind) || is_update {
                 kinds.entry(kind).or_default().push(info);
             }
         }
+        let event = |(kind, members)| Event::Members { kind, members };
+        kinds.into_iter().map(event).collect()
+    }
+
+    /// Returns the newest events of each name.
+    fn flush_user_events(&mut self) -> Vec<Event> {
         let events = std::mem::take(&mut self.events);
         let is_newest = |event: &&UserEvent| {
             let is_newer =
                 |other: &UserEvent| other.name == event.name && other.ltime > event.ltime;
             !events.iter().any(is_newer)
         };
-        let members = |(kind, members)| Event::Members { kind, members };
-        let newest = events.iter().filter(is_newest).cloned().map(Event::User);
-        kinds.into_iter().map(members).chain(newest).collect()
+        events
+            .iter()
+            .filter(is_newest)
+            .cloned()
+            .map(Event::User)
+            .collect()
     }
 }

@@ -35,11 +35,15 @@ impl<'a, W: Write> JsonReport<'a, W> {
             entries: 0,
             held: Vec::new(),
         };
-        report.line(&json!({
+        let mut first = json!({
             "t_ns": 0, "kind": "run", "scenario": scenario.file, "title": scenario.title, "seed": seed,
             "nodes": scenario.nodes.len(), "profile": scenario.profile.to_string(), "start": start(scenario.start),
             "encrypt": scenario.nodes.iter().all(|node| node.key.is_some()), "until_ns": scenario.until.as_nanos(),
-        }));
+        });
+        if scenario.edition.is_named {
+            first["edition"] = scenario.edition.number.into();
+        }
+        report.line(&first);
         report
     }
 

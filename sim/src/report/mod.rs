@@ -197,8 +197,13 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         models => format!(" ({models} like {})", Like::Serf.name()),
     };
     let start = formation(scenario.start);
+    let edition = if scenario.edition.is_named {
+        format!(", edition {}", scenario.edition.number)
+    } else {
+        String::new()
+    };
     format!(
-        "{}{like}, {} profile, {start}, {sealed}, until {}",
+        "{}{like}, {} profile, {start}, {sealed}, until {}{edition}",
         counted(count, "node"),
         scenario.profile,
         Seconds::at(scenario.until),

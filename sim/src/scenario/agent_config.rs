@@ -11,7 +11,7 @@ use villein_core::config::SnapshotConfig;
 use villein_core::settings::Tunable;
 use villein_core::{Config, Options, Profile};
 
-use super::NodeSpec;
+use super::{Concurrency, Edition, NodeSpec};
 
 /// The settings of some files, as far as the simulator models them.
 #[derive(Debug)]
@@ -21,6 +21,7 @@ pub(crate) struct AgentConfig {
     /// Its name, address, keys and join targets are unused.
     pub(super) config: Config,
     options: Options,
+    concurrency: Option<Concurrency>,
     pub(super) is_encrypted: bool,
     pub(super) retry_interval: Duration,
     pub(super) retry_max: u32,
@@ -31,7 +32,7 @@ pub(crate) struct AgentConfig {
 
 impl AgentConfig {
     #[cfg(not(feature = "agent-config"))]
-    pub(super) fn read(_: &[PathBuf], _: Option<Profile>) -> Result<Self, String> {
+    pub(super) fn read(_: &[PathBuf], _: Option<Profile>, _: &Edition) -> Result<Self, String> {
         Err(
             "this needs a feature: add features = [\"agent-config\"] to villein-sim in Cargo.toml"
                 .into(),
@@ -40,7 +41,11 @@ impl AgentConfig {
 
     /// Merges files and directories. A `profile` takes the place of theirs.
     #[cfg(feature = "agent-config")]
-    pub(super) fn read(paths: &[PathBuf], profile: Option<Profile>) -> Result<Self, String> {
+    pub(super) fn read(
+        paths: &[PathBuf],
+        profile: Option<Profile>,
+        edition: &Edition,
+    ) -> Result<Self, String> {
         use crate::units::join;
 
         let agent = villein_daemon::config::AgentConfig::load_elsewhere(paths)
@@ -56,15 +61,24 @@ impl AgentConfig {
             (!set.snapshot_path.is_empty()).then_some(SnapshotConfig { rejoin_after_leave });
         config.serf.tags_file = !set.tags_file.is_empty();
         config.serf.keyring_file = !set.keyring_file.is_empty();
+        config.serf.coalesce = edition.coalesce;
+        let concurrency = edition.concurrency.map(|_| Concurrency {
+            events: set.event_handler_concurrency,
+            runs: set.run_concurrency,
+        });
         let mut taken = Vec::new();
         for (setting, value) in written.values() {
             let Some(value) = value.filter(|_| agent.origins.contains_key(setting.key)) else {
                 continue;
             };
             let name = setting.name();
-            if PRESENCE_TAKEN.split(' ').any(|key| key == name) {
+            let is_in = |keys: &str| keys.split(' ').any(|key| key == name);
+            if is_in(PRESENCE_TAKEN) {
                 taken.push(format!("{name} is set"));
-            } else if setting.tunable().is_some() || VALUE_TAKEN.split(' ').any(|key| key == name) {
+            } else if setting.tunable().is_some()
+                || is_in(VALUE_TAKEN)
+                || (concurrency.is_some() && is_in(CONCURRENCY))
+            {
                 let text = value
                     .as_str()
                     .map_or_else(|| value.to_string(), str::to_owned);
@@ -76,6 +90,7 @@ impl AgentConfig {
         Ok(Self {
             profile: agent.origins.contains_key("profile").then_some(set.profile),
             options: set.node_options(),
+            concurrency,
             is_encrypted: config.serf.keyring_file || !written.encrypt_key.is_empty(),
             retry_interval: set.retry_interval,
             retry_max: set.retry_max(),
@@ -92,6 +107,9 @@ impl AgentConfig {
         let mut keys = Vec::from_iter(Tunable::all().filter(differs).map(|it| it.name));
         keys.extend(self.profile.filter(|&it| it != profile).map(|_| "profile"));
         keys.extend((self.is_encrypted != node.key.is_some()).then_some("encryption"));
+        keys.extend(
+            (self.concurrency != node.concurrency).then_some("the concurrency of handlers"),
+        );
         let lead = keys.first().map_or("", |_| "; overridden: ");
         format!("{}{lead}{}", self.summary, keys.join(", "))
     }
@@ -102,10 +120,12 @@ impl AgentConfig {
         (node.wire, node.compress) = (config.wire, config.compress);
         node.label = String::from_utf8_lossy(&config.label).into_owned();
         node.options = self.options.clone();
+        node.concurrency = self.concurrency;
     }
 }
 
 /// The keys that [`AgentConfig::read`] uses, besides the protocol's settings.
 const VALUE_TAKEN: &str = "profile tags role label wire enable_compression retry_interval \
     retry_max_attempts replay_on_join rejoin_after_leave disable_direct_send disable_runs";
+const CONCURRENCY: &str = "event_handler_concurrency run_concurrency";
 const PRESENCE_TAKEN: &str = "encrypt_key keyring_file snapshot_path tags_file";

@@ -19,6 +19,7 @@ mod addresses;
 mod agent_config;
 #[cfg(feature = "cli")]
 pub mod config_paths;
+mod edition;
 mod expect;
 mod link;
 mod node;
@@ -30,10 +31,12 @@ pub(crate) mod writer;
 
 pub(crate) use addresses::{Address, addr, host_at, mapped, mapped_host};
 use agent_config::AgentConfig;
+pub use edition::Concurrency;
+pub(crate) use edition::{EDITIONS, Edition, ShutdownLimits};
 pub use expect::{Counted, Expect, Expectation, Standing};
 pub(crate) use link::LinkProperty;
 pub use link::{Block, Link, LinkRule, Stateful};
-pub(crate) use node::{config, entropy, gossip_addr, key, model_draw, seed};
+pub(crate) use node::{config, entropy, gossip_addr, key, key_names, model_draw, seed};
 pub use parse::effective;
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
@@ -130,6 +133,8 @@ pub struct Scenario {
     pub file: String,
     /// Short title.
     pub title: String,
+    /// The edition of the model.
+    pub(crate) edition: &'static Edition,
     /// Seed to use if the command line gives none.
     pub seed: u64,
     /// Number of plays per `sim run`: 2 shows that the scenario is deterministic, 1 is for
@@ -254,6 +259,8 @@ pub struct NodeSpec {
     pub drift_ppm: i32,
     /// Responses to queries by name, as from an agent with event handlers.
     pub answers: BTreeMap<String, HandlerAnswer>,
+    /// The limits of those handlers, if they take turns.
+    pub concurrency: Option<Concurrency>,
 }
 
 /// The response of a query handler.
@@ -435,6 +442,18 @@ impl Scenario {
     /// Returns the name of a host.
     pub fn name(&self, host: HostId) -> &str {
         &self.nodes[host.index()].name
+    }
+
+    /// Returns the handler that a host has for the queries and runs with this name.
+    pub(crate) fn answer(&self, host: HostId, name: &[u8]) -> Option<&HandlerAnswer> {
+        let answers = &self.nodes[host.index()].answers;
+        answers.get(&*String::from_utf8_lossy(name))
+    }
+
+    /// Returns `true` if the agent on a host chooses its address, as it does without `bind`.
+    pub(crate) fn chooses_address(&self, host: HostId) -> bool {
+        let node = &self.nodes[host.index()];
+        self.edition.chooses_address && node.any_address && node.advertise.is_none()
     }
 
     /// Returns the address that the agent on a host announces, unless the host has moved.

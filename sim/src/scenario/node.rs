@@ -2,13 +2,14 @@
 //! configuration, its gossip keys and its random seed. `life` tells the successive processes of one
 //! host apart, so that each gets other random numbers.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use villein_core::keyring::Key;
 use villein_core::types::{GossipAddr, Name};
 use villein_core::{Config, Seed};
 
-use super::{HostId, NodeSpec, Scenario};
+use super::{HostId, KeyOperation, NodeSpec, Scenario, Verb};
 use crate::draw::{Draw, Purpose};
 
 /// Returns the configuration of a node. Its key is derived from the seed.
@@ -19,8 +20,9 @@ pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     config.tags = node.tags.clone();
     config.wire = node.wire;
     // An agent behind a gateway that forwards is told to advertise the gateway's address.
-    config.sends_from_advertise =
-        node.advertise.is_none() && !node.nat.is_some_and(|nat| nat.forward);
+    config.sends_from_advertise = node.advertise.is_none()
+        && !node.nat.is_some_and(|nat| nat.forward)
+        && !scenario.chooses_address(host);
     config.compress = node.compress;
     config.swim = node.swim.clone();
     config.serf = node.serf.clone();
@@ -58,6 +60,25 @@ pub(crate) fn key(seed: u64, word: &str) -> Key {
     let mut draw = Draw::new(seed.wrapping_add(place), Purpose::GossipKey);
     let bytes: Vec<u8> = (0..4).flat_map(|_| draw.next().to_le_bytes()).collect();
     Key::new(&bytes).expect("32 bytes make a key")
+}
+
+/// Returns the names of all keys that a node can have, by the keys in base64.
+pub(crate) fn key_names(scenario: &Scenario, seed: u64) -> BTreeMap<String, &str> {
+    let initial = scenario.nodes.iter().filter_map(|node| node.key.as_deref());
+    let installed = scenario
+        .steps
+        .distinct()
+        .filter_map(|step| match &step.verb {
+            Verb::Key {
+                operation: KeyOperation::Install(word),
+                ..
+            } => Some(word.as_str()),
+            _ => None,
+        });
+    let words = initial.chain(installed);
+    words
+        .map(|word| (key(seed, word).to_base64(), word))
+        .collect()
 }
 
 /// Returns the seed for one process of a node.

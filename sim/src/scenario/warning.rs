@@ -40,6 +40,8 @@ pub enum Warning {
     IgnoredByModel(&'static str),
     /// The first setting needs the second, and no node has both.
     Needs(&'static str, &'static str),
+    /// An agent that has to choose its address has started on this host while it was unplugged.
+    StartWithoutAddress(String),
     /// A link is stateful, and none has a filter.
     StatefulWithoutBlock,
     /// An expectation is about a member that never exists, such as a spare host.
@@ -265,6 +267,10 @@ impl Warning {
                 Like::Serf.name()
             ),
             Self::Needs(setting, other) => write!(f, "{setting} has no effect without {other}"),
+            Self::StartWithoutAddress(host) => write!(
+                f,
+                "{host} starts while it is unplugged; a real agent without bind or advertise finds no address then, and exits"
+            ),
             Self::StatefulWithoutBlock => f.write_str("stateful has no effect without block"),
             Self::AbsentMember {
                 line,
@@ -442,8 +448,17 @@ impl Scenario {
         if models.iter().any(is_native) {
             warnings.push(Warning::IgnoredByModel("wire"));
         }
-        if models.iter().any(|node| !node.persist) {
+        if models
+            .iter()
+            .any(|node| node.persist != self.edition.persist)
+        {
             warnings.push(Warning::IgnoredByModel("persist"));
+        }
+        let has_own_limits = |node: &&NodeSpec| {
+            node.agent_config.is_none() && node.concurrency != self.edition.concurrency
+        };
+        if models.iter().any(has_own_limits) {
+            warnings.push(Warning::IgnoredByModel("the concurrency of handlers"));
         }
         let mut needs = |setting, other, has: fn(&NodeSpec) -> (bool, bool)| {
             let any = |wanted| self.nodes.iter().any(|node| has(node) == wanted);

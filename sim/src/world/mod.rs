@@ -13,10 +13,12 @@
 //!
 //! A part that needs another gets it as a parameter. [`WorldState`] is the read-only view that checks
 //! have. `start.rs` forms the cluster, `steps.rs` performs the steps of the scenario, and
-//! `outputs.rs` the outputs of the nodes.
+//! `outputs.rs` the outputs of the nodes. `dispatch.rs`, `moves.rs` and `shutdown.rs` do what the agent
+//! does around its node.
 
 mod convergence;
 mod deliveries;
+mod dispatch;
 mod effects;
 mod handlers;
 pub(crate) mod hosts;
@@ -33,6 +35,7 @@ mod reach;
 mod rolling;
 mod runs;
 mod schedule;
+mod shutdown;
 mod start;
 mod state;
 mod steps;
@@ -42,11 +45,11 @@ mod verdicts;
 pub(crate) mod view_log;
 mod views;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::{LamportTime, Note, Output, Request, Stimulus, Time};
+use villein_core::{Contact, Node, Note, Output, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
@@ -56,8 +59,7 @@ use crate::results::recordings::Given;
 use crate::results::timeline::EntrySink;
 use crate::scenario::{HostId, Scenario, Verb, Warning};
 use crate::units::SECOND;
-use crate::world::handlers::Exit;
-use crate::world::hosts::{Down, Host, Hosts, Inbound};
+use crate::world::hosts::{Host, Hosts, Inbound, Postponed};
 use crate::world::inquiries::Inquiries;
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
@@ -65,6 +67,7 @@ use crate::world::pending_commands::PendingCommands;
 use crate::world::rolling::Progress;
 use crate::world::runs::Runs;
 use crate::world::schedule::{ProcessEvent, Schedule, WorldEvent};
+use crate::world::shutdown::Ending;
 use crate::world::state::WorldState;
 
 pub use self::deliveries::Owed;
@@ -80,9 +83,6 @@ const TURN_INPUTS_MAX: usize = 64;
 
 /// Interval at which the world tests whether something that is waited for has happened.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Time after which a supervisor restarts a process that has exited.
-const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
 
 /// A busy second repeats its tick after this many events, so that the play can be cancelled.
 const EVENTS_PER_TICK: u64 = 256;
@@ -101,10 +101,14 @@ pub struct World<'a> {
     faults: Faults,
     /// The rolling restarts that have not ended, by the index of their step.
     rolling: BTreeMap<usize, Progress>,
+    /// The processes that are about to exit.
+    endings: BTreeMap<HostId, Ending>,
     /// `true` if a step changes keys.
     changes_keys: bool,
     /// Warnings about steps, by their line.
     warnings: BTreeMap<usize, Warning>,
+    /// Warnings about processes, which not only steps start.
+    start_warnings: BTreeSet<Warning>,
     /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
     outputs: Vec<Output>,
     /// Receives the progress, which is `ticked`.
@@ -148,8 +152,10 @@ impl<'a> World<'a> {
             observer: Observer::new(scenario, seed, window, history),
             faults: Faults::default(),
             rolling: BTreeMap::new(),
+            endings: BTreeMap::new(),
             changes_keys: scenario.has_verb(|it| matches!(it, Verb::Key { .. })),
             warnings: BTreeMap::new(),
+            start_warnings: BTreeSet::new(),
             outputs: Vec::new(),
             tick: &|_| {},
             ticked: Time::ZERO,
@@ -219,7 +225,11 @@ impl<'a> World<'a> {
             },
             packets: self.network.take_packets(),
             links: self.network.links,
-            warnings: self.warnings.into_values().collect(),
+            warnings: self
+                .warnings
+                .into_values()
+                .chain(self.start_warnings)
+                .collect(),
             seen: self.observer.finish(),
         }
     }
@@ -364,8 +374,9 @@ impl<'a> World<'a> {
                 let news = self
                     .runs
                     .advance_handler(index, &self.hosts, &mut self.schedule);
-                if let Some(Arrival { host, input }) = news {
+                if let Some((run, Arrival { host, input })) = news {
                     self.arrive(host, input);
+                    self.end_run(host, run);
                 }
             }
             WorldEvent::Step(index) => self.step(index),
@@ -391,7 +402,10 @@ impl<'a> World<'a> {
                 let result = self.hosts.store(host, *record);
                 self.arrive(host, Inbound::other(Stimulus::Persisted { id, result }));
             }
-            ProcessEvent::Answer(answer) => self.command(host, *answer),
+            ProcessEvent::QueryHandled(query, response) => {
+                self.on_query_handled(host, query, response)
+            }
+            ProcessEvent::ReportHandled => self.report_handled(host),
             ProcessEvent::Stalled(activity) => {
                 if self.hosts[host].stall(activity) {
                     self.input_now(host, Stimulus::Stalled { activity });
@@ -399,27 +413,11 @@ impl<'a> World<'a> {
             }
             ProcessEvent::Drain => self.drain(host),
             ProcessEvent::FollowHost => self.follow_host(host),
+            ProcessEvent::ScanAddresses => self.scan_addresses(host),
             ProcessEvent::Survey(survey) => self.continue_survey(host, survey),
             ProcessEvent::Revive => self.restart(host, None),
-            ProcessEvent::Restart { down } => {
-                self.observer.note_change();
-                self.runs.record_all(host);
-                // The runtime's last request makes the node complete its snapshot.
-                let last = Request::RecordUnhandled {
-                    started: LamportTime(0),
-                    waiting: Vec::new(),
-                };
-                self.arrive(host, Inbound::from_driver(last));
-                self.end_process(host, Down::Process, Exit::Orderly);
-                self.schedule.push_for(host, down, ProcessEvent::Revive);
-            }
-            ProcessEvent::Stop { revives } => {
-                self.end_process(host, Down::Process, Exit::Orderly);
-                if revives {
-                    self.schedule
-                        .push_for(host, SUPERVISOR_DELAY, ProcessEvent::Revive);
-                }
-            }
+            ProcessEvent::Restart { down } => self.restart_for_handler(host, down),
+            ProcessEvent::ShutDown => self.poll_shutdown(host),
         }
     }
 
@@ -440,6 +438,7 @@ impl<'a> World<'a> {
         let now = self.hosts[host].local(self.now());
         // Reading a backlog counts as a fault of the host, because the process lags behind.
         self.hosts.disturb(&[host], self.schedule.now());
+        self.catch_up(host, now);
         for _ in 0..TURN_INPUTS_MAX {
             let state = &mut self.hosts[host];
             if !state.runs() || self.observer.violation().is_some() {
@@ -454,6 +453,22 @@ impl<'a> World<'a> {
             self.schedule.push_for(host, TURN_TIME, ProcessEvent::Drain);
         }
         self.input(host, now, Stimulus::Tick);
+    }
+
+    /// Fires the timers that have expired in a stall, after the inputs that must precede them.
+    fn catch_up(&mut self, host: HostId, now: Time) {
+        let state = &self.hosts[host];
+        if let Some(stall_min) = self.scenario.edition.stall_min
+            && let Some(deadline) = state.core().and_then(Node::next_deadline)
+            && now.since(deadline.at) >= stall_min
+            && state.runs()
+        {
+            let mut postponed = Postponed::default();
+            while let Some((at, input)) = self.hosts[host].read_before_timers(now, &mut postponed) {
+                input.with(|given| self.input(host, at, given));
+            }
+            self.input(host, now, Stimulus::Tick);
+        }
     }
 
     /// Handles the input that a slow processor has worked on, and begins the next one.
@@ -527,11 +542,13 @@ impl<'a> World<'a> {
 
     /// Acts on a note of a node whose clock shows `at`.
     fn on_note(&mut self, host: HostId, at: Time, note: Note) {
-        if let Note::SendFromNewPort(to, bytes) = note {
-            return self.send_from_new_port(host, to, bytes);
-        }
-        if let Note::Pinged(id, answered) = note {
-            return self.on_pinged(host, id, &answered);
+        match note {
+            Note::SendFromNewPort(to, bytes) => return self.send_from_new_port(host, to, bytes),
+            Note::Pinged(id, answered) => return self.on_pinged(host, id, &answered),
+            Note::Contact(Contact::CutOff) => return self.on_cut_off(host),
+            Note::RunOffered(offer) => return self.on_run_offered(host, &offer),
+            Note::RunWithdrawn(offer) => return self.end_run(host, offer.id),
+            _ => {}
         }
         match self
             .runs

@@ -3,12 +3,17 @@
 //! The host moves at once. Its agent follows as `runtime-mio/src/driver/moving.rs` does: a new node
 //! replaces the old one, whose streams and lookups end, and whose commands get no reply. Writes and
 //! handlers continue. An agent that is frozen, leaving or stopping stays behind until that is over.
+//!
+//! If the edition has scans, the agent follows only once two of them in a row have found the new
+//! address, as in `runtime-mio/src/driver/own_address.rs`.
 
-use villein_core::Status;
+use std::time::Duration;
+
+use villein_core::{Node, Status, Time};
 
 use crate::describe::reply::ReplyLine;
-use crate::scenario::HostId;
-use crate::world::hosts::Down;
+use crate::scenario::{HostId, Start};
+use crate::world::hosts::{AddressWatch, Down, Stage};
 use crate::world::schedule::ProcessEvent;
 use crate::world::{POLL_INTERVAL, World};
 
@@ -16,21 +21,93 @@ impl World<'_> {
     pub(super) fn move_host(&mut self, host: HostId, keep_old: bool) {
         self.hosts
             .switch_address(host, keep_old, self.schedule.now());
-        self.follow_host(host);
+        if self.hosts[host].address_watch.is_none() {
+            self.follow_host(host);
+        }
     }
 
-    /// Moves the agent to the address of its host, now or as soon as it can.
-    pub(super) fn follow_host(&mut self, host: HostId) {
-        let state = &self.hosts[host];
-        let Some(node) = state.core().filter(|_| self.hosts.is_behind_move(host)) else {
+    /// Begins the scans of a new process. They matter only on a host that ever moves.
+    pub(super) fn watch_address(&mut self, host: HostId) {
+        if let Some(scans) = self.scenario.edition.address_scans
+            && self.scenario.nodes[host.index()].moves
+        {
+            // The agents of an old cluster have not started together.
+            let after = if self.scenario.start == Start::Joined && self.now() == Time::ZERO {
+                self.hosts.timing().duration_below(scans.interval)
+            } else {
+                scans.interval
+            };
+            self.plan_scan(host, after, false);
+        }
+    }
+
+    fn plan_scan(&mut self, host: HostId, after: Duration, has_seen_move: bool) {
+        self.hosts[host].address_watch = Some(AddressWatch {
+            next_scan_at: self.now() + after,
+            has_seen_move,
+        });
+        self.schedule
+            .push_for(host, after, ProcessEvent::ScanAddresses);
+    }
+
+    /// Brings the first of the two scans forward, because no member answers.
+    pub(super) fn on_cut_off(&mut self, host: HostId) {
+        if self.hosts[host]
+            .address_watch
+            .is_some_and(|it| !it.has_seen_move)
+        {
+            self.plan_scan(host, Duration::ZERO, false);
+        }
+    }
+
+    pub(super) fn scan_addresses(&mut self, host: HostId) {
+        let watch = self.hosts[host]
+            .address_watch
+            .filter(|it| it.next_scan_at == self.now());
+        let (Some(watch), Some(scans)) = (watch, self.scenario.edition.address_scans) else {
             return;
         };
-        let is_member = node.status(state.name()) == Status::Alive;
-        if !state.runs() || !is_member || self.pending_commands.is_ending(host) {
-            return self
-                .schedule
+        if !self.hosts[host].runs() {
+            return self.plan_scan(host, POLL_INTERVAL, watch.has_seen_move);
+        }
+        let is_plugged = !self.network.links.is_unplugged(host);
+        if self.hosts.is_behind_move(host)
+            && watch.has_seen_move
+            && is_plugged
+            && self.can_follow(host)
+        {
+            self.move_agent(host);
+        }
+        if self.hosts.is_behind_move(host) {
+            self.plan_scan(host, scans.confirm_interval, is_plugged);
+        } else {
+            self.plan_scan(host, scans.interval, false);
+        }
+    }
+
+    /// Moves an agent without scans to the address of its host, now or as soon as it can.
+    pub(super) fn follow_host(&mut self, host: HostId) {
+        if self.hosts[host].core().is_none() || !self.hosts.is_behind_move(host) {
+            return;
+        }
+        if self.can_follow(host) {
+            self.move_agent(host);
+        } else {
+            self.schedule
                 .push_for(host, POLL_INTERVAL, ProcessEvent::FollowHost);
         }
+    }
+
+    fn can_follow(&self, host: HostId) -> bool {
+        let state = &self.hosts[host];
+        let is_member = |node: &Node| node.status(state.name()) == Status::Alive;
+        state.runs()
+            && state.stage == Stage::Running
+            && state.core().is_some_and(is_member)
+            && !self.pending_commands.is_ending(host)
+    }
+
+    fn move_agent(&mut self, host: HostId) {
         self.abandon_work(host);
         self.observer.before_move(&self.schedule, host);
         let mut outputs = std::mem::take(&mut self.outputs);

@@ -4,8 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::command::{Command, Reply};
-use villein_core::event::{Event, QueryEvent};
+use villein_core::command::Reply;
 use villein_core::io::{Activity, RequestId, StreamAction};
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming};
@@ -13,12 +12,12 @@ use villein_core::{
     MemberView, Name, Output, Request, Stimulus, may_exceed_packet, may_fill_lone_packet,
 };
 
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{HostId, Scenario, key_names};
+use crate::world::World;
 use crate::world::effects::is_refusal;
 use crate::world::hosts::{Agent, Host, Inbound};
 use crate::world::network::CHECKSUM;
 use crate::world::schedule::ProcessEvent;
-use crate::world::{Invocation, World};
 
 /// A name lookup takes this time, and up to the next constant more.
 const LOOKUP_MIN: Duration = Duration::from_millis(1);
@@ -67,7 +66,7 @@ impl World<'_> {
         to: SocketAddr,
         bytes: Box<[u8]>,
     ) {
-        if self.network.links.is_unplugged(host) {
+        if self.network.lacks_route(host, to, &self.hosts) {
             self.network
                 .note_unsent(host, to, activity, &bytes, &self.hosts, &self.schedule);
             let error = Inbound::other(Stimulus::SendFailed { to, activity });
@@ -97,8 +96,7 @@ impl World<'_> {
                 },
             );
         }
-        let sent = Inbound::from_driver(Request::SentFromNewPort(to));
-        self.schedule.arrive(host, Duration::ZERO, sent);
+        self.request_next(host, Request::SentFromNewPort(to));
     }
 
     /// Handles the reply to a command.
@@ -107,12 +105,18 @@ impl World<'_> {
         if reply == Reply::Rejoined {
             self.hosts.disturb(&[host], self.schedule.now());
         }
-        let Some(answered) = self
-            .pending_commands
-            .on_reply(host, id, &reply, self.schedule.now())
+        let Some(mut answered) =
+            self.pending_commands
+                .on_reply(host, id, &reply, self.schedule.now())
         else {
             return;
         };
+        if let Reply::Keys(outcome) = &reply
+            && self.scenario.edition.names_keys
+        {
+            let names = key_names(self.scenario, self.hosts.seed());
+            answered.reply.name_keys(outcome, &names);
+        }
         if is_refusal(&reply)
             && let Some(line) = answered.line
             && let Some(warning) = self.state().refused_step(line, host, &answered.reply.text)
@@ -121,7 +125,7 @@ impl World<'_> {
         }
         if answered.ends_process {
             self.faults.stops += u64::from(reply == Reply::Stopping);
-            self.exit(host, false);
+            self.exit(host);
         }
         if reply == Reply::EventSent {
             // The nodes that receive the event add their own timeline entries.
@@ -131,52 +135,6 @@ impl World<'_> {
             self.observer
                 .on_reply_line(&self.schedule, host, answered.reply);
         }
-    }
-
-    /// Handles an event that a node reports.
-    fn on_node_event(&mut self, host: HostId, event: Event) {
-        match event {
-            Event::Members { kind, members } => self.observe(|observer, world| {
-                for member in members {
-                    observer.on_member_event(world, host, kind, member);
-                }
-            }),
-            Event::User(event) => self.observer.on_user_event(&self.schedule, host, &event),
-            Event::Query(query) => {
-                self.observe(|observer, world| observer.on_query(world, host, &query));
-                self.start_query_handler(host, &query);
-            }
-            Event::Shutdown(reason) => {
-                self.observe(|observer, world| observer.on_shutdown(world, host, reason));
-                // Exit code 1 makes a supervisor restart the agent.
-                self.exit(host, self.scenario.has_attacker());
-            }
-        }
-    }
-
-    /// Schedules the response to a query, if the node has a handler for it that succeeds.
-    fn start_query_handler(&mut self, host: HostId, query: &QueryEvent) {
-        let name = String::from_utf8_lossy(&query.name);
-        let Some(answer) = self.scenario.nodes[host.index()].answers.get(&*name) else {
-            return;
-        };
-        if answer.exit != 0 {
-            return;
-        }
-        let respond = Command::Respond {
-            query: query.key,
-            payload: answer.payload.as_bytes().into(),
-        };
-        let respond = Invocation::new(format!("answer to {name}"), respond);
-        let after = answer.after.draw(self.hosts.timing());
-        self.schedule
-            .push_for(host, after, ProcessEvent::Answer(Box::new(respond)));
-    }
-
-    /// Lets a process exit once its current outputs have been performed.
-    fn exit(&mut self, host: HostId, revives: bool) {
-        self.schedule
-            .push_for(host, Duration::ZERO, ProcessEvent::Stop { revives });
     }
 }
 

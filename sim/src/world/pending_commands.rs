@@ -106,11 +106,16 @@ impl<'a> PendingCommands<'a> {
             step: self.step,
             tally,
         };
-        let given = self.given.entry(host).or_default();
-        let id = RequestId(*given);
-        *given += 1;
+        let id = self.next_id(host);
         self.pending.insert((host, id), pending);
         id
+    }
+
+    /// Returns the id for a command. By itself, this is for one that the timeline does not show.
+    pub(super) fn next_id(&mut self, host: HostId) -> RequestId {
+        let given = self.given.entry(host).or_default();
+        *given += 1;
+        RequestId(*given - 1)
     }
 
     /// Handles a reply. Returns `None` unless it ends a command that the timeline shows.
@@ -151,7 +156,8 @@ impl<'a> PendingCommands<'a> {
             // The asker's timeline entry shows the response.
             Reply::Responded => return None,
             Reply::QueryDone => {
-                ReplyLine::of_query(&pending.text, pending.tally, now.since(pending.given_at))
+                let took = now.since(pending.given_at);
+                ReplyLine::of_query(self.scenario, &pending.text, pending.tally, took)
             }
             other => ReplyLine::of(&pending.text, other),
         };
@@ -215,10 +221,13 @@ impl<'a> PendingCommands<'a> {
             | Command::ForceLeave { .. }
             | Command::SetTags { .. }
             | Command::ReplaceTags(_) => broadcast,
-            Command::UserEvent { .. }
-            | Command::Respond { .. }
-            | Command::EndQuery(_)
-            | Command::Stop => Duration::ZERO,
+            Command::UserEvent { .. } | Command::Respond { .. } | Command::EndQuery(_) => {
+                Duration::ZERO
+            }
+            Command::Stop => {
+                let limits = self.scenario.edition.shutdown;
+                limits.map_or(Duration::ZERO, |it| it.events)
+            }
             Command::Why(_) => Duration::from_secs(12),
             Command::Query(question) => {
                 question.timeout.unwrap_or_else(|| self.query_timeout(host))
@@ -253,8 +262,6 @@ impl WorldState<'_> {
     /// Returns the tally with which a query starts. It has the members that the asker lists and that
     /// have a handler, so that a report can say who has not responded.
     pub(super) fn addressees(&self, asker: HostId, query: &Question) -> QueryTally {
-        let name = String::from_utf8_lossy(&query.name);
-        let nodes = &self.scenario.nodes;
         let mut tally = QueryTally::default();
         for MemberView { info, .. } in self.hosts[asker]
             .node()
@@ -262,7 +269,7 @@ impl WorldState<'_> {
             .flat_map(Agent::members)
         {
             let host = self.scenario.host_with(info.addr.socket_addr());
-            let has_handler = host.is_none_or(|it| nodes[it.index()].answers.contains_key(&*name));
+            let has_handler = host.is_none_or(|it| self.scenario.answer(it, &query.name).is_some());
             if !has_handler || info.status == Status::Left {
                 continue;
             }

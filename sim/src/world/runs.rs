@@ -94,7 +94,7 @@ impl<'a> Runs<'a> {
     }
 
     /// Lets the next process learn of all handlers, even without a snapshot. The `restart` of a
-    /// handler announces no stop, so this is how it counts as orderly.
+    /// handler may announce no stop, so this is how it counts as orderly.
     pub(super) fn record_all(&mut self, host: HostId) {
         for handler in self.handlers_on(host) {
             handler.is_recorded = true;
@@ -105,7 +105,7 @@ impl<'a> Runs<'a> {
     pub(super) fn on_process_start(
         &mut self,
         host: HostId,
-        hosts: &Hosts<'_>,
+        hosts: &mut Hosts<'_>,
         schedule: &mut Schedule,
     ) -> Vec<Inbound> {
         if hosts[host].core().is_none() {
@@ -123,6 +123,11 @@ impl<'a> Runs<'a> {
             if let Some(request) = handler.on_agent_start() {
                 requests.push(Inbound::from_driver(request));
             }
+            if handler.state == State::Adopted
+                && let Some(queue) = &mut hosts[host].handlers
+            {
+                queue.begin_run(handler.run);
+            }
             if handler.state == State::Adopted && handler.times_out_at <= schedule.now() {
                 // Its timeout has passed while no agent was there to enforce it.
                 schedule.push(Duration::ZERO, WorldEvent::Handler(index));
@@ -131,13 +136,13 @@ impl<'a> Runs<'a> {
         requests
     }
 
-    /// Ends a handler if that is due. Returns the news for its agent.
+    /// Ends a handler if that is due. Returns its run and the news for its agent.
     pub(super) fn advance_handler(
         &mut self,
         index: usize,
         hosts: &Hosts<'_>,
         schedule: &mut Schedule,
-    ) -> Option<Arrival> {
+    ) -> Option<(RunId, Arrival)> {
         let handler = &mut self.handlers[index];
         if !handler.is_running() {
             return None;
@@ -157,10 +162,8 @@ impl<'a> Runs<'a> {
                 ProcessEvent::Restart { down },
             );
         }
-        Some(Arrival {
-            host,
-            input: Inbound::from_driver(news?),
-        })
+        let input = Inbound::from_driver(news?);
+        Some((handler.run, Arrival { host, input }))
     }
 
     /// Returns the host whose process has asked for a run, unless that process has ended.
@@ -271,25 +274,16 @@ impl<'a> Runs<'a> {
         hosts: &mut Hosts<'_>,
         schedule: &mut Schedule,
     ) -> Result<Option<ReplyLine>, Broken> {
-        let answers = &self.scenario.nodes[host.index()].answers;
-        let answer = |offer: &RunOffer| answers.get(&*String::from_utf8_lossy(&offer.name));
-        let request = match note {
-            Note::Run(request, update) => {
-                return self.on_update(host, request, *update, now, hosts);
-            }
-            Note::RunOffered(offer) if answer(&offer).is_some() => Request::RunReady(offer.id),
-            Note::RunOffered(offer) => {
-                Request::RunEnded(offer.id, Box::new(RunResult::new(RunStatus::NoHandler, "")))
-            }
+        match note {
+            Note::Run(request, update) => self.on_update(host, request, *update, now, hosts),
             Note::RunConfirmed(offer) => {
-                let answer = answer(&offer).expect("only runs with a handler become ready");
+                let answer = self.scenario.answer(host, &offer.name);
+                let answer = answer.expect("only runs with a handler become ready");
                 self.start_handler(host, &offer, answer, hosts, schedule)?;
-                return Ok(None);
+                Ok(None)
             }
-            _ => return Ok(None),
-        };
-        schedule.arrive(host, Duration::ZERO, Inbound::from_driver(request));
-        Ok(None)
+            _ => Ok(None),
+        }
     }
 
     /// Checks the progress that an asker reports. Returns the reply if the run has ended.

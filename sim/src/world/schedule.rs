@@ -14,8 +14,8 @@
 
 use std::time::Duration;
 
-use villein_core::Time;
 use villein_core::io::{Activity, Host, Persist, PersistId, ResolveId, StreamError};
+use villein_core::{QueryKey, Time};
 
 use crate::scenario::{Address, HostId, Route};
 use crate::units::TimeExt;
@@ -71,20 +71,24 @@ pub(crate) enum ProcessEvent {
     LookupDone(ResolveId, Box<Host>),
     /// A record has reached the disk.
     Stored(PersistId, Box<Persist>),
-    /// A query handler gives its answer.
-    Answer(Box<Invocation>),
+    /// The handler of a query ends, with its response if it has succeeded.
+    QueryHandled(QueryKey, Option<Box<Invocation>>),
+    /// The core is told which user events have been handled.
+    ReportHandled,
     /// The node is notified that the gate of an activity is closed.
     Stalled(Activity),
     /// The process reads the next part of its backlog.
     Drain,
-    /// The agent looks whether its host has moved.
+    /// An agent without scans tries again to follow its host.
     FollowHost,
+    /// The agent's next scan of its host's addresses may be due.
+    ScanAddresses,
     /// A client asks again for the releases of members.
     Survey(Box<Survey>),
     /// A supervisor restarts the process that has exited.
     Revive,
-    /// The process exits. If `revives` is set, a supervisor restarts it.
-    Stop { revives: bool },
+    /// The process exits, unless it still has to wait.
+    ShutDown,
     /// A handler ends the process, and a new one starts after this time.
     Restart { down: Duration },
 }

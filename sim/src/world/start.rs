@@ -12,8 +12,9 @@ use villein_core::wire::{
 use villein_core::{Stimulus, Time};
 
 use crate::check::Broken;
+use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
-use crate::scenario::{HostId, Scenario, Start};
+use crate::scenario::{HostId, Scenario, Start, Verb};
 use crate::units::SECOND;
 use crate::world::World;
 use crate::world::hosts::{Agent, Hosts};
@@ -24,6 +25,8 @@ use crate::world::schedule::WorldEvent;
 /// Time limit for the members to agree about a new cluster, in seconds.
 const FORMING_SECONDS_MAX: u64 = 120;
 
+const FORMS: &str = "the cluster forms before the scenario begins";
+
 impl World<'_> {
     /// Starts the processes, forms the cluster if the scenario asks for it, and then starts the
     /// scenario's own time. Returns `false` if the cluster does not form.
@@ -32,7 +35,11 @@ impl World<'_> {
         for host in hosts.filter(|host| !self.scenario.nodes[host.index()].down) {
             self.schedule.push(Duration::ZERO, WorldEvent::Start(host));
         }
-        let formed = self.scenario.start != Start::Joined || self.form();
+        let formed = match (self.scenario.start, self.scenario.edition.cluster_age_max) {
+            (Start::Join | Start::Apart, _) => true,
+            (Start::Joined, None) => self.form(),
+            (Start::Joined, Some(age_max)) => self.form_and_age(age_max),
+        };
         if formed {
             self.begin();
         }
@@ -98,12 +105,38 @@ impl World<'_> {
             Some(disagreement) => disagreement.to_string(),
             None => "not every node knows all others".to_owned(),
         };
-        let broken = Broken {
-            rule: "the cluster forms before the scenario begins",
-            seen,
-        };
-        self.observer.fail(&self.schedule, None, broken);
+        self.observer
+            .fail(&self.schedule, None, Broken { rule: FORMS, seen });
         false
+    }
+
+    /// Forms the cluster, and runs it for a time that depends on the seed. Otherwise its rounds of
+    /// probes and push/pulls would meet the steps at the same point in every seed.
+    fn form_and_age(&mut self, age_max: Duration) -> bool {
+        let scenario = self.scenario;
+        // Retry-joins must not use up their attempts on names that resolve from the start.
+        for step in scenario.steps.iter().take_while(|it| it.at == Time::ZERO) {
+            if let Verb::Dns(answers) = &step.verb {
+                self.network.set_names(answers);
+            }
+        }
+        if !self.form() {
+            return false;
+        }
+        // The handlers get the joins before the scenario begins.
+        let windows = scenario.nodes.iter().filter_map(|node| node.serf.coalesce);
+        let settling = windows.map(|it| it.period).max().unwrap_or_default();
+        let age = Draw::new(self.hosts.seed(), Purpose::Age).duration_below(age_max);
+        self.run_for(settling + age);
+        let has_exited = |&host: &HostId| {
+            !scenario.nodes[host.index()].down && self.hosts[host].node().is_none()
+        };
+        if let Some(host) = scenario.hosts().find(has_exited) {
+            let seen = "it has run out of join attempts; give it a target that runs, or use start = \"apart\"".to_owned();
+            self.observer
+                .fail(&self.schedule, Some(host), Broken { rule: FORMS, seen });
+        }
+        self.observer.violation().is_none()
     }
 
     /// Introduces each process to all nodes. To the node it is an ordinary stream from a peer.

@@ -8,7 +8,7 @@ use villein_core::{Status, Stimulus};
 
 use crate::describe::reply::{QueryTally, ReplyLine};
 use crate::describe::words;
-use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, across, one_way};
+use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, Warning, across, one_way};
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
 use crate::world::reach::memory;
@@ -199,10 +199,16 @@ impl World<'_> {
     pub(super) fn start(&mut self, host: HostId) {
         self.hosts.start(host, &mut self.schedule);
         self.observe(|observer, world| observer.on_start(world, host));
+        if self.scenario.chooses_address(host) && self.network.links.is_unplugged(host) {
+            let name = self.scenario.name(host).to_owned();
+            self.start_warnings
+                .insert(Warning::StartWithoutAddress(name));
+        }
+        self.watch_address(host);
         self.input_now(host, Stimulus::Tick);
         for request in self
             .runs
-            .on_process_start(host, &self.hosts, &mut self.schedule)
+            .on_process_start(host, &mut self.hosts, &mut self.schedule)
         {
             self.arrive(host, request);
         }
@@ -234,6 +240,8 @@ impl World<'_> {
         if exit == Exit::Orderly {
             self.hosts.finish_writes(host, &mut self.schedule);
         }
+        self.drop_waiting_events(host);
+        self.endings.remove(&host);
         self.hosts.stop(host, down, &mut self.schedule);
         self.pending_commands.forget(host);
         self.inquiries.forget(host);
@@ -288,6 +296,7 @@ impl World<'_> {
             if self.hosts[host].resume() {
                 self.observe(|observer, world| observer.record_process(world, host));
                 self.drain(host);
+                self.start_handlers(host);
             }
         }
     }
@@ -365,6 +374,13 @@ impl World<'_> {
             self.network.addresses_max(),
         );
         let command = invocation.command;
+        if self.shutdown_limits(host).is_some() {
+            match command {
+                Command::Stop => return self.terminate(host, id),
+                Command::Leave if !invocation.stays => self.on_leave(host),
+                _ => {}
+            }
+        }
         self.arrive(host, Inbound::other(Stimulus::Command { id, command }));
     }
 }

@@ -1,13 +1,14 @@
-//! The member lists at the end of a run, as a snapshot and the timeline have them.
+//! The member lists and the keys at the end of a run, as a snapshot and the timeline have them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use villein_core::ranges::natural_order;
 use villein_core::{MemberInfo, Name};
 
 use crate::describe::expected::shown;
-use crate::describe::words::nodes;
-use crate::scenario::HostId;
+use crate::describe::words::{key_name, nodes, value};
+use crate::scenario::{HostId, key_names};
+use crate::units::join;
 use crate::world::hosts::Agent;
 use crate::world::state::WorldState;
 
@@ -40,26 +41,57 @@ impl WorldState<'_> {
                 observers.entry(group).or_default().extend(hosts.clone());
             }
         }
-        let list = |mut names: Vec<String>| {
-            names.sort_by_cached_key(|it| natural_order(it.as_bytes()));
-            nodes(
-                self.scenario,
-                &Vec::from_iter(names.iter().map(String::as_str)),
-            )
-        };
         let mut lines = Vec::new();
         for ((state, members), hosts) in observers {
-            let who = list(hosts);
+            let who = self.list(hosts);
             lines.push(match members[..] {
                 [] => format!("{who}: {state}"),
                 _ => format!(
                     "{who}: {} {state}",
-                    list(members.iter().map(Name::to_string).collect())
+                    self.list(members.iter().map(Name::to_string).collect())
                 ),
             });
         }
         lines.sort_by_cached_key(|line| natural_order(line.as_bytes()));
+        if self.scenario.edition.names_keys {
+            lines.extend(self.keyrings(is_selected));
+        }
         lines
+    }
+
+    /// Returns lines such as `keys of a,b: first (primary), second` if the running nodes differ in
+    /// their keys.
+    fn keyrings(&self, is_selected: impl Fn(HostId) -> bool) -> Vec<String> {
+        let names = key_names(self.scenario, self.hosts.seed());
+        let mut holders = BTreeMap::<String, Vec<String>>::new();
+        for host in self.hosts.started() {
+            let keys = self.hosts[host].node().into_iter().flat_map(Agent::keys);
+            let mut keys = keys.map(|key| key_name(&names, &key.to_base64()));
+            let primary = keys
+                .next()
+                .map_or_else(|| "none".to_owned(), |it| format!("{it} (primary)"));
+            // The order of the others has no effect.
+            let keyring = join(
+                [&*primary].into_iter().chain(BTreeSet::from_iter(keys)),
+                ", ",
+            );
+            let name = is_selected(host).then(|| self.scenario.name(host).to_owned());
+            holders.entry(keyring).or_default().extend(name);
+        }
+        if holders.len() < 2 {
+            return Vec::new();
+        }
+        holders.retain(|_, hosts| !hosts.is_empty());
+        let line = |(keyring, hosts)| format!("keys of {}: {keyring}", self.list(hosts));
+        holders.into_iter().map(line).collect()
+    }
+
+    fn list(&self, mut names: Vec<String>) -> String {
+        names.sort_by_cached_key(|it| natural_order(it.as_bytes()));
+        nodes(
+            self.scenario,
+            &Vec::from_iter(names.iter().map(String::as_str)),
+        )
     }
 
     /// Returns the sorted members of a list by their state. A host without a process has no list.
@@ -88,12 +120,17 @@ impl WorldState<'_> {
         if host.is_none_or(|it| self.scenario.announced(it) != addr) {
             state += &format!(" at {}", addr.ip());
         }
-        let tags = member.tags();
+        let mut tags = member.tags();
         match host.map(|it| &self.scenario.nodes[it.index()].tags) {
             Some(initial) if *initial == tags => state,
             None if tags.is_empty() => state,
             Some(_) if tags.is_empty() => state + " without tags",
-            _ => format!("{state} with{}", shown(&tags)),
+            _ => {
+                for text in tags.values_mut() {
+                    *text = value(self.scenario, &String::from_utf8_lossy(text)).into();
+                }
+                format!("{state} with{}", shown(&tags))
+            }
         }
     }
 }

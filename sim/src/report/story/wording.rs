@@ -8,7 +8,9 @@ use villein_core::ranges::{consecutive, natural_order};
 
 use super::Style;
 use super::fold::{Coverage, Group};
-use crate::describe::words::{all_names, counted, first_two, member_change, nodes, one_line};
+use crate::describe::words::{
+    all_names, counted, first_two, member_change, nodes, one_line, shortened_event,
+};
 use crate::results::story::Kind;
 use crate::scenario::Scenario;
 use crate::units::{Seconds, join};
@@ -51,7 +53,7 @@ pub(super) fn what(
     let texts = match kind {
         Kind::Member(change) => vec![members(scenario, group, &subjects, member_change(change))],
         Kind::Suspicion => vec![members(scenario, group, &subjects, "suspected")],
-        Kind::Received => events(group, &subjects, style),
+        Kind::Received => events(scenario, group, &subjects, style),
         Kind::FailedJoin => {
             let attempts = counted(*group.times.end(), "attempt");
             return vec![format!("{attempts} {}", subjects[0])];
@@ -87,8 +89,18 @@ fn members(scenario: &Scenario, group: &Group<'_>, names: &[&str], verb: &str) -
     }
 }
 
-fn events(group: &Group<'_>, texts: &[&str], style: Style) -> Vec<String> {
-    let runs = consecutive(texts, RUN_MIN);
+fn events(scenario: &Scenario, group: &Group<'_>, texts: &[&str], style: Style) -> Vec<String> {
+    let mut runs = consecutive(texts, RUN_MIN);
+    let mut first = 0;
+    for run in &mut runs {
+        if let Some(short) = shortened_event(scenario, texts[first]) {
+            run.text = match run.count - 1 {
+                0 => short,
+                more => format!("{short} and {more} more"),
+            };
+        }
+        first += run.count;
+    }
     if style == Style::Snapshot {
         return runs.into_iter().map(|run| run.text).collect();
     }

@@ -8,7 +8,7 @@ use villein_core::Profile;
 
 use super::Names;
 use super::read::{Parsed, Table, Value};
-use crate::scenario::AgentConfig;
+use crate::scenario::{AgentConfig, Edition};
 
 /// The configuration of each node.
 pub(super) type Configs = Vec<Option<Arc<AgentConfig>>>;
@@ -19,6 +19,7 @@ pub(super) fn read(
     cluster: &Table<'_>,
     set: &Table<'_>,
     names: &Names,
+    edition: &Edition,
 ) -> Parsed<(Profile, Configs)> {
     let profiles = [
         ("lan", Profile::Lan),
@@ -31,7 +32,7 @@ pub(super) fn read(
     let mut add = |list: &mut Vec<PathBuf>, value: &Value<'_>, profile| {
         list.extend(value.texts(|text, item| path(root, text, item))?);
         if !known.contains_key(list) {
-            let config = AgentConfig::read(list, profile)
+            let config = AgentConfig::read(list, profile, edition)
                 .map_err(|problem| value.error(format!("agent_config: {problem}")))?;
             known.insert(list.clone(), Arc::new(config));
         }

@@ -19,8 +19,8 @@ use super::{Names, agent_config, expand, expects, moves, pasted, steps, tunables
 use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
-    AgentConfig, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Selection,
-    Start, Stateful, Steps, Warning, addr, host_at,
+    AgentConfig, EDITIONS, Edition, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec,
+    Scenario, Selection, Start, Stateful, Steps, Warning, addr, host_at,
 };
 use crate::units::{Delay, SECOND, time};
 
@@ -52,8 +52,10 @@ pub(crate) fn scenario(
         with_table(settings, |set| with_wire(&source, set, wire))
     };
     // HashiCorp's agents cannot read the native encoding.
-    let mut parsed = match parse(Wire::Native) {
-        Ok(scenario) if scenario.has_model() => parse(Wire::Auto),
+    let mut parsed = match parse(None) {
+        Ok(scenario) if scenario.has_model() && scenario.edition.wire == Wire::Native => {
+            parse(Some(Wire::Auto))
+        }
         other => other,
     };
     // An error in a line of the file may be caused by the settings. If so, it names them.
@@ -67,8 +69,8 @@ pub(crate) fn scenario(
     parsed
 }
 
-/// Parses a scenario with the settings of the command line, and with a default for `wire`.
-fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Wire) -> Parsed<Scenario> {
+/// Parses a scenario with the settings of the command line. `wire` replaces the edition's default.
+fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed<Scenario> {
     let (file, text) = (source.file, source.text);
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
@@ -78,24 +80,26 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Wire) -> Parsed<Scenari
     })?;
     let root = Table::new(source, "the scenario", root.span(), root.get_ref());
     let run = root.need("run")?.table()?.named("[run]").under(set);
+    // First, because a newer edition may have keys that are unknown here.
+    let edition = edition(&run)?;
     let section = root.need("cluster")?;
     let cluster = section.table()?.named("[cluster]").under(set);
     // It takes the place of the file's `lifeguard`, so the file's single settings override it.
     let preset = Preset::read(set)?;
     let names = cluster_names(&cluster)?;
-    let (profile, configs) = agent_config::read(&root, &cluster, set, &names)?;
+    let (profile, configs) = agent_config::read(&root, &cluster, set, &names, edition)?;
     super::budget::copied(&section, names.all.len())?;
     // A deployed agent joins in HashiCorp's encoding, which the other nodes must read too.
     let wire = if configs.iter().any(Option::is_some) {
         Wire::Auto
     } else {
-        wire
+        wire.unwrap_or(edition.wire)
     };
     let mut nodes = nodes(
         &cluster,
         &names,
         configs,
-        &default_node(profile, wire),
+        &default_node(edition, profile, wire),
         preset,
     )?;
     let starts = [
@@ -137,6 +141,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Wire) -> Parsed<Scenari
     let mut scenario = Scenario {
         file: file.to_owned(),
         title: run.text("title")?.unwrap_or_default(),
+        edition,
         seed: run.number("seed", 0, i64::MAX)?.unwrap_or(1),
         plays: run.number("plays", 1, 2)?.unwrap_or(2),
         until: run.need("until")?.parsed(time)?,
@@ -164,6 +169,19 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Wire) -> Parsed<Scenari
     scenario.doubts.extend(set.source.warnings_without_lines());
     check(&cluster, &scenario)?;
     Ok(scenario)
+}
+
+fn edition(run: &Table<'_>) -> Parsed<&'static Edition> {
+    let Some(value) = run.take("edition") else {
+        return Ok(&EDITIONS[0]);
+    };
+    let newest = EDITIONS.len() as i64;
+    if let Ok(number) = value.number(newest + 1, i64::MAX) {
+        return Err(value.error(format!(
+            "edition {number} needs a newer sim: this one knows editions 1 to {newest}"
+        )));
+    }
+    Ok(&EDITIONS[value.number(1, newest)? as usize - 1])
 }
 
 /// Returns a warning for each valid name that was probably meant as several nodes.
@@ -214,13 +232,16 @@ fn cluster_names(cluster: &Table<'_>) -> Parsed<Names> {
     Ok(Names::of(names))
 }
 
-fn default_node(profile: Profile, wire: Wire) -> NodeSpec {
+fn default_node(edition: &Edition, profile: Profile, wire: Wire) -> NodeSpec {
     NodeSpec {
         agent_config: None,
         name: String::new(),
         like: Like::Villein,
         swim: SwimConfig::new(profile),
-        serf: SerfConfig::new(profile),
+        serf: SerfConfig {
+            coalesce: edition.coalesce,
+            ..SerfConfig::new(profile)
+        },
         options: villein_core::Options::default(),
         retry_interval: None,
         retry_max: None,
@@ -235,10 +256,11 @@ fn default_node(profile: Profile, wire: Wire) -> NodeSpec {
         nat: None,
         moves: false,
         compress: true,
-        persist: true,
+        persist: edition.persist,
         down: false,
         drift_ppm: 0,
         answers: BTreeMap::new(),
+        concurrency: edition.concurrency,
     }
 }
 
@@ -319,6 +341,7 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.options.replay = table.flag("replay", node.options.replay)?;
     node.options.direct_send = table.flag("direct_send", node.options.direct_send)?;
     node.options.run_handlers = true;
+    node.options.reports_handled = node.concurrency.is_some();
     node.options.bind_port = Some(PORT);
     if let Some(label) = table.take("label") {
         label.text()?.clone_into(&mut node.label);

@@ -34,7 +34,10 @@ pub(super) fn assign_addresses(source: &Source<'_>, scenario: &mut Scenario) -> 
                     format!("move: node \"{name}\" cannot move, because {obstacle}"),
                 ));
             }
-            scenario.nodes[host.index()].moves = true;
+            let node = &mut scenario.nodes[host.index()];
+            node.moves = true;
+            // An agent that is bound to an address would not follow its host.
+            node.any_address |= scenario.edition.chooses_address;
         }
     }
     Ok(())

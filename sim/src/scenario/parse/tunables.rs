@@ -12,6 +12,9 @@ use super::read::{ScenarioError, Table, Value};
 use crate::scenario::NodeSpec;
 use crate::units::duration;
 
+/// The most handlers that an agent runs at the same time.
+const CONCURRENCY_MAX: i64 = 64;
+
 /// The two values of `lifeguard`.
 #[derive(Clone, Copy)]
 pub(super) enum Preset {
@@ -101,7 +104,7 @@ pub(super) fn apply_singles(
     Ok(())
 }
 
-/// Applies the protocol settings of an agent's configuration that are no tunables.
+/// Applies the settings of an agent's configuration that are no tunables.
 pub(super) fn apply_agent_keys(
     table: &Table<'_>,
     node: &mut NodeSpec,
@@ -117,6 +120,22 @@ pub(super) fn apply_agent_keys(
         .or(node.retry_max);
     let rejoins = table.read("rejoin_after_leave", |value| value.flag())?;
     node.rejoin_after_leave = rejoins.or(node.rejoin_after_leave);
+    let needs_queue =
+        |value: &Value<'_>| value.error(format!("{} needs edition = 2 in [run]", value.what));
+    if let Some(value) = table.take("event_handler_concurrency") {
+        let limits = node
+            .concurrency
+            .as_mut()
+            .ok_or_else(|| needs_queue(&value))?;
+        limits.events = value.number(1, CONCURRENCY_MAX)? as usize;
+    }
+    if let Some(value) = table.take("run_concurrency") {
+        let limits = node
+            .concurrency
+            .as_mut()
+            .ok_or_else(|| needs_queue(&value))?;
+        limits.runs = value.number(0, CONCURRENCY_MAX)? as usize;
+    }
     Ok(())
 }
 

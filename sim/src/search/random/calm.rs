@@ -11,7 +11,7 @@ impl RandomScenario {
     pub(super) fn calm(&mut self, at: u64, profile: Profile) -> u64 {
         self.return_to_seed_addresses(at);
         self.end_faults(at);
-        let at = self.repair_keys(at, profile);
+        let at = self.repair_keys(self.after_moves(at), profile);
         self.join_the_lost(at + 1_000);
         self.writer.expect("converged = true");
         self.writer.expect("tags_agree = true");

@@ -81,10 +81,8 @@ pub(super) fn scenario(seed: u64) -> String {
         hosts.push(SPARE.to_owned());
         head += &format!("\n[[node]]\nname = {SPARE:?}\ndown = true\n");
     }
-    format!(
-        "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
-        [cluster]\nnodes = {hosts:?}\nstart = \"joined\"\n{head}{writer}"
-    )
+    let run = super::run_section(seed, title, until);
+    format!("{run}[cluster]\nnodes = {hosts:?}\nstart = \"joined\"\n{head}{writer}")
 }
 
 impl Incident {

@@ -84,9 +84,9 @@ pub(super) fn scenario(seed: u64) -> String {
     };
     let head = load.head(has_loss);
     load.writer.expect("delivered = true");
+    let run = super::run_section(seed, title, until);
     format!(
-        "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
-        [cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
+        "{run}[cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
         load.names, load.writer
     )
 }

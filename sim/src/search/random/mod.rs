@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::writer::ScenarioWriter;
+use crate::scenario::{EDITIONS, Edition};
 
 mod calm;
 mod faults;
@@ -117,6 +118,7 @@ impl Profile {
 
 /// A scenario while it is being drawn.
 struct RandomScenario {
+    edition: &'static Edition,
     draw: Draw,
     /// The draws for events, queries and balancers.
     traffic: Draw,
@@ -154,6 +156,8 @@ struct RandomScenario {
     final_hosts: Vec<String>,
     /// The names of those members.
     final_names: Vec<String>,
+    /// `true` if any host has moved.
+    has_moves: bool,
     /// The hosts that are at their second address.
     at_second: BTreeSet<String>,
     /// `true` if events, queries and responses may be too large for a datagram.
@@ -216,10 +220,21 @@ pub fn scenario(seed: u64) -> String {
     // A fault that starts last can still last this long.
     let end = random.long_cut(BEGIN + length + LASTS);
     let until = random.calm(end, profile);
-    let run = format!("[run]\ntitle = \"any faults\"\nseed = {seed}\nuntil = \"{until}ms\"\n");
+    let run = run_section(seed, "any faults", until);
+    format!("{run}{head}{}", random.writer)
+}
+
+/// Returns the edition of a seed. Remainders of the seed select the kind of scenario, so the
+/// parity of its bits gives each kind both editions equally often.
+fn edition(seed: u64) -> &'static Edition {
+    &EDITIONS[seed.count_ones() as usize % 2]
+}
+
+/// Returns the beginning of the file. `until` is in milliseconds.
+fn run_section(seed: u64, title: &str, until: u64) -> String {
+    let edition = edition(seed).number;
     format!(
-        "# Drawn by `sim sweep`, seed {seed}.\n{run}\n{head}{}",
-        random.writer
+        "# Drawn by `sim sweep`, seed {seed}.\n[run]\nedition = {edition}\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n"
     )
 }
 
@@ -240,11 +255,13 @@ impl RandomScenario {
         let processes = vec![ProcessState::Running; names.len()];
         let no = vec![false; names.len()];
         Self {
+            edition: edition(seed),
             draw,
             traffic: Draw::new(!seed, Purpose::RandomScenario),
             has_large_messages: operations.chance(25),
             operations,
             final_names: names.clone(),
+            has_moves: false,
             at_second: BTreeSet::new(),
             key_operations: 0,
             seeds: Vec::new(),

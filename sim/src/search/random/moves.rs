@@ -41,11 +41,29 @@ impl RandomScenario {
     pub(super) fn move_in_calm(&mut self, at: u64, profile: Profile) -> u64 {
         let node = self.operations.index(self.names.len());
         let (host, name) = (self.final_hosts[node].clone(), &self.final_names[node]);
-        let followed = at + profile.converges;
+        let followed = at + self.following() + profile.converges;
         let addresses = format!("addresses = {{ {name} = {host:?} }}");
         self.writer.expect_by(followed, &addresses);
         self.switch(at, &[host]);
         followed + 15_000
+    }
+
+    /// Returns the longest time that an agent takes to notice a move.
+    fn following(&self) -> u64 {
+        let scans = self.edition.address_scans;
+        scans.map_or(0, |it| {
+            (it.interval + it.confirm_interval).as_millis() as u64
+        })
+    }
+
+    /// Returns the time by which all agents are at the addresses of their hosts, if the faults end `at`
+    /// this time.
+    pub(super) fn after_moves(&self, at: u64) -> u64 {
+        if self.has_moves {
+            at + self.following()
+        } else {
+            at
+        }
     }
 
     /// Returns the join target that reaches a member in the calm phase.
@@ -59,6 +77,7 @@ impl RandomScenario {
     }
 
     fn switch(&mut self, at: u64, hosts: &[String]) {
+        self.has_moves = true;
         let keep_old = self.operations.chance(40);
         self.writer
             .with(at, "move", hosts, &format!("keep_old = {keep_old}"));

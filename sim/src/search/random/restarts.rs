@@ -43,9 +43,9 @@ pub(super) fn scenario(seed: u64) -> String {
         ("restarts under load", restarts.short_absences())
     };
     restarts.writer.expect("delivered = true");
+    let run = super::run_section(seed, title, until);
     format!(
-        "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
-        [cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
+        "{run}[cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
         restarts.names, restarts.writer
     )
 }

@@ -34,7 +34,13 @@ pub(super) fn scenario(seed: u64) -> String {
         names: (1..=count).map(|number| format!("n{number}")).collect(),
         writer: ScenarioWriter::default(),
     };
-    let head = rollout.head();
+    let mut head = rollout.head();
+    if super::edition(seed).concurrency.is_some() {
+        let (events, runs) = rollout.draw.one_of(&[(1, 0), (1, 0), (1, 1), (3, 0)]);
+        head = format!(
+            "config = {{ event_handler_concurrency = {events}, run_concurrency = {runs} }}\n{head}"
+        );
+    }
     let mut starts = vec![BEGIN];
     starts.extend((0..rollout.draw.below(3)).map(|_| BEGIN + rollout.draw.below(LASTS / 2)));
     for &at in &starts {
@@ -56,9 +62,9 @@ pub(super) fn scenario(seed: u64) -> String {
         BEGIN + LASTS,
     );
     let until = BEGIN + LASTS + SETTLES;
+    let run = super::run_section(seed, "a rollout with restarts", until);
     format!(
-        "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = \"a rollout with restarts\"\nseed = {seed}\n\
-        until = \"{until}ms\"\n\n[cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
+        "{run}[cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
         rollout.names, rollout.writer
     )
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use villein_core::{
     Event, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Stimulus, StreamEvent, Time,
-    snapshot,
+    UserEvent, snapshot,
 };
 
 use self::accepted::{Accepted, EventId};
@@ -193,6 +193,30 @@ impl Deliveries {
         }
         if let Some(receiver) = self.receivers.get_mut(&host) {
             receiver.process.clock = node.event_time().0;
+        }
+    }
+
+    /// Records that the handlers of an event start now, after it has `waited` for others.
+    pub(crate) fn on_delayed(&mut self, now: Time, host: HostId, event: &Event, waited: Duration) {
+        match (event, self.receivers.get_mut(&host)) {
+            (Event::Query(_), _) => self.queries.on_delayed(host, waited),
+            (Event::User(event), Some(receiver)) => {
+                if let Some(Handled::At(at)) = receiver.handled.get_mut(&EventId::of(event)) {
+                    *at = now;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes back a delivery whose handlers will never start. The next process owes it again.
+    pub(crate) fn on_dropped(&mut self, host: HostId, event: &UserEvent) {
+        if let Some(receiver) = self.receivers.get_mut(&host) {
+            let id = EventId::of(event);
+            receiver.handled.remove(&id);
+            if self.accepted.events.contains_key(&id) {
+                self.unsettled.insert(id);
+            }
         }
     }
 

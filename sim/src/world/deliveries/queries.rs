@@ -11,6 +11,7 @@ use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Time, Wi
 
 use crate::check::Mismatch;
 use crate::scenario::HostId;
+use crate::world::hosts::{HandlerQueue, Stage};
 use crate::world::state::WorldState;
 
 /// Room in a datagram for all but the name and the payload of a query or a response.
@@ -39,6 +40,8 @@ struct Asked {
     clock: u64,
     /// The members that can be expected to respond and have not.
     missing: BTreeMap<Name, HostId>,
+    /// The longest time for which a query has meanwhile waited for other handlers, by host.
+    queued: BTreeMap<HostId, Duration>,
 }
 
 impl Queries {
@@ -105,6 +108,14 @@ impl Queries {
         None
     }
 
+    /// Records that a query, which may be any running one, has waited for other handlers.
+    pub(super) fn on_delayed(&mut self, host: HostId, waited: Duration) {
+        for asked in self.asked.values_mut() {
+            let longest = asked.queued.entry(host).or_default();
+            *longest = waited.max(*longest);
+        }
+    }
+
     /// Stops expecting a response from `host` to the running queries that `is_excused` selects.
     fn excuse(&mut self, host: HostId, is_excused: impl Fn(&Asked) -> bool) {
         for asked in self.asked.values_mut() {
@@ -164,7 +175,18 @@ impl Queries {
             return false;
         };
         let took = world.schedule.now().since(asked.started);
-        let is_quick = answer.exit == 0 && answer.after.longest() < took / 8;
+        let state = &world.hosts[host];
+        let blocked_since = state
+            .handlers
+            .as_ref()
+            .and_then(HandlerQueue::blocked_since);
+        let blocked = blocked_since.map(|at| world.schedule.now().since(at));
+        let queued = blocked
+            .max(asked.queued.get(&host).copied())
+            .unwrap_or_default();
+        let is_quick = answer.exit == 0
+            && queued + answer.after.longest() < took / 8
+            && state.stage == Stage::Running;
         let is_old = self
             .started
             .get(&host)

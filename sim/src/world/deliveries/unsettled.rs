@@ -5,7 +5,7 @@
 //! each host one of these holds:
 //!
 //! - The host has handled it, has reported it as forgotten, or may coalesce it with a newer one.
-//!   Nothing undoes that.
+//!   Only a stop before its handlers undoes that, and unsettles the event again.
 //! - The event is below the host's *floor*, the Lamport time from which the host owes events. A host
 //!   that is not a member owes none. If a floor falls, as at a restart, the events above it that the
 //!   host has not handled become unsettled again.
@@ -50,7 +50,7 @@ enum State {
 }
 
 impl Unsettled {
-    /// Adds an event that has just been accepted.
+    /// Adds an event that has just been accepted, or that a host owes again.
     pub(super) fn insert(&mut self, id: EventId) {
         self.events.insert(id);
     }

@@ -7,6 +7,15 @@ use villein_core::{Output, Time};
 use super::{Agent, Host, Hosts};
 use crate::scenario::{Address, HostId, entropy, gossip_addr};
 
+/// The state of an agent's scans (`../moves.rs`).
+#[derive(Clone, Copy)]
+pub(crate) struct AddressWatch {
+    /// The true time of the next scan. Other scans in the schedule are stale.
+    pub(crate) next_scan_at: Time,
+    /// Set if the last scan has found the host at its other address.
+    pub(crate) has_seen_move: bool,
+}
+
 impl Host {
     /// Returns the address from which the host sends.
     pub(crate) const fn address(&self) -> Address {

@@ -6,6 +6,7 @@
 //! A [`Gate`] stops one activity instead of the whole process, as a blocked goroutine would. It holds
 //! back the output of that activity. The gates of `Receiver` and `Stream` also hold back input.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -81,6 +82,46 @@ impl Inbound {
     }
 }
 
+/// The inputs that follow the due timers after a stall, as in `runtime-mio/src/driver/stall.rs`.
+#[derive(Default)]
+pub(crate) struct Postponed {
+    datagrams: Vec<Inbound>,
+    others: Vec<Inbound>,
+    /// The streams that were accepted during the stall.
+    new_streams: BTreeSet<StreamId>,
+}
+
+impl Postponed {
+    /// Returns an input that precedes the timers, and keeps any other.
+    fn pass(&mut self, node: &Node, input: Inbound) -> Option<Inbound> {
+        let stream = match &input {
+            Inbound::Datagram(_, bytes) => {
+                if !node.needs_current_time(bytes, !self.datagrams.is_empty()) {
+                    return Some(input);
+                }
+                self.datagrams.push(input);
+                return None;
+            }
+            Inbound::Bytes(id, _) => Some(*id),
+            Inbound::Other(other) => match &**other {
+                Stimulus::Stream { id, event } => {
+                    if matches!(event, StreamEvent::Accepted { .. }) {
+                        self.new_streams.insert(*id);
+                    }
+                    Some(*id)
+                }
+                _ => None,
+            },
+            Inbound::Request(..) => None,
+        };
+        if stream.is_some_and(|id| !self.new_streams.contains(&id)) {
+            return Some(input);
+        }
+        self.others.push(input);
+        None
+    }
+}
+
 /// Controls whether the output of an activity is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Gate {
@@ -138,12 +179,39 @@ impl Host {
         let index = backlog.position(|input| !self.is_gated(input))?;
         let input = self.backlog.remove(index)?;
         self.backlog_bytes -= input.cost();
+        Some((self.before_timers(now), input))
+    }
+
+    /// Returns the latest time up to `now` at which an input fires no timer of Villein's core.
+    pub(crate) fn before_timers(&self, now: Time) -> Time {
         let at = match self.core().and_then(Node::next_deadline) {
             Some(deadline) => now.min(deadline.at.previous()),
             None => now,
         };
         // Input times must not decrease, even if the last turn ended right before the deadline.
-        Some((at.max(self.last_at), input))
+        at.max(self.last_at)
+    }
+
+    /// Like [`Self::read`], but sets aside what has to follow the due timers. At the end of the
+    /// backlog, those inputs return to it.
+    pub(crate) fn read_before_timers(
+        &mut self,
+        now: Time,
+        postponed: &mut Postponed,
+    ) -> Option<(Time, Inbound)> {
+        while let Some((at, input)) = self.read(now) {
+            if let Some(input) = postponed.pass(self.core()?, input) {
+                return Some((at, input));
+            }
+        }
+        for input in postponed
+            .datagrams
+            .drain(..)
+            .chain(postponed.others.drain(..))
+        {
+            self.hold(input);
+        }
+        None
     }
 
     /// Decides after a turn whether the process has to read more before it continues.

@@ -19,6 +19,7 @@ mod backlog;
 mod clock;
 mod cpu;
 mod disk;
+mod handler_queue;
 mod process;
 mod restore;
 
@@ -41,8 +42,10 @@ use crate::faults::Faults;
 use crate::scenario::{Address, HostId, Like, Scenario};
 use crate::world::schedule::Schedule;
 
+pub(crate) use self::address::AddressWatch;
 pub(crate) use self::agent::Agent;
-pub(crate) use self::backlog::{Gate, Inbound};
+pub(crate) use self::backlog::{Gate, Inbound, Postponed};
+pub(crate) use self::handler_queue::{HandlerQueue, Job};
 
 /// The way in which a host is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +54,20 @@ pub(crate) enum Down {
     Process,
     /// The whole host is down. Connections time out.
     Power,
+}
+
+/// How far a process has come with its orderly end (`../shutdown.rs`). Times are true times.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Running,
+    /// It has left, and runs the handlers that were waiting then.
+    Finishing {
+        until: Time,
+    },
+    /// It sends its last user events, and starts no handler.
+    Stopping {
+        until: Time,
+    },
 }
 
 /// State of one host. Times are true times, except for `last_at`.
@@ -68,6 +85,11 @@ pub(crate) struct Host {
     /// Program of the next process.
     like: Like,
     node: Option<Agent>,
+    pub(crate) stage: Stage,
+    /// Set if the handlers of the process take turns.
+    pub(crate) handlers: Option<HandlerQueue>,
+    /// Set if the process scans the addresses of its host.
+    pub(crate) address_watch: Option<AddressWatch>,
     /// How the host is down while it has no process.
     down: Down,
     disk: Disk,
@@ -113,6 +135,9 @@ impl Host {
             wire,
             like,
             node: None,
+            stage: Stage::Running,
+            handlers: None,
+            address_watch: None,
             ahead: 0,
             cpu: None,
             down: Down::Process,
@@ -344,6 +369,11 @@ impl<'a> Hosts<'a> {
     /// Returns the key that the scenario calls `word`.
     pub(crate) fn key(&self, word: &str) -> Key {
         crate::scenario::key(self.seed, word)
+    }
+
+    /// Returns the seed of the run.
+    pub(crate) const fn seed(&self) -> u64 {
+        self.seed
     }
 
     /// Returns all hosts in their order.

@@ -7,10 +7,10 @@
 use villein_core::io::Activity;
 use villein_core::{Input, Node, Output, Time};
 
-use super::{Agent, Down, Gate, Host, Hosts};
+use super::{Agent, Down, Gate, HandlerQueue, Host, Hosts, Stage};
 use crate::hashicorp::Model;
 use crate::results::recordings::Given;
-use crate::scenario::{HostId, Like, Start, config, gossip_addr, model_draw, seed};
+use crate::scenario::{Concurrency, HostId, Like, Start, config, gossip_addr, model_draw, seed};
 use crate::world::schedule::{Schedule, WorldEvent};
 
 impl Host {
@@ -55,6 +55,8 @@ impl Host {
     /// Ends the process and discards its memory.
     fn stop(&mut self, down: Down) {
         self.node = None;
+        self.stage = Stage::Running;
+        self.address_watch = None;
         self.down = down;
         self.paused = false;
         self.draining = false;
@@ -92,8 +94,16 @@ impl Hosts<'_> {
             Like::Serf => {
                 let is_old = self.scenario.start == Start::Joined && now == Time::ZERO;
                 let draw = model_draw(self.seed, host, life);
-                Agent::Serf(Box::new(Model::new(config, draw, at, &saved, is_old)))
+                let edition = self.scenario.edition;
+                Agent::Serf(Box::new(Model::new(
+                    config, edition, draw, at, &saved, is_old,
+                )))
             }
+        });
+        let limits = self.scenario.nodes[host.index()].concurrency;
+        state.handlers = limits.map(|limits| match state.like {
+            Like::Villein => HandlerQueue::new(limits),
+            Like::Serf => HandlerQueue::new(Concurrency::ONE_AT_A_TIME),
         });
         state.paused = false;
         state.last_at = at;

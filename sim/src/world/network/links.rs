@@ -18,14 +18,13 @@ use villein_core::Time;
 use villein_core::time::nanos;
 
 use super::past::Past;
-use super::streams::retransmission_timeout;
 use super::trail::LossCause;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
 use crate::scenario::{HostId, Link, LinkProperty, LinkRule, Route, Separation, Stateful};
 
 /// Largest number of times that one stream segment is lost by chance.
-const SEGMENT_LOSSES_MAX: u32 = 6;
+const SEGMENT_LOSSES_MAX: usize = 6;
 
 /// All links between the hosts.
 pub(crate) struct Links {
@@ -254,15 +253,21 @@ impl Links {
     }
 
     /// Draws the travel time of a stream segment, including the retransmissions after each loss.
-    pub(super) fn segment_travel_time(&mut self, route: Route, faults: &mut Faults) -> Duration {
+    /// `timeouts` has the times between them, in milliseconds.
+    pub(super) fn segment_travel_time(
+        &mut self,
+        route: Route,
+        timeouts: &[u64],
+        faults: &mut Faults,
+    ) -> Duration {
         let link = self.link(route);
         let mut waited = Duration::ZERO;
-        for losses in 0..SEGMENT_LOSSES_MAX {
+        for &timeout in &timeouts[..SEGMENT_LOSSES_MAX] {
             if !link.loss.happens(&mut self.draw) {
                 break;
             }
             faults.resent += 1;
-            waited += retransmission_timeout(losses);
+            waited += Duration::from_millis(timeout);
         }
         waited + link.delay.draw(&mut self.draw)
     }

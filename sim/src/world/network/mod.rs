@@ -229,6 +229,12 @@ impl<'a> Network<'a> {
         owner.is_some_and(|(host, address)| !hosts[host].has_address(address))
     }
 
+    /// Returns `true` if a host cannot send to an address, because its network interface is down.
+    pub(crate) fn lacks_route(&self, from: HostId, to: SocketAddr, hosts: &Hosts<'_>) -> bool {
+        self.links.is_unplugged(from)
+            && !(self.scenario.edition.has_loopback && hosts.at(to) == Some(from))
+    }
+
     /// Counts a datagram that a host cannot send, because its network interface is down.
     pub(crate) fn note_unsent(
         &mut self,

@@ -6,7 +6,8 @@
 //! to `Finished` or `Gone`.
 //!
 //! A segment that meets a cut is sent again after 200 ms, 400 ms, … After about 25 s both ends
-//! receive a timeout. Corruption does not affect streams, because TCP has a checksum.
+//! receive a timeout. A handshake has the times of the edition.
+//! Corruption does not affect streams, because TCP has a checksum.
 //!
 //! Invariants:
 //! - Segments arrive in order. Only the oldest one of a queue has an event in the schedule.
@@ -22,14 +23,13 @@ use villein_core::io::{StreamAction, StreamError, StreamEvent, StreamId};
 use super::capture::Refusal;
 use super::trail::LossCause;
 use super::{Arrival, Network};
-use crate::scenario::{Address, HostId, LinkProperty, Route, addr};
+use crate::scenario::{Address, Edition, HostId, LinkProperty, Route, addr};
 use crate::world::hosts::{Down, Hosts, Inbound};
 use crate::world::schedule::{Schedule, WorldEvent};
 
-/// Time until a segment is sent again for the first time.
-const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
-/// Number of retransmissions before a stream times out, after 25.4 s in total.
-const RETRANSMISSIONS_MAX: u32 = 7;
+/// The times between the retransmissions of a segment, in milliseconds. A stream times out after
+/// all of them, which takes 25.4 s.
+const TIMEOUTS: &[u64] = &[200, 400, 800, 1_600, 3_200, 6_400, 12_800];
 /// Time until a connection to a host that does not exist fails.
 const NO_ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of bytes per read.
@@ -81,7 +81,7 @@ struct End {
     /// The latest time at which one of its segments was due. No later one may overtake it.
     last_due: Time,
     /// Number of times that the oldest segment was sent again.
-    retransmissions: u32,
+    retransmissions: usize,
     /// `true` if the schedule has an event for the oldest segment.
     is_scheduled: bool,
 }
@@ -122,11 +122,14 @@ impl Segment {
             Self::SynAck | Self::Refuse | Self::Ack | Self::Fin | Self::Rst => None,
         }
     }
-}
 
-/// Returns the time until a segment is sent again, after this many earlier retransmissions.
-pub(super) fn retransmission_timeout(retransmissions: u32) -> Duration {
-    FIRST_RETRANSMISSION * (1 << retransmissions)
+    /// Returns the times between its retransmissions. Each repeated `Syn` gets a new answer.
+    const fn timeouts(&self, edition: &Edition) -> &'static [u64] {
+        match self {
+            Self::Syn | Self::SynAck | Self::Refuse => edition.handshake_timeouts,
+            Self::Ack | Self::Data(_) | Self::Fin | Self::Rst => TIMEOUTS,
+        }
+    }
 }
 
 impl Endpoint {
@@ -314,7 +317,7 @@ impl Network<'_> {
     ) {
         self.faults.streams += 1;
         let failed = |error| Inbound::stream(id, StreamEvent::Failed(error));
-        let (is_unplugged, server) = (self.links.is_unplugged(host), self.server_at(to, hosts));
+        let (is_unplugged, server) = (self.lacks_route(host, to, hosts), self.server_at(to, hosts));
         if (is_unplugged || server.is_none())
             && let Some(capture) = self.capture()
         {
@@ -399,7 +402,10 @@ impl Network<'_> {
         if matches!(segment, Segment::Data(_)) && self.links.resets(route) {
             return self.break_off(sender.connection, StreamError::Reset, schedule);
         }
-        let travel_time = self.links.segment_travel_time(route, &mut self.faults);
+        let timeouts = segment.timeouts(self.scenario.edition);
+        let travel_time = self
+            .links
+            .segment_travel_time(route, timeouts, &mut self.faults);
         let Some(end) = self.streams.end(sender) else {
             return;
         };
@@ -471,10 +477,11 @@ impl Network<'_> {
         let Some(end) = self.streams.end(sender) else {
             return;
         };
-        if end.retransmissions == RETRANSMISSIONS_MAX {
+        let timeouts = end.in_flight[0].segment.timeouts(self.scenario.edition);
+        let Some(&timeout) = timeouts.get(end.retransmissions) else {
             return self.break_off(sender.connection, StreamError::TimedOut, schedule);
-        }
-        let due = schedule.now() + retransmission_timeout(end.retransmissions);
+        };
+        let due = schedule.now() + Duration::from_millis(timeout);
         end.in_flight[0].due = due;
         end.last_due = end.last_due.max(due);
         end.retransmissions += 1;
@@ -650,7 +657,7 @@ impl Network<'_> {
     /// Applies a new cut to the streams. Segments in flight are sent again, or the streams are
     /// reset at once if `reset` is set.
     pub(super) fn cut_streams(&mut self, reset: bool, schedule: &mut Schedule) {
-        let again = schedule.now() + FIRST_RETRANSMISSION;
+        let again = schedule.now() + Duration::from_millis(TIMEOUTS[0]);
         let mut to_reset = Vec::new();
         for (&id, Connection { client, server }) in &mut self.streams.connections {
             let route = Route::new(client.host, server.host);

@@ -2,10 +2,11 @@
 //! is checked, counted for the expectations, and added to the timeline and the history.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use villein_core::Level;
 use villein_core::command::Reply;
-use villein_core::event::{MemberEventKind, MemberInfo, QueryEvent, ShutdownReason, UserEvent};
+use villein_core::event::{Event, MemberEventKind, MemberInfo, ShutdownReason, UserEvent};
 use villein_core::io::RequestId;
 use villein_core::log::Log;
 use villein_core::types::Name;
@@ -79,13 +80,80 @@ impl Observer<'_> {
         }
     }
 
-    /// Records and checks a member event.
-    pub(crate) fn on_member_event(
+    /// Checks an event that a node reports.
+    pub(crate) fn on_event(&mut self, world: WorldState<'_>, host: HostId, event: &Event) {
+        match event {
+            Event::Members { kind, members } => {
+                for member in members {
+                    self.on_member_event(world, host, *kind, member);
+                }
+            }
+            Event::User(event) => self.on_user_event(world.schedule, host, event),
+            Event::Query(query) => {
+                self.check_filters(world, host, query);
+                let checked = self.checkers.asked(host, query.key);
+                self.check(world.schedule, host, checked);
+            }
+            Event::Shutdown(reason) => self.on_shutdown(world, host, *reason),
+        }
+    }
+
+    /// Records an event whose handlers start, after it has `waited` for others.
+    pub(crate) fn on_handled(
+        &mut self,
+        world: WorldState<'_>,
+        host: HostId,
+        event: &Event,
+        waited: Duration,
+    ) {
+        if self.measures() {
+            return;
+        }
+        let (schedule, now) = (world.schedule, world.schedule.scenario_time());
+        if !waited.is_zero() {
+            self.deliveries
+                .on_delayed(schedule.now(), host, event, waited);
+        }
+        match event {
+            Event::Members { kind, members } => {
+                for member in members {
+                    let is_own = member.name == *world.hosts[host].name();
+                    self.judge
+                        .on_member_event(now, host, *kind, &member.name, is_own);
+                    if !is_own {
+                        self.record_member_event(world, host, *kind, member);
+                    }
+                }
+            }
+            Event::User(event) => {
+                self.judge.on_user_event(now, host, event);
+                let [name, payload] = [&*event.name, &*event.payload].map(String::from_utf8_lossy);
+                let text = words::event(&name, &payload);
+                self.record_received(schedule, host, SpreadId::Event(event.ltime), text);
+            }
+            Event::Query(query) => {
+                self.judge.on_query(now, host, &query.name);
+                let text = format!("query {}", String::from_utf8_lossy(&query.name));
+                let id = SpreadId::Query(query.key.ltime, query.key.id);
+                self.record_received(schedule, host, id, text);
+            }
+            Event::Shutdown(_) => {}
+        }
+    }
+
+    /// Records an event whose handlers will never start.
+    pub(crate) fn on_dropped(&mut self, host: HostId, event: &Event) {
+        if let Event::User(event) = event {
+            self.deliveries.on_dropped(host, event);
+        }
+    }
+
+    fn on_member_event(
         &mut self,
         world: WorldState<'_>,
         host: HostId,
         kind: MemberEventKind,
-        member: MemberInfo,
+        member: &MemberInfo,
     ) {
         let schedule = world.schedule;
         if let Some(meter) = &mut self.meter {
@@ -93,12 +161,12 @@ impl Observer<'_> {
                 at: schedule.now(),
                 by: host,
                 kind,
-                member: member.name,
+                member: member.name.clone(),
             };
             return meter.member_events.push(report);
         }
         if self.watches(host) && !self.is_model[host.index()] {
-            self.check_member_event(world, host, kind, &member);
+            self.check_member_event(world, host, kind, member);
         }
         let name = &member.name;
         if kind == MemberEventKind::Join && self.scenario.has_attacker() {
@@ -108,13 +176,8 @@ impl Observer<'_> {
                 .insert(name.clone(), schedule.now());
         }
         let now = schedule.scenario_time();
-        let is_own = name == world.hosts[host].name();
-        self.judge.on_member_event(now, host, kind, name, is_own);
         if let (Some(history), Some(node)) = (&mut self.history, world.hosts[host].node()) {
             history.member(now, host, name, node.member(name).as_ref());
-        }
-        if !is_own {
-            self.record_member_event(world, host, kind, &member);
         }
     }
 
@@ -171,8 +234,7 @@ impl Observer<'_> {
         self.record(world.schedule, entry);
     }
 
-    /// Records and checks a user event that a node receives.
-    pub(crate) fn on_user_event(&mut self, schedule: &Schedule, host: HostId, event: &UserEvent) {
+    fn on_user_event(&mut self, schedule: &Schedule, host: HostId, event: &UserEvent) {
         if let Some(meter) = &mut self.meter {
             return meter.deliveries.push(Delivery {
                 at: schedule.now(),
@@ -182,28 +244,6 @@ impl Observer<'_> {
         }
         let checked = self.checkers.user_event(host, event);
         self.check(schedule, host, checked);
-        self.judge
-            .on_user_event(schedule.scenario_time(), host, event);
-        let [name, payload] = [&*event.name, &*event.payload].map(String::from_utf8_lossy);
-        let text = words::event(&name, &payload);
-        self.record_received(schedule, host, SpreadId::Event(event.ltime), text);
-    }
-
-    /// Records and checks a query that a node receives.
-    pub(crate) fn on_query(&mut self, world: WorldState<'_>, host: HostId, query: &QueryEvent) {
-        let schedule = world.schedule;
-        self.check_filters(world, host, query);
-        let checked = self.checkers.asked(host, query.key);
-        self.check(schedule, host, checked);
-        self.judge
-            .on_query(schedule.scenario_time(), host, &query.name);
-        let text = format!("query {}", String::from_utf8_lossy(&query.name));
-        self.record_received(
-            schedule,
-            host,
-            SpreadId::Query(query.key.ltime, query.key.id),
-            text,
-        );
     }
 
     /// Adds a user event or a query to the history and the timeline.
@@ -216,12 +256,7 @@ impl Observer<'_> {
 
     /// Records that a node asks to be stopped. Expectations do not count it if an attacker can be
     /// the reason, but then the node must have been out of touch with most members.
-    pub(crate) fn on_shutdown(
-        &mut self,
-        world: WorldState<'_>,
-        host: HostId,
-        reason: ShutdownReason,
-    ) {
+    fn on_shutdown(&mut self, world: WorldState<'_>, host: HostId, reason: ShutdownReason) {
         if self.scenario.has_attacker() {
             let checked = world.outvoted(host, self.joined.get(&host));
             self.check(world.schedule, host, checked);

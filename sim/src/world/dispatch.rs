@@ -1,0 +1,189 @@
+//! Passes the events and runs of a node to its handlers, as the daemon's `handler_dispatch/` does.
+//!
+//! Each node has the handlers in its `answers`, and one for all events that takes no time. A slow
+//! handler keeps the others waiting (`hosts/handler_queue.rs`), and the end of the process drops
+//! them. A process without a queue starts each handler at once.
+//!
+//! Invariant: the safety rules see an event when the node reports it. The timeline and the
+//! expectations see it when its handler starts, if it ever does.
+
+use std::mem;
+use std::time::Duration;
+
+use villein_core::event::{QueryEvent, QueryKey};
+use villein_core::{
+    Command, Event, EventId, Request, RunId, RunOffer, RunResult, RunStatus, UserEvent,
+};
+
+use crate::scenario::HostId;
+use crate::world::hosts::{Inbound, Job, Stage};
+use crate::world::schedule::ProcessEvent;
+use crate::world::{Invocation, World};
+
+impl World<'_> {
+    /// Checks an event that a node reports, and queues it for its handlers.
+    pub(super) fn on_node_event(&mut self, host: HostId, event: Event) {
+        self.observe(|observer, world| observer.on_event(world, host, &event));
+        match event {
+            Event::Shutdown(reason) => self.on_shutdown(host, reason),
+            _ if self.hosts[host].stage != Stage::Running => self.observer.on_dropped(host, &event),
+            _ => self.enqueue(host, Job::Event(event)),
+        }
+    }
+
+    /// Queues a run, or declines it.
+    pub(super) fn on_run_offered(&mut self, host: HostId, offer: &RunOffer) {
+        let result = if self.hosts[host].stage != Stage::Running {
+            RunResult::new(RunStatus::Unreachable, "the agent is stopping")
+        } else if self.scenario.answer(host, &offer.name).is_none() {
+            RunResult::new(RunStatus::NoHandler, "")
+        } else {
+            return self.enqueue(host, Job::Run(offer.id));
+        };
+        self.request_next(host, Request::RunEnded(offer.id, Box::new(result)));
+    }
+
+    /// Frees the place of a run that has ended or was withdrawn.
+    pub(super) fn end_run(&mut self, host: HostId, id: RunId) {
+        if let Some(queue) = &mut self.hosts[host].handlers {
+            queue.end_run(id);
+            self.start_handlers(host);
+        }
+    }
+
+    fn enqueue(&mut self, host: HostId, job: Job) {
+        match &mut self.hosts[host].handlers {
+            Some(queue) => {
+                queue.push(job, self.schedule.now());
+                self.start_handlers(host);
+            }
+            None => self.start_handler(host, job, Duration::ZERO),
+        }
+    }
+
+    /// Starts the handlers whose turn it is.
+    pub(super) fn start_handlers(&mut self, host: HostId) {
+        let state = &self.hosts[host];
+        if !state.runs() || matches!(state.stage, Stage::Stopping { .. }) {
+            return;
+        }
+        while let Some(queue) = &mut self.hosts[host].handlers
+            && let Some(next) = queue.pop()
+        {
+            match next.job {
+                Job::Event(event @ Event::User(_)) if queue.leaves_user_events => {
+                    self.observer.on_dropped(host, &event);
+                }
+                job => self.start_handler(host, job, self.now().since(next.since)),
+            }
+        }
+    }
+
+    fn start_handler(&mut self, host: HostId, job: Job, waited: Duration) {
+        match job {
+            Job::Run(id) => {
+                if let Some(queue) = &mut self.hosts[host].handlers {
+                    queue.begin_run(id);
+                }
+                self.request_next(host, Request::RunReady(id));
+            }
+            Job::Event(event) => {
+                self.observe(|observer, world| observer.on_handled(world, host, &event, waited));
+                match event {
+                    Event::Query(query) => self.start_query_handler(host, &query),
+                    Event::User(event) => self.note_handled(host, &event),
+                    Event::Members { .. } | Event::Shutdown(_) => {}
+                }
+            }
+        }
+    }
+
+    /// Remembers to tell the core that the next process must not get a user event.
+    fn note_handled(&mut self, host: HostId, event: &UserEvent) {
+        if self.scenario.nodes[host.index()].serf.snapshot.is_some()
+            && let Some(queue) = &mut self.hosts[host].handlers
+        {
+            if queue.handled.is_empty() {
+                self.schedule
+                    .push_for(host, Duration::ZERO, ProcessEvent::ReportHandled);
+            }
+            queue.handled.push(EventId::of(event));
+        }
+    }
+
+    /// Tells the core of those events. That overtakes any backlog, which a stop would discard.
+    pub(super) fn report_handled(&mut self, host: HostId) {
+        if let Some(queue) = &mut self.hosts[host].handlers
+            && !queue.handled.is_empty()
+        {
+            let handled = mem::take(&mut queue.handled);
+            self.request_now(host, Request::EventsHandled(handled));
+        }
+    }
+
+    fn start_query_handler(&mut self, host: HostId, query: &QueryEvent) {
+        let answer = match (
+            self.scenario.answer(host, &query.name),
+            &mut self.hosts[host].handlers,
+        ) {
+            (Some(answer), Some(queue)) => {
+                queue.begin_query();
+                answer
+            }
+            (None, Some(_)) => return self.request_next(host, Request::Decline(query.key)),
+            // Without a queue, only a handler that responds has any effect.
+            (Some(answer), None) if answer.exit == 0 => answer,
+            (_, None) => return,
+        };
+        let response = (answer.exit == 0).then(|| {
+            let respond = Command::Respond {
+                query: query.key,
+                payload: answer.payload.as_bytes().into(),
+            };
+            let name = String::from_utf8_lossy(&query.name);
+            Box::new(Invocation::new(format!("answer to {name}"), respond))
+        });
+        let after = answer.after.draw(self.hosts.timing());
+        self.schedule
+            .push_for(host, after, ProcessEvent::QueryHandled(query.key, response));
+    }
+
+    /// Handles the end of a query's handler. One that has failed has no response.
+    pub(super) fn on_query_handled(
+        &mut self,
+        host: HostId,
+        query: QueryKey,
+        response: Option<Box<Invocation>>,
+    ) {
+        if let Some(response) = response {
+            self.command(host, *response);
+        }
+        if let Some(queue) = &mut self.hosts[host].handlers {
+            queue.end_query();
+            self.request_next(host, Request::Decline(query));
+            self.start_handlers(host);
+        }
+    }
+
+    /// Drops the waiting events of a process that ends.
+    pub(super) fn drop_waiting_events(&mut self, host: HostId) {
+        if let Some(queue) = self.hosts[host].handlers.take() {
+            for event in queue.into_events() {
+                self.observer.on_dropped(host, &event);
+            }
+        }
+    }
+
+    /// Passes a request to a node once its current outputs have been performed.
+    pub(super) fn request_next(&mut self, host: HostId, request: Request) {
+        self.schedule
+            .arrive(host, Duration::ZERO, Inbound::from_driver(request));
+    }
+
+    /// Passes a request to a node ahead of its backlog, and without firing a timer.
+    pub(super) fn request_now(&mut self, host: HostId, request: Request) {
+        let state = &self.hosts[host];
+        let at = state.before_timers(state.local(self.now()));
+        Inbound::from_driver(request).with(|given| self.input(host, at, given));
+    }
+}

@@ -1,0 +1,167 @@
+//! The orderly end of a process, as in `runtime-mio/src/driver/shutdown.rs`.
+//!
+//! After a leave, an agent waits for its last handlers. Then, or at once after SIGTERM, it sends the
+//! user events that it has accepted, announces its stop, and completes its snapshot. A process
+//! without [`ShutdownLimits`] skips all that, and exits after its last reply.
+//!
+//! Invariants:
+//! - A frozen process makes no progress, and notices a signal only when it continues.
+//! - No handler starts once the process is stopping, so its snapshot has exactly the handled events.
+
+use std::time::Duration;
+
+use villein_core::{Command, LamportTime, Node, Request, RequestId, ShutdownReason, Stimulus};
+
+use crate::scenario::{HostId, ShutdownLimits};
+use crate::world::World;
+use crate::world::handlers::Exit;
+use crate::world::hosts::{Down, Inbound, Stage};
+use crate::world::schedule::ProcessEvent;
+
+/// Interval at which an ending process tests whether it still has to wait.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Time after which a supervisor restarts a process that has exited with an error.
+const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
+
+/// The last request of a driver, which makes the node complete its snapshot.
+const COMPLETE_SNAPSHOT: Request = Request::RecordUnhandled {
+    started: LamportTime(0),
+    waiting: Vec::new(),
+};
+
+/// The reasons for which a process is about to end.
+#[derive(Default)]
+pub(super) struct Ending {
+    /// The id of a `stop` command for each signal. The node gets them last.
+    stops: Vec<RequestId>,
+    /// The time from the exit to the start of a new process, if there is one.
+    down: Option<Duration>,
+}
+
+impl World<'_> {
+    /// Returns the limits of a process. The model of HashiCorp's agent has its own way to stop.
+    pub(super) fn shutdown_limits(&self, host: HostId) -> Option<ShutdownLimits> {
+        self.hosts[host].core().and(self.scenario.edition.shutdown)
+    }
+
+    /// Returns the ending of a process. A new one begins after the current outputs.
+    fn ending(&mut self, host: HostId) -> &mut Ending {
+        self.endings.entry(host).or_insert_with(|| {
+            self.schedule
+                .push_for(host, Duration::ZERO, ProcessEvent::ShutDown);
+            Ending::default()
+        })
+    }
+
+    /// Sends SIGTERM for the `stop` command with this id.
+    pub(super) fn terminate(&mut self, host: HostId, id: RequestId) {
+        self.ending(host).stops.push(id);
+        // A restart at the same time must not turn the stop into a crash.
+        self.advance_shutdown(host);
+    }
+
+    /// Leaves the user events to the next process from now on, if that will catch up on them.
+    pub(super) fn on_leave(&mut self, host: HostId) {
+        let node = &self.scenario.nodes[host.index()];
+        if let Some(queue) = &mut self.hosts[host].handlers {
+            queue.leaves_user_events = node.serf.rejoins_after_leave() && node.options.replay;
+        }
+    }
+
+    /// Lets a process end after the reply to its leave or stop.
+    pub(super) fn exit(&mut self, host: HostId) {
+        self.ending(host);
+        if let Some(limits) = self.shutdown_limits(host)
+            && self.hosts[host].stage == Stage::Running
+        {
+            let until = self.now() + limits.handlers;
+            self.hosts[host].stage = Stage::Finishing { until };
+        }
+    }
+
+    /// Ends a process whose node cannot continue.
+    pub(super) fn on_shutdown(&mut self, host: HostId, reason: ShutdownReason) {
+        if !self.endings.contains_key(&host) {
+            // Exit code 1 makes a supervisor restart the agent.
+            self.ending(host).down = self.scenario.has_attacker().then_some(SUPERVISOR_DELAY);
+        }
+        // The loser of a name conflict must not announce anything under that name.
+        if reason == ShutdownReason::RetryJoinExhausted && self.shutdown_limits(host).is_some() {
+            let id = self.pending_commands.next_id(host);
+            self.ending(host).stops.push(id);
+        }
+    }
+
+    /// Ends a process for the handler of a run. A new one starts after `down`.
+    pub(super) fn restart_for_handler(&mut self, host: HostId, down: Duration) {
+        self.observer.note_change();
+        self.runs.record_all(host);
+        self.ending(host).down = Some(down);
+        if self.shutdown_limits(host).is_some() {
+            let id = self.pending_commands.next_id(host);
+            self.terminate(host, id);
+        } else {
+            self.arrive(host, Inbound::from_driver(COMPLETE_SNAPSHOT));
+            self.advance_shutdown(host);
+        }
+    }
+
+    pub(super) fn poll_shutdown(&mut self, host: HostId) {
+        self.advance_shutdown(host);
+        if self.endings.contains_key(&host) {
+            self.schedule
+                .push_for(host, CHECK_INTERVAL, ProcessEvent::ShutDown);
+        }
+    }
+
+    /// Ends the process, unless it has to wait.
+    fn advance_shutdown(&mut self, host: HostId) {
+        if let Some(limits) = self.shutdown_limits(host) {
+            if !self.hosts[host].runs()
+                || self.awaits_handlers(host)
+                || self.drains_events(host, limits)
+            {
+                return;
+            }
+            for id in std::mem::take(&mut self.ending(host).stops) {
+                let command = Command::Stop;
+                self.input_now(host, Stimulus::Command { id, command });
+            }
+            self.request_now(host, Request::PauseEvents);
+            self.report_handled(host);
+            self.request_now(host, COMPLETE_SNAPSHOT);
+        }
+        let down = self.endings[&host].down;
+        self.end_process(host, Down::Process, Exit::Orderly);
+        if let Some(down) = down {
+            self.schedule.push_for(host, down, ProcessEvent::Revive);
+        }
+    }
+
+    /// Returns `true` while an agent that has left waits for its handlers. A signal ends that wait.
+    fn awaits_handlers(&self, host: HostId) -> bool {
+        let state = &self.hosts[host];
+        matches!(state.stage, Stage::Finishing { until } if self.now() < until)
+            && state.handlers.as_ref().is_some_and(|queue| queue.is_busy())
+            && self.endings[&host].stops.is_empty()
+    }
+
+    /// Begins to stop. Returns `true` while the node sends its last user events.
+    fn drains_events(&mut self, host: HostId, limits: ShutdownLimits) -> bool {
+        let is_sending = |world: &Self| {
+            world.hosts[host]
+                .core()
+                .is_some_and(Node::is_sending_events)
+        };
+        if let Stage::Stopping { until } = self.hosts[host].stage {
+            return self.now() < until && is_sending(self);
+        }
+        let until = self.now() + limits.events;
+        self.hosts[host].stage = Stage::Stopping { until };
+        if is_sending(self) {
+            self.request_now(host, Request::DrainEvents);
+        }
+        is_sending(self)
+    }
+}
