@@ -44,6 +44,8 @@ pub(crate) struct Edition {
     pub(crate) cluster_age_max: Option<Duration>,
     /// The times between the retransmissions of a TCP handshake, in milliseconds.
     pub(crate) handshake_timeouts: &'static [u64],
+    /// Whether those retransmissions end when the client gives up.
+    pub(crate) close_ends_handshake: bool,
     /// Whether a host reaches its own address while its interface is down.
     pub(crate) has_loopback: bool,
     /// Whether HashiCorp's agent keeps its table of coalesced member events, and so repeats updates.
@@ -102,6 +104,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         stall_min: None,
         cluster_age_max: None,
         handshake_timeouts: &[200, 400, 800, 1_600, 3_200, 6_400, 12_800],
+        close_ends_handshake: false,
         has_loopback: false,
         serf_repeats_updates: false,
         names_keys: false,
@@ -129,6 +132,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         handshake_timeouts: &[
             1_000, 1_000, 1_000, 1_000, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000,
         ],
+        close_ends_handshake: true,
         has_loopback: true,
         serf_repeats_updates: true,
         names_keys: true,

@@ -144,6 +144,12 @@ impl World<'_> {
             Box::new(Invocation::new(format!("answer to {name}"), respond))
         });
         let after = answer.after.draw(self.hosts.timing());
+        if self.hosts[host].handlers.is_some() && self.hosts.records_handlers(host) {
+            let now = self.now();
+            let recorded = &mut self.hosts[host].recorded_queries;
+            recorded.retain(|&end| end > now);
+            recorded.push(now + after);
+        }
         self.schedule
             .push_for(host, after, ProcessEvent::QueryHandled(query.key, response));
     }
@@ -158,10 +164,31 @@ impl World<'_> {
         if let Some(response) = response {
             self.command(host, *response);
         }
+        if self.hosts[host].handlers.is_some() {
+            self.request_next(host, Request::Decline(query));
+            self.end_query(host);
+        }
+    }
+
+    /// Frees the place of a query's handler.
+    pub(super) fn end_query(&mut self, host: HostId) {
         if let Some(queue) = &mut self.hosts[host].handlers {
             queue.end_query();
-            self.request_next(host, Request::Decline(query));
             self.start_handlers(host);
+        }
+    }
+
+    /// Lets the query handlers that have outlived their agent keep their places in a new one.
+    pub(super) fn adopt_query_handlers(&mut self, host: HostId) {
+        let (now, state) = (self.now(), &mut self.hosts[host]);
+        if state.core().is_some()
+            && let Some(queue) = &mut state.handlers
+        {
+            for end in state.recorded_queries.iter().filter(|&&end| end > now) {
+                queue.begin_query();
+                self.schedule
+                    .push_for(host, end.since(now), ProcessEvent::AdoptedQueryEnded);
+            }
         }
     }
 

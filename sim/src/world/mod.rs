@@ -405,6 +405,7 @@ impl<'a> World<'a> {
             ProcessEvent::QueryHandled(query, response) => {
                 self.on_query_handled(host, query, response)
             }
+            ProcessEvent::AdoptedQueryEnded => self.end_query(host),
             ProcessEvent::ReportHandled => self.report_handled(host),
             ProcessEvent::Stalled(activity) => {
                 if self.hosts[host].stall(activity) {

@@ -9,7 +9,7 @@ use villein_core::io::{Activity, RequestId, StreamAction};
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming};
 use villein_core::{
-    MemberView, Name, Output, Request, Stimulus, may_exceed_packet, may_fill_lone_packet,
+    Log, MemberView, Name, Output, Request, Stimulus, may_exceed_packet, may_fill_lone_packet,
 };
 
 use crate::scenario::{HostId, Scenario, key_names};
@@ -54,7 +54,10 @@ impl World<'_> {
             Output::Persist { id, record } => {
                 self.hosts.write(host, id, record, &mut self.schedule)
             }
-            Output::Log(log) => self.observe(|observer, world| observer.on_log(world, host, &log)),
+            Output::Log(log) => {
+                self.hosts[host].has_joined |= matches!(*log, Log::Joined(_));
+                self.observe(|observer, world| observer.on_log(world, host, &log));
+            }
         }
     }
 

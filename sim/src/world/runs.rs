@@ -17,7 +17,7 @@ use crate::check::Broken;
 use crate::check::runs::{ONE_RESULT, RunRules};
 use crate::describe::reply::ReplyLine;
 use crate::describe::words;
-use crate::scenario::{DiskFault, HandlerAnswer, HostId, Scenario, Series};
+use crate::scenario::{HandlerAnswer, HostId, Scenario, Series};
 use crate::world::handlers::{Exit, Handler, State};
 use crate::world::hosts::{Hosts, Inbound};
 use crate::world::network::Arrival;
@@ -191,7 +191,6 @@ impl<'a> Runs<'a> {
             self.rules
                 .handler_runs(offer.id, &member, askers_now, allowed)?;
         }
-        let has_snapshot = self.scenario.nodes[host.index()].serf.snapshot.is_some();
         let handler = Handler {
             host,
             member,
@@ -200,7 +199,7 @@ impl<'a> Runs<'a> {
             times_out_at: now + allowed,
             result: result_of(answer),
             restart: answer.restart.map(|down| down.draw(hosts.timing())),
-            is_recorded: has_snapshot && hosts[host].disk_fault() != DiskFault::Full,
+            is_recorded: hosts.records_handlers(host),
             state: State::Supervised,
             exits: Vec::new(),
         };

@@ -73,6 +73,8 @@ pub(crate) enum ProcessEvent {
     Stored(PersistId, Box<Persist>),
     /// The handler of a query ends, with its response if it has succeeded.
     QueryHandled(QueryKey, Option<Box<Invocation>>),
+    /// A query handler of an earlier process ends.
+    AdoptedQueryEnded,
     /// The core is told which user events have been handled.
     ReportHandled,
     /// The node is notified that the gate of an activity is closed.

@@ -126,13 +126,20 @@ impl World<'_> {
         // The handlers get the joins before the scenario begins.
         let windows = scenario.nodes.iter().filter_map(|node| node.serf.coalesce);
         let settling = windows.map(|it| it.period).max().unwrap_or_default();
-        let age = Draw::new(self.hosts.seed(), Purpose::Age).duration_below(age_max);
-        self.run_for(settling + age);
+        self.run_for(settling);
+        // Ageing would use up a number of attempts that depends on the seed.
+        let counts_attempts = |host: HostId| {
+            let retry_join = scenario.nodes[host.index()].serf.retry_join.as_ref();
+            retry_join.is_some_and(|it| it.max > 0) && !self.hosts[host].has_joined
+        };
+        if !self.hosts.started().into_iter().any(counts_attempts) {
+            self.run_for(Draw::new(self.hosts.seed(), Purpose::Age).duration_below(age_max));
+        }
         let has_exited = |&host: &HostId| {
             !scenario.nodes[host.index()].down && self.hosts[host].node().is_none()
         };
         if let Some(host) = scenario.hosts().find(has_exited) {
-            let seen = "it has run out of join attempts; give it a target that runs, or use start = \"apart\"".to_owned();
+            let seen = "it has run out of join attempts before 0s; give it a target that runs and resolves at 0s, or use start = \"apart\"".to_owned();
             self.observer
                 .fail(&self.schedule, Some(host), Broken { rule: FORMS, seen });
         }

@@ -205,6 +205,7 @@ impl World<'_> {
                 .insert(Warning::StartWithoutAddress(name));
         }
         self.watch_address(host);
+        self.adopt_query_handlers(host);
         self.input_now(host, Stimulus::Tick);
         for request in self
             .runs
@@ -223,6 +224,7 @@ impl World<'_> {
         };
         self.end_process(host, down, exit);
         if down == Down::Power {
+            self.hosts[host].recorded_queries.clear();
             self.runs.on_power_loss(host);
         }
     }

@@ -83,7 +83,9 @@ impl WorldState<'_> {
         }
         holders.retain(|_, hosts| !hosts.is_empty());
         let line = |(keyring, hosts)| format!("keys of {}: {keyring}", self.list(hosts));
-        holders.into_iter().map(line).collect()
+        let mut lines = Vec::from_iter(holders.into_iter().map(line));
+        lines.sort_by_cached_key(|line| natural_order(line.as_bytes()));
+        lines
     }
 
     fn list(&self, mut names: Vec<String>) -> String {

@@ -70,12 +70,17 @@ impl Deliveries {
             return None;
         }
         let mistake = self.mistake.clone();
-        mistake.or_else(|| self.audit(world).first_missed)
+        mistake
+            .or_else(|| self.audit(world).first_missed)
+            .or_else(|| owed::still_waiting(world))
     }
 
     /// Returns `true` if there is no [`Self::problem`]. It reads only the unsettled events.
     pub(crate) fn is_met(&mut self, world: WorldState<'_>) -> bool {
-        self.has_keyed_attacker || (self.mistake.is_none() && !self.is_any_missed(world))
+        self.has_keyed_attacker
+            || (self.mistake.is_none()
+                && !self.is_any_missed(world)
+                && owed::still_waiting(world).is_none())
     }
 
     /// Records a mistake, unless there is an earlier one.

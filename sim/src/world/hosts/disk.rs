@@ -112,6 +112,7 @@ impl Host {
 
     /// Erases the disk, which also ends its fault.
     pub(crate) fn erase_disk(&mut self) {
+        self.recorded_queries.clear();
         self.disk = Disk {
             busy_until: self.disk.busy_until,
             ..Disk::default()
@@ -120,6 +121,13 @@ impl Host {
 }
 
 impl Hosts<'_> {
+    /// Returns `true` if the next process would learn of a handler that starts now.
+    pub(crate) fn records_handlers(&self, host: HostId) -> bool {
+        self.scenario.nodes[host.index()].serf.snapshot.is_some()
+            && self[host].core().is_some()
+            && self[host].disk.fault != DiskFault::Full
+    }
+
     /// Gives a host the files that belong to its name, if disks follow names. If a process with
     /// that name still runs elsewhere, they are a copy of its files.
     pub(super) fn mount(&mut self, host: HostId) {

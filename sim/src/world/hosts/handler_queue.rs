@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use villein_core::{Event, EventId, RunId, Time};
+use villein_core::{Event, EventId, RunId, Time, UserEvent};
 
 use crate::scenario::Concurrency;
 
@@ -94,6 +94,14 @@ impl HandlerQueue {
     /// Returns the true time since which the next event has waited.
     pub(crate) fn blocked_since(&self) -> Option<Time> {
         self.waiting.front().map(|it| it.since)
+    }
+
+    /// Returns the user event that has waited longest.
+    pub(crate) fn next_user_event(&self) -> Option<&UserEvent> {
+        self.waiting.iter().find_map(|it| match &it.job {
+            Job::Event(Event::User(event)) => Some(event),
+            Job::Event(_) | Job::Run(_) => None,
+        })
     }
 
     /// Returns the waiting events of a process that ends.

@@ -88,6 +88,10 @@ pub(crate) struct Host {
     pub(crate) stage: Stage,
     /// Set if the handlers of the process take turns.
     pub(crate) handlers: Option<HandlerQueue>,
+    /// The times at which the query handlers end that a new process would adopt.
+    pub(crate) recorded_queries: Vec<Time>,
+    /// Set once any join of this host has reached a target.
+    pub(crate) has_joined: bool,
     /// Set if the process scans the addresses of its host.
     pub(crate) address_watch: Option<AddressWatch>,
     /// How the host is down while it has no process.
@@ -137,6 +141,8 @@ impl Host {
             node: None,
             stage: Stage::Running,
             handlers: None,
+            recorded_queries: Vec::new(),
+            has_joined: false,
             address_watch: None,
             ahead: 0,
             cpu: None,

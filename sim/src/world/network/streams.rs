@@ -433,6 +433,11 @@ impl Network<'_> {
             return None;
         }
         let opens = matches!(oldest.segment, Segment::Syn);
+        let is_abandoned = opens && end.retransmissions > 0 && end.is_closed();
+        if is_abandoned && self.scenario.edition.close_ends_handshake {
+            self.break_off(sender.connection, StreamError::TimedOut, schedule);
+            return None;
+        }
         let moved = self.streams.has_lost_address(sender.connection, hosts);
         let moved = moved.then_some(LossCause::Moved);
         if let Some(cause) = self.stops_segment(route, opens, hosts, now).or(moved) {
