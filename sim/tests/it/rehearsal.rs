@@ -170,7 +170,7 @@ fn a_late_failure_is_marked_right_after_its_event() {
 #[test]
 fn the_timeline_can_be_limited_to_a_node_with_its_log() {
     let (_, text) = sim(&example(), "run x.toml --node spare --logs");
-    let (timeline, _) = text.split_once("\nfaults").expect("a timeline");
+    let (timeline, _) = text.split_once("\nWhat may explain").expect("a timeline");
     assert!(
         timeline.contains("spare: [INFO] serf: EventMemberJoin: a 10.0.0.1"),
         "{text}"
