@@ -40,6 +40,9 @@ pub(crate) struct Edition {
     /// waiting inputs precede them.
     pub(crate) stall_min: Option<Duration>,
 
+    /// An input is stamped up to this much late. A real one never ties with a timer, as steps that are
+    /// a second apart would with the quiet period of coalescing. So each tie can go either way.
+    pub(crate) input_jitter: Option<Duration>,
     /// The greatest age of a cluster that starts as "joined". With `None`, it has just formed.
     pub(crate) cluster_age_max: Option<Duration>,
     /// The times between the retransmissions of a TCP handshake, in milliseconds.
@@ -54,7 +57,7 @@ pub(crate) struct Edition {
 
     /// Whether snapshots name the keys of a list, and those in which the nodes differ at the end.
     pub(crate) names_keys: bool,
-    /// The length from which snapshots shorten a payload or the value of a tag, in characters.
+    /// The length above which snapshots shorten a payload or the value of a tag, in characters.
     pub(crate) value_chars_max: usize,
 }
 
@@ -102,6 +105,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         address_scans: None,
         shutdown: None,
         stall_min: None,
+        input_jitter: None,
         cluster_age_max: None,
         handshake_timeouts: &[200, 400, 800, 1_600, 3_200, 6_400, 12_800],
         close_ends_handshake: false,
@@ -127,6 +131,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
             events: Duration::from_secs(2),
         }),
         stall_min: Some(Duration::from_millis(100)),
+        input_jitter: Some(Duration::from_micros(1)),
         cluster_age_max: Some(Duration::from_secs(60)),
         // Those of Linux since 6.5. Older kernels omit the attempts after 2, 4 and 5 s.
         handshake_timeouts: &[

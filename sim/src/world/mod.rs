@@ -425,7 +425,10 @@ impl<'a> World<'a> {
     /// Passes an input to a process, or adds it to the backlog if the process cannot read it now.
     fn arrive(&mut self, host: HostId, input: Inbound) {
         if let Some(input) = self.hosts.accept(host, input, &mut self.schedule) {
-            let at = self.hosts[host].local(self.now());
+            let mut at = self.hosts[host].local(self.now());
+            if let Some(jitter) = self.scenario.edition.input_jitter {
+                at = at + self.hosts.timing().duration_below(jitter);
+            }
             input.with(|given| self.input(host, at, given));
         }
     }
@@ -508,6 +511,8 @@ impl<'a> World<'a> {
         if self.hosts[host].node().is_none() {
             return;
         }
+        // The last input may have been stamped late.
+        let at = at.max(self.hosts[host].last_at());
         self.observer.on_input(host, at, &given);
         let mut outputs = std::mem::take(&mut self.outputs);
         let deadline = self.hosts[host].handle(at, given, &mut outputs);

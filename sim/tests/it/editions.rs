@@ -178,6 +178,17 @@ fn a_new_process_with_a_snapshot_waits_for_an_old_query_handler() {
 }
 
 #[test]
+fn a_tie_with_the_quiet_period_goes_either_way() {
+    let event = "every = '1s'\ntimes = 2\nevent = { nodes = 'a', name = 'e', coalesce = true }";
+    let text = joined("a", "5s", "")
+        + &steps(&[("1s", event)])
+        + &expects(&["events = { kind = 'user', count = 1 }"]);
+    let scenario = Scenario::parse("x", &in_edition_2(&text)).unwrap();
+    let results = BTreeSet::from_iter((0..10).map(|seed| play_once(&scenario, seed).met));
+    assert_eq!(results, [0, 1].into());
+}
+
+#[test]
 fn a_move_takes_two_scans() {
     let moves = [
         ("1s", "move = 'c'"),
