@@ -53,6 +53,15 @@ class Runner:
         self.starting = threading.Lock()
         self.simulating = threading.Semaphore(os.cpu_count() or 1)
 
+    def load(self, path: Path) -> Scenario:
+        """Reads a scenario. A misspelt key is an error, and must not count as unsupported."""
+        # `sim` has no command that only reads a file, but it checks `--node` right after that.
+        words = [self.options.sim, "run", str(path), f"--set=edition={self.options.edition}"]
+        error = subprocess.run([*words, "--node=?"], capture_output=True, text=True).stderr
+        if 'unknown node "?"' not in error:
+            raise RuntimeError(error.strip())
+        return Scenario(path)
+
     def prepare_logs(self, scenario: Scenario) -> list[Path]:
         """Returns the log of each run. The trace beside it is valid only for this text."""
         digest = hashlib.sha256(f"{scenario.path}{scenario.text}".encode()).hexdigest()
@@ -83,7 +92,7 @@ class Runner:
         return Trace.from_json(process.stdout.decode())
 
     def judge(self, path: Path, report: list[str]) -> Verdict:
-        scenario = Scenario(path)
+        scenario = self.load(path)
         simulator = Simulator(self.options.sim, scenario, self.options.edition)
         if simulator.overrides:
             report.append(f"simulated with the agent's {', '.join(simulator.overrides)}")
@@ -135,7 +144,7 @@ def parse_options() -> argparse.Namespace:
     add("--edition", type=int, default=2, help="replaces that of the files (default: 2)")
     add("--jobs", type=int, default=20, help="scenarios at a time (default: 20)")
     add("--out", type=Path, default=target / "conformance", help="the folder for logs and traces")
-    add("--reuse", action="store_true", help="use the traces in --out instead of new real runs")
+    add("--reuse", action="store_true", help="skip the real runs that have a trace in --out")
     add("--skip-unsupported", action="store_true", help="do not count such scenarios as errors")
     options = parser.parse_args()
     # Debian has `nft` there, outside the PATH of ordinary users.
@@ -143,12 +152,17 @@ def parse_options() -> argparse.Namespace:
     for program in (options.serf, options.sim, "ip", "nft", "mount", "unshare"):
         if not shutil.which(program):
             parser.error(f"the program {program} is missing")
+    if options.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    try:
+        options.out.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        parser.error(f"--out: {error}")
     return options
 
 
 def main() -> int:
     options = parse_options()
-    options.out.mkdir(parents=True, exist_ok=True)
     files = []
     for path in options.paths:
         files += sorted(path.rglob("*.toml")) if path.is_dir() else [path]
@@ -157,6 +171,8 @@ def main() -> int:
     print(", ".join(f"{verdict}: {counts[verdict]}" for verdict in Verdict))
     if options.skip_unsupported:
         del counts[Verdict.UNSUPPORTED]
+    if not counts:
+        print("no scenario was run", file=sys.stderr)
     if not counts or counts[Verdict.ERROR] or counts[Verdict.UNSUPPORTED]:
         return 2
     return 1 if counts[Verdict.DIFFERS] else 0

@@ -57,7 +57,10 @@ class Observer:
         return {"PATH": os.environ["PATH"], "HOST": host, "EVENTS": str(self.pipe)}
 
     async def read_log(self, host: str, own: str, descriptor: int) -> None:
+        started = self.now()
         async for line in lines(descriptor):
+            if started >= 0 and "Serf agent running" in line:
+                self.trace.lag = max(self.trace.lag, self.now() - started)
             self.log(host, line)
             if (change := member_change(line)) and change[0] != own:
                 self.record(Layer.LIST, host, *change)

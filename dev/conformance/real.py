@@ -92,18 +92,27 @@ class Cluster:
                 return False
         return host.runs() and (bool(peers) or not self.others(host))
 
-    async def roll(self, hosts: list[Host], keys: Table) -> None:
+    async def roll(self, hosts: list[Host], step: Step) -> None:
+        """Plans each part from the planned time of the last, so that delays do not add up."""
+        keys, planned = step.keys, step.at
+
+        async def advance(time: float) -> None:
+            nonlocal planned
+            planned += time
+            await self.observer.wait_until(planned)
+
         onto = self.select(keys["onto"]) if "onto" in keys else hosts
         for old, new in zip(hosts, onto, strict=True):
-            await self.perform(Step(0, keys.get("end", "stop"), old.name))
+            await self.perform(Step(planned, keys.get("end", "stop"), old.name))
+            await asyncio.sleep(COMMAND_LEAD)
             while old.runs():
-                await asyncio.sleep(POLL_INTERVAL)
-            await asyncio.sleep(seconds(keys.get("down", "1s")))
-            await self.perform(Step(0, "restart", keys | {"nodes": new.name, "as": old.name}))
-            await asyncio.sleep(POLL_INTERVAL)
+                await advance(POLL_INTERVAL)
+            await advance(seconds(keys.get("down", "1s")))
+            await self.perform(Step(planned, "restart", keys | {"nodes": new.name, "as": old.name}))
+            await advance(POLL_INTERVAL)
             while not await self.is_accepted(new):
-                await asyncio.sleep(POLL_INTERVAL)
-            await asyncio.sleep(seconds(keys.get("wait", "0s")))
+                await advance(POLL_INTERVAL)
+            await advance(seconds(keys.get("wait", "0s")))
 
     async def perform(self, step: Step) -> None:
         self.observer.log("step", f"{step.verb} {step.value}")
@@ -115,7 +124,7 @@ class Cluster:
             commands = [self.site.spawn(it.command(step)) for it in hosts]
             await asyncio.wait(commands, timeout=EVENTS_LEAD if is_brief else COMMAND_LEAD)
         elif step.verb == "rolling":
-            self.site.spawn(self.roll(hosts, step.keys))
+            self.site.spawn(self.roll(hosts, step))
         else:
             if step.keys.get("power"):
                 self.network.power_off([it.name for it in hosts])

@@ -36,7 +36,7 @@ class Trace:
     views: Views = field(default_factory=dict)
     # Panics and crashes of agents, which no repetition excuses.
     defects: list[str] = field(default_factory=list)
-    # The longest delay of the runner's own timer, in seconds. It shows an overloaded machine.
+    # The longest delay of the runner's timer or of an agent's start, in seconds.
     lag: float = 0.0
 
     def to_json(self) -> str:
