@@ -59,7 +59,7 @@ class Runner:
         words = [self.options.sim, "run", str(path), f"--set=edition={self.options.edition}"]
         error = subprocess.run([*words, "--node=?"], capture_output=True, text=True).stderr
         if 'unknown node "?"' not in error:
-            raise RuntimeError(error.strip())
+            raise RuntimeError(error.strip() or f"{self.options.sim} is not the simulator")
         return Scenario(path)
 
     def prepare_logs(self, scenario: Scenario) -> list[Path]:

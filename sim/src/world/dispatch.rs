@@ -143,7 +143,7 @@ impl World<'_> {
             let name = String::from_utf8_lossy(&query.name);
             Box::new(Invocation::new(format!("answer to {name}"), respond))
         });
-        let after = answer.after.draw(self.hosts.timing());
+        let after = self.hosts.handler_time(answer);
         if self.hosts[host].handlers.is_some() && self.hosts.records_handlers(host) {
             let now = self.now();
             let recorded = &mut self.hosts[host].recorded_queries;

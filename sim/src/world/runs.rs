@@ -195,7 +195,7 @@ impl<'a> Runs<'a> {
             host,
             member,
             run: offer.id,
-            ends_at: now + answer.after.draw(hosts.timing()),
+            ends_at: now + hosts.handler_time(answer),
             times_out_at: now + allowed,
             result: result_of(answer),
             restart: answer.restart.map(|down| down.draw(hosts.timing())),

@@ -189,6 +189,24 @@ fn a_tie_with_the_quiet_period_goes_either_way() {
 }
 
 #[test]
+fn a_handler_that_needs_all_of_its_timeout_is_too_late() {
+    let text = joined("a b", "10s", SLOW_HANDLER)
+        + &steps(&[
+            ("1s", "run = { nodes = 'a', name = 'slow', timeout = '2s' }"),
+            (
+                "5s",
+                "query = { nodes = 'a', name = 'slow', timeout = '2s' }",
+            ),
+        ])
+        + &expects(&[
+            "at = 'a'\nreplies = '2 timeout'",
+            "at = 'a'\nreplies = '0 answers'",
+        ]);
+    let (code, output) = run(&in_edition_2(&text), "--seeds 0..8");
+    assert_eq!(code, 0, "{output}");
+}
+
+#[test]
 fn a_move_takes_two_scans() {
     let moves = [
         ("1s", "move = 'c'"),

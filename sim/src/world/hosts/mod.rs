@@ -39,7 +39,7 @@ use self::cpu::SlowCpu;
 use self::disk::Disk;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
-use crate::scenario::{Address, HostId, Like, Scenario};
+use crate::scenario::{Address, HandlerAnswer, HostId, Like, Scenario};
 use crate::world::schedule::Schedule;
 
 pub(crate) use self::address::AddressWatch;
@@ -406,6 +406,12 @@ impl<'a> Hosts<'a> {
     /// Returns the random numbers for the times that the work of hosts takes.
     pub(crate) const fn timing(&mut self) -> &mut Draw {
         &mut self.timing
+    }
+
+    /// Draws the time that a handler takes. One that needs all of its timeout must miss it, even
+    /// though that timeout counts from an input that was stamped late.
+    pub(crate) fn handler_time(&mut self, answer: &HandlerAnswer) -> Duration {
+        answer.after.draw(&mut self.timing) + self.scenario.edition.input_jitter.unwrap_or_default()
     }
 
     /// Gives the next process of a host another name.
