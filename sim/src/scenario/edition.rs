@@ -43,6 +43,8 @@ pub(crate) struct Edition {
     /// An input is stamped up to this much late. A real one never ties with a timer, as steps that are
     /// a second apart would with the quiet period of coalescing. So each tie can go either way.
     pub(crate) input_jitter: Option<Duration>,
+    /// The nodes of one step send its events or queries up to this far apart, as real ones would.
+    pub(crate) sender_skew: Option<Duration>,
     /// The greatest age of a cluster that starts as "joined". With `None`, it has just formed.
     pub(crate) cluster_age_max: Option<Duration>,
     /// The times between the retransmissions of a TCP handshake, in milliseconds.
@@ -106,6 +108,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         shutdown: None,
         stall_min: None,
         input_jitter: None,
+        sender_skew: None,
         cluster_age_max: None,
         handshake_timeouts: &[200, 400, 800, 1_600, 3_200, 6_400, 12_800],
         close_ends_handshake: false,
@@ -132,6 +135,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         }),
         stall_min: Some(Duration::from_millis(100)),
         input_jitter: Some(Duration::from_micros(1)),
+        sender_skew: Some(Duration::from_millis(1)),
         cluster_age_max: Some(Duration::from_secs(60)),
         // Those of Linux since 6.5. Older kernels omit the attempts after 2, 4 and 5 s.
         handshake_timeouts: &[

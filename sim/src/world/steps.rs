@@ -1,6 +1,8 @@
 //! Performs the steps of the scenario. The action of a step is its [`Verb`], such as a cut, a crash
 //! or an operator's command. Measurements, which have no steps, call the same methods directly.
 
+use std::time::Duration;
+
 use villein_core::command::{Command, KeyRequest};
 use villein_core::io::Activity;
 use villein_core::types::{JoinTarget, Name};
@@ -90,7 +92,12 @@ impl World<'_> {
             Verb::Unstall { nodes, activities } => self.set_gates(nodes, activities, Gate::Open),
             Verb::Command { nodes, command } => {
                 let text = words::command(self.scenario, command);
-                self.command_all(nodes, &Invocation::new(text, command.clone()));
+                let invocation = Invocation::new(text, command.clone());
+                if let Command::Query(_) = command {
+                    self.send_from_all(nodes, [invocation]);
+                } else {
+                    self.command_all(nodes, &invocation);
+                }
             }
             Verb::Leave { nodes, stay } => {
                 let leave = Invocation {
@@ -106,9 +113,8 @@ impl World<'_> {
                 coalesce,
                 numbers,
             } => {
-                for number in numbers.clone() {
-                    self.command_all(nodes, &numbered_event(name, payload, *coalesce, number));
-                }
+                let event = |number| numbered_event(name, payload, *coalesce, number);
+                self.send_from_all(nodes, numbers.clone().map(event));
             }
             Verb::Key { nodes, operation } => self.command_all(nodes, &self.key_command(operation)),
             Verb::Restart {
@@ -356,8 +362,35 @@ impl World<'_> {
         }
     }
 
+    /// Lets nodes send events or a query. With several senders, it is a race whether one gets the
+    /// message of another before it sends its own, which decides Lamport times and the order of handlers.
+    fn send_from_all(&mut self, nodes: &[HostId], messages: impl IntoIterator<Item = Invocation>) {
+        let skew = self.scenario.edition.sender_skew;
+        let skew = skew.filter(|&skew| nodes.len() > 1 && !self.has_step_within(skew));
+        let mut delay = || skew.map(|skew| self.hosts.timing().duration_below(skew));
+        let senders = Vec::from_iter(nodes.iter().map(|&host| (host, delay())));
+        for message in messages {
+            for &(host, delay) in &senders {
+                self.command_after(host, message.clone(), delay);
+            }
+        }
+    }
+
+    /// Returns `true` if another step follows the current one so soon that it would overtake a delay.
+    fn has_step_within(&self, time: Duration) -> bool {
+        let steps = &self.scenario.steps;
+        self.pending_commands.step.is_some_and(|current| {
+            let last = steps.partition_point(|it| it.at <= current.at + time) - 1;
+            !std::ptr::eq(&steps[last], current)
+        })
+    }
+
     /// Gives a command to a process.
     pub(crate) fn command(&mut self, host: HostId, invocation: Invocation) {
+        self.command_after(host, invocation, None);
+    }
+
+    fn command_after(&mut self, host: HostId, invocation: Invocation, delay: Option<Duration>) {
         if self.hosts[host].node().is_none() {
             let line = ReplyLine::plain(&invocation.text, "no process runs");
             return self.observer.record_reply(&self.schedule, host, line);
@@ -383,7 +416,11 @@ impl World<'_> {
                 _ => {}
             }
         }
-        self.arrive(host, Inbound::other(Stimulus::Command { id, command }));
+        let input = Inbound::other(Stimulus::Command { id, command });
+        match delay {
+            Some(delay) => self.schedule.arrive(host, delay, input),
+            None => self.arrive(host, input),
+        }
     }
 }
 

@@ -207,6 +207,25 @@ fn a_handler_that_needs_all_of_its_timeout_is_too_late() {
 }
 
 #[test]
+fn the_senders_of_one_step_race_but_precede_the_next_step() {
+    let query = ("1s", "query = { nodes = ['a', 'b'], name = 'slow' }");
+    let results = |list: &[_], wanted| {
+        let text = joined("a b", "6s", SLOW_HANDLER) + &steps(list) + &expects(&[wanted]);
+        let scenario = Scenario::parse("x", &in_edition_2(&text)).unwrap();
+        BTreeSet::from_iter((0..40).map(|seed| play_once(&scenario, seed).met))
+    };
+    assert_eq!(
+        results(&[query], "at = 'a'\nreplies = '2 answers'"),
+        [0, 1].into()
+    );
+    let gets_both = "at = 'a'\nevents = { kind = 'query', count = 2 }";
+    assert_eq!(
+        results(&[query, ("1s", "crash = 'b'")], gets_both),
+        [1].into()
+    );
+}
+
+#[test]
 fn a_move_takes_two_scans() {
     let moves = [
         ("1s", "move = 'c'"),
