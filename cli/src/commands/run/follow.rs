@@ -168,6 +168,7 @@ impl<'a> Follower<'a> {
                 // The reply to this heartbeat comes after the results of the skipped members, so it
                 // shows that they have all arrived.
                 client.post(&HEARTBEAT);
+                self.confirm_interrupt();
             } else if last_heartbeat.elapsed() >= HEARTBEAT_INTERVAL
                 && client.unanswered() < UNANSWERED_MAX
             {
@@ -236,12 +237,17 @@ impl<'a> Follower<'a> {
         };
         let is_first = self.signal.is_none();
         self.signal = Some(signal);
-        if is_first && signal == Signal::Interrupt {
-            self.printer.say("Starting no more members. Press Ctrl-C again to stop waiting for the running ones.");
-        } else {
+        if !is_first || signal != Signal::Interrupt {
             self.ending.get_or_insert_with(stopwatch);
         }
         true
+    }
+
+    /// Tells the operator what a first Ctrl-C has done. The stop must have been sent to the agent.
+    fn confirm_interrupt(&mut self) {
+        if self.ending.is_none() {
+            self.printer.say("Starting no more members. Press Ctrl-C again to stop waiting for the running ones.");
+        }
     }
 
     fn on_heard(&mut self) {
@@ -285,7 +291,9 @@ impl<'a> Follower<'a> {
                 Ok(News::Interrupted) => self.printer.on_interrupted(own),
                 Err(_) => (),
             }
-            self.take_signal();
+            if self.take_signal() {
+                self.confirm_interrupt();
+            }
             self.printer.show_progress();
         }
     }

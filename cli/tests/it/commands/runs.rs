@@ -228,6 +228,8 @@ fn the_first_interrupt_waits_and_the_second_one_exits() {
         if twice {
             command.signal(Signal::INT);
         } else {
+            // The agent has read the stop when it has served a later connection.
+            agents[1].members();
             unblock(&folder);
         }
         let (code, text) = report(command);
