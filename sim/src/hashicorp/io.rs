@@ -12,8 +12,8 @@ use villein_core::time::nanos;
 use villein_core::wire::memberlist::{self, PART_OVERHEAD, PacketForm};
 use villein_core::wire::{Envelope, Message, SerfMessage};
 use villein_core::{
-    Activity, Config, Event, LamportTime, Log, Name, Output, Persist, PersistId, Reply, RequestId,
-    StreamId, Time, types::SeqNo,
+    Activity, Config, Event, LamportTime, Log, Name, Output, Persist, PersistId, QueryKey, Reply,
+    RequestId, StreamId, Time, types::SeqNo,
 };
 
 use super::queue::{Lane, Queues, Wait};
@@ -40,7 +40,7 @@ pub(super) enum Timer {
     Wait(Wait),
     /// The leave has had time to spread.
     Left(RequestId),
-    Query(LamportTime),
+    Query(QueryKey),
     /// The Lamport clock of member events is recorded in the snapshot.
     Clock,
     Coalesce,

@@ -246,7 +246,7 @@ impl Model {
             Timer::Prune(name) => roster.erase(io, &name),
             Timer::Wait(wait) => self.end_wait(wait, true),
             Timer::Left(id) => io.reply(id, Reply::Left),
-            Timer::Query(ltime) => self.queries.end(io, ltime),
+            Timer::Query(key) => self.queries.end(io, key),
             Timer::Clock => {
                 if let Some(file) = &mut self.snapshot {
                     file.on_clock(io, roster.clock.0);

@@ -36,7 +36,6 @@ pub(super) enum Inquiry {
 
 /// A query of this member that has not ended yet.
 struct Open {
-    id: QueryId,
     inquiry: Inquiry,
     /// The members that have sent an ack, and those that have responded. Each counts only once.
     acked: BTreeSet<Name>,
@@ -45,7 +44,8 @@ struct Open {
 
 pub(super) struct Queries {
     pub(super) recent: Recent<QueryId>,
-    open: BTreeMap<LamportTime, Open>,
+    /// Two queries share a Lamport time once a forged message has set the clock to its maximum.
+    open: BTreeMap<QueryKey, Open>,
     /// The queries that a handler may still answer, with their deadlines.
     asked: BTreeMap<QueryKey, (Query, Time)>,
 }
@@ -87,13 +87,16 @@ impl Queries {
             return Err(CommandError::QueryTooLong { limit });
         }
         let open = Open {
-            id: query.id,
             inquiry,
             acked: BTreeSet::new(),
             responded: BTreeSet::new(),
         };
-        self.open.insert(query.ltime, open);
-        io.after(query.timeout, Timer::Query(query.ltime));
+        let key = QueryKey {
+            ltime: query.ltime,
+            id: query.id,
+        };
+        self.open.insert(key, open);
+        io.after(query.timeout, Timer::Query(key));
         self.on_query(io, table, roster, &query);
         io.spread(SerfMessage::Query(Box::new(query)), None);
         Ok(())
@@ -164,8 +167,11 @@ impl Queries {
     pub(super) fn on_response(&mut self, io: &mut Io, response: QueryResponse) {
         let from = response.from;
         let payload = response.payload;
-        let open = self.open.get_mut(&response.ltime);
-        let Some(open) = open.filter(|open| open.id == response.id) else {
+        let key = QueryKey {
+            ltime: response.ltime,
+            id: response.id,
+        };
+        let Some(open) = self.open.get_mut(&key) else {
             return;
         };
         let senders = if response.ack {
@@ -188,14 +194,14 @@ impl Queries {
             Inquiry::Keys(_, outcome) => {
                 internal::count_keys(outcome, from, &payload);
                 if outcome.responses == outcome.nodes {
-                    self.end(io, response.ltime);
+                    self.end(io, key);
                 }
             }
         }
     }
 
-    pub(super) fn end(&mut self, io: &mut Io, ltime: LamportTime) {
-        match self.open.remove(&ltime).map(|open| open.inquiry) {
+    pub(super) fn end(&mut self, io: &mut Io, key: QueryKey) {
+        match self.open.remove(&key).map(|open| open.inquiry) {
             Some(Inquiry::Operator(id)) => io.reply(id, Reply::QueryDone),
             Some(Inquiry::Vote { ours, all }) => internal::end_vote(io, ours, all),
             Some(Inquiry::Keys(id, outcome)) => io.reply(id, Reply::Keys(outcome)),
