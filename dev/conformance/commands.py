@@ -88,7 +88,7 @@ async def give(rpc: Connection, scenario: Scenario, step: Step) -> str | None:
 
 
 async def send_events(rpc: Connection, keys: Table, repetition: int) -> None:
-    """Sends all events before it reads a reply, so that they also wait for a paused agent."""
+    """Sends all events before it reads a reply, so that they form one burst."""
     count = keys.get("count", 1)
     for number in range(repetition * count + 1, (repetition + 1) * count + 1):
         name, payload = (keys.get(it, "").replace("{}", str(number)) for it in ("name", "payload"))

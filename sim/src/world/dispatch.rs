@@ -64,7 +64,7 @@ impl World<'_> {
     /// Starts the handlers whose turn it is.
     pub(super) fn start_handlers(&mut self, host: HostId) {
         let state = &self.hosts[host];
-        if !state.runs() || matches!(state.stage, Stage::Stopping { .. }) {
+        if !state.runs() || state.is_stopping() {
             return;
         }
         while let Some(queue) = &mut self.hosts[host].handlers

@@ -553,6 +553,7 @@ impl<'a> World<'a> {
             Note::Pinged(id, answered) => return self.on_pinged(host, id, &answered),
             Note::Contact(Contact::CutOff) => return self.on_cut_off(host),
             Note::RunOffered(offer) => return self.on_run_offered(host, &offer),
+            Note::RunConfirmed(_) if self.hosts[host].is_stopping() => return,
             Note::RunWithdrawn(offer) => return self.end_run(host, offer.id),
             _ => {}
         }

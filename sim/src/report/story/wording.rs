@@ -105,7 +105,10 @@ fn events(scenario: &Scenario, group: &Group<'_>, texts: &[&str], style: Style) 
         return runs.into_iter().map(|run| run.text).collect();
     }
     let list = if runs.len() > RUNS_MAX {
-        first_two(texts)
+        let shorten =
+            |text: &&str| shortened_event(scenario, text).unwrap_or_else(|| (*text).into());
+        let shortened = Vec::from_iter(texts.iter().map(shorten));
+        first_two(&Vec::from_iter(shortened.iter().map(String::as_str)))
     } else {
         join(runs.iter().map(|run| &run.text), ", ")
     };

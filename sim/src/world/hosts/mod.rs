@@ -221,6 +221,11 @@ impl Host {
         self.node.is_some() && !self.paused
     }
 
+    /// Returns `true` once the process starts no more handlers (`shutdown.rs`).
+    pub(crate) const fn is_stopping(&self) -> bool {
+        matches!(self.stage, Stage::Stopping { .. })
+    }
+
     /// Returns `true` if a process runs and is not busy with a backlog.
     pub(crate) const fn can_read(&self) -> bool {
         self.runs() && !self.draining
