@@ -33,7 +33,7 @@ use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamId};
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, JoinTarget, Name};
-use crate::serf::contacts::{Contacts, JoinKind};
+use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
 use crate::serf::control::{Control, MemberControl};
 use crate::serf::direct::Direct;
 use crate::serf::events::{Merge, UserEvents};
@@ -222,14 +222,19 @@ impl Delivery<'_> {
         targets: Vec<JoinTarget>,
         replay: Option<bool>,
     ) {
-        let is_first = !self.history.has_contact();
-        let kind = JoinKind {
-            replay: replay.unwrap_or_else(|| self.history.replays()),
-            is_automatic: replay.is_none(),
-            is_first,
-            is_initial: is_first && replay.is_some(),
+        let queued = if self.history.has_contact() {
+            Queued::AfterContact
+        } else if replay.is_some() {
+            Queued::Initial
+        } else {
+            Queued::BeforeContact
         };
-        self.contacts.join(ctx, swim, id, targets, kind);
+        let (decides, replay) = match replay {
+            Some(replay) => (Decides::Command { replay }, replay),
+            None => (Decides::Settings, self.history.replays()),
+        };
+        let kind = JoinKind { decides, queued };
+        self.contacts.join(ctx, swim, id, targets, kind, replay);
     }
 
     /// Delivers the deferred events if the first join attempt has ended without reaching another

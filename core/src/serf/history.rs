@@ -46,7 +46,7 @@ use crate::api::config::{Config, Wire};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::serf::contacts::{Contacts, JoinKind};
+use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
 use crate::state::ctx::Ctx;
 use crate::swim::ExchangeKind;
 
@@ -124,8 +124,10 @@ impl History {
         if self.replay {
             return false;
         }
-        if let Some(join) = contacts.join_kinds().find(|join| !join.is_automatic) {
-            return !join.replay;
+        for join in contacts.join_kinds() {
+            if let Decides::Command { replay } = join.decides {
+                return !replay;
+            }
         }
         // Without a snapshot, the `replay` flag of retry-join always decides. With a snapshot, only
         // the first join attempt may skip past events, so the flag decides only during that
@@ -149,9 +151,9 @@ impl History {
     ) -> Past {
         // For an operator's join, follow that join's `replay` flag, even after the first contact.
         if let Some(join) = join_with(contacts, peer)
-            && !join.is_automatic
+            && let Decides::Command { replay } = join.decides
         {
-            return if join.replay {
+            return if replay {
                 Past::Replay
             } else if peer.is_member {
                 Past::Skip
@@ -184,7 +186,8 @@ impl History {
         // Agents that restart together may reach each other before any target that knows the past
         // events. So a join that began before the first contact keeps counting as the first contact
         // while the event clock has its initial value.
-        let is_first = !self.has_contact || (join.is_some_and(|it| it.is_first) && clock.0 <= 1);
+        let began_before = join.is_some_and(|it| it.queued != Queued::AfterContact);
+        let is_first = !self.has_contact || (began_before && clock.0 <= 1);
         is_first && peer.is_member
     }
 

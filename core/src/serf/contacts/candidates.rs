@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::limits;
 use crate::base::types::{Addr, JoinTarget};
-use crate::serf::contacts::seeds::Endpoint;
+use crate::serf::contacts::endpoint::Endpoint;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
 use crate::swim::Swim;

@@ -25,7 +25,8 @@ use crate::base::rng::{Purpose, Rng};
 use crate::base::time::nanos;
 use crate::base::types::{Addr, GossipAddr};
 use crate::serf::contacts::Contacts;
-use crate::serf::contacts::join::{JoinKind, Origin};
+use crate::serf::contacts::join::Origin;
+use crate::serf::contacts::join_kind::{Decides, JoinKind, Queued};
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::timer::Timer;
@@ -49,23 +50,28 @@ impl Contacts {
         };
         let targets = retry.targets.clone();
         let replay = retry.replay;
+        let queued = if !is_first {
+            Queued::AfterContact
+        } else if self.joins.has_joined || self.joins.retries > 0 {
+            Queued::BeforeContact
+        } else {
+            Queued::Initial
+        };
         let kind = JoinKind {
-            replay,
-            is_automatic: true,
-            is_first,
-            is_initial: is_first && !self.joins.has_joined && self.joins.retries == 0,
+            decides: Decides::Settings,
+            queued,
         };
         // If a seed is still live after an earlier join, only resolve the names again. After an
         // upgrade `seeds` is empty, so a full join is needed to find their addresses.
         if self.joins.has_joined && !self.joins.seeds.is_empty() {
             if self.has_live_seed(ctx.table, ctx.config.advertise) {
-                self.queue_join(ctx, swim, Origin::Refresh, targets, kind);
+                self.queue_join(ctx, swim, Origin::Refresh, targets, kind, replay);
                 return;
             }
             ctx.log(Log::SeedsGone);
         }
         ctx.log(Log::RetryJoin(replay));
-        self.queue_join(ctx, swim, Origin::Retry, targets, kind);
+        self.queue_join(ctx, swim, Origin::Retry, targets, kind, replay);
     }
 
     /// Schedules the next attempt to reach the retry-join targets. A retry limit of N allows N + 1
