@@ -140,6 +140,8 @@ class Scenario:
             refuse(step.keys.keys() - LINK_KEYS)
             if seconds(step.keys.get("delay", "0s").split("..")[-1]) > DELAY_MAX:
                 raise Unsupported("delay")
+        if step.verb == "dns" and any(isinstance(it, dict) for it in step.keys.values()):
+            raise Unsupported("a slow name server")
         if step.verb == "run":
             answers = [it.get("answers", {}).get(step.keys["name"]) for it in self.nodes.values()]
             # The handler that observes all events would make such a run succeed.

@@ -433,9 +433,16 @@ fn verb_with(scenario: &Scenario, verb: &Verb, named: &dyn Fn(&[HostId]) -> Stri
             format!("link {from} {arrow} {to}: {}", rule.text())
         }
         Verb::Dns(answers) => {
-            let parts = answers.iter().map(|(name, answer)| match answer {
-                Answer::Addresses(ips) => format!("{name} = [{}]", join(ips, " ")),
-                Answer::Error(text) => format!("{name} = \"{text}\""),
+            let parts = answers.iter().map(|(name, Answer { result, after })| {
+                let text = match result {
+                    Ok(ips) => format!("{name} = [{}]", join(ips, " ")),
+                    Err(text) => format!("{name} = \"{text}\""),
+                };
+                if after.is_zero() {
+                    text
+                } else {
+                    format!("{text} after {}", Seconds(*after))
+                }
             });
             format!("dns {}", join(parts, ", "))
         }

@@ -579,9 +579,9 @@ pub enum KeyOperation {
 
 /// A response of the name server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// Addresses, in this order. The port is that of the request.
-    Addresses(Vec<std::net::IpAddr>),
-    /// An error with this text.
-    Error(String),
+pub struct Answer {
+    /// The addresses in their order, or the text of an error. The port is that of the request.
+    pub result: Result<Vec<std::net::IpAddr>, String>,
+    /// The time that a lookup takes in addition to the usual one.
+    pub after: Duration,
 }

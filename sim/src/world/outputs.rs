@@ -45,7 +45,8 @@ impl World<'_> {
                     .stream_action(host, id, action, &self.hosts, &mut self.schedule);
             }
             Output::Resolve { id, host: question } => {
-                let after = LOOKUP_MIN + self.hosts.timing().duration_below(LOOKUP_SPREAD);
+                let usual = LOOKUP_MIN + self.hosts.timing().duration_below(LOOKUP_SPREAD);
+                let after = usual + self.network.lookup_delay(&question.name);
                 self.schedule
                     .push_for(host, after, ProcessEvent::LookupDone(id, question));
             }

@@ -17,7 +17,7 @@ use crate::check::{Broken, ONE_REPLY};
 use crate::describe::reply::{QueryTally, ReplyLine};
 use crate::describe::words;
 use crate::hashicorp::is_selected;
-use crate::scenario::{HostId, Scenario, Step};
+use crate::scenario::{HostId, Scenario, Step, Verb};
 use crate::units::SECOND;
 use crate::world::hosts::{Agent, Hosts};
 use crate::world::state::WorldState;
@@ -71,16 +71,27 @@ pub(crate) struct PendingCommands<'a> {
     pending: BTreeMap<(HostId, RequestId), Pending<'a>>,
     /// Number of commands that each host has received.
     given: BTreeMap<HostId, u64>,
+    /// The longest delay of any answer of the name server.
+    slowest_lookup: Duration,
     /// The step that is being performed, which gives the next commands.
     pub(super) step: Option<&'a Step>,
 }
 
 impl<'a> PendingCommands<'a> {
-    pub(crate) const fn new(scenario: &'a Scenario) -> Self {
+    pub(crate) fn new(scenario: &'a Scenario) -> Self {
+        let mut slowest_lookup = Duration::ZERO;
+        for step in scenario.steps.iter() {
+            if let Verb::Dns(answers) = &step.verb {
+                for (_, answer) in answers {
+                    slowest_lookup = slowest_lookup.max(answer.after);
+                }
+            }
+        }
         Self {
             scenario,
             pending: BTreeMap::new(),
             given: BTreeMap::new(),
+            slowest_lookup,
             step: None,
         }
     }
@@ -211,10 +222,11 @@ impl<'a> PendingCommands<'a> {
         let node = &self.scenario.nodes[host.index()];
         let broadcast = node.serf.broadcast_timeout;
         let timeouts = match command {
-            // Each address takes one exchange.
+            // Each target takes one lookup, and each address one exchange.
             Command::Join { targets, .. } => {
                 let exchanges = targets.len() * addresses_max.max(1);
                 scaled(node.swim.stream_timeout * 2, exchanges as u64, 1)
+                    + scaled(self.slowest_lookup, targets.len() as u64, 1)
             }
             Command::Leave => broadcast * 2 + node.serf.leave_propagate_delay,
             Command::Rejoin

@@ -298,22 +298,35 @@ fn dns(value: &Value<'_>, names: &Names) -> Parsed<Verb> {
                 "dns: invalid name \"{name}\": expected a name with a dot that is not the name of a node"
             )));
         }
-        let answer = match value.text() {
-            Ok(text) => {
-                if addresses(text, &value, names).is_ok() {
-                    let (name, text) = (name.clone(), text.to_owned());
-                    value.warn(Doubt::DnsError { name, text });
-                }
-                Answer::Error(text.to_owned())
-            }
-            Err(_) => {
-                let ips = value.texts(|text, item| addresses(text, item, names))?;
-                Answer::Addresses(ips.concat())
+        let answer = if value.is_table() {
+            value.whole(|table| {
+                Ok(Answer {
+                    result: dns_result(&name, &table.need("answer")?, names)?,
+                    after: table.need("after")?.parsed(duration)?,
+                })
+            })?
+        } else {
+            Answer {
+                result: dns_result(&name, &value, names)?,
+                after: Duration::ZERO,
             }
         };
         answers.push((name, answer));
     }
     Ok(Verb::Dns(answers))
+}
+
+/// Parses the list of addresses that `name` resolves to, or the text of its error.
+fn dns_result(name: &str, value: &Value<'_>, names: &Names) -> Parsed<Result<Vec<IpAddr>, String>> {
+    let Ok(text) = value.text() else {
+        let ips = value.texts(|text, item| addresses(text, item, names))?;
+        return Ok(Ok(ips.concat()));
+    };
+    if addresses(text, value, names).is_ok() {
+        let (name, text) = (name.to_owned(), text.to_owned());
+        value.warn(Doubt::DnsError { name, text });
+    }
+    Ok(Err(text.to_owned()))
 }
 
 /// Parses a word of a DNS answer: an IP address, or nodes.

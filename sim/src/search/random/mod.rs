@@ -1,6 +1,7 @@
 //! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`), load
-//! (`load.rs`, `restarts.rs`) or rollouts (`rollout.rs`). Each of the others has a phase of faults
-//! and then a calm phase, in which every fault has ended and the cluster must converge.
+//! (`load.rs`, `restarts.rs`), rollouts (`rollout.rs`) or joins (`discovery.rs`). Each of the others
+//! has a phase of faults and then a calm phase, in which every fault has ended and the cluster must
+//! converge.
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 
@@ -11,6 +12,7 @@ use crate::scenario::writer::ScenarioWriter;
 use crate::scenario::{EDITIONS, Edition};
 
 mod calm;
+mod discovery;
 mod faults;
 mod head;
 mod incident;
@@ -174,9 +176,12 @@ struct RandomScenario {
     writer: ScenarioWriter,
 }
 
-/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load or a rollout, even
-/// ones any combination of faults.
+/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load, a rollout or a
+/// join, even ones any combination of faults.
 pub fn scenario(seed: u64) -> String {
+    if seed % 16 == 11 {
+        return discovery::scenario(seed);
+    }
     if seed % 16 == 7 {
         return load::scenario(seed);
     }

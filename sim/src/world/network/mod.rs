@@ -17,6 +17,7 @@ mod trail;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use villein_core::io::{Host, ResolveError};
 use villein_core::{Activity, Name, Time};
@@ -305,11 +306,15 @@ impl<'a> Network<'a> {
 
     /// Returns the length of the longest list of addresses that the name server returns.
     pub(crate) fn addresses_max(&self) -> usize {
-        let addresses = self.names.values().map(|answer| match answer {
-            Answer::Addresses(ips) => ips.len(),
-            Answer::Error(_) => 0,
-        });
-        addresses.max().unwrap_or(0)
+        let lists = self.names.values().flat_map(|answer| &answer.result);
+        lists.map(Vec::len).max().unwrap_or(0)
+    }
+
+    /// Returns how much longer than usual the lookup of a name takes.
+    pub(crate) fn lookup_delay(&self, name: &str) -> Duration {
+        self.names
+            .get(name)
+            .map_or(Duration::ZERO, |answer| answer.after)
     }
 
     /// Looks a name up.
@@ -318,11 +323,10 @@ impl<'a> Network<'a> {
         Host { name, port }: &Host,
         hosts: &Hosts<'_>,
     ) -> Result<Box<[SocketAddr]>, ResolveError> {
-        let answer: Result<Box<[SocketAddr]>, ResolveError> = match self.names.get(name) {
-            Some(Answer::Addresses(ips)) => {
-                Ok(ips.iter().map(|ip| SocketAddr::new(*ip, *port)).collect())
-            }
-            Some(Answer::Error(text)) => Err(ResolveError(text.clone())),
+        let result = self.names.get(name).map(|answer| &answer.result);
+        let answer: Result<Box<[SocketAddr]>, ResolveError> = match result {
+            Some(Ok(ips)) => Ok(ips.iter().map(|ip| SocketAddr::new(*ip, *port)).collect()),
+            Some(Err(text)) => Err(ResolveError(text.clone())),
             None => Err(ResolveError(format!("lookup {name}: no such host"))),
         };
         let runs = |addr: &SocketAddr| {
