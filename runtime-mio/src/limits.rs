@@ -50,8 +50,8 @@ pub(crate) const STREAMS_FINISHING_MAX: usize = 128;
 /// Addresses read from a name server's answer. The core contacts no more targets than that in one
 /// join.
 pub(crate) const NAME_ADDRESSES_MAX: usize = villein_core::limits::JOIN_TARGETS_MAX;
-/// Pending name lookups.
-pub(crate) const NAMES_WAITING_MAX: usize = 64;
+/// Pending name lookups: one for each retry-join target, and some for join commands.
+pub(crate) const NAMES_WAITING_MAX: usize = villein_core::limits::JOIN_TARGETS_MAX + 64;
 
 // Files and the log.
 

@@ -128,6 +128,13 @@ pub const ENTRY_POINTS_MAX: usize = 1_024;
 pub const JOIN_PING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Time between its pings while it tries the silent ones.
 pub const JOIN_PING_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum pings that it sends over streams in each of those intervals.
+pub(crate) const JOIN_STREAM_PINGS_MAX: usize = 8;
+/// Number of push/pulls after which a retry-join skips the addresses of live members.
+pub(crate) const JOIN_EXCHANGES_ENOUGH: u32 = 5;
+/// Maximum addresses of one retry-join target that wait for a dial. Beyond it, those that the latest
+/// answer omits lose their place.
+pub(crate) const JOIN_WAITING_MAX: usize = 2 * RESOLVED_MAX;
 /// Maximum addresses of one resolved name.
 pub const RESOLVED_MAX: usize = 256;
 /// Maximum commands that wait for their broadcast.

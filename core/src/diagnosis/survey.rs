@@ -9,6 +9,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
+use crate::api::open::Contact;
 use crate::api::why::{Failure, Reason, SendError, Trouble};
 use crate::base::types::{GossipAddr, Name};
 use crate::state::evidence::{Pauses, Restarts, Tcp, UnreadableHost};
@@ -54,8 +55,10 @@ pub(crate) struct Survey {
     pub(crate) unresolved_targets: Vec<String>,
     /// The addresses of its join targets that are not those of subjects, such as a retired seed.
     pub(crate) absent_seeds: Vec<SocketAddr>,
-    /// Set if the asker expects other members, and none answers it.
-    pub(crate) is_cut_off: bool,
+    /// Its join targets whose first lookup has not ended.
+    pub(crate) awaited_targets: Vec<String>,
+    /// Whether the asker reaches its cluster.
+    pub(crate) contact: Contact,
 }
 
 /// A member, or a join target of an asker that is alone.

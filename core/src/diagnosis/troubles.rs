@@ -7,6 +7,7 @@ use super::case::Case;
 use super::explanation::{Advice, Explanation};
 use super::survey::ASKER;
 use super::words::{NAMES_SHOWN, names};
+use crate::api::open::Contact;
 use crate::api::why::{Cause, Trouble};
 use crate::base::faults;
 use crate::base::types::JoinTarget;
@@ -69,6 +70,46 @@ pub(super) fn unresolved_targets(case: &mut Case<'_>) {
     }
     let next = "read the error after 'Failed to resolve' in the agent's log";
     let advice = Advice::new(&causes, next);
+    case.blame(
+        Cause::JoinFailing,
+        ASKER,
+        &[],
+        Explanation::from(headline).advise(advice),
+    );
+}
+
+/// Blames an asker that has yet to reach another member, if it waits for a lookup or if nothing else
+/// explains that.
+pub(super) fn still_joining(case: &mut Case<'_>) {
+    let (name, targets) = (case.survey.name(ASKER), &case.survey.awaited_targets);
+    let is_explained = targets.is_empty() && case.has_fault();
+    if case.survey.contact != Contact::Joining || !case.survey.is_asker_alone() || is_explained {
+        return;
+    }
+    let mut headline = format!("{name} is still joining, and has reached no other member.");
+    let mut causes = Vec::new();
+    if targets.is_empty() {
+        causes.push("its other join targets do not resolve, or have not answered yet");
+    } else {
+        let list = faults::list(targets, NAMES_SHOWN);
+        headline = format!("{headline} It waits for the addresses of {list}.");
+    }
+    if targets
+        .iter()
+        .any(|target| JoinTarget::command(target).is_none())
+    {
+        causes.push("the DNS server is slow or unreachable");
+    }
+    if targets
+        .iter()
+        .any(|target| JoinTarget::command(target).is_some())
+    {
+        causes.push("the command in 'retry_join' is slow or hangs");
+    }
+    let advice = Advice::new(
+        &causes,
+        "try the join targets by hand on this host, and read the agent's log",
+    );
     case.blame(
         Cause::JoinFailing,
         ASKER,

@@ -552,7 +552,13 @@ impl Node {
                     let digest = serf.digest(ctx, LamportTime::default());
                     swim.streams().send(ctx, id, &StreamMessage::Digest(digest));
                 }
-                StreamStep::Begin(id, exchange) => send_state(ctx, swim, serf, id, exchange),
+                StreamStep::Begin(id, exchange) => {
+                    if exchange.kind != ExchangeKind::RetryJoin
+                        || serf.contacts.on_seed_connected(ctx, swim, id)
+                    {
+                        send_state(ctx, swim, serf, id, exchange);
+                    }
+                }
                 StreamStep::Transfer(id) => serf.delivery().on_transfer_connected(ctx, swim, id),
                 StreamStep::AnswerDigest(id, theirs) => {
                     serf.delivery()
@@ -622,7 +628,12 @@ impl Node {
                         ExchangeKind::Periodic => {
                             swim.on_periodic_end(ctx, outcome.exchange, &outcome.result)
                         }
-                        ExchangeKind::Join | ExchangeKind::RetryJoin => {
+                        ExchangeKind::RetryJoin => {
+                            serf.contacts
+                                .on_seed_exchange(ctx, swim, to, outcome.result);
+                            serf.delivery().after_join_step(ctx);
+                        }
+                        ExchangeKind::Join => {
                             serf.contacts
                                 .on_join_exchange(ctx, swim, to, outcome.result);
                             serf.delivery().after_join_step(ctx);

@@ -44,7 +44,7 @@ use crate::serf::reply;
 use crate::serf::run::{ProcessAnswer, Runs, Transport};
 use crate::serf::transfers::{Job, Need, Transfer, Transfers};
 use crate::state::ctx::{Channel, Ctx};
-use crate::swim::Swim;
+use crate::swim::{ExchangeKind, Swim};
 use crate::wire::{Clocks, EventsAt, SerfState};
 
 /// How far [`Delivery::witness_clocks`] follows the clocks of a peer.
@@ -280,6 +280,9 @@ impl Delivery<'_> {
         peer: Peer,
         state: &SerfState,
     ) -> PendingMerge {
+        if peer.kind == Some(ExchangeKind::RetryJoin) && !peer.is_member {
+            self.contacts.on_seed_is_self();
+        }
         let before = self.events.log().time();
         let past = self.history.decide(ctx.config, self.contacts, peer, before);
         let clocks = Clocks {
@@ -329,6 +332,12 @@ impl Delivery<'_> {
         }
         let merge = if is_first || past != Past::Deliver {
             Merge::History
+        } else if let Some(dial) = peer.kind.and_then(|kind| self.contacts.late_dial(kind))
+            && let Some(group) = self.history.on_late_dial(ctx, dial, state, before)
+        {
+            Merge::OtherGroup {
+                informant: group.informant,
+            }
         } else if peer.is_member && self.history.age_max(ctx).is_some() {
             Merge::ByAge
         } else {

@@ -37,18 +37,28 @@
 //! member had before this process started ([`History::age_max`]). It logs them instead of raising
 //! its floor: repair then takes them to the other restarted agents in time, and the new events of
 //! those agents, which have the same Lamport times, are still accepted.
+//!
+//! A *late dial* of a retry-join (`contacts/attempt.rs`) can come long after the first contact, so it
+//! must not skip whatever the peer has. If it reaches the group that this node has joined, it is an
+//! ordinary push/pull. If it finds another group, that group's events are skipped by their age too.
+//! HashiCorp's agents tell no ages, so all of their events then count as past ones.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::{Config, Wire};
+use crate::api::event::Status;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
+use crate::base::types::Slot;
+use crate::serf::contacts::{Contacts, Decides, JoinKind, LateDial, Queued};
 use crate::state::ctx::Ctx;
+use crate::state::members::{Member, Table};
 use crate::swim::ExchangeKind;
+use crate::wire::SerfState;
 
 /// The other side of a push/pull.
 #[derive(Clone, Copy, Debug)]
@@ -204,12 +214,45 @@ impl History {
 
     /// Begins to skip by age, unless this process handles past events. Called at the first contact.
     pub(super) fn begin_skipping_by_age(&mut self, ctx: &Ctx<'_>, contacts: &Contacts) {
+        if !self.has_snapshot && self.wants_skip(ctx.config, contacts) {
+            self.skip_by_age(ctx);
+        }
+    }
+
+    /// Skips the events that are older than this process for a while, if it can fetch their ages.
+    fn skip_by_age(&mut self, ctx: &Ctx<'_>) {
         // To a node that looks like HashiCorp's, members send large events only in push/pulls, and
         // may exit before it could fetch them.
-        let needs_push_pulls = ctx.config.wire == Wire::Memberlist;
-        if !self.has_snapshot && !needs_push_pulls && self.wants_skip(ctx.config, contacts) {
+        if ctx.config.wire != Wire::Memberlist {
             self.skips_by_age_since = Some(ctx.now);
         }
+    }
+
+    /// Returns the peer's group if a late dial has found another one, and the join would have skipped
+    /// its past events. `clock` is this node's event clock before the push/pull.
+    pub(super) fn on_late_dial(
+        &mut self,
+        ctx: &Ctx<'_>,
+        dial: LateDial,
+        state: &SerfState,
+        clock: LamportTime,
+    ) -> Option<OtherGroup> {
+        let may_skip = match dial.queued {
+            Queued::Initial => true,
+            Queued::BeforeContact => !self.has_snapshot,
+            Queued::AfterContact => false,
+        };
+        let retry_join = ctx.config.serf.retry_join.as_ref();
+        let replays = self.replay || retry_join.is_some_and(|retry| retry.replay);
+        if replays || !may_skip {
+            return None;
+        }
+        let mut group = OtherGroup::find(ctx.table, state, dial.reached_at, clock)?;
+        self.skip_by_age(ctx);
+        if self.age_max(ctx).is_none() {
+            group.informant = None;
+        }
+        Some(group)
     }
 
     /// Stops skipping by age, because an operator has asked for the past events.
@@ -223,11 +266,43 @@ impl History {
     }
 }
 
-/// Returns the join that the push/pull with `peer` is part of. A join has no effect on other
-/// push/pulls that happen meanwhile (U-35).
+/// Returns the join that the push/pull with `peer` is part of.
 fn join_with(contacts: &Contacts, peer: Peer) -> Option<JoinKind> {
-    if !peer.is_join_target() {
-        return None;
+    contacts.join_kind(peer.kind?)
+}
+
+/// A group of members that a late dial has found.
+pub(super) struct OtherGroup {
+    /// A member that can tell the ages of the group's events.
+    pub(super) informant: Option<Slot>,
+}
+
+impl OtherGroup {
+    /// Returns `None` if the members in a peer's `state` are the group that this node knew at
+    /// `known_at`. `clock` is this node's event clock before the push/pull.
+    fn find(table: &Table, state: &SerfState, known_at: Time, clock: LamportTime) -> Option<Self> {
+        let listed = state
+            .statuses
+            .iter()
+            .filter_map(|(name, _)| table.named(name));
+        let is_peer = |member: &&Member| member.is_live() && member.name() != table.own().name();
+        let mut members = Vec::from_iter(listed.filter(is_peer));
+        let tells_ages = members.iter().all(|member| member.supports_native());
+        if !tells_ages {
+            // An agent that started with this one may have joined the group a moment ago, and would
+            // make it look known. So judge by HashiCorp's agents alone.
+            members.retain(|member| !member.supports_native());
+        }
+        // The members that this push/pull has brought have no status yet.
+        let is_new =
+            |member: &Member| member.status == Status::None || member.status_since > known_at;
+        let new_member = members.iter().find(|member| is_new(member))?;
+        // If only some are new, this node's own group has probably grown. But if that group has had
+        // no event so far, the peer's events are more likely to come from elsewhere.
+        if clock.0 > 1 && !members.iter().all(|member| is_new(member)) {
+            return None;
+        }
+        let informant = table.slot(new_member.name()).filter(|_| tells_ages);
+        Some(Self { informant })
     }
-    contacts.join_kinds().next()
 }

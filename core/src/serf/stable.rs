@@ -10,6 +10,7 @@ use crate::serf::contacts::Contacts;
 use crate::serf::contacts::former::FormerMembers;
 use crate::serf::snapshot::{SnapshotFile, record_clock};
 use crate::state::ctx::Ctx;
+use crate::state::members::Table;
 use crate::state::stable::{StableDelivery, StableExpiries, StableJoins, StableSerf};
 use crate::state::timer::Timer;
 use crate::swim::Swim;
@@ -93,12 +94,39 @@ pub(crate) fn load(
 }
 
 /// Gives a layer that was loaded from `old` what the same process still needs after a move.
-pub(crate) fn take_over(serf: &mut Serf, old: &Serf) {
-    serf.history.clone_from(&old.history);
-    serf.events.take_over(&old.events);
-    serf.queries.responder.clone_from(&old.queries.responder);
-    serf.runs.offers.clone_from(&old.runs.offers);
-    serf.contacts.take_over(&old.contacts);
+pub(crate) fn take_over(serf: &mut Serf, table: &Table, old: &Serf, old_table: &Table) {
+    let Serf {
+        history,
+        refuted,
+        declared,
+        intents,
+        contacts,
+        events,
+        queries,
+        runs,
+        // `load` has restored or rebuilt these.
+        leaving: _,
+        coalescer: _,
+        snapshot: _,
+        // These belong to commands and messages that the move ends.
+        leave: _,
+        waits: _,
+        tags: _,
+        direct: _,
+        why: _,
+        // Other members repeat these in push/pulls, or are asked again.
+        prunes: _,
+        inheritance: _,
+        releases: _,
+    } = old;
+    serf.history.clone_from(history);
+    serf.intents.clone_from(intents);
+    serf.declared.clone_from(declared);
+    serf.refuted = *refuted;
+    serf.contacts.take_over(contacts, old_table, table);
+    serf.events.take_over(events);
+    serf.queries.take_over(queries);
+    serf.runs.take_over(runs);
 }
 
 /// Tells the application and other members of this node's new address.

@@ -213,6 +213,11 @@ impl Swim {
         &mut self.shared.streams
     }
 
+    /// Returns the number of running push/pulls of a kind.
+    pub(crate) fn count_exchanges(&self, kind: ExchangeKind) -> usize {
+        self.shared.streams.count_exchanges(kind)
+    }
+
     /// Pings members on a client's request.
     pub(crate) fn ping(&mut self, ctx: &mut Ctx<'_>, id: RequestId, names: Vec<Name>) {
         self.on_demand.start(ctx, &mut self.shared, id, names);
@@ -296,8 +301,17 @@ impl Swim {
         old: &Self,
         from: crate::base::types::GossipAddr,
     ) {
-        self.rules.inherit(&old.rules, from);
-        self.shared.silence.inherit(ctx, &old.shared.silence);
+        let Self {
+            rules,
+            shared,
+            // These concern pings from or to the old address.
+            prober: _,
+            on_demand: _,
+            predecessors: _,
+            pinged_at: _,
+        } = old;
+        self.rules.inherit(rules, from);
+        self.shared.inherit(ctx, shared);
     }
 
     /// Changes this node's metadata and announces it.

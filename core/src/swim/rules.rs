@@ -122,7 +122,15 @@ impl Rules {
     /// See [`Claims::inherit`].
     #[cfg(feature = "record")]
     pub(super) fn inherit(&mut self, old: &Self, from: crate::base::types::GossipAddr) {
-        self.claims.inherit(&old.claims, from);
+        let Self {
+            claims,
+            // The checkpoint has the incarnation.
+            own: _,
+            // The next probes find these members again.
+            suspects: _,
+            stopping: _,
+        } = old;
+        self.claims.inherit(claims, from);
     }
 
     /// Announces this node for the first time, or again after a leave.

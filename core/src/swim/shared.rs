@@ -162,6 +162,27 @@ impl Shared {
         self.streams.open_ping(ctx, to, ping, deadline);
     }
 
+    /// Continues after this process has moved to another address.
+    #[cfg(feature = "record")]
+    pub(super) fn inherit(&mut self, ctx: &mut Ctx<'_>, old: &Self) {
+        let Self {
+            silence,
+            // These describe the traffic and the links of the old address.
+            pings: _,
+            streams: _,
+            budgets: _,
+            relays: _,
+            awareness: _,
+            same_address: _,
+            // The timers start afresh.
+            schedule: _,
+            probe_phase: _,
+            // This is empty between two inputs.
+            events: _,
+        } = old;
+        self.silence.inherit(ctx, silence);
+    }
+
     /// Pings an address without a live member, by datagram or over a stream. Without a `name`, any
     /// agent at the address answers.
     pub(crate) fn ping_absent(
@@ -196,6 +217,19 @@ impl Shared {
         let mut ping = ping(ctx.config, seq, &"".into());
         ping.source = Some(reply_to(ctx.config));
         ctx.send(Activity::Serf, to, &[Message::Ping(ping)]);
+    }
+
+    /// Same as [`Self::ping_join_target`], over a stream that ends at `deadline`.
+    pub(crate) fn ping_join_target_by_stream(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        addr: SocketAddr,
+        deadline: Time,
+    ) {
+        let seq = self.pings.new_seq(ctx.rng);
+        self.pings.expect(seq, PingPurpose::JoinTarget(Addr(addr)));
+        let ping = ping(ctx.config, seq, &"".into());
+        self.streams.open_ping(ctx, addr, ping, deadline);
     }
 
     /// Pings an unproven member that seems to exist, for example because it has pinged this node.

@@ -88,7 +88,13 @@ impl Silence {
     /// whether the new address works.
     #[cfg(feature = "record")]
     pub(super) fn inherit(&mut self, ctx: &mut Ctx<'_>, old: &Self) {
-        self.answered_at = old.answered_at;
+        let Self {
+            answered_at,
+            // The rounds start over, and the members have other slots.
+            has_pinged: _,
+            responder: _,
+        } = old;
+        self.answered_at = *answered_at;
         ctx.arm(Timer::Silence, ctx.now);
     }
 

@@ -33,8 +33,8 @@ struct Lookup {
 }
 
 /// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
-/// at most four at a time: two for joins, and two for its seeds. So the limit of pending lookups
-/// is only a safeguard.
+/// at most one for each target, and one for a join command. So the limit of pending lookups is
+/// only a safeguard.
 pub(crate) struct Resolver {
     waker: Arc<Waker>,
     commands: Vec<Arc<dyn SeedCommand>>,

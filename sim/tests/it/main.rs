@@ -13,6 +13,7 @@ mod controls;
 mod defects;
 mod deliveries;
 mod determinism;
+mod discovery;
 mod editions;
 mod expectations;
 mod experiment;

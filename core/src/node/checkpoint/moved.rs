@@ -7,6 +7,9 @@
 //!
 //! Unlike after an upgrade, the driver goes on, with events and runs in its queue and writes on their
 //! way to the disk. So the new node also takes over the records of those, which have no address in them.
+//!
+//! Each `take_over` and `inherit` names every field of the old part, without `..`, so that the compiler
+//! asks what a move does with a new field.
 
 use alloc::vec::Vec;
 
@@ -43,14 +46,42 @@ impl Node {
             }
         }
         let mut node = stable::load(state, &encode(&more), entropy)?;
-        node.snapshot.clone_from(&self.snapshot);
+        let Self {
+            table,
+            snapshot,
+            evidence,
+            queues,
+            swim: old_swim,
+            serf,
+            // The checkpoint has these, and the members of the table.
+            config: _,
+            keyring: _,
+            phase: _,
+            clock: _,
+            now: _,
+            started: _,
+            // These start afresh.
+            interner: _,
+            timers: _,
+            rng: _,
+            // These describe the network at the old address.
+            coordinates: _,
+            rejected: _,
+            sources: _,
+            // These last for one input.
+            scratch: _,
+            measured: _,
+            notes: _,
+        } = self;
+        node.snapshot.clone_from(snapshot);
         node.snapshot.needs_rewrite = true;
-        node.queues.persists = self.queues.persists;
-        node.evidence.clone_from(&self.evidence);
-        crate::serf::stable::take_over(&mut node.serf, &self.serf);
+        // Queued gossip is dropped, but the ids of the writes must stay unique.
+        node.queues.persists = queues.persists;
+        node.evidence.clone_from(evidence);
+        crate::serf::stable::take_over(&mut node.serf, &node.table, serf, table);
         node.step(at, out, |node, out| {
             node.with(out, |ctx, swim, serf| {
-                swim.inherit(ctx, &self.swim, self.config.advertise);
+                swim.inherit(ctx, old_swim, self.config.advertise);
                 crate::serf::stable::announce_move(serf, ctx, swim)
             });
         });

@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::open::{Contact, Note};
 use crate::base::time::Time;
+use crate::base::types::GossipAddr;
 use crate::serf::contacts::Contacts;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
@@ -107,12 +108,20 @@ impl Contacts {
         self.arm_reconnect(ctx);
     }
 
+    /// Returns `true` if retry-join or a join command has a target that may be another agent than this
+    /// node, whose address is `own`.
+    pub(super) fn has_other_target(&self, own: GossipAddr) -> bool {
+        self.commands.iter().any(|join| join.is_for_others)
+            || self.seeds.all.iter().any(|seed| seed.may_be_other(own))
+    }
+
     fn judge_contact(&self, ctx: &Ctx<'_>, swim: &Swim) -> Contact {
         let expects_others = ctx.table.has_live_others()
             || !ctx.table.failed().is_empty()
             || (self.state.has_forgotten_failed && self.former.are_expected());
         if swim.answered_at().is_none() {
-            let has_targets = self.former.are_expected() || self.joins.has_other_target(ctx.config);
+            let has_targets =
+                self.former.are_expected() || self.has_other_target(ctx.config.advertise);
             if expects_others || has_targets {
                 Contact::Joining
             } else {

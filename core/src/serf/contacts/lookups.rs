@@ -1,96 +1,90 @@
-//! Looks up the names of the retry-join targets while this node reaches no other member, or is joining.
+//! The lookups of host names that the driver has not answered yet.
 //!
-//! The name of a new pod may resolve seconds after its start, and seeds may return at other
-//! addresses. The next join attempt would find that out only after `retry_interval`. So each tick of
-//! `reconnect.rs` resolves the names, one after the other, and pings the addresses that are new.
-//!
-//! These lookups are no join attempts: they do not count towards the retry limit, log no errors,
-//! and do not wait in the queue of joins, where a slow name server would delay an operator's join.
+//! A name server can hang for many seconds. So each target has its own lookup, and nothing waits for
+//! the lookup of another target. Retry-join and reconnects share that lookup, so that they do not
+//! ask twice. A join command always asks anew, because the operator may just have fixed the name.
 
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
 use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::io::ResolveId;
-use crate::api::open::Contact;
-use crate::base::types::{JoinTarget, TargetAddr};
-use crate::serf::contacts::Contacts;
+use crate::api::io::{Host, Output, ResolveError, ResolveId};
+use crate::base::types::{Addr, JoinTarget, TargetAddr};
 use crate::state::ctx::Ctx;
-use crate::state::timer::Timer;
-use crate::swim::Swim;
 
-/// The lookup that the driver has not answered yet.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct SeedLookup {
-    pub(super) id: ResolveId,
-    /// The position of the name among the retry-join targets.
-    index: usize,
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Lookups {
+    last_id: u64,
+    shared: BTreeMap<JoinTarget, Lookup>,
 }
 
-fn targets<'a>(ctx: &Ctx<'a>) -> &'a [JoinTarget] {
-    let retry_join = ctx.config.serf.retry_join.as_ref();
-    retry_join.map_or(&[], |retry| &retry.targets)
+/// A shared lookup, and what is done with its answer apart from storing it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Lookup {
+    id: ResolveId,
+    /// Most lookups repeat every few seconds, so only the periodic check of the seeds sets this.
+    pub(super) logs_error: bool,
+    /// An absent address to contact, unless the answer no longer lists it.
+    pub(super) reconnects_to: Option<Addr>,
 }
 
-impl Contacts {
-    pub(super) fn wants_lookups(&self, ctx: &Ctx<'_>) -> bool {
-        (self.contact() != Contact::Connected || ctx.timers.is_armed(Timer::JoinPings))
-            && targets(ctx).iter().any(JoinTarget::is_name)
+impl Lookups {
+    /// Asks the driver for the addresses of a host name. The caller waits for the returned id.
+    pub(super) fn ask(&mut self, ctx: &mut Ctx<'_>, name: String, port: u16) -> ResolveId {
+        self.last_id = self.last_id.saturating_add(1);
+        let id = ResolveId(self.last_id);
+        let host = Box::new(Host { name, port });
+        ctx.out.push(Output::Resolve { id, host });
+        id
     }
 
-    /// Starts with the first name, unless the lookups of an earlier tick are still running.
-    pub(super) fn begin_lookups(&mut self, ctx: &mut Ctx<'_>) {
-        if self.lookup.is_none() {
-            self.look_up_from(ctx, 0);
-        }
-    }
-
-    fn look_up_from(&mut self, ctx: &mut Ctx<'_>, first: usize) {
-        if !ctx.is_member() || !self.wants_lookups(ctx) {
-            return;
-        }
-        for (index, target) in targets(ctx).iter().enumerate().skip(first) {
-            if let TargetAddr::Host(name, port) = target.read(ctx.config.advertise.port()) {
-                let id = self.joins.resolve(ctx, name, port);
-                self.lookup = Some(SeedLookup { id, index });
-                return;
-            }
-        }
-    }
-
-    /// Handles the result of a lookup, and starts the next one. `addrs` is empty after an error.
-    pub(super) fn on_lookup(
+    /// Starts the shared lookup of a target, unless it is running. Returns that lookup, or `None` if
+    /// the target is not a name.
+    pub(super) fn request(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        lookup: SeedLookup,
-        addrs: &[SocketAddr],
-    ) {
-        if let Some(target) = targets(ctx).get(lookup.index)
-            && !addrs.is_empty()
-        {
-            self.update_seeds(ctx, swim, target, addrs);
-        }
-        self.look_up_from(ctx, lookup.index + 1);
-    }
-
-    /// Stores the addresses of a retry-join target, and pings those that are new.
-    pub(super) fn update_seeds(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
         target: &JoinTarget,
-        addrs: &[SocketAddr],
-    ) {
-        let own = ctx.config.advertise;
-        let known = self.joins.target_addrs(own);
-        let endpoints = self.joins.own_ports(ctx.config).endpoints(target, addrs);
-        self.joins.seeds.set(target.clone(), &endpoints);
-        self.joins.drop_outdated();
-        for seed in self.absent_seeds(ctx.table, own) {
-            if !known.contains(&seed) && ctx.is_member() {
-                self.ping_seed(ctx, swim, seed);
-            }
+    ) -> Option<&mut Lookup> {
+        if !self.is_running(target)
+            && let TargetAddr::Host(name, port) = target.read(ctx.config.advertise.port())
+        {
+            let lookup = Lookup {
+                id: self.ask(ctx, name, port),
+                logs_error: false,
+                reconnects_to: None,
+            };
+            self.shared.insert(target.clone(), lookup);
         }
+        self.shared.get_mut(target)
     }
+
+    pub(super) fn is_running(&self, target: &JoinTarget) -> bool {
+        self.shared.contains_key(target)
+    }
+
+    /// Ends the shared lookup with this id, if there is one.
+    pub(super) fn finish(&mut self, id: ResolveId) -> Option<(JoinTarget, Lookup)> {
+        let (target, _) = self.shared.iter().find(|(_, lookup)| lookup.id == id)?;
+        self.shared.remove_entry(&target.clone())
+    }
+}
+
+/// The driver's answer to a lookup.
+pub(super) type Resolved = Result<Box<[SocketAddr]>, ResolveError>;
+
+/// Returns at least one address, or else the reason why the target has none.
+pub(super) fn found_addrs(
+    target: &JoinTarget,
+    result: Resolved,
+) -> Result<Box<[SocketAddr]>, String> {
+    let addrs = result.map_err(|ResolveError(reason)| reason)?;
+    if addrs.is_empty() {
+        let (host, _) = target.host_and_port(0)?;
+        return Err(format!("lookup {host}: no such host"));
+    }
+    Ok(addrs)
 }

@@ -7,7 +7,7 @@
 //! | Addresses | Kept in | Contacted by |
 //! |---|---|---|
 //! | Targets of a join command | `join.rs` | `join.rs` |
-//! | *Seeds*: the retry-join targets | `seeds.rs` | `retry_join.rs`, `reconnect.rs` |
+//! | *Seeds*: the retry-join targets | `seeds.rs` | `attempt.rs`, `reconnect.rs` |
 //! | *Entry points*: where a join command found a member | `entry_points.rs` | `reconnect.rs` |
 //! | Failed members | the member table | `reconnect.rs` |
 //! | *Former members*: from the snapshot, or reaped | `former.rs` | `former.rs`, `reconnect.rs` |
@@ -17,9 +17,14 @@
 //! stay apart (U-45). Like Serf, Villein does not contact a member that announced its leave or was
 //! pruned.
 //!
+//! To follow a retry-join, start with `retry_join.rs`, which decides when an attempt runs, and go on to
+//! `attempt.rs`, which has its rules. `answers.rs` passes on the results of `lookups.rs`.
+//!
 //! This file keeps the lists up to date as members come and go. `contact.rs` tells whether the
-//! cluster has been found, and `lookups.rs` follows the names of the seeds while it has not.
-//! `recheck.rs` keeps the outdated address of a name from being contacted.
+//! cluster has been found.
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,9 +37,11 @@ use crate::formats::snapshot::Parsed;
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::timer::Timer;
-use crate::swim::Swim;
+use crate::state::timers::Timers;
+use crate::swim::{ExchangeKind, Swim};
 
-mod candidates;
+mod answers;
+mod attempt;
 mod contact;
 mod departures;
 mod endpoint;
@@ -45,32 +52,43 @@ mod join_kind;
 mod lookups;
 #[cfg(feature = "record")]
 mod own_move;
-mod recheck;
 mod reconnect;
 mod retry_join;
 mod seeds;
+mod tally;
 
+use attempt::Attempt;
 use contact::ContactState;
 use departures::Departures;
+use endpoint::Ports;
 use entry_points::EntryPoints;
 use former::{FormerMembers, Peer};
-use join::Joins;
-pub(super) use join_kind::{Decides, JoinKind, Queued};
-use lookups::SeedLookup;
-use recheck::Recheck;
+use join::CommandJoin;
+pub(super) use join_kind::{Decides, JoinKind, LateDial, Queued};
+use lookups::Lookups;
 use reconnect::Reconnects;
+use seeds::Seeds;
 
 /// The addresses at which this node looks for its cluster, and the state of its joins and
 /// reconnects.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Contacts {
-    joins: Joins,
+    /// See [`Options::bind_port`](crate::Options::bind_port).
+    bind_port: Option<u16>,
+    /// The join commands, of which only the first is running.
+    commands: VecDeque<CommandJoin>,
+    seeds: Seeds,
+    lookups: Lookups,
+    /// The running attempt of retry-join.
+    attempt: Option<Attempt>,
+    /// Number of attempts that failed before the first success.
+    retries: u32,
+    /// Set once an attempt has succeeded.
+    has_joined: bool,
     entry_points: EntryPoints,
     departures: Departures,
     former: FormerMembers,
     reconnects: Reconnects,
-    lookup: Option<SeedLookup>,
-    recheck: Option<Recheck>,
     state: ContactState,
 }
 
@@ -84,15 +102,19 @@ impl Contacts {
             ctx.arm(Timer::RetryJoin, ctx.now);
         }
         Self {
-            joins: Joins::new(bind_port),
+            bind_port,
+            commands: VecDeque::new(),
+            seeds: Seeds::new(ctx.config, Ports::new(ctx.config, bind_port)),
+            lookups: Lookups::default(),
+            attempt: None,
+            retries: 0,
+            has_joined: false,
             entry_points: EntryPoints::default(),
             departures: Departures::default(),
             former: snapshot
                 .map(|parsed| FormerMembers::new(ctx.now, ctx.config, parsed))
                 .unwrap_or_default(),
             reconnects: Reconnects::new(ctx),
-            lookup: None,
-            recheck: None,
             state: ContactState::new(),
         }
     }
@@ -192,7 +214,7 @@ impl Contacts {
         if self.contact() == Contact::Connected {
             // Without its former member, the tombstone of a seed would pass for that of one that has
             // left (`absent_seeds`).
-            let seeds = &self.joins.seeds;
+            let seeds = &self.seeds;
             self.former.expire(ctx, |table, name, addr| {
                 seeds.contains(addr.into()) && table.slot(name).is_some()
             });
@@ -209,13 +231,41 @@ impl Contacts {
     pub(super) fn moved(&self) -> impl Iterator<Item = &Slot> {
         self.departures.moved()
     }
+
+    /// Checks that each unfinished join waits for a lookup, a stream or a timer.
+    pub(crate) fn check(&self, swim: &Swim, timers: &Timers) -> Result<(), String> {
+        if self.attempt.is_some() != timers.is_armed(Timer::JoinPings) {
+            return Err("the attempt of retry-join and its timer are inconsistent".into());
+        }
+        let command = self.commands.front();
+        if command.is_some_and(|join| !join.is_running()) {
+            return Err("the first join command waits for nothing".into());
+        }
+        for (kind, is_dialing) in [
+            (
+                ExchangeKind::Join,
+                command.is_some_and(CommandJoin::is_dialing),
+            ),
+            (
+                ExchangeKind::RetryJoin,
+                self.attempt.as_ref().is_some_and(Attempt::is_dialing),
+            ),
+        ] {
+            if swim.count_exchanges(kind) != usize::from(is_dialing) {
+                return Err(alloc::format!(
+                    "a join and its streams of kind {kind:?} are inconsistent"
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(feature = "record")]
 impl Contacts {
     /// Returns `true` once a retry-join has succeeded.
     pub(super) const fn has_joined(&self) -> bool {
-        self.joins.has_joined
+        self.has_joined
     }
 
     /// Returns the former members in the format of the stable checkpoint.
@@ -233,12 +283,12 @@ impl Contacts {
     }
 
     pub(super) const fn bind_port(&self) -> Option<u16> {
-        self.joins.bind_port
+        self.bind_port
     }
 
     /// Continues after an upgrade, and starts to look for the members that are missing.
     pub(super) fn load(&mut self, ctx: &mut Ctx<'_>, has_joined: bool, former: FormerMembers) {
-        self.joins.has_joined = has_joined;
+        self.has_joined = has_joined;
         self.former = former;
         if !self.former.is_empty() {
             ctx.arm(Timer::SnapshotJoin, ctx.now);

@@ -4,8 +4,10 @@ use alloc::vec::Vec;
 
 use crate::base::rng::Purpose;
 use crate::serf::contacts::Contacts;
+use crate::serf::contacts::attempt::Attempt;
 use crate::serf::contacts::former::Candidate;
 use crate::state::ctx::Ctx;
+use crate::state::members::Table;
 use crate::swim::{ExchangeKind, Swim};
 
 /// Number of live members with which a node starts a push/pull after its move.
@@ -13,16 +15,40 @@ const CONTACTED: usize = 2;
 
 impl Contacts {
     /// Continues with what the node that this one replaces has known of its cluster.
-    pub(in crate::serf) fn take_over(&mut self, old: &Self) {
-        self.state.clone_from(&old.state);
-        self.entry_points.clone_from(&old.entry_points);
-        self.joins.retries = old.joins.retries;
-        self.joins.seeds.clone_from(&old.joins.seeds);
-        self.former.take_over(&old.former);
+    pub(in crate::serf) fn take_over(&mut self, old: &Self, old_table: &Table, table: &Table) {
+        let Self {
+            seeds,
+            attempt,
+            retries,
+            entry_points,
+            departures,
+            former,
+            reconnects,
+            state,
+            // The checkpoint has these.
+            bind_port: _,
+            has_joined: _,
+            // The driver has dropped these.
+            commands: _,
+            lookups: _,
+        } = old;
+        self.seeds.take_over(seeds);
+        // An attempt without a result starts over, but nothing would repeat its late dials.
+        self.attempt = attempt.clone().filter(Attempt::is_completed);
+        self.retries = *retries;
+        self.departures.take_over(departures, old_table, table);
+        self.former.take_over(former);
+        self.reconnects.take_over(reconnects);
+        self.entry_points.clone_from(entry_points);
+        self.state.clone_from(state);
     }
 
     /// Looks for the cluster at once, because nobody knows this node's new address.
     pub(in crate::serf) fn on_own_move(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.resume(ctx);
+        }
+        self.arm_reconnect(ctx);
         // Those that have failed last were probably only out of reach.
         let mut failed = Vec::from_iter(ctx.table.failed_members());
         failed.sort_by_key(|member| ctx.table.status_age(member, ctx.now));

@@ -1,4 +1,5 @@
 //! Retry-join (cli.md 3.7): keeps this node connected to its configured targets, the *seeds*.
+//! This file decides when an attempt runs, and `attempt.rs` what it does.
 //!
 //! | State | When the timer fires | Delay |
 //! |---|---|---|
@@ -14,19 +15,21 @@
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use crate::api::command::{ExchangeError, JoinError};
 use crate::api::config::RetryJoin;
 use crate::api::event::{Event, ShutdownReason};
+use crate::api::io::StreamId;
 use crate::api::log::Log;
 use crate::api::why::Cause;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::nanos;
 use crate::base::types::{Addr, GossipAddr};
 use crate::serf::contacts::Contacts;
-use crate::serf::contacts::join::Origin;
-use crate::serf::contacts::join_kind::{Decides, JoinKind, Queued};
+use crate::serf::contacts::attempt::{Attempt, Parts};
+use crate::serf::contacts::join_kind::Queued;
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::timer::Timer;
@@ -42,41 +45,141 @@ impl Contacts {
         swim: &mut Swim,
         is_first: bool,
     ) {
-        if !ctx.is_member() {
+        // A running attempt arms the timer again at its end.
+        if !ctx.is_member() || self.attempt.is_some() {
             return;
         }
         let Some(retry) = &ctx.config.serf.retry_join else {
             return;
         };
-        let targets = retry.targets.clone();
-        let replay = retry.replay;
-        let queued = if !is_first {
-            Queued::AfterContact
-        } else if self.joins.has_joined || self.joins.retries > 0 {
-            Queued::BeforeContact
-        } else {
-            Queued::Initial
-        };
-        let kind = JoinKind {
-            decides: Decides::Settings,
-            queued,
-        };
-        // If a seed is still live after an earlier join, only resolve the names again. After an
-        // upgrade `seeds` is empty, so a full join is needed to find their addresses.
-        if self.joins.has_joined && !self.joins.seeds.is_empty() {
+        // After an upgrade the names have no addresses, so a full join is needed to find them.
+        if self.has_joined && self.seeds.has_addrs() {
             if self.has_live_seed(ctx.table, ctx.config.advertise) {
-                self.queue_join(ctx, swim, Origin::Refresh, targets, kind, replay);
+                // Each answer arms the timer again.
+                for seed in &self.seeds.all {
+                    if let Some(lookup) = self.lookups.request(ctx, &seed.target) {
+                        lookup.logs_error = true;
+                    }
+                }
                 return;
             }
             ctx.log(Log::SeedsGone);
         }
-        ctx.log(Log::RetryJoin(replay));
-        self.queue_join(ctx, swim, Origin::Retry, targets, kind, replay);
+        ctx.log(Log::RetryJoin(retry.replay));
+        ctx.log(Log::Joining(retry.targets.clone(), retry.replay));
+        let queued = if !is_first {
+            Queued::AfterContact
+        } else if self.has_joined || self.retries > 0 {
+            Queued::BeforeContact
+        } else {
+            Queued::Initial
+        };
+        self.attempt = Some(Attempt::new(ctx.now, &self.seeds, queued));
+        self.drive_attempt(ctx, swim, Attempt::on_start);
+    }
+
+    /// Passes an event to the running attempt, if there is one, and lets it go on.
+    pub(super) fn drive_attempt(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        event: impl FnOnce(&mut Attempt, &mut Ctx<'_>, &mut Parts<'_>),
+    ) {
+        let Some(mut attempt) = self.attempt.take() else {
+            return;
+        };
+        let was_completed = attempt.is_completed();
+        let mut parts = Parts {
+            swim,
+            seeds: &mut self.seeds,
+            lookups: &mut self.lookups,
+        };
+        event(&mut attempt, ctx, &mut parts);
+        let goes_on = attempt.advance(ctx, &mut parts);
+        let completes = attempt.is_completed() && !was_completed;
+        self.has_joined |= completes;
+        if goes_on {
+            self.attempt = Some(attempt);
+        } else {
+            self.end_attempt(ctx, swim, attempt);
+        }
+        // Start reconnecting if the attempt has found seed addresses that no live member has.
+        if completes || !goes_on {
+            self.arm_reconnect(ctx);
+        }
+    }
+
+    fn end_attempt(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, attempt: Attempt) {
+        ctx.timers.disarm(Timer::JoinPings);
+        swim.shared.pings.forget_join_targets();
+        if attempt.is_completed() {
+            for seed in &mut self.seeds.all {
+                seed.waiting.clear();
+            }
+            self.arm_seed_check(ctx);
+        } else {
+            self.retry_later(ctx, attempt.tally.errors);
+        }
+    }
+
+    /// Handles the ack of an address that an attempt has pinged.
+    pub(in crate::serf) fn on_join_ack(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, addr: Addr) {
+        self.drive_attempt(ctx, swim, |attempt, _, parts| {
+            attempt.on_ack(parts.seeds, addr)
+        });
+    }
+
+    pub(in crate::serf) fn on_join_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        self.drive_attempt(ctx, swim, Attempt::on_timer);
+    }
+
+    /// Handles the connection of an attempt's dial. Returns `true` if the push/pull may begin, and
+    /// otherwise closes the stream.
+    pub(crate) fn on_seed_connected(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        id: StreamId,
+    ) -> bool {
+        let attempt = self.attempt.as_ref();
+        let is_outdated = attempt.is_some_and(|attempt| attempt.is_dial_outdated(ctx, &self.seeds));
+        if is_outdated {
+            swim.streams().abort(ctx, id);
+            self.drive_attempt(ctx, swim, |attempt, _, _| attempt.take_back_dial());
+        }
+        !is_outdated
+    }
+
+    /// Handles an attempt's push/pull whose peer is this node. Its end follows.
+    pub(in crate::serf) const fn on_seed_is_self(&mut self) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.on_reached_itself();
+        }
+    }
+
+    /// Handles the end of an attempt's push/pull with one address.
+    pub(crate) fn on_seed_exchange(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        to: SocketAddr,
+        result: Result<(), ExchangeError>,
+    ) {
+        self.drive_attempt(ctx, swim, |attempt, ctx, parts| {
+            attempt.on_exchange(ctx, parts, Addr(to), result)
+        });
+    }
+
+    /// Returns the running attempt, unless only its late dials are left.
+    pub(super) fn incomplete_attempt(&self) -> Option<&Attempt> {
+        self.attempt
+            .as_ref()
+            .filter(|attempt| !attempt.is_completed())
     }
 
     /// Schedules the next attempt to reach the retry-join targets. A retry limit of N allows N + 1
     /// attempts; 0 means no limit (cli.md 3.7).
-    pub(super) fn retry_later(&mut self, ctx: &mut Ctx<'_>, errors: Vec<JoinError>) {
+    fn retry_later(&mut self, ctx: &mut Ctx<'_>, errors: Vec<JoinError>) {
         let Some(&RetryJoin { interval, max, .. }) = ctx.config.serf.retry_join.as_ref() else {
             return;
         };
@@ -90,15 +193,15 @@ impl Contacts {
             );
             ctx.record_trouble(Cause::JoinFailing, &text, interval.saturating_mul(3));
         }
-        if self.joins.has_joined {
+        if self.has_joined {
             let jitter = jitter(ctx.rng, interval);
             ctx.log(Log::RetryJoinFailed(errors, interval + jitter));
             ctx.arm_in(Timer::RetryJoin, interval + jitter);
             return;
         }
-        self.joins.retries = self.joins.retries.saturating_add(1);
+        self.retries = self.retries.saturating_add(1);
         // Do not shut down during a leave, because the others might then list this node as failed.
-        if max > 0 && self.joins.retries > max && ctx.is_member() {
+        if max > 0 && self.retries > max && ctx.is_member() {
             ctx.log(Log::RetryJoinExhausted);
             ctx.emit(Event::Shutdown(ShutdownReason::RetryJoinExhausted));
         } else {
@@ -118,7 +221,7 @@ impl Contacts {
                 ..
             } => false,
             JoinError::Contact { reason, .. } => {
-                let has_always_failed = !self.joins.has_joined && self.joins.retries > 0;
+                let has_always_failed = !self.has_joined && self.retries > 0;
                 reason.shows_other_key() || has_always_failed
             }
         }
@@ -127,12 +230,11 @@ impl Contacts {
     /// Returns `true` if another live member has a seed's address, or if there is no other seed to
     /// look for.
     fn has_live_seed(&self, table: &Table, own: GossipAddr) -> bool {
-        let own = Addr::from(own);
-        let seeds = &self.joins.seeds;
-        if seeds.addrs().all(|seed| seed == own) {
+        let seeds = &self.seeds;
+        if self.seed_addrs(own).is_empty() {
             // For the first agent of a service, a host name resolves only to its own address. Keep
             // trying the name while this node is alone (U-47).
-            return table.has_live_others() || !seeds.has_names();
+            return table.has_live_others() || !seeds.has_resolved_name();
         }
         table
             .live_others()
@@ -144,12 +246,12 @@ impl Contacts {
         let Some(&RetryJoin { interval, .. }) = ctx.config.serf.retry_join.as_ref() else {
             return;
         };
-        if !self.joins.has_joined || !ctx.is_member() {
+        if !self.has_joined || !ctx.is_member() {
             return;
         }
         let spread = if !self.has_live_seed(ctx.table, ctx.config.advertise) {
             interval
-        } else if self.joins.seeds.has_names() {
+        } else if self.seeds.has_resolved_name() {
             // A host name may later resolve to members that this node does not know. With a mean
             // jitter of one `interval` per live member, the whole cluster resolves the name about
             // once per `interval`.
@@ -176,7 +278,7 @@ impl Contacts {
         let addr = Addr(addr.socket_addr());
         // Check the seeds only if the member was a seed or this node is now alone. The check scans
         // all live members, which is too costly to repeat when thousands fail at once.
-        if self.joins.seeds.contains(addr) || !ctx.table.has_live_others() {
+        if self.seeds.contains(addr) || !ctx.table.has_live_others() {
             self.arm_seed_check(ctx);
         }
     }
@@ -187,7 +289,7 @@ impl Contacts {
         let Some(&RetryJoin { interval, .. }) = ctx.config.serf.retry_join.as_ref() else {
             return;
         };
-        if self.joins.has_joined {
+        if self.has_joined {
             self.arm_seed_check(ctx);
             return;
         }
@@ -197,11 +299,21 @@ impl Contacts {
     /// Returns the retry-join targets if an attempt has failed and none of them has ever resolved.
     pub(crate) fn unresolved_targets(&self, retry_join: Option<&RetryJoin>) -> Vec<String> {
         match retry_join {
-            Some(retry) if self.joins.retries > 0 && self.joins.seeds.is_empty() => {
+            Some(retry) if self.retries > 0 && !self.seeds.has_addrs() => {
                 retry.targets.iter().map(ToString::to_string).collect()
             }
             _ => Vec::new(),
         }
+    }
+
+    /// Returns the retry-join targets whose first lookup has not ended.
+    pub(crate) fn awaited_targets(&self) -> Vec<String> {
+        let awaited = self
+            .seeds
+            .all
+            .iter()
+            .filter(|seed| seed.awaits_first_answer());
+        awaited.map(|seed| seed.target.to_string()).collect()
     }
 
     /// Returns `true` if no retry-join has succeeded and this node knows no member to contact.
@@ -213,12 +325,12 @@ impl Contacts {
             || !table.failed().is_empty()
             || !self.former.is_empty()
             || !self.departures.is_empty();
-        !self.joins.has_joined && !knows_members
+        !self.has_joined && !knows_members
     }
 
     /// Returns `true` if a join is under way or a retry is scheduled.
     pub(super) fn is_join_pending(&self, timers: &Timers) -> bool {
-        self.joins.is_busy() || timers.is_armed(Timer::RetryJoin)
+        self.attempt.is_some() || !self.commands.is_empty() || timers.is_armed(Timer::RetryJoin)
     }
 }
 

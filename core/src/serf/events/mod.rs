@@ -578,11 +578,28 @@ impl UserEvents {
     /// Continues with the events of the node that this one replaces in the same process, including
     /// those that wait. Fetches start afresh.
     pub(super) fn take_over(&mut self, old: &Self) {
-        self.log.clone_from(&old.log);
-        self.handled.clone_from(&old.handled);
-        self.own.clone_from(&old.own);
-        self.missed.clone_from(&old.missed);
-        self.pace.clone_from(&old.pace);
+        let Self {
+            log,
+            handled,
+            own,
+            missed,
+            pace,
+            // `load` has restored these.
+            coalescer: _,
+            needs_advance: _,
+            // The commands of the events that are not accepted yet get no reply.
+            outbox: _,
+            // These describe the traffic at the old address.
+            flow: _,
+            catch_up: _,
+            serve_budget: _,
+            senders: _,
+        } = old;
+        self.log.clone_from(log);
+        self.handled.clone_from(handled);
+        self.own.clone_from(own);
+        self.missed.clone_from(missed);
+        self.pace.clone_from(pace);
         if old.may_be_past() {
             self.log.discard_waiting(END);
         }

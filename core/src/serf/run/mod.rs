@@ -331,4 +331,16 @@ impl Runs {
             None => ctx.timers.disarm(Timer::Runs),
         }
     }
+
+    /// Continues with the runs whose handlers the driver still has after this node's move.
+    #[cfg(feature = "record")]
+    pub(super) fn take_over(&mut self, old: &Self) {
+        let Self {
+            offers,
+            // The move ends the commands that have asked for runs.
+            asked: _,
+            pace: _,
+        } = old;
+        self.offers.clone_from(offers);
+    }
 }

@@ -224,6 +224,20 @@ impl SingleNode {
         dials
     }
 
+    /// Same as [`Self::dials`], but discards the streams of pings.
+    pub(crate) fn exchanges(&mut self) -> Vec<(StreamId, SocketAddr)> {
+        self.out.retain(|output| {
+            !matches!(
+                output,
+                Output::Stream {
+                    activity: Activity::Probe,
+                    ..
+                }
+            )
+        });
+        self.dials()
+    }
+
     /// Answers the lookups that the node has requested, and those that follow from the answers.
     /// Returns their host names.
     pub(crate) fn resolve(&mut self, result: Result<&[SocketAddr], &str>) -> Vec<String> {

@@ -340,12 +340,16 @@ fn a_lone_node_finds_a_late_name_between_two_attempts_that_count() {
     single.ack(1, ping.seq);
     single.wait(MILLISECOND);
     single.resolve(Ok(&[addr(1)]));
-    let [(id, _)] = single.dials()[..] else {
+    let (own, _) = single.dials()[0];
+    single.refuse(own);
+    super::join_pings::answer_pings(&mut single, &[1]);
+    let [(id, to)] = single.dials()[..] else {
         panic!("and joined when it answers");
     };
+    assert_eq!(to, addr(1));
     history::answer_one(&mut single, id, &view_of([1]));
     assert_eq!(single.node.contact(), Connected);
     single.live(20 * SECOND, |_| true);
     let later = single.resolve(Ok(&[addr(1)]));
-    assert!(later.len() <= 1, "only the attempt goes on: {later:?}");
+    assert!(later.is_empty(), "the lookups have ended: {later:?}");
 }

@@ -33,7 +33,7 @@ pub(super) fn answer_pings(single: &mut SingleNode, live: &[usize]) -> Vec<Socke
 fn serve(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
     let mut dialed = Vec::new();
     for _ in 0..12 {
-        for (id, to) in single.dials() {
+        for (id, to) in single.exchanges() {
             dialed.push(to);
             match live.iter().find(|&&it| addr(it) == to) {
                 Some(&number) => history::answer_one(single, id, &view_of([number])),
@@ -47,11 +47,11 @@ fn serve(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
 }
 
 #[test]
-fn silent_addresses_are_skipped_and_remain_seeds() {
+fn silent_addresses_are_dialed_after_the_join_and_remain_seeds() {
     let mut single = start(&["10.0.0.1", "seeds", "10.0.0.2"]);
     single.resolve(Ok(&[3, 4].map(addr)));
     assert_eq!(answer_pings(&mut single, &[2, 4]).len(), 4);
-    assert_eq!(serve(&mut single, &[2, 4]), [2, 4].map(addr));
+    assert_eq!(serve(&mut single, &[2, 4]), [2, 4, 1, 3].map(addr));
     assert!(single.logs().contains(&Log::JoinCompleted(2)));
     single.sent();
     let mut pinged = Vec::new();
@@ -64,7 +64,7 @@ fn silent_addresses_are_skipped_and_remain_seeds() {
 }
 
 #[test]
-fn silent_addresses_are_tried_unless_an_answer_leads_to_a_member() {
+fn pings_decide_only_the_order() {
     for (answering, order) in [(&[][..], [1, 2, 3]), (&[3], [3, 1, 2])] {
         let mut single = start(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
         answer_pings(&mut single, answering);
@@ -93,7 +93,7 @@ fn a_slow_command_delays_neither_an_address_nor_an_operator() {
             .contains(&"exec=aws#1".into())
     );
     assert_eq!(serve(&mut single, &[1, 2, 3]), [2, 3].map(addr));
-    assert!(single.logs().contains(&Log::JoinCompleted(2)));
+    assert!(single.logs().contains(&Log::JoinCompleted(1)));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_join_that_names_a_command_is_refused() {
             outputs.contains("can name a command") && !outputs.contains("hunter2"),
             "{outputs}"
         );
-        assert!(single.resolve(Ok(&[])).is_empty() && single.dials().is_empty());
+        assert!(single.resolve(Ok(&[])).is_empty() && single.exchanges().is_empty());
     }
 }
 
@@ -141,7 +141,7 @@ fn a_seed_that_appears_late_overtakes_the_dead_ones() {
             single.resolve(Ok(&[addr(late)]));
             single.wait(100 * MILLISECOND);
             answer_pings(&mut single, &[late]);
-            if let Some(&(id, _)) = single.dials().iter().find(|it| it.1 == addr(late)) {
+            if let Some(&(id, _)) = single.exchanges().iter().find(|it| it.1 == addr(late)) {
                 history::answer_one(&mut single, id, &view_of([late]));
             }
         }
@@ -159,7 +159,7 @@ fn a_long_attempt_skips_addresses_that_the_name_has_dropped() {
         single.wait(100 * MILLISECOND);
         answer_pings(&mut single, &[9]);
     }
-    let dialed = Vec::from_iter(single.dials().iter().map(|it| it.1));
+    let dialed = Vec::from_iter(single.exchanges().iter().map(|it| it.1));
     assert!(dialed.contains(&addr(5)) && !dialed.contains(&addr(4)));
 }
 
@@ -191,7 +191,7 @@ fn gossip_on_the_ack_is_ignored() {
 }
 
 #[test]
-fn a_late_answer_is_checked_against_the_name_once_the_node_is_in_a_cluster() {
+fn an_agent_at_an_address_that_was_dropped_since_the_last_round_is_not_dialed() {
     for listed in [5, 7] {
         let mut single = start(&["seeds"]);
         single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
@@ -199,16 +199,12 @@ fn a_late_answer_is_checked_against_the_name_once_the_node_is_in_a_cluster() {
         // Stop just before the join pings again.
         single.live(2_450 * MILLISECOND, |number| number == 9);
         single.resolve(Ok(&[1, 2, 3, 4, 5].map(addr)));
-        // The first lookup that has the new list comes after the answer.
-        let mut last = 5;
         for _ in 0..100 {
             single.wait(100 * MILLISECOND);
-            if answer_pings(&mut single, &[5, 9]).contains(&addr(5)) {
-                last = listed;
-            }
-            single.resolve(Ok(&[1, 2, 3, 4, last].map(addr)));
+            answer_pings(&mut single, &[5, 9]);
+            single.resolve(Ok(&[1, 2, 3, 4, listed].map(addr)));
         }
-        let is_dialed = single.dials().iter().any(|it| it.1 == addr(5));
+        let is_dialed = single.exchanges().iter().any(|it| it.1 == addr(5));
         assert_eq!(is_dialed, listed == 5, "{listed}");
     }
 }
@@ -223,7 +219,7 @@ fn an_address_that_was_dropped_just_before_its_turn_is_not_dialed() {
         single.resolve(Ok(&[1, 2, third, 4].map(addr)));
         single.live(100 * MILLISECOND, |number| number == 9);
     }
-    let dialed = Vec::from_iter(single.dials().iter().map(|it| it.1));
+    let dialed = Vec::from_iter(single.exchanges().iter().map(|it| it.1));
     assert!(dialed.contains(&addr(4)) && !dialed.contains(&addr(3)));
 }
 
@@ -235,11 +231,65 @@ fn a_seed_that_starts_after_its_turn_ends_the_attempt_of_a_member() {
         single.resolve(Ok(&[1, 2, 3, 4, 5, 6, 7, 8].map(addr)));
         let is_up = tick > 50;
         single.live(100 * MILLISECOND, |it| it == 9 || (it == 1 && is_up));
-        for (id, to) in single.dials() {
+        for (id, to) in single.exchanges() {
             if to == addr(1) && is_up {
                 history::answer_one(&mut single, id, &view_of([1]));
             }
         }
     }
     assert!(single.logs().contains(&Log::JoinCompleted(1)));
+}
+
+#[test]
+fn only_five_live_members_are_dialed_but_every_island() {
+    let mut single = start(&["seeds"]);
+    let all = [1, 2, 3, 4, 5, 6, 7, 8];
+    single.resolve(Ok(&all.map(addr)));
+    answer_pings(&mut single, &all);
+    let (first, _) = single.exchanges()[0];
+    history::answer_one(&mut single, first, &view_of([1, 2, 3, 4, 5, 6, 7]));
+    assert_eq!(serve(&mut single, &all), [2, 3, 4, 5, 8].map(addr));
+}
+
+#[test]
+fn an_operator_does_not_wait_for_dead_seeds() {
+    let mut single = start(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+    single.wait(SECOND);
+    assert_eq!(single.exchanges().len(), 1);
+    single.command(join_through("10.0.0.4"));
+    assert_eq!(single.exchanges()[0].1, addr(4));
+}
+
+#[test]
+fn a_name_with_ever_new_addresses_neither_starves_one_nor_prolongs_the_attempt() {
+    let mut single = start(&["seeds"]);
+    for port in 1..300 {
+        let [first, second] = [1, 2].map(|host| SocketAddr::new(addr(host).ip(), port));
+        single.resolve(Ok(&[first, second, addr(3)]));
+        single.wait(100 * MILLISECOND);
+    }
+    assert_eq!(single.exchanges()[1].1, addr(3));
+    assert!(
+        single
+            .logs()
+            .iter()
+            .any(|log| matches!(log, Log::RetryJoinFailed(..)))
+    );
+}
+
+#[test]
+fn the_other_ip_version_is_absent_only_if_a_name_has_nothing_else() {
+    let other: SocketAddr = "[fd00::1]:7946".parse().unwrap();
+    for (listed, is_absent) in [(&[addr(1), other][..], false), (&[other], true)] {
+        let mut single = start(&["10.0.0.1", "seeds"]);
+        single.resolve(Ok(listed));
+        answer_pings(&mut single, &[1]);
+        assert_eq!(serve(&mut single, &[1]), [addr(1), other]);
+        let mut pinged = Vec::new();
+        for _ in 0..600 {
+            single.wait(100 * MILLISECOND);
+            pinged.extend(answer_pings(&mut single, &[1]));
+        }
+        assert_eq!(pinged.contains(&other), is_absent);
+    }
 }

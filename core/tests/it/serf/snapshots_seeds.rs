@@ -420,7 +420,7 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
     });
     single.wait(SECOND / 2);
     for number in [5, 6] {
-        let dials = single.dials();
+        let dials = single.exchanges();
         let [(id, to)] = dials[..] else {
             panic!("{dials:?}")
         };
@@ -431,7 +431,11 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
     single.resolve(Err("server misbehaving"));
     single.wait(SECOND / 2);
     assert_eq!(
-        single.dials().iter().map(|(_, to)| *to).collect::<Vec<_>>(),
+        single
+            .exchanges()
+            .iter()
+            .map(|(_, to)| *to)
+            .collect::<Vec<_>>(),
         [addr(5)]
     );
 }

@@ -28,8 +28,8 @@ const JOINS: u64 = 2_000;
 const DEAD_DIAL: u64 = 4_100;
 
 /// Time after which no agent contacts an address that its name has dropped
-/// (docs/operators/autoscaling.md).
-const STRANGER_WINDOW: u64 = 2_000;
+/// (docs/operators/autoscaling.md). Most of it is the timeout of a dial that has begun before.
+const STRANGER_WINDOW: u64 = 11_000;
 
 /// Time for news to reach every member, even if only push/pulls can carry it.
 const SETTLES: u64 = 100_000;
@@ -162,13 +162,19 @@ impl Discovery {
 
     /// Each answer has three addresses, of which the last is live in every second answer.
     fn changing_answers(&mut self) -> u64 {
-        // Whether a lookup shows the live address is chance, so this leaves time for several attempts.
-        let joined_by = START + 150_000;
+        let is_in_first = self.draw.chance(50);
+        // Which later answers the agent sees is chance, so they get time for several attempts.
+        let joined_by = if is_in_first {
+            START + DEAD_DIAL + JOINS
+        } else {
+            START + 150_000
+        };
         let mut dead = numbered("10.9.0.", self.draw.one_of(&[3, 4, 8, 29]));
         let period = self.draw.one_of(&[700, 2_000, 3_100]);
-        for (number, at) in (START..joined_by).step_by(period).enumerate() {
+        for (number, at) in (START..joined_by + SETTLES).step_by(period).enumerate() {
             self.draw.shuffle(&mut dead);
-            let last = if number % 2 == 0 { "old1" } else { &dead[2] };
+            let has_live = (number % 2 == 0) == is_in_first;
+            let last = if has_live { "old1" } else { &dead[2] };
             let answer = format!("{:?} = {:?}", self.name, [&dead[0], &dead[1], last]);
             self.writer.table(at, "dns", &answer);
         }
@@ -248,8 +254,7 @@ impl Discovery {
         self.publish(0, [addresses.clone(), self.others.clone()].concat());
         let dropped = START + self.draw.below(30_000);
         self.publish(dropped, addresses);
-        // A dial that has begun in time repeats its handshake until it times out.
-        let starts = dropped + STRANGER_WINDOW + DEAD_DIAL;
+        let starts = dropped + STRANGER_WINDOW;
         self.writer.on(starts, "restart", ["stranger"]);
         let never = "never = { sees = { stranger = \"alive\" } }";
         self.writer.expect(&format!("at = {:?}\n{never}", self.new));

@@ -1,0 +1,512 @@
+//! One attempt of retry-join: a push/pull with the addresses of the seeds, one at a time.
+//!
+//! The dial of a host that has vanished takes seconds to time out, and the list of an autoscaling
+//! group can have many of those. So an attempt pings its addresses (U-148). But a *silent* address
+//! may be a TCP load balancer, or the network may drop all datagrams, so that is dialed too.
+//!
+//! ```text
+//!            another member           the answering              nothing
+//! Searching ---------------> Reached ---------------> Completed ---------> end
+//!     |        is reached             addresses are done  ^      is left
+//!     |                                                   |
+//!     +--> nothing is left: it has reached only itself ---+
+//!     +--> nothing is left: it has failed
+//! ```
+//!
+//! | Rule | Place |
+//! |---|---|
+//! | Each target has one last answer, with its age | `seeds.rs` |
+//! | Targets resolve independently, so a name that hangs delays no other | `lookups.rs` |
+//! | Pings decide only the order: an address that answers goes first | [`Attempt::on_ack`] |
+//! | A silent address is dialed from the latest answer, which must be fresh | [`Attempt::next_silent`] |
+//! | No address starves | [`Seed::add_waiting`] |
+//! | An attempt is finite, however the answers change | [`Progress::has_dials_left`] |
+//! | Until the join completes, a *round* repeats the lookups and pings every 2 s | [`Attempt::on_timer`] |
+//! | The join completes as drawn above, and reaching oneself never ends it early | [`Attempt::advance`] |
+//! | After five exchanges, the addresses of live members are skipped | [`Attempt::is_needless`] |
+//! | Silent addresses and late names still get a *late dial* after the join | [`Attempt::advance`] |
+//! | A late dial replays no old event, and skips no new one | `history.rs` |
+//! | Of a name with both IP versions, only this node's version counts | [`Seed::is_second_version`] |
+//! | An operator's join does not wait for an attempt | `join.rs` has its own queue |
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::command::ExchangeError;
+use crate::api::log::Log;
+use crate::api::why::Cause;
+use crate::base::limits;
+use crate::base::rng::Purpose;
+use crate::base::time::Time;
+use crate::base::types::Addr;
+use crate::serf::contacts::endpoint::Endpoint;
+use crate::serf::contacts::join_kind::Queued;
+use crate::serf::contacts::lookups::Lookups;
+use crate::serf::contacts::reconnect::is_live;
+use crate::serf::contacts::seeds::{Seed, Seeds, ack_wait};
+use crate::serf::contacts::tally::Tally;
+use crate::serf::intent::announce_join;
+use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
+use crate::swim::{ExchangeKind, Swim};
+
+/// The time after which TCP first repeats an unanswered handshake.
+const REPEATED_HANDSHAKE: Duration = Duration::from_secs(1);
+
+/// `Timer::JoinPings` is armed for as long as an attempt exists.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    pub(super) queued: Queued,
+    pub(super) tally: Tally,
+    stage: Stage,
+    began: Time,
+    /// When the attempt began, or its last dial.
+    pub(super) step_began: Time,
+    /// When a dial last reached another member.
+    pub(super) reached_at: Option<Time>,
+    /// One entry for each seed, in the same order.
+    progress: Vec<Progress>,
+    /// Set until the timer fires after the start, and after a seed's first addresses were pinged.
+    awaits_acks: bool,
+    /// The addresses that have answered a ping, and wait for their dial.
+    answered: VecDeque<Candidate>,
+    /// The addresses that have had a turn, or are queued for one in `answered`.
+    turns: BTreeMap<Addr, Turn>,
+    dial: Option<Dial>,
+    /// Number of pings that this round may still send over streams.
+    stream_pings_left: usize,
+}
+
+/// The other parts that an attempt works with.
+pub(super) struct Parts<'a> {
+    pub(super) swim: &'a mut Swim,
+    pub(super) seeds: &'a mut Seeds,
+    pub(super) lookups: &'a mut Lookups,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    Searching,
+    Reached,
+    /// The success has been logged. Further dials are late dials.
+    Completed,
+}
+
+/// What an attempt has done with one seed.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Progress {
+    /// The most addresses that one answer has had. `None` until the first answer.
+    largest_answer: Option<usize>,
+    dials: usize,
+    /// Set once the seed's addresses have been pinged in this round.
+    is_pinged: bool,
+}
+
+impl Progress {
+    const fn has_answer(self) -> bool {
+        self.largest_answer.is_some()
+    }
+
+    /// A name can list new addresses faster than they are dialed, so the dials are limited. The
+    /// limit gives each address of an unchanged answer both of its turns.
+    fn has_dials_left(self) -> bool {
+        self.largest_answer
+            .is_some_and(|size| self.dials < size.saturating_mul(2))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Turn {
+    /// The address was dialed without an ack. Its agent may start later, so an ack earns it another turn.
+    Silent,
+    /// The address has answered a ping or a dial.
+    Last,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Candidate {
+    /// The position of its seed.
+    seed: usize,
+    endpoint: Endpoint,
+}
+
+/// The push/pull in progress.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Dial {
+    candidate: Candidate,
+    has_reached_itself: bool,
+}
+
+impl Attempt {
+    pub(super) fn new(now: Time, seeds: &Seeds, queued: Queued) -> Self {
+        Self {
+            queued,
+            tally: Tally::default(),
+            stage: Stage::Searching,
+            began: now,
+            step_began: now,
+            reached_at: None,
+            progress: vec![Progress::default(); seeds.all.len()],
+            awaits_acks: false,
+            answered: VecDeque::new(),
+            turns: BTreeMap::new(),
+            dial: None,
+            stream_pings_left: 0,
+        }
+    }
+
+    /// Starts the lookups and pings. [`Self::advance`] must follow, as after each other event.
+    pub(super) fn on_start(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
+        self.await_acks(ctx);
+        self.begin_round(ctx, parts);
+    }
+
+    /// Continues after this node's move, which has ended the dial, the lookups and the timer.
+    #[cfg(feature = "record")]
+    pub(super) fn resume(&mut self, ctx: &mut Ctx<'_>) {
+        if let Some(dial) = self.dial.take() {
+            self.answered.push_front(dial.candidate);
+        }
+        ctx.arm(Timer::JoinPings, ctx.now);
+    }
+
+    pub(super) fn is_completed(&self) -> bool {
+        self.stage == Stage::Completed
+    }
+
+    pub(super) const fn is_dialing(&self) -> bool {
+        self.dial.is_some()
+    }
+
+    /// Returns `true` if a silent address has yet to get its turn.
+    pub(super) fn will_dial(&self, ctx: &Ctx<'_>, seeds: &Seeds, addr: Addr) -> bool {
+        self.silent(ctx, seeds)
+            .iter()
+            .any(|(_, candidate)| candidate.endpoint.has(addr))
+    }
+
+    fn await_acks(&mut self, ctx: &mut Ctx<'_>) {
+        self.awaits_acks = true;
+        ctx.arm_in(Timer::JoinPings, ack_wait(ctx.config));
+    }
+
+    /// Ends the wait for the first acks, or else begins the next round.
+    pub(super) fn on_timer(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
+        ctx.arm_in(Timer::JoinPings, limits::JOIN_PING_INTERVAL);
+        if core::mem::take(&mut self.awaits_acks) {
+            return;
+        }
+        parts.swim.shared.pings.forget_join_targets();
+        self.begin_round(ctx, parts);
+    }
+
+    /// Gets a fresh answer for each seed, and has its addresses pinged. After the join, that is done
+    /// only for a seed that has not answered yet, because a move may have ended its lookup.
+    fn begin_round(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
+        self.stream_pings_left = limits::JOIN_STREAM_PINGS_MAX;
+        for index in 0..self.progress.len() {
+            let seed = &parts.seeds.all[index];
+            if self.is_completed() && self.progress[index].has_answer() {
+                continue;
+            }
+            self.progress[index].is_pinged = false;
+            if seed.is_fresh(ctx) {
+                self.on_answer(ctx, parts, index);
+            } else {
+                parts.lookups.request(ctx, &seed.target);
+            }
+        }
+    }
+
+    /// Handles a fresh answer of the seed at `index`: pings its addresses, and lets them wait for a dial.
+    pub(super) fn on_answer(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>, index: usize) {
+        self.ping(ctx, parts, index);
+        let seed = &mut parts.seeds.all[index];
+        let progress = &mut self.progress[index];
+        let before = progress.largest_answer;
+        progress.largest_answer = before.max(Some(seed.endpoints().len()));
+        if before.is_none()
+            && let Some(reason) = seed.error()
+        {
+            self.tally.add_unresolved(ctx, &seed.target, reason.into());
+        }
+        if before.unwrap_or(0) == 0 && seed.has_resolved() {
+            self.await_acks(ctx);
+        }
+        let listed = seed.endpoints().iter().map(|endpoint| endpoint.addr);
+        let untried = Vec::from_iter(listed.filter(|addr| !self.turns.contains_key(addr)));
+        // The first answers count as simultaneous, so that their order is that of the configuration.
+        let since = if before.is_none() {
+            self.began
+        } else {
+            ctx.now
+        };
+        seed.add_waiting(&untried, since);
+        // This node needs no ping to know that it runs.
+        let own = Addr::from(ctx.config.advertise);
+        if untried.contains(&own) {
+            self.on_ack(parts.seeds, own);
+        }
+        if self.is_dialing() && !self.awaits_acks {
+            self.ping_by_stream(ctx, parts);
+        }
+    }
+
+    /// Pings the addresses of a seed once per round, and new ones at once.
+    fn ping(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>, index: usize) {
+        let seed = &parts.seeds.all[index];
+        let was_pinged = core::mem::replace(&mut self.progress[index].is_pinged, true);
+        // A single address has no order to decide.
+        if parts.seeds.all.len() == 1 && seed.endpoints().len() == 1 {
+            return;
+        }
+        for endpoint in seed.endpoints() {
+            let is_due = match self.turns.get(&endpoint.addr) {
+                None => !was_pinged || !seed.waiting.contains_key(&endpoint.addr),
+                Some(Turn::Silent) => !was_pinged,
+                Some(Turn::Last) => false,
+            };
+            if is_due && endpoint.addr != Addr::from(ctx.config.advertise) {
+                for Addr(to) in endpoint.addrs() {
+                    parts.swim.shared.ping_join_target(ctx, to);
+                }
+            }
+        }
+    }
+
+    /// Pings some silent addresses of names over TCP, while a dial keeps them waiting. Where only TCP
+    /// passes, a live address would otherwise need to be in the very answer that precedes a dial.
+    fn ping_by_stream(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
+        if self.stage != Stage::Searching || self.stream_pings_left == 0 {
+            return;
+        }
+        let mut addrs = Vec::new();
+        for (seed, candidate) in self.silent(ctx, parts.seeds) {
+            if seed.is_name() && seed.is_fresh(ctx) {
+                addrs.extend(candidate.endpoint.addrs());
+            }
+        }
+        ctx.rng.shuffle(Purpose::Retry, &mut addrs);
+        addrs.truncate(self.stream_pings_left);
+        self.stream_pings_left = self.stream_pings_left.saturating_sub(addrs.len());
+        // The handshake and the ping each take one round trip.
+        let deadline = ctx.now + ack_wait(ctx.config).saturating_mul(2);
+        for Addr(to) in addrs {
+            parts
+                .swim
+                .shared
+                .ping_join_target_by_stream(ctx, to, deadline);
+        }
+    }
+
+    /// Queues an address that has answered a ping ahead of the silent ones. Its agent was there while
+    /// the seed listed it, so it is dialed even if the next answer omits it.
+    pub(super) fn on_ack(&mut self, seeds: &mut Seeds, addr: Addr) {
+        if self
+            .dial
+            .is_some_and(|dial| dial.candidate.endpoint.has(addr))
+        {
+            return;
+        }
+        let found = self
+            .candidates(seeds)
+            .find(|(_, candidate)| candidate.endpoint.has(addr));
+        if let Some((_, candidate)) = found
+            && self.turns.get(&candidate.endpoint.addr) != Some(&Turn::Last)
+        {
+            self.give_turn(seeds, candidate, Turn::Last);
+            self.answered.push_back(candidate);
+        }
+    }
+
+    fn give_turn(&mut self, seeds: &mut Seeds, candidate: Candidate, turn: Turn) {
+        self.turns.insert(candidate.endpoint.addr, turn);
+        let progress = &mut self.progress[candidate.seed];
+        progress.dials = progress.dials.saturating_add(1);
+        for seed in &mut seeds.all {
+            seed.waiting.remove(&candidate.endpoint.addr);
+        }
+    }
+
+    /// Returns `true` if a late dial that connects now needs another lookup first. Its host has come up
+    /// during the dial, so it may be a stranger at an address that the name has dropped meanwhile.
+    pub(super) fn is_dial_outdated(&self, ctx: &Ctx<'_>, seeds: &Seeds) -> bool {
+        self.is_completed()
+            && ctx.now.since(self.step_began) >= REPEATED_HANDSHAKE
+            && self
+                .dial
+                .is_some_and(|dial| seeds.all[dial.candidate.seed].is_name())
+    }
+
+    /// Lets the address of a dial that was aborted wait for its turn again.
+    pub(super) fn take_back_dial(&mut self) {
+        if let Some(dial) = self.dial.take() {
+            self.turns.remove(&dial.candidate.endpoint.addr);
+        }
+    }
+
+    /// Records that the peer of the running push/pull is this node.
+    pub(super) const fn on_reached_itself(&mut self) {
+        if let Some(dial) = &mut self.dial {
+            dial.has_reached_itself = true;
+        }
+    }
+
+    /// Handles the end of the push/pull with the address `to`.
+    pub(super) fn on_exchange(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        parts: &mut Parts<'_>,
+        to: Addr,
+        result: Result<(), ExchangeError>,
+    ) {
+        let Some(Dial {
+            candidate,
+            has_reached_itself,
+        }) = self.dial.take()
+        else {
+            return;
+        };
+        let has_failed = result.is_err();
+        self.tally.add_exchange(ctx, to, result);
+        if has_failed {
+            if let Some(other_port) = candidate.endpoint.fallback(to) {
+                self.start_dial(ctx, parts.swim, candidate, other_port);
+            }
+            return;
+        }
+        self.turns.insert(candidate.endpoint.addr, Turn::Last);
+        parts
+            .seeds
+            .confirm_port(candidate.endpoint, to, ctx.config.advertise);
+        if has_reached_itself {
+            parts.seeds.mark_own(to);
+            return;
+        }
+        self.reached_at = Some(ctx.now);
+        if !self.is_completed() {
+            self.stage = Stage::Reached;
+        } else if ctx.is_member() {
+            // This peer may remember a leave of this node that is newer than the first join intent.
+            announce_join(ctx);
+        }
+    }
+
+    /// Completes the join and starts the next dial, if they are due. Returns `false` at the end of the
+    /// attempt, which has failed unless it [is completed](Self::is_completed).
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) -> bool {
+        if self.is_dialing() {
+            return true;
+        }
+        if self.is_completed() && !ctx.is_member() {
+            return false;
+        }
+        while let Some(candidate) = self.answered.pop_front() {
+            if !self.is_needless(ctx, &parts.seeds.all[candidate.seed], candidate.endpoint) {
+                self.start_dial(ctx, parts.swim, candidate, candidate.endpoint.addr);
+                return true;
+            }
+        }
+        let silent = self.silent(ctx, parts.seeds);
+        let awaits_answer = self.progress.iter().any(|progress| !progress.has_answer());
+        if silent.is_empty() && !awaits_answer {
+            self.report(ctx);
+            return false;
+        }
+        // The last chance to find a member is taken with or without an ack.
+        let is_last_chance = self.stage == Stage::Searching && silent.len() == 1 && !awaits_answer;
+        if self.awaits_acks && !is_last_chance {
+            return true;
+        }
+        if self.stage == Stage::Reached {
+            self.report(ctx);
+        }
+        if let Some(candidate) = Self::next_silent(ctx, parts.lookups, silent) {
+            self.give_turn(parts.seeds, candidate, Turn::Silent);
+            self.start_dial(ctx, parts.swim, candidate, candidate.endpoint.addr);
+            self.ping_by_stream(ctx, parts);
+        }
+        true
+    }
+
+    /// Logs the result of the join, unless that has been done.
+    fn report(&mut self, ctx: &mut Ctx<'_>) {
+        if self.is_completed() {
+            return;
+        }
+        self.tally.report(ctx);
+        if self.tally.contacted > 0 {
+            self.stage = Stage::Completed;
+            ctx.evidence.end_trouble(Cause::JoinFailing);
+            ctx.log(Log::JoinCompleted(self.tally.contacted));
+        }
+    }
+
+    fn start_dial(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, candidate: Candidate, to: Addr) {
+        self.step_began = ctx.now;
+        self.dial = Some(Dial {
+            candidate,
+            has_reached_itself: false,
+        });
+        swim.streams().contact(ctx, ExchangeKind::RetryJoin, to.0);
+    }
+
+    /// Returns the silent address that has waited longest, of those with a fresh answer. If no answer
+    /// is fresh, it starts a lookup instead.
+    fn next_silent(
+        ctx: &mut Ctx<'_>,
+        lookups: &mut Lookups,
+        mut silent: Vec<(&Seed, Candidate)>,
+    ) -> Option<Candidate> {
+        silent.sort_by_cached_key(|(seed, candidate)| {
+            seed.waiting.get(&candidate.endpoint.addr).copied()
+        });
+        if let Some(&(_, candidate)) = silent.iter().find(|(seed, _)| seed.is_fresh(ctx)) {
+            return Some(candidate);
+        }
+        // One answer is enough for the next dial. If its name hangs, the timer brings the next one's turn.
+        let (seed, _) = silent
+            .iter()
+            .find(|(seed, _)| !lookups.is_running(&seed.target))?;
+        lookups.request(ctx, &seed.target);
+        None
+    }
+
+    /// Returns the addresses in the latest answers of the seeds that have dials left.
+    fn candidates<'a>(&self, seeds: &'a Seeds) -> impl Iterator<Item = (&'a Seed, Candidate)> {
+        let all = seeds.all.iter().enumerate();
+        let open = all.filter(|&(index, _)| self.progress[index].has_dials_left());
+        open.flat_map(|(index, seed)| {
+            let endpoints = seed.endpoints().iter();
+            endpoints.map(move |&endpoint| {
+                (
+                    seed,
+                    Candidate {
+                        seed: index,
+                        endpoint,
+                    },
+                )
+            })
+        })
+    }
+
+    /// Returns the candidates that have neither answered nor had a turn, and that need one.
+    fn silent<'a>(&self, ctx: &Ctx<'_>, seeds: &'a Seeds) -> Vec<(&'a Seed, Candidate)> {
+        let needs_turn = |&(seed, Candidate { endpoint, .. }): &(&Seed, Candidate)| {
+            !self.turns.contains_key(&endpoint.addr) && !self.is_needless(ctx, seed, endpoint)
+        };
+        self.candidates(seeds).filter(needs_turn).collect()
+    }
+
+    /// Returns `true` for a host that this node knows as a member, once enough members know this node.
+    /// Otherwise a name that lists the whole cluster would cost a push/pull with each member.
+    fn is_needless(&self, ctx: &Ctx<'_>, seed: &Seed, endpoint: Endpoint) -> bool {
+        self.tally.contacted >= limits::JOIN_EXCHANGES_ENOUGH
+            && (endpoint.addrs().any(|addr| is_live(ctx.table, addr))
+                || seed.is_second_version(endpoint.addr, ctx.config.advertise))
+    }
+}

@@ -1,0 +1,139 @@
+//! Retry-join in a simulated network: obstacles, late dials and their events.
+
+use villein_sim::search::random;
+use villein_testing::repetitions;
+
+use super::{expects, joined, met, play, steps};
+
+/// Returns a scenario in which `new` starts at 20 s with these targets. `near` is alone. `far` is in a
+/// cluster of the implementation `like`, and a balancer at 10.8.0.1 leads to it.
+fn two_groups(like: &str, targets: &[&str]) -> String {
+    format!(
+        "[run]\nedition = 2\nuntil = '120s'\n[cluster]\nnodes = ['new', 'near', 'far', 'far2']\nstart = 'apart'\n\
+        [[node]]\nname = 'new'\ndown = true\nretry_join = {{ targets = {targets:?} }}\n\
+        [[node]]\nname = ['far', 'far2']\nlike = {like:?}\n[[node]]\nname = 'far'\nbalancer = '10.8.0.1'\n"
+    ) + &steps(&[
+        ("0s", "join = { nodes = 'far2', targets = 'far' }"),
+        ("20s", "restart = 'new'"),
+    ])
+}
+
+fn handles(name: &str, count: u32) -> String {
+    format!("at = 'new'\nevents = {{ kind = 'user', name = {name:?}, count = {count} }}")
+}
+
+#[test]
+fn new_agents_pass_each_obstacle_of_the_sweep() {
+    for number in repetitions(12, 0..100) {
+        met(&play(&random::scenario(16 * number + 11)));
+    }
+}
+
+#[test]
+fn a_late_dial_skips_only_the_old_events_of_another_group() {
+    for like in ["villein", "serf-0.9"] {
+        let text = two_groups(like, &["near", "10.9.0.1", "10.8.0.1"])
+            + &steps(&[
+                ("1s", "event = { nodes = 'far', name = 'old', count = 9 }"),
+                ("22s", "event = { nodes = 'near', name = 'new' }"),
+                // The clock of `near` is still behind that of `far`.
+                ("24.52s", "event = { nodes = 'near', name = 'new' }"),
+                ("26s", "event = { nodes = 'far', name = 'new' }"),
+            ])
+            + &expects(&[
+                "at = 'new'\nby = '21s'\nlogs = 'Synced with 1 '",
+                "at = 'new'\nby = '25s'\nsees = { far = 'alive' }",
+                &handles("old", 0),
+                &handles("new", 3),
+            ]);
+        met(&play(&text));
+    }
+}
+
+#[test]
+fn a_late_dial_also_skips_the_old_events_that_its_peer_lacks() {
+    let text = two_groups("serf-0.9", &["near", "10.8.0.1"])
+        + &steps(&[
+            ("1s", "event = { nodes = 'far2', name = 'old' }"),
+            ("9s", "restart = { nodes = 'far', join = 'far2' }"),
+        ])
+        + &expects(&["converged = true", &handles("old", 0)]);
+    met(&play(&text));
+}
+
+#[test]
+fn a_late_dial_brings_the_new_events_of_the_joined_group() {
+    for like in ["villein", "serf-0.9"] {
+        let text = two_groups(like, &["far", "10.9.0.1", "10.8.0.1"])
+            + &steps(&[
+                ("21s", "link = { block = 'udp' }"),
+                ("22s", "event = { nodes = 'far', name = 'new' }"),
+            ])
+            + &expects(&[&handles("new", 1)]);
+        met(&play(&text));
+    }
+}
+
+#[test]
+fn a_slow_name_is_dialed_after_the_join() {
+    let text = two_groups("villein", &["far.example", "near"])
+        + &steps(&[(
+            "0s",
+            "dns = { 'far.example' = { answer = ['far'], after = '30s' } }",
+        )])
+        + &expects(&[
+            "at = 'new'\nby = '21s'\nlogs = 'Join completed'",
+            "at = 'new'\nby = '50s'\nsees = { far = 'none' }",
+            "at = 'new'\nby = '51s'\nsees = { far = 'alive' }",
+            "at = 'new'\nlogs = { contains = 'Join completed', count = 1 }",
+        ]);
+    met(&play(&text));
+}
+
+#[test]
+fn why_reports_an_agent_that_has_reached_only_itself_while_a_name_hangs() {
+    let text = two_groups("villein", &["new", "far.example"])
+        + &steps(&[
+            (
+                "0s",
+                "dns = { 'far.example' = { answer = ['far'], after = '60s' } }",
+            ),
+            ("25s", "why = 'new'"),
+        ])
+        + &expects(&[
+            "at = 'new'\nreplies = 'It waits for the addresses of far.example'",
+            "at = 'new'\nfrom = '80s'\nlogs = 'Synced with 2 '",
+        ]);
+    met(&play(&text));
+}
+
+#[test]
+fn a_member_that_moves_keeps_looking_for_those_that_were_forced_out() {
+    let text = joined("a b", "200s", "")
+        + &steps(&[
+            ("1s", "cut = [['a'], ['b']]"),
+            ("50s", "force_leave = { nodes = 'a', target = 'b' }"),
+            ("50s", "force_leave = { nodes = 'b', target = 'a' }"),
+            ("100s", "move = 'b'"),
+            ("150s", "heal = 'all'"),
+        ])
+        + &expects(&["sees = { '*' = 'alive' }"]);
+    met(&play(&text));
+}
+
+#[test]
+fn a_host_that_comes_up_during_its_late_dial_is_joined_only_if_it_is_still_listed() {
+    for (answer, status) in [("['near', 'far']", "alive"), ("['near']", "none")] {
+        let text = two_groups("villein", &["seeds.example"])
+            + &steps(&[
+                ("0s", "dns = { 'seeds.example' = ['near', 'far'] }"),
+                ("19s", "cut = [['far'], ['new']]"),
+                ("21s", &format!("dns = {{ 'seeds.example' = {answer} }}")),
+                ("21s", "heal = 'all'"),
+            ])
+            + &expects(&[&format!(
+                "at = 'new'\nby = '23s'\nsees = {{ far = {status:?} }}"
+            )]);
+        met(&play(&text));
+    }
+}
