@@ -37,7 +37,7 @@ use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
 use crate::serf::control::{Control, MemberControl};
 use crate::serf::direct::Direct;
 use crate::serf::events::{Merge, UserEvents};
-use crate::serf::history::{History, Past, Peer};
+use crate::serf::history::{Found, History, Past, Peer};
 use crate::serf::inherit::Inheritance;
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
@@ -60,6 +60,8 @@ pub(crate) enum ClockAdvance {
 #[must_use]
 pub(crate) struct PendingMerge {
     merge: Merge,
+    /// The member to fetch from if the peer cannot be identified, as behind a load balancer.
+    informant: Option<Name>,
     /// The peer's event clock, if the peer is another member.
     peer_clock: Option<LamportTime>,
     /// Set if the peer's event clock was ahead of ours, or if events have waited for this contact.
@@ -248,7 +250,7 @@ impl Delivery<'_> {
     /// Continues after a first contact that an earlier process has made.
     #[cfg(feature = "record")]
     pub(crate) fn assume_contact(&mut self) {
-        self.history.make_contact();
+        self.history.make_contact(crate::base::time::Time::ZERO);
         self.queries.on_first_contact(None);
     }
 
@@ -284,7 +286,7 @@ impl Delivery<'_> {
             self.contacts.on_seed_is_self();
         }
         let before = self.events.log().time();
-        let past = self.history.decide(ctx.config, self.contacts, peer, before);
+        let past = self.history.decide(ctx, self.contacts, peer, before);
         let clocks = Clocks {
             members: state.ltime,
             events: state.event_ltime,
@@ -296,7 +298,7 @@ impl Delivery<'_> {
             ClockAdvance::Limited
         };
         self.witness_clocks(ctx, clocks, advance);
-        if self.history.is_first(self.contacts, peer, before) {
+        if self.history.is_first(ctx.now, self.contacts, peer, before) {
             let has_snapshot = self.history.has_snapshot();
             self.events.log_mut().begin(ctx.now, has_snapshot);
         }
@@ -315,7 +317,7 @@ impl Delivery<'_> {
             self.queries.skip_old(clocks.queries);
         }
         if is_first {
-            self.history.make_contact();
+            self.history.make_contact(ctx.now);
             self.history.begin_skipping_by_age(ctx, self.contacts);
             self.events
                 .on_first_contact(ctx, self.history.has_snapshot());
@@ -330,21 +332,29 @@ impl Delivery<'_> {
                 self.contacts.on_first_contact_outside_join();
             }
         }
-        let merge = if is_first || past != Past::Deliver {
-            Merge::History
-        } else if let Some(dial) = peer.kind.and_then(|kind| self.contacts.late_dial(kind))
-            && let Some(group) = self.history.on_late_dial(ctx, dial, state, before)
-        {
-            Merge::OtherGroup {
-                informant: group.informant,
+        let mut merge = Merge::Missed;
+        let mut informant = None;
+        if is_first || past != Past::Deliver {
+            merge = Merge::History;
+        } else if peer.kind == Some(ExchangeKind::RetryJoin) {
+            match self
+                .history
+                .on_further_dial(ctx, self.contacts, state, before)
+            {
+                Found::Nothing => (),
+                Found::Informant(name) => informant = Some(name),
+                Found::GroupWithoutAges => merge = Merge::Skipped,
             }
-        } else if peer.is_member && self.history.age_max(ctx).is_some() {
-            Merge::ByAge
-        } else {
-            Merge::Missed
-        };
+        }
+        if merge == Merge::Missed && peer.is_member && self.history.age_max(ctx).is_some() {
+            merge = Merge::ByAge;
+        }
+        if peer.is_member && peer.is_join_target() {
+            self.history.on_joined(ctx.now);
+        }
         PendingMerge {
             merge,
+            informant,
             peer_clock: peer.is_member.then_some(clocks.events),
             is_behind: before < self.events.log().time()
                 || (is_first && self.events.log().waiting() > 0),
@@ -359,6 +369,7 @@ impl Delivery<'_> {
         peer: Option<&Name>,
         events: Vec<EventsAt>,
     ) {
+        let peer = peer.or(pending.informant.as_ref());
         self.events
             .merge(ctx, events, peer, pending.peer_clock, pending.merge);
         if pending.is_behind {

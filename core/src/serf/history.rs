@@ -38,10 +38,11 @@
 //! its floor: repair then takes them to the other restarted agents in time, and the new events of
 //! those agents, which have the same Lamport times, are still accepted.
 //!
-//! A *late dial* of a retry-join (`contacts/attempt.rs`) can come long after the first contact, so it
-//! must not skip whatever the peer has. If it reaches the group that this node has joined, it is an
-//! ordinary push/pull. If it finds another group, that group's events are skipped by their age too.
-//! HashiCorp's agents tell no ages, so all of their events then count as past ones.
+//! A further dial of a retry-join (`contacts/attempt.rs`) can come long after the first contact, so it
+//! must not skip whatever the peer has. If it finds new members, their events are skipped by age too.
+//! HashiCorp's agents tell no ages. So if it finds a whole new group of those, all events of that
+//! group count as past ones. The exception is a group that was down or out of reach at first, whose
+//! events are probably new ([`History::on_further_dial`]).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -53,10 +54,10 @@ use crate::api::event::Status;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::base::types::Slot;
-use crate::serf::contacts::{Contacts, Decides, JoinKind, LateDial, Queued};
+use crate::base::types::Name;
+use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
 use crate::state::ctx::Ctx;
-use crate::state::members::{Member, Table};
+use crate::state::members::Member;
 use crate::swim::ExchangeKind;
 use crate::wire::SerfState;
 
@@ -99,12 +100,25 @@ pub(super) enum Past {
     Defer,
 }
 
+/// What a further dial of a retry-join has found, as far as past events are concerned.
+pub(super) enum Found {
+    Nothing,
+    /// A new member that can tell the ages of its events.
+    Informant(Name),
+    /// Another group, all of whose events are skipped.
+    GroupWithoutAges,
+}
+
 /// How this process has started, and whether it has had its first contact.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct History {
     replay: bool,
     has_snapshot: bool,
     has_contact: bool,
+    /// The time of the first contact, or of the last push/pull of a join since then.
+    joined_at: Time,
+    /// The time of the first contact.
+    contact_at: Time,
     /// The time of the first contact, if this process skips the events that are older than itself.
     skips_by_age_since: Option<Time>,
 }
@@ -115,6 +129,8 @@ impl History {
             replay,
             has_snapshot,
             has_contact: false,
+            joined_at: Time::ZERO,
+            contact_at: Time::ZERO,
             skips_by_age_since: None,
         }
     }
@@ -154,7 +170,7 @@ impl History {
     /// event clock before the push/pull.
     pub(super) fn decide(
         &self,
-        config: &Config,
+        ctx: &Ctx<'_>,
         contacts: &Contacts,
         peer: Peer,
         clock: LamportTime,
@@ -173,7 +189,8 @@ impl History {
                 Past::Deliver
             };
         }
-        if !self.is_first(contacts, peer, clock) || !self.wants_skip(config, contacts) {
+        if !self.is_first(ctx.now, contacts, peer, clock) || !self.wants_skip(ctx.config, contacts)
+        {
             Past::Deliver
         } else if peer.is_join_target() {
             Past::Skip
@@ -191,13 +208,21 @@ impl History {
 
     /// Returns `true` if a push/pull counts as the first contact. `clock` is this node's event
     /// clock before the push/pull.
-    pub(super) fn is_first(&self, contacts: &Contacts, peer: Peer, clock: LamportTime) -> bool {
+    pub(super) fn is_first(
+        &self,
+        now: Time,
+        contacts: &Contacts,
+        peer: Peer,
+        clock: LamportTime,
+    ) -> bool {
         let join = join_with(contacts, peer);
         // Agents that restart together may reach each other before any target that knows the past
         // events. So a join that began before the first contact keeps counting as the first contact
         // while the event clock has its initial value.
         let began_before = join.is_some_and(|it| it.queued != Queued::AfterContact);
-        let is_first = !self.has_contact || (began_before && clock.0 <= 1);
+        // Behind dead addresses or a slow name, a retry-join would skip the events of that whole time.
+        let is_late = peer.kind == Some(ExchangeKind::RetryJoin) && self.is_late(now);
+        let is_first = !self.has_contact || (began_before && !is_late && clock.0 <= 1);
         is_first && peer.is_member
     }
 
@@ -228,31 +253,69 @@ impl History {
         }
     }
 
-    /// Returns the peer's group if a late dial has found another one, and the join would have skipped
-    /// its past events. `clock` is this node's event clock before the push/pull.
-    pub(super) fn on_late_dial(
+    /// Returns `true` if the running attempt of retry-join skips the past events of each group that it finds.
+    fn attempt_skips(&self, config: &Config, contacts: &Contacts) -> bool {
+        let may_skip = match contacts.attempt_queued() {
+            Some(Queued::Initial) => true,
+            Some(Queued::BeforeContact) => !self.has_snapshot,
+            Some(Queued::AfterContact) | None => false,
+        };
+        let retry_join = config.serf.retry_join.as_ref();
+        may_skip && !self.replay && retry_join.is_some_and(|retry| !retry.replay)
+    }
+
+    /// Handles a push/pull of retry-join after the first contact. `clock` is this node's event clock
+    /// before the push/pull.
+    pub(super) fn on_further_dial(
         &mut self,
         ctx: &Ctx<'_>,
-        dial: LateDial,
+        contacts: &Contacts,
         state: &SerfState,
         clock: LamportTime,
-    ) -> Option<OtherGroup> {
-        let may_skip = match dial.queued {
-            Queued::Initial => true,
-            Queued::BeforeContact => !self.has_snapshot,
-            Queued::AfterContact => false,
-        };
-        let retry_join = ctx.config.serf.retry_join.as_ref();
-        let replays = self.replay || retry_join.is_some_and(|retry| retry.replay);
-        if replays || !may_skip {
-            return None;
+    ) -> Found {
+        if !self.attempt_skips(ctx.config, contacts) {
+            return Found::Nothing;
         }
-        let mut group = OtherGroup::find(ctx.table, state, dial.reached_at, clock)?;
+        let listed = state
+            .statuses
+            .iter()
+            .filter_map(|(name, _)| ctx.table.named(name));
+        let others = listed.filter(|member| member.is_live() && *member.name() != ctx.config.name);
+        // The members that this push/pull has brought have no status yet.
+        let (new, known): (Vec<&Member>, Vec<&Member>) = others.partition(|member| {
+            member.status == Status::None || member.status_since > self.joined_at
+        });
+        if new.is_empty() {
+            return Found::Nothing;
+        }
         self.skip_by_age(ctx);
-        if self.age_max(ctx).is_none() {
-            group.informant = None;
+        // Known Villein agents do not show that this is the same group. One that started with this node
+        // may have joined the peer a moment ago, and a Villein peer repeats the list that it was sent.
+        let is_hashicorp = |member: &&Member| !member.supports_native();
+        let is_other_group = if ctx.config.wire == Wire::Memberlist {
+            // All agents look alike here. A group without any event is unlikely to have its first one now.
+            known.is_empty() || clock.0 <= 1
+        } else {
+            new.iter().any(is_hashicorp) && !known.iter().any(is_hashicorp)
+        };
+        let has_come_later = self.is_late(ctx.now) && contacts.dials_latecomer(ctx.table);
+        if is_other_group && !has_come_later {
+            return Found::GroupWithoutAges;
         }
-        Some(group)
+        match new.iter().find(|member| member.supports_native()) {
+            Some(member) => Found::Informant(member.name().clone()),
+            None => Found::Nothing,
+        }
+    }
+
+    /// Returns `true` if the first contact is longer ago than a wait for acks explains.
+    fn is_late(&self, now: Time) -> bool {
+        now.since(self.contact_at) > limits::JOIN_PING_WAIT_MAX
+    }
+
+    /// Records that a join has reached another member.
+    pub(super) const fn on_joined(&mut self, now: Time) {
+        self.joined_at = now;
     }
 
     /// Stops skipping by age, because an operator has asked for the past events.
@@ -261,7 +324,9 @@ impl History {
     }
 
     /// Records the first contact.
-    pub(super) const fn make_contact(&mut self) {
+    pub(super) const fn make_contact(&mut self, now: Time) {
+        self.contact_at = now;
+        self.joined_at = now;
         self.has_contact = true;
     }
 }
@@ -269,40 +334,4 @@ impl History {
 /// Returns the join that the push/pull with `peer` is part of.
 fn join_with(contacts: &Contacts, peer: Peer) -> Option<JoinKind> {
     contacts.join_kind(peer.kind?)
-}
-
-/// A group of members that a late dial has found.
-pub(super) struct OtherGroup {
-    /// A member that can tell the ages of the group's events.
-    pub(super) informant: Option<Slot>,
-}
-
-impl OtherGroup {
-    /// Returns `None` if the members in a peer's `state` are the group that this node knew at
-    /// `known_at`. `clock` is this node's event clock before the push/pull.
-    fn find(table: &Table, state: &SerfState, known_at: Time, clock: LamportTime) -> Option<Self> {
-        let listed = state
-            .statuses
-            .iter()
-            .filter_map(|(name, _)| table.named(name));
-        let is_peer = |member: &&Member| member.is_live() && member.name() != table.own().name();
-        let mut members = Vec::from_iter(listed.filter(is_peer));
-        let tells_ages = members.iter().all(|member| member.supports_native());
-        if !tells_ages {
-            // An agent that started with this one may have joined the group a moment ago, and would
-            // make it look known. So judge by HashiCorp's agents alone.
-            members.retain(|member| !member.supports_native());
-        }
-        // The members that this push/pull has brought have no status yet.
-        let is_new =
-            |member: &Member| member.status == Status::None || member.status_since > known_at;
-        let new_member = members.iter().find(|member| is_new(member))?;
-        // If only some are new, this node's own group has probably grown. But if that group has had
-        // no event so far, the peer's events are more likely to come from elsewhere.
-        if clock.0 > 1 && !members.iter().all(|member| is_new(member)) {
-            return None;
-        }
-        let informant = table.slot(new_member.name()).filter(|_| tells_ages);
-        Some(Self { informant })
-    }
 }

@@ -137,3 +137,71 @@ fn a_host_that_comes_up_during_its_late_dial_is_joined_only_if_it_is_still_liste
         met(&play(&text));
     }
 }
+
+#[test]
+fn a_group_that_has_grown_is_not_taken_for_another_one() {
+    let text = two_groups("serf-0.9", &["far", "10.9.0.1", "10.8.0.1"])
+        + "[[node]]\nname = 'near'\nlike = 'serf-0.9'\n"
+        + &steps(&[
+            ("21s", "join = { nodes = 'near', targets = 'far' }"),
+            ("23s", "link = { to = 'new', block = 'udp' }"),
+            ("23s", "event = { nodes = 'far', name = 'new' }"),
+            ("26s", "link = { block = 'none' }"),
+        ])
+        + &expects(&[&handles("new", 1)]);
+    met(&play(&text));
+}
+
+#[test]
+fn a_group_that_was_out_of_reach_at_first_brings_its_events() {
+    let text = two_groups("serf-0.9", &["near", "10.9.0.1", "10.9.0.2", "far"])
+        + &steps(&[
+            ("19s", "cut = [['far'], ['new']]"),
+            ("21s", "event = { nodes = 'far', name = 'new' }"),
+            ("25s", "heal = 'all'"),
+        ])
+        + &expects(&[&handles("new", 1)]);
+    met(&play(&text));
+}
+
+#[test]
+fn an_attempt_skips_old_events_after_an_operator_has_made_the_first_contact() {
+    let text = two_groups("serf-0.9", &["10.9.0.1", "10.8.0.1"])
+        + &steps(&[
+            ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+            ("2s", "event = { nodes = 'near', name = 'other' }"),
+            ("21s", "join = { nodes = 'new', targets = 'near' }"),
+        ])
+        + &expects(&["converged = true", &handles("old", 0)]);
+    met(&play(&text));
+}
+
+#[test]
+fn a_late_dial_does_not_undo_a_leave() {
+    let text = two_groups(
+        "villein",
+        &[
+            "far", "10.9.0.1", "10.9.0.2", "10.9.0.3", "10.9.0.4", "near",
+        ],
+    ) + &steps(&[
+        ("19s", "crash = 'near'"),
+        ("21s", "restart = { nodes = 'near', join = 'far' }"),
+        ("23s", "leave = 'near'"),
+        ("31s", "restart = { nodes = 'near', join = [] }"),
+    ]) + &expects(&["at = 'new'\nsees = { near = 'left' }"]);
+    met(&play(&text));
+}
+
+#[test]
+fn late_dials_give_way_to_a_new_attempt() {
+    let dead = Vec::from_iter((1..60).map(|number| format!("10.9.0.{number}")));
+    let targets = Vec::from_iter(dead.iter().map(String::as_str).chain(["near", "far"]));
+    let text = two_groups("villein", &targets)
+        + &steps(&[
+            ("19s", "cut = [['far'], ['new']]"),
+            ("25s", "leave = 'near'"),
+            ("30s", "heal = 'all'"),
+        ])
+        + &expects(&["at = 'new'\nby = '95s'\nsees = { far = 'alive' }"]);
+    met(&play(&text));
+}

@@ -80,16 +80,16 @@ impl Contacts {
             self.drive_attempt(ctx, swim, |attempt, ctx, parts| {
                 attempt.on_answer(ctx, parts, index)
             });
-            return;
-        }
-        if pings_new && ctx.is_member() {
+        } else if pings_new && ctx.is_member() {
             for addr in self.absent_seeds(ctx.table, own) {
                 if !known.contains(&addr) {
                     self.ping_seed(ctx, swim, addr);
                 }
             }
         }
-        self.arm_seed_check(ctx);
-        self.arm_reconnect(ctx);
+        if self.incomplete_attempt().is_none() {
+            self.arm_seed_check(ctx);
+            self.arm_reconnect(ctx);
+        }
     }
 }

@@ -29,7 +29,7 @@
 //! | Of a name with both IP versions, only this node's version counts | [`Seed::is_second_version`] |
 //! | An operator's join does not wait for an attempt | `join.rs` has its own queue |
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -37,6 +37,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
+use crate::api::event::Status;
 use crate::api::log::Log;
 use crate::api::why::Cause;
 use crate::base::limits;
@@ -46,7 +47,6 @@ use crate::base::types::Addr;
 use crate::serf::contacts::endpoint::Endpoint;
 use crate::serf::contacts::join_kind::Queued;
 use crate::serf::contacts::lookups::Lookups;
-use crate::serf::contacts::reconnect::is_live;
 use crate::serf::contacts::seeds::{Seed, Seeds, ack_wait};
 use crate::serf::contacts::tally::Tally;
 use crate::serf::intent::announce_join;
@@ -66,17 +66,19 @@ pub(super) struct Attempt {
     began: Time,
     /// When the attempt began, or its last dial.
     pub(super) step_began: Time,
-    /// When a dial last reached another member.
-    pub(super) reached_at: Option<Time>,
     /// One entry for each seed, in the same order.
     progress: Vec<Progress>,
     /// Set until the timer fires after the start, and after a seed's first addresses were pinged.
     awaits_acks: bool,
     /// The addresses that have answered a ping, and wait for their dial.
-    answered: VecDeque<Candidate>,
-    /// The addresses that have had a turn, or are queued for one in `answered`.
+    acked: VecDeque<Candidate>,
+    /// The addresses that have had a turn, or are queued for one in `acked`.
     turns: BTreeMap<Addr, Turn>,
     dial: Option<Dial>,
+    /// The addresses whose dial was aborted. That happens only once, because a link may just be slow.
+    taken_back: BTreeSet<Addr>,
+    /// Set if a lookup was started for the next dial.
+    has_looked_up: bool,
     /// Number of pings that this round may still send over streams.
     stream_pings_left: usize,
 }
@@ -132,6 +134,8 @@ struct Candidate {
     /// The position of its seed.
     seed: usize,
     endpoint: Endpoint,
+    /// Set unless it has answered its first ping in time.
+    was_silent: bool,
 }
 
 /// The push/pull in progress.
@@ -142,19 +146,21 @@ struct Dial {
 }
 
 impl Attempt {
-    pub(super) fn new(now: Time, seeds: &Seeds, queued: Queued) -> Self {
+    /// If the `previous` attempt is still busy with a late dial, this one waits for its result.
+    pub(super) fn new(now: Time, seeds: &Seeds, queued: Queued, previous: Option<&Self>) -> Self {
         Self {
             queued,
             tally: Tally::default(),
             stage: Stage::Searching,
             began: now,
             step_began: now,
-            reached_at: None,
             progress: vec![Progress::default(); seeds.all.len()],
             awaits_acks: false,
-            answered: VecDeque::new(),
+            acked: VecDeque::new(),
             turns: BTreeMap::new(),
-            dial: None,
+            dial: previous.and_then(|attempt| attempt.dial),
+            taken_back: BTreeSet::new(),
+            has_looked_up: false,
             stream_pings_left: 0,
         }
     }
@@ -168,9 +174,7 @@ impl Attempt {
     /// Continues after this node's move, which has ended the dial, the lookups and the timer.
     #[cfg(feature = "record")]
     pub(super) fn resume(&mut self, ctx: &mut Ctx<'_>) {
-        if let Some(dial) = self.dial.take() {
-            self.answered.push_front(dial.candidate);
-        }
+        self.take_back_dial();
         ctx.arm(Timer::JoinPings, ctx.now);
     }
 
@@ -180,6 +184,12 @@ impl Attempt {
 
     pub(super) const fn is_dialing(&self) -> bool {
         self.dial.is_some()
+    }
+
+    /// Returns the host of the running dial, if it has not answered its first ping in time.
+    pub(super) fn silent_dial(&self) -> Option<Endpoint> {
+        let candidate = self.dial?.candidate;
+        candidate.was_silent.then_some(candidate.endpoint)
     }
 
     /// Returns `true` if a silent address has yet to get its turn.
@@ -227,31 +237,27 @@ impl Attempt {
         self.ping(ctx, parts, index);
         let seed = &mut parts.seeds.all[index];
         let progress = &mut self.progress[index];
-        let before = progress.largest_answer;
-        progress.largest_answer = before.max(Some(seed.endpoints().len()));
-        if before.is_none()
-            && let Some(reason) = seed.error()
-        {
+        let is_first_answer = !progress.has_answer();
+        let largest_before = progress.largest_answer.unwrap_or(0);
+        progress.largest_answer = Some(largest_before.max(seed.endpoints().len()));
+        if is_first_answer && let Some(reason) = seed.error() {
             self.tally.add_unresolved(ctx, &seed.target, reason.into());
         }
-        if before.unwrap_or(0) == 0 && seed.has_resolved() {
+        let has_first_addrs = largest_before == 0 && seed.has_resolved();
+        if has_first_addrs {
             self.await_acks(ctx);
         }
         let listed = seed.endpoints().iter().map(|endpoint| endpoint.addr);
         let untried = Vec::from_iter(listed.filter(|addr| !self.turns.contains_key(addr)));
         // The first answers count as simultaneous, so that their order is that of the configuration.
-        let since = if before.is_none() {
-            self.began
-        } else {
-            ctx.now
-        };
+        let since = if is_first_answer { self.began } else { ctx.now };
         seed.add_waiting(&untried, since);
         // This node needs no ping to know that it runs.
         let own = Addr::from(ctx.config.advertise);
         if untried.contains(&own) {
             self.on_ack(parts.seeds, own);
         }
-        if self.is_dialing() && !self.awaits_acks {
+        if !self.awaits_acks && (self.is_dialing() || self.awaits_answer()) {
             self.ping_by_stream(ctx, parts);
         }
     }
@@ -265,8 +271,9 @@ impl Attempt {
             return;
         }
         for endpoint in seed.endpoints() {
+            let is_new = !seed.waiting.contains_key(&endpoint.addr);
             let is_due = match self.turns.get(&endpoint.addr) {
-                None => !was_pinged || !seed.waiting.contains_key(&endpoint.addr),
+                None => !was_pinged || is_new,
                 Some(Turn::Silent) => !was_pinged,
                 Some(Turn::Last) => false,
             };
@@ -285,8 +292,15 @@ impl Attempt {
             return;
         }
         let mut addrs = Vec::new();
-        for (seed, candidate) in self.silent(ctx, parts.seeds) {
-            if seed.is_name() && seed.is_fresh(ctx) {
+        let awaits_answer = self.awaits_answer();
+        for (seed, candidate) in self.candidates(parts.seeds) {
+            let is_due = match self.turns.get(&candidate.endpoint.addr) {
+                None => seed.is_name(),
+                // A name that hangs postpones the next attempt, which would dial this address again.
+                Some(Turn::Silent) => awaits_answer && !self.is_dialing(),
+                Some(Turn::Last) => false,
+            };
+            if is_due && seed.is_fresh(ctx) {
                 addrs.extend(candidate.endpoint.addrs());
             }
         }
@@ -319,7 +333,11 @@ impl Attempt {
             && self.turns.get(&candidate.endpoint.addr) != Some(&Turn::Last)
         {
             self.give_turn(seeds, candidate, Turn::Last);
-            self.answered.push_back(candidate);
+            let was_silent = !self.awaits_acks;
+            self.acked.push_back(Candidate {
+                was_silent,
+                ..candidate
+            });
         }
     }
 
@@ -335,17 +353,20 @@ impl Attempt {
     /// Returns `true` if a late dial that connects now needs another lookup first. Its host has come up
     /// during the dial, so it may be a stranger at an address that the name has dropped meanwhile.
     pub(super) fn is_dial_outdated(&self, ctx: &Ctx<'_>, seeds: &Seeds) -> bool {
+        let Some(Dial { candidate, .. }) = self.dial else {
+            return false;
+        };
         self.is_completed()
             && ctx.now.since(self.step_began) >= REPEATED_HANDSHAKE
-            && self
-                .dial
-                .is_some_and(|dial| seeds.all[dial.candidate.seed].is_name())
+            && seeds.all[candidate.seed].is_name()
+            && !self.taken_back.contains(&candidate.endpoint.addr)
     }
 
     /// Lets the address of a dial that was aborted wait for its turn again.
     pub(super) fn take_back_dial(&mut self) {
         if let Some(dial) = self.dial.take() {
             self.turns.remove(&dial.candidate.endpoint.addr);
+            self.taken_back.insert(dial.candidate.endpoint.addr);
         }
     }
 
@@ -387,7 +408,6 @@ impl Attempt {
             parts.seeds.mark_own(to);
             return;
         }
-        self.reached_at = Some(ctx.now);
         if !self.is_completed() {
             self.stage = Stage::Reached;
         } else if ctx.is_member() {
@@ -405,14 +425,14 @@ impl Attempt {
         if self.is_completed() && !ctx.is_member() {
             return false;
         }
-        while let Some(candidate) = self.answered.pop_front() {
+        while let Some(candidate) = self.acked.pop_front() {
             if !self.is_needless(ctx, &parts.seeds.all[candidate.seed], candidate.endpoint) {
                 self.start_dial(ctx, parts.swim, candidate, candidate.endpoint.addr);
                 return true;
             }
         }
         let silent = self.silent(ctx, parts.seeds);
-        let awaits_answer = self.progress.iter().any(|progress| !progress.has_answer());
+        let awaits_answer = self.awaits_answer();
         if silent.is_empty() && !awaits_answer {
             self.report(ctx);
             return false;
@@ -425,7 +445,7 @@ impl Attempt {
         if self.stage == Stage::Reached {
             self.report(ctx);
         }
-        if let Some(candidate) = Self::next_silent(ctx, parts.lookups, silent) {
+        if let Some(candidate) = self.next_silent(ctx, parts.lookups, silent) {
             self.give_turn(parts.seeds, candidate, Turn::Silent);
             self.start_dial(ctx, parts.swim, candidate, candidate.endpoint.addr);
             self.ping_by_stream(ctx, parts);
@@ -448,6 +468,7 @@ impl Attempt {
 
     fn start_dial(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, candidate: Candidate, to: Addr) {
         self.step_began = ctx.now;
+        self.has_looked_up = false;
         self.dial = Some(Dial {
             candidate,
             has_reached_itself: false,
@@ -455,23 +476,26 @@ impl Attempt {
         swim.streams().contact(ctx, ExchangeKind::RetryJoin, to.0);
     }
 
-    /// Returns the silent address that has waited longest, of those with a fresh answer. If no answer
-    /// is fresh, it starts a lookup instead.
+    /// Returns the silent address that has waited longest. If its answer is not fresh, it starts a lookup
+    /// instead. Other addresses wait for that lookup only until the next event, such as the timer.
     fn next_silent(
+        &mut self,
         ctx: &mut Ctx<'_>,
         lookups: &mut Lookups,
         mut silent: Vec<(&Seed, Candidate)>,
     ) -> Option<Candidate> {
-        silent.sort_by_cached_key(|(seed, candidate)| {
-            seed.waiting.get(&candidate.endpoint.addr).copied()
-        });
-        if let Some(&(_, candidate)) = silent.iter().find(|(seed, _)| seed.is_fresh(ctx)) {
+        silent.retain(|(seed, _)| seed.is_fresh(ctx) || !lookups.is_running(&seed.target));
+        // Two slow names could otherwise take turns at being looked up, and never be dialed.
+        if self.has_looked_up && silent.iter().any(|(seed, _)| seed.is_fresh(ctx)) {
+            silent.retain(|(seed, _)| seed.is_fresh(ctx));
+        }
+        let (seed, candidate) = silent
+            .into_iter()
+            .min_by_key(|(seed, candidate)| seed.waiting.get(&candidate.endpoint.addr).copied())?;
+        if seed.is_fresh(ctx) {
             return Some(candidate);
         }
-        // One answer is enough for the next dial. If its name hangs, the timer brings the next one's turn.
-        let (seed, _) = silent
-            .iter()
-            .find(|(seed, _)| !lookups.is_running(&seed.target))?;
+        self.has_looked_up = true;
         lookups.request(ctx, &seed.target);
         None
     }
@@ -487,6 +511,7 @@ impl Attempt {
                     seed,
                     Candidate {
                         seed: index,
+                        was_silent: true,
                         endpoint,
                     },
                 )
@@ -502,11 +527,26 @@ impl Attempt {
         self.candidates(seeds).filter(needs_turn).collect()
     }
 
-    /// Returns `true` for a host that this node knows as a member, once enough members know this node.
-    /// Otherwise a name that lists the whole cluster would cost a push/pull with each member.
+    /// Returns `true` if an address needs no dial, because of the member that has it.
     fn is_needless(&self, ctx: &Ctx<'_>, seed: &Seed, endpoint: Endpoint) -> bool {
-        self.tally.contacted >= limits::JOIN_EXCHANGES_ENOUGH
-            && (endpoint.addrs().any(|addr| is_live(ctx.table, addr))
-                || seed.is_second_version(endpoint.addr, ctx.config.advertise))
+        let members = || {
+            endpoint
+                .addrs()
+                .flat_map(|addr| ctx.table.at(addr.0.into()))
+        };
+        // A name that lists the whole cluster must not cost a push/pull with each member.
+        if members().any(|(_, member)| member.is_live())
+            || seed.is_second_version(endpoint.addr, ctx.config.advertise)
+        {
+            return self.tally.contacted >= limits::JOIN_EXCHANGES_ENOUGH;
+        }
+        // A late dial must not bring back a member that has left or was pruned.
+        self.is_completed()
+            && members().any(|(_, member)| matches!(member.status, Status::Left | Status::None))
+    }
+
+    /// Returns `true` if a seed has had no answer in this attempt.
+    fn awaits_answer(&self) -> bool {
+        self.progress.iter().any(|progress| !progress.has_answer())
     }
 }

@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::time::Time;
 use crate::serf::contacts::Contacts;
+use crate::serf::contacts::attempt::Attempt;
+use crate::serf::contacts::reconnect::is_live;
+use crate::state::members::Table;
 use crate::swim::ExchangeKind;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -33,14 +35,6 @@ pub(in crate::serf) enum Queued {
     AfterContact,
 }
 
-/// A push/pull that retry-join starts after its join has completed (`attempt.rs`).
-#[derive(Clone, Copy, Debug)]
-pub(in crate::serf) struct LateDial {
-    pub(in crate::serf) queued: Queued,
-    /// When the attempt last reached another member.
-    pub(in crate::serf) reached_at: Time,
-}
-
 impl Contacts {
     /// Returns the kinds of the joins that have no result yet, starting with the commands.
     pub(in crate::serf) fn join_kinds(&self) -> impl Iterator<Item = JoinKind> {
@@ -61,14 +55,16 @@ impl Contacts {
         }
     }
 
-    /// Describes this node's running push/pull, if that is a late dial.
-    pub(in crate::serf) fn late_dial(&self, exchange: ExchangeKind) -> Option<LateDial> {
-        let attempt = self.attempt.as_ref()?;
-        let is_late = exchange == ExchangeKind::RetryJoin && attempt.is_completed();
-        is_late.then_some(LateDial {
-            queued: attempt.queued,
-            reached_at: attempt.reached_at?,
-        })
+    /// Returns when the running attempt of retry-join was queued, also during its late dials.
+    pub(in crate::serf) fn attempt_queued(&self) -> Option<Queued> {
+        self.attempt.as_ref().map(|attempt| attempt.queued)
+    }
+
+    /// Returns `true` if retry-join has dialed a member that was down or out of reach at first. A silent
+    /// address that no member has is a load balancer instead.
+    pub(in crate::serf) fn dials_latecomer(&self, table: &Table) -> bool {
+        let host = self.attempt.as_ref().and_then(Attempt::silent_dial);
+        host.is_some_and(|host| host.addrs().any(|addr| is_live(table, addr)))
     }
 
     /// Returns `true` while a join that is [`Queued::Initial`] has no result.

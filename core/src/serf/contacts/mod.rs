@@ -64,7 +64,7 @@ use endpoint::Ports;
 use entry_points::EntryPoints;
 use former::{FormerMembers, Peer};
 use join::CommandJoin;
-pub(super) use join_kind::{Decides, JoinKind, LateDial, Queued};
+pub(super) use join_kind::{Decides, JoinKind, Queued};
 use lookups::Lookups;
 use reconnect::Reconnects;
 use seeds::Seeds;

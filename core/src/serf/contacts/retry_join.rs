@@ -45,8 +45,9 @@ impl Contacts {
         swim: &mut Swim,
         is_first: bool,
     ) {
-        // A running attempt arms the timer again at its end.
-        if !ctx.is_member() || self.attempt.is_some() {
+        // An attempt arms the timer again when it has a result. Its late dials can take minutes, so they
+        // give way to a new attempt.
+        if !ctx.is_member() || self.incomplete_attempt().is_some() {
             return;
         }
         let Some(retry) = &ctx.config.serf.retry_join else {
@@ -74,7 +75,12 @@ impl Contacts {
         } else {
             Queued::Initial
         };
-        self.attempt = Some(Attempt::new(ctx.now, &self.seeds, queued));
+        self.attempt = Some(Attempt::new(
+            ctx.now,
+            &self.seeds,
+            queued,
+            self.attempt.as_ref(),
+        ));
         self.drive_attempt(ctx, swim, Attempt::on_start);
     }
 
@@ -103,6 +109,9 @@ impl Contacts {
         } else {
             self.end_attempt(ctx, swim, attempt);
         }
+        if completes {
+            self.arm_seed_check(ctx);
+        }
         // Start reconnecting if the attempt has found seed addresses that no live member has.
         if completes || !goes_on {
             self.arm_reconnect(ctx);
@@ -116,7 +125,6 @@ impl Contacts {
             for seed in &mut self.seeds.all {
                 seed.waiting.clear();
             }
-            self.arm_seed_check(ctx);
         } else {
             self.retry_later(ctx, attempt.tally.errors);
         }
