@@ -166,14 +166,20 @@ fn a_group_that_was_out_of_reach_at_first_brings_its_events() {
 
 #[test]
 fn an_attempt_skips_old_events_after_an_operator_has_made_the_first_contact() {
-    let text = two_groups("serf-0.9", &["10.9.0.1", "10.8.0.1"])
-        + &steps(&[
-            ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
-            ("2s", "event = { nodes = 'near', name = 'other' }"),
-            ("21s", "join = { nodes = 'new', targets = 'near' }"),
-        ])
-        + &expects(&["converged = true", &handles("old", 0)]);
-    met(&play(&text));
+    for targets in [&["10.9.0.1", "10.8.0.1"][..], &["far.example"]] {
+        let text = two_groups("serf-0.9", targets)
+            + &steps(&[
+                (
+                    "0s",
+                    "dns = { 'far.example' = { answer = ['far'], after = '3s' } }",
+                ),
+                ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+                ("2s", "event = { nodes = 'near', name = 'other' }"),
+                ("21s", "join = { nodes = 'new', targets = 'near' }"),
+            ])
+            + &expects(&["converged = true", &handles("old", 0)]);
+        met(&play(&text));
+    }
 }
 
 #[test]

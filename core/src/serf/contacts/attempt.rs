@@ -134,7 +134,7 @@ struct Candidate {
     /// The position of its seed.
     seed: usize,
     endpoint: Endpoint,
-    /// Set unless it has answered its first ping in time.
+    /// Set if it gets its turn only after the wait for the first acks.
     was_silent: bool,
 }
 
@@ -333,11 +333,7 @@ impl Attempt {
             && self.turns.get(&candidate.endpoint.addr) != Some(&Turn::Last)
         {
             self.give_turn(seeds, candidate, Turn::Last);
-            let was_silent = !self.awaits_acks;
-            self.acked.push_back(Candidate {
-                was_silent,
-                ..candidate
-            });
+            self.acked.push_back(candidate);
         }
     }
 
@@ -504,14 +500,14 @@ impl Attempt {
     fn candidates<'a>(&self, seeds: &'a Seeds) -> impl Iterator<Item = (&'a Seed, Candidate)> {
         let all = seeds.all.iter().enumerate();
         let open = all.filter(|&(index, _)| self.progress[index].has_dials_left());
-        open.flat_map(|(index, seed)| {
+        open.flat_map(move |(index, seed)| {
             let endpoints = seed.endpoints().iter();
             endpoints.map(move |&endpoint| {
                 (
                     seed,
                     Candidate {
                         seed: index,
-                        was_silent: true,
+                        was_silent: !self.awaits_acks,
                         endpoint,
                     },
                 )
