@@ -199,7 +199,7 @@ fn a_late_dial_does_not_undo_a_leave() {
 }
 
 #[test]
-fn late_dials_give_way_to_a_new_attempt() {
+fn an_agent_that_loses_its_seed_does_not_wait_for_its_late_dials() {
     let dead = Vec::from_iter((1..60).map(|number| format!("10.9.0.{number}")));
     let targets = Vec::from_iter(dead.iter().map(String::as_str).chain(["near", "far"]));
     let text = two_groups("villein", &targets)
@@ -209,5 +209,20 @@ fn late_dials_give_way_to_a_new_attempt() {
             ("30s", "heal = 'all'"),
         ])
         + &expects(&["at = 'new'\nby = '95s'\nsees = { far = 'alive' }"]);
+    met(&play(&text));
+}
+
+#[test]
+fn a_late_dial_still_skips_old_events_after_the_retry_interval() {
+    let text = two_groups("serf-0.9", &["10.8.0.2", "far.example"])
+        + "[[node]]\nname = 'near'\nbalancer = '10.8.0.2'\n"
+        + &steps(&[
+            (
+                "0s",
+                "dns = { 'far.example' = { answer = ['far'], after = '70s' } }",
+            ),
+            ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+        ])
+        + &expects(&["converged = true", &handles("old", 0)]);
     met(&play(&text));
 }

@@ -25,7 +25,7 @@
 //! | The join completes as drawn above, and reaching oneself never ends it early | [`Attempt::advance`] |
 //! | After five exchanges, the addresses of live members are skipped | [`Attempt::is_needless`] |
 //! | Silent addresses and late names still get a *late dial* after the join | [`Attempt::advance`] |
-//! | A late dial replays no old event, and skips no new one | `history.rs` |
+//! | A late dial skips old events and handles new ones, as far as they can be told apart | `history.rs` |
 //! | Of a name with both IP versions, only this node's version counts | [`Seed::is_second_version`] |
 //! | An operator's join does not wait for an attempt | `join.rs` has its own queue |
 
@@ -146,8 +146,7 @@ struct Dial {
 }
 
 impl Attempt {
-    /// If the `previous` attempt is still busy with a late dial, this one waits for its result.
-    pub(super) fn new(now: Time, seeds: &Seeds, queued: Queued, previous: Option<&Self>) -> Self {
+    pub(super) fn new(now: Time, seeds: &Seeds, queued: Queued) -> Self {
         Self {
             queued,
             tally: Tally::default(),
@@ -158,7 +157,7 @@ impl Attempt {
             awaits_acks: false,
             acked: VecDeque::new(),
             turns: BTreeMap::new(),
-            dial: previous.and_then(|attempt| attempt.dial),
+            dial: None,
             taken_back: BTreeSet::new(),
             has_looked_up: false,
             stream_pings_left: 0,
@@ -169,6 +168,17 @@ impl Attempt {
     pub(super) fn on_start(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
         self.await_acks(ctx);
         self.begin_round(ctx, parts);
+    }
+
+    /// Repeats the lookups and pings during the late dials, because no seed is live any more.
+    pub(super) fn search_again(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
+        // A new agent may have started at an address that was joined before.
+        for turn in self.turns.values_mut() {
+            *turn = Turn::Silent;
+        }
+        for index in 0..self.progress.len() {
+            self.refresh(ctx, parts, index);
+        }
     }
 
     /// Continues after this node's move, which has ended the dial, the lookups and the timer.
@@ -214,21 +224,25 @@ impl Attempt {
         self.begin_round(ctx, parts);
     }
 
-    /// Gets a fresh answer for each seed, and has its addresses pinged. After the join, that is done
-    /// only for a seed that has not answered yet, because a move may have ended its lookup.
+    /// Refreshes each seed. After the join, that is done only for a seed that has not answered yet,
+    /// because a move may have ended its lookup.
     fn begin_round(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
         self.stream_pings_left = limits::JOIN_STREAM_PINGS_MAX;
         for index in 0..self.progress.len() {
-            let seed = &parts.seeds.all[index];
-            if self.is_completed() && self.progress[index].has_answer() {
-                continue;
+            if !self.is_completed() || !self.progress[index].has_answer() {
+                self.refresh(ctx, parts, index);
             }
-            self.progress[index].is_pinged = false;
-            if seed.is_fresh(ctx) {
-                self.on_answer(ctx, parts, index);
-            } else {
-                parts.lookups.request(ctx, &seed.target);
-            }
+        }
+    }
+
+    /// Gets a fresh answer for the seed at `index`, and has its addresses pinged.
+    fn refresh(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>, index: usize) {
+        self.progress[index].is_pinged = false;
+        let seed = &parts.seeds.all[index];
+        if seed.is_fresh(ctx) {
+            self.on_answer(ctx, parts, index);
+        } else {
+            parts.lookups.request(ctx, &seed.target);
         }
     }
 
@@ -288,7 +302,9 @@ impl Attempt {
     /// Pings some silent addresses of names over TCP, while a dial keeps them waiting. Where only TCP
     /// passes, a live address would otherwise need to be in the very answer that precedes a dial.
     fn ping_by_stream(&mut self, ctx: &mut Ctx<'_>, parts: &mut Parts<'_>) {
-        if self.stage != Stage::Searching || self.stream_pings_left == 0 {
+        // An agent whose only live seed is a load balancer repeats its attempts for as long as it runs.
+        let is_routine = self.queued == Queued::AfterContact && ctx.table.has_live_others();
+        if self.stage != Stage::Searching || is_routine || self.stream_pings_left == 0 {
             return;
         }
         let mut addrs = Vec::new();

@@ -45,8 +45,7 @@ impl Contacts {
         swim: &mut Swim,
         is_first: bool,
     ) {
-        // An attempt arms the timer again when it has a result. Its late dials can take minutes, so they
-        // give way to a new attempt.
+        // An attempt arms the timer again when it has a result.
         if !ctx.is_member() || self.incomplete_attempt().is_some() {
             return;
         }
@@ -64,6 +63,12 @@ impl Contacts {
                 }
                 return;
             }
+            // Late dials can take minutes, and a new attempt would lose track of them.
+            if self.attempt.is_some() {
+                self.drive_attempt(ctx, swim, Attempt::search_again);
+                self.arm_seed_check(ctx);
+                return;
+            }
             ctx.log(Log::SeedsGone);
         }
         ctx.log(Log::RetryJoin(retry.replay));
@@ -75,12 +80,7 @@ impl Contacts {
         } else {
             Queued::Initial
         };
-        self.attempt = Some(Attempt::new(
-            ctx.now,
-            &self.seeds,
-            queued,
-            self.attempt.as_ref(),
-        ));
+        self.attempt = Some(Attempt::new(ctx.now, &self.seeds, queued));
         self.drive_attempt(ctx, swim, Attempt::on_start);
     }
 
@@ -109,7 +109,7 @@ impl Contacts {
         } else {
             self.end_attempt(ctx, swim, attempt);
         }
-        if completes {
+        if completes && goes_on {
             self.arm_seed_check(ctx);
         }
         // Start reconnecting if the attempt has found seed addresses that no live member has.
@@ -125,6 +125,9 @@ impl Contacts {
             for seed in &mut self.seeds.all {
                 seed.waiting.clear();
             }
+            // The interval counts from the end of the late dials.
+            ctx.timers.disarm(Timer::RetryJoin);
+            self.arm_seed_check(ctx);
         } else {
             self.retry_later(ctx, attempt.tally.errors);
         }
