@@ -256,8 +256,8 @@ impl History {
     /// Returns `true` if the running attempt of retry-join skips the past events of each group that it finds.
     fn attempt_skips(&self, config: &Config, contacts: &Contacts) -> bool {
         let may_skip = match contacts.attempt_queued() {
-            Some(Queued::Initial) => true,
-            Some(Queued::BeforeContact) => !self.has_snapshot,
+            // With a snapshot, the further events are ones that this member has missed.
+            Some(Queued::Initial | Queued::BeforeContact) => !self.has_snapshot,
             Some(Queued::AfterContact) | None => false,
         };
         let retry_join = config.serf.retry_join.as_ref();
