@@ -115,11 +115,11 @@ pub(crate) struct History {
     replay: bool,
     has_snapshot: bool,
     has_contact: bool,
-    /// The time of the first contact, or of the last push/pull of a join since then.
+    /// Members that appear after this time are new to a further dial. Each join advances it.
     joined_at: Time,
     /// The time of the first contact.
     contact_at: Time,
-    /// The time of the first contact, if this process skips the events that are older than itself.
+    /// The start of the period in which this process skips the events that are older than itself.
     skips_by_age_since: Option<Time>,
 }
 
