@@ -177,7 +177,8 @@ impl Links {
             faults.udp_blocked += 1;
             return Fate::lost(LossCause::Dropped(LinkProperty::Block));
         }
-        if link.mtu.is_some_and(|mtu| bytes > mtu as usize) {
+        // A host reaches its own addresses through its loopback interface, which takes any datagram.
+        if route.from != route.to && link.mtu.is_some_and(|mtu| bytes > mtu as usize) {
             faults.oversized += 1;
             return Fate::lost(LossCause::Dropped(LinkProperty::Mtu));
         }
