@@ -135,6 +135,13 @@ impl Shared {
             .on_timer(ctx, pings, streams, budgets, self.relays.pinger());
     }
 
+    /// Creates a ping for the member `node`, and expects its ack.
+    fn new_ping(&mut self, ctx: &mut Ctx<'_>, node: &Name, purpose: PingPurpose) -> Ping {
+        let seq = self.pings.new_seq(ctx.rng);
+        self.pings.expect(seq, purpose);
+        ping(ctx.config, seq, node)
+    }
+
     /// Sends a ping outside the probe cycle, and returns its sequence number. A ping beyond the
     /// rate limit for its address is dropped, which looks like packet loss to the caller.
     pub(super) fn ping_at(
@@ -144,10 +151,9 @@ impl Shared {
         to: To,
         purpose: PingPurpose,
     ) -> SeqNo {
-        let seq = self.pings.new_seq(ctx.rng);
-        self.pings.expect(seq, purpose);
+        let ping = self.new_ping(ctx, node, purpose);
+        let seq = ping.seq;
         if self.budgets.may_ping(ctx, to.addr) {
-            let ping = ping(ctx.config, seq, node);
             if self.pings.is_udp_blocked(&ctx.config.swim) {
                 self.ping_by_stream(ctx, to.addr, ping.clone());
             }
@@ -196,9 +202,7 @@ impl Shared {
         let name = name.cloned().unwrap_or_else(|| Name::from(""));
         let purpose = PingPurpose::Absent { addr, has_name };
         if channel == Channel::Stream {
-            let seq = self.pings.new_seq(ctx.rng);
-            self.pings.expect(seq, purpose);
-            let ping = ping(ctx.config, seq, &name);
+            let ping = self.new_ping(ctx, &name, purpose);
             let deadline = ctx.now + ctx.config.swim.stream_timeout;
             self.streams.open_ping(ctx, to, ping, deadline);
         } else {
@@ -210,11 +214,9 @@ impl Shared {
     /// one host can have many agents, so the rate limit does not apply.
     pub(crate) fn ping_join_target(&mut self, ctx: &mut Ctx<'_>, addr: SocketAddr) {
         let to = To::new(addr, ctx.fallback_encoding());
-        let seq = self.pings.new_seq(ctx.rng);
-        self.pings.expect(seq, PingPurpose::JoinTarget(Addr(addr)));
+        let mut ping = self.new_ping(ctx, &"".into(), PingPurpose::JoinTarget(Addr(addr)));
         // Datagrams for dead neighbours can fill a socket. The driver then sends those of this activity
         // from another port, so the ping must say where its ack goes.
-        let mut ping = ping(ctx.config, seq, &"".into());
         ping.source = Some(reply_to(ctx.config));
         ctx.send(Activity::Serf, to, &[Message::Ping(ping)]);
     }
@@ -226,9 +228,7 @@ impl Shared {
         addr: SocketAddr,
         deadline: Time,
     ) {
-        let seq = self.pings.new_seq(ctx.rng);
-        self.pings.expect(seq, PingPurpose::JoinTarget(Addr(addr)));
-        let ping = ping(ctx.config, seq, &"".into());
+        let ping = self.new_ping(ctx, &"".into(), PingPurpose::JoinTarget(Addr(addr)));
         self.streams.open_ping(ctx, addr, ping, deadline);
     }
 
