@@ -255,11 +255,8 @@ impl History {
 
     /// Returns `true` if the running attempt of retry-join skips the past events of each group that it finds.
     fn attempt_skips(&self, config: &Config, contacts: &Contacts) -> bool {
-        let may_skip = match contacts.attempt_queued() {
-            // With a snapshot, the further events are ones that this member has missed.
-            Some(Queued::Initial | Queued::BeforeContact) => !self.has_snapshot,
-            Some(Queued::AfterContact) | None => false,
-        };
+        // With a snapshot, the further events are ones that this member has missed.
+        let may_skip = contacts.attempt_began_before_contact() && !self.has_snapshot;
         let retry_join = config.serf.retry_join.as_ref();
         may_skip && !self.replay && retry_join.is_some_and(|retry| !retry.replay)
     }
@@ -291,12 +288,18 @@ impl History {
         self.skip_by_age(ctx);
         // Known Villein agents do not show that this is the same group. One that started with this node
         // may have joined the peer a moment ago, and a Villein peer repeats the list that it was sent.
-        let is_hashicorp = |member: &&Member| !member.supports_native();
+        let is_hashicorp = |member: &Member| !member.supports_native();
+        // A member whose join intent has arrived has joined this node's group by itself. The members of
+        // another group send no intent when an agent of this group finds them.
+        let mut unannounced = new
+            .iter()
+            .copied()
+            .filter(|member| member.status_ltime == LamportTime(0));
         let is_other_group = if ctx.config.wire == Wire::Memberlist {
             // All agents look alike here. A group without any event is unlikely to have its first one now.
-            known.is_empty() || clock.0 <= 1
+            unannounced.next().is_some() && (known.is_empty() || clock.0 <= 1)
         } else {
-            new.iter().any(is_hashicorp) && !known.iter().any(is_hashicorp)
+            unannounced.any(is_hashicorp) && !known.into_iter().any(is_hashicorp)
         };
         let has_come_later = self.is_late(ctx.now) && contacts.dials_latecomer(ctx.table);
         if is_other_group && !has_come_later {

@@ -226,3 +226,34 @@ fn a_late_dial_still_skips_old_events_after_the_retry_interval() {
         + &expects(&["converged = true", &handles("old", 0)]);
     met(&play(&text));
 }
+
+#[test]
+fn the_first_member_without_ages_does_not_make_its_group_another_one() {
+    for without_ages in [
+        "[[node]]\nname = 'near'\nlike = 'serf-0.9'\n",
+        "[[node]]\nname = ['new', 'near', 'far', 'far2']\nwire = 'memberlist'\n",
+    ] {
+        let text = two_groups("villein", &["far", "10.9.0.1", "10.8.0.1"])
+            + without_ages
+            + &steps(&[
+                ("21s", "join = { nodes = 'near', targets = 'far' }"),
+                ("23s", "link = { to = 'new', block = 'udp' }"),
+                ("24.4s", "event = { nodes = 'far', name = 'new' }"),
+                ("26s", "link = { block = 'none' }"),
+            ])
+            + &expects(&[&handles("new", 1)]);
+        met(&play(&text));
+    }
+}
+
+#[test]
+fn a_small_mtu_does_not_hide_an_agent_from_itself() {
+    for seed in 0..5 {
+        let text = format!(
+            "[run]\nedition = 2\nseed = {seed}\nuntil = '60s'\n[link]\nmtu = 66\n\
+            [cluster]\nnodes = ['a', 'd']\nstart = 'joined'\nretry_join = {{ targets = ['a'], interval = '5s' }}\n"
+        ) + &steps(&[("30s", "move = { nodes = 'd', keep_old = true }")])
+            + &expects(&["shutdown = []"]);
+        met(&play(&text));
+    }
+}

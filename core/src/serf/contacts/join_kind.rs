@@ -55,9 +55,11 @@ impl Contacts {
         }
     }
 
-    /// Returns when the running attempt of retry-join was queued, also during its late dials.
-    pub(in crate::serf) fn attempt_queued(&self) -> Option<Queued> {
-        self.attempt.as_ref().map(|attempt| attempt.queued)
+    /// Returns `true` if an attempt of retry-join from before the first contact is still dialing.
+    pub(in crate::serf) fn attempt_began_before_contact(&self) -> bool {
+        self.attempt
+            .as_ref()
+            .is_some_and(|attempt| attempt.queued != Queued::AfterContact)
     }
 
     /// Returns `true` if retry-join has dialed a member that was down or out of reach at first. A silent
