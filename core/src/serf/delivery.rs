@@ -282,11 +282,16 @@ impl Delivery<'_> {
         peer: Peer,
         state: &SerfState,
     ) -> PendingMerge {
-        if peer.kind == Some(ExchangeKind::RetryJoin) && !peer.is_member {
-            self.contacts.on_seed_is_self();
+        let is_retry_join = peer.kind == Some(ExchangeKind::RetryJoin);
+        if is_retry_join {
+            self.contacts.on_seed_state(peer);
         }
         let before = self.events.log().time();
-        let past = self.history.decide(ctx, self.contacts, peer, before);
+        // An agent that has started with this one may have skipped the past events a moment ago. Its
+        // push/pull then advances the clock, but brings no event.
+        let is_blank =
+            before <= LamportTime(1) || (is_retry_join && self.events.log().is_untouched());
+        let past = self.history.decide(ctx, self.contacts, peer, is_blank);
         let clocks = Clocks {
             members: state.ltime,
             events: state.event_ltime,
@@ -298,7 +303,10 @@ impl Delivery<'_> {
             ClockAdvance::Limited
         };
         self.witness_clocks(ctx, clocks, advance);
-        if self.history.is_first(ctx.now, self.contacts, peer, before) {
+        if self
+            .history
+            .is_first(ctx.now, self.contacts, peer, is_blank)
+        {
             let has_snapshot = self.history.has_snapshot();
             self.events.log_mut().begin(ctx.now, has_snapshot);
         }
@@ -336,10 +344,10 @@ impl Delivery<'_> {
         let mut informant = None;
         if is_first || past != Past::Deliver {
             merge = Merge::History;
-        } else if peer.kind == Some(ExchangeKind::RetryJoin) {
+        } else if is_retry_join {
             match self
                 .history
-                .on_further_dial(ctx, self.contacts, state, before)
+                .on_further_dial(ctx, self.contacts, state, is_blank)
             {
                 Found::Nothing => (),
                 Found::Informant(name) => informant = Some(name),

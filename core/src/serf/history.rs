@@ -24,10 +24,10 @@
 //!   previous member answers first, past events are *deferred* until the join attempt has a result
 //!   (U-137).
 //!
-//! A join that began before the first contact may reach further targets afterwards. As long as the
-//! event clock has its initial value, those push/pulls also count as the first contact
-//! ([`History::is_first`]). Any other later push/pull skips events only if it is part of an
-//! operator's join without replay, as in Serf.
+//! A join that began before the first contact may reach further targets afterwards. As long as this
+//! node is *blank*, which means that it has neither received nor skipped an event, those push/pulls
+//! also count as the first contact ([`History::is_first`]). Any other later push/pull skips events
+//! only if it is part of an operator's join without replay, as in Serf.
 //!
 //! Agents that restart together without snapshots may also meet only each other at first. The
 //! history of a member that has kept running then looks like missed events, and if one of them has
@@ -68,6 +68,8 @@ pub(crate) struct Peer {
     pub(crate) kind: Option<ExchangeKind>,
     /// `false` if the peer is this node itself, or is a tool that sends an empty member list.
     pub(crate) is_member: bool,
+    /// Whether the peer may be this node, although that is not certain.
+    pub(crate) may_be_self: bool,
     /// Whether the peer's member list has this node's name.
     pub(crate) lists_us: bool,
 }
@@ -113,6 +115,8 @@ pub(super) enum Found {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct History {
     replay: bool,
+    /// Set once an operator has joined with replay.
+    has_replayed: bool,
     has_snapshot: bool,
     has_contact: bool,
     /// Members that appear after this time are new to a further dial. Each join advances it.
@@ -127,6 +131,7 @@ impl History {
     pub(super) const fn new(replay: bool, has_snapshot: bool) -> Self {
         Self {
             replay,
+            has_replayed: false,
             has_snapshot,
             has_contact: false,
             joined_at: Time::ZERO,
@@ -166,14 +171,14 @@ impl History {
         !self.has_snapshot
     }
 
-    /// Decides how a push/pull treats the events below the peer's clock. `clock` is this node's
-    /// event clock before the push/pull.
+    /// Decides how a push/pull treats the events below the peer's clock. `is_blank` describes this
+    /// node before the push/pull.
     pub(super) fn decide(
         &self,
         ctx: &Ctx<'_>,
         contacts: &Contacts,
         peer: Peer,
-        clock: LamportTime,
+        is_blank: bool,
     ) -> Past {
         // For an operator's join, follow that join's `replay` flag, even after the first contact.
         if let Some(join) = join_with(contacts, peer)
@@ -189,7 +194,8 @@ impl History {
                 Past::Deliver
             };
         }
-        if !self.is_first(ctx.now, contacts, peer, clock) || !self.wants_skip(ctx.config, contacts)
+        if !self.is_first(ctx.now, contacts, peer, is_blank)
+            || !self.wants_skip(ctx.config, contacts)
         {
             Past::Deliver
         } else if peer.is_join_target() {
@@ -206,23 +212,23 @@ impl History {
         }
     }
 
-    /// Returns `true` if a push/pull counts as the first contact. `clock` is this node's event
-    /// clock before the push/pull.
+    /// Returns `true` if a push/pull counts as the first contact. `is_blank` describes this node
+    /// before the push/pull.
     pub(super) fn is_first(
         &self,
         now: Time,
         contacts: &Contacts,
         peer: Peer,
-        clock: LamportTime,
+        is_blank: bool,
     ) -> bool {
         let join = join_with(contacts, peer);
         // Agents that restart together may reach each other before any target that knows the past
         // events. So a join that began before the first contact keeps counting as the first contact
-        // while the event clock has its initial value.
+        // while this node is blank.
         let began_before = join.is_some_and(|it| it.queued != Queued::AfterContact);
         // Behind dead addresses or a slow name, a retry-join would skip the events of that whole time.
         let is_late = peer.kind == Some(ExchangeKind::RetryJoin) && self.is_late(now);
-        let is_first = !self.has_contact || (began_before && !is_late && clock.0 <= 1);
+        let is_first = !self.has_contact || (began_before && !is_late && is_blank);
         is_first && peer.is_member
     }
 
@@ -258,17 +264,18 @@ impl History {
         // With a snapshot, the further events are ones that this member has missed.
         let may_skip = contacts.attempt_began_before_contact() && !self.has_snapshot;
         let retry_join = config.serf.retry_join.as_ref();
-        may_skip && !self.replay && retry_join.is_some_and(|retry| !retry.replay)
+        let wants_replay = self.replay || self.has_replayed;
+        may_skip && !wants_replay && retry_join.is_some_and(|retry| !retry.replay)
     }
 
-    /// Handles a push/pull of retry-join after the first contact. `clock` is this node's event clock
+    /// Handles a push/pull of retry-join after the first contact. `is_blank` describes this node
     /// before the push/pull.
     pub(super) fn on_further_dial(
         &mut self,
         ctx: &Ctx<'_>,
         contacts: &Contacts,
         state: &SerfState,
-        clock: LamportTime,
+        is_blank: bool,
     ) -> Found {
         if !self.attempt_skips(ctx.config, contacts) {
             return Found::Nothing;
@@ -290,18 +297,18 @@ impl History {
         // may have joined the peer a moment ago, and a Villein peer repeats the list that it was sent.
         let is_hashicorp = |member: &Member| !member.supports_native();
         // A member whose join intent has arrived has joined this node's group by itself. The members of
-        // another group send no intent when an agent of this group finds them.
-        let mut unannounced = new
-            .iter()
-            .copied()
-            .filter(|member| member.status_ltime == LamportTime(0));
+        // another group send no intent when an agent of this group finds them. In the first moments,
+        // however, the push/pulls of agents that start together also bring those members' old intents.
+        let is_late = self.is_late(ctx.now);
+        let has_joined_us = |member: &Member| is_late && member.status_ltime > LamportTime(0);
+        let mut unannounced = new.iter().copied().filter(|member| !has_joined_us(member));
         let is_other_group = if ctx.config.wire == Wire::Memberlist {
             // All agents look alike here. A group without any event is unlikely to have its first one now.
-            unannounced.next().is_some() && (known.is_empty() || clock.0 <= 1)
+            unannounced.next().is_some() && (known.is_empty() || is_blank)
         } else {
             unannounced.any(is_hashicorp) && !known.into_iter().any(is_hashicorp)
         };
-        let has_come_later = self.is_late(ctx.now) && contacts.dials_latecomer(ctx.table);
+        let has_come_later = is_late && contacts.dials_latecomer(ctx.table);
         if is_other_group && !has_come_later {
             return Found::GroupWithoutAges;
         }
@@ -321,8 +328,9 @@ impl History {
         self.joined_at = now;
     }
 
-    /// Stops skipping by age, because an operator has asked for the past events.
+    /// Stops skipping, because an operator has asked for the past events.
     pub(super) const fn on_replay(&mut self) {
+        self.has_replayed = true;
         self.skips_by_age_since = None;
     }
 

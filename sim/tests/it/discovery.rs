@@ -257,3 +257,72 @@ fn a_small_mtu_does_not_hide_an_agent_from_itself() {
         met(&play(&text));
     }
 }
+
+#[test]
+fn agents_that_start_together_skip_the_old_events_of_a_group_without_ages() {
+    for without_ages in [
+        "name = ['far', 'far2']\nlike = 'serf-0.9'",
+        "name = ['a', 'b', 'c', 'd', 'far', 'far2']\nwire = 'memberlist'",
+    ] {
+        for seed in 0..5 {
+            let text = format!(
+                "[run]\nedition = 2\nseed = {seed}\nuntil = '70s'\n[link]\ndelay = '1ms..3ms'\n\
+                [cluster]\nnodes = ['a', 'b', 'c', 'd', 'far', 'far2']\nstart = 'apart'\n\
+                [[node]]\nname = ['a', 'b', 'c', 'd']\ndown = true\n\
+                retry_join = {{ targets = ['a', 'b', 'c', 'd', 'far'] }}\n[[node]]\n{without_ages}\n"
+            ) + &steps(&[
+                ("0s", "join = { nodes = 'far2', targets = 'far' }"),
+                ("1s", "join = { nodes = 'far', targets = 'far2' }"),
+                ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+                ("20s", "restart = ['a', 'b', 'c', 'd']"),
+            ]) + &expects(&[
+                "converged = true",
+                "from = '20s'\nevents = { kind = 'user', count = 0 }",
+            ]);
+            met(&play(&text));
+        }
+    }
+}
+
+#[test]
+fn a_late_dial_skips_nothing_after_a_join_with_replay() {
+    let text = two_groups("villein", &["near", "10.9.0.1", "10.8.0.1"])
+        + &steps(&[
+            ("1s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+            (
+                "22s",
+                "join = { nodes = 'new', targets = 'near', replay = true }",
+            ),
+        ])
+        + &expects(&[&handles("old", 5)]);
+    met(&play(&text));
+}
+
+#[test]
+fn an_agent_with_a_peer_keeps_searching_after_a_balancer_has_led_to_itself() {
+    let targets = [
+        "10.9.0.1", "10.8.0.2", "far", "10.9.0.2", "10.9.0.3", "10.9.0.4",
+    ];
+    let text = two_groups("villein", &targets)
+        + "[[node]]\nname = 'new'\nbalancer = '10.8.0.2'\n"
+        + &steps(&[
+            ("19s", "cut = [['far'], ['new']]"),
+            ("21s", "join = { nodes = 'near', targets = 'new' }"),
+            ("30s", "heal = 'all'"),
+        ])
+        + &expects(&["at = 'new'\nby = '38s'\nsees = { far = 'alive' }"]);
+    met(&play(&text));
+}
+
+#[test]
+fn an_agent_that_is_left_alone_rejoins_its_seed_during_the_late_dials() {
+    let dead = Vec::from_iter((1..60).map(|number| format!("10.9.0.{number}")));
+    let targets = Vec::from_iter(dead.iter().map(String::as_str).chain(["near"]));
+    let text = two_groups("villein", &targets)
+        + &steps(&[
+            ("25s", "leave = 'near'"),
+            ("40s", "restart = { nodes = 'near', join = [] }"),
+        ])
+        + &expects(&["at = 'new'\nby = '95s'\nsees = { near = 'alive' }"]);
+    met(&play(&text));
+}

@@ -49,6 +49,7 @@ use crate::serf::contacts::join_kind::Queued;
 use crate::serf::contacts::lookups::Lookups;
 use crate::serf::contacts::seeds::{Seed, Seeds, ack_wait};
 use crate::serf::contacts::tally::Tally;
+use crate::serf::history::Peer;
 use crate::serf::intent::announce_join;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
@@ -142,11 +143,20 @@ struct Candidate {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Dial {
     candidate: Candidate,
-    has_reached_itself: bool,
+    answerer: Answerer,
+}
+
+/// Who is at the other end of a dial.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Answerer {
+    Unknown,
+    ThisNode,
+    Another,
 }
 
 impl Attempt {
-    pub(super) fn new(now: Time, seeds: &Seeds, queued: Queued) -> Self {
+    /// If the `previous` attempt is still busy with a late dial, this one waits for its result.
+    pub(super) fn new(now: Time, seeds: &Seeds, queued: Queued, previous: Option<&Self>) -> Self {
         Self {
             queued,
             tally: Tally::default(),
@@ -157,7 +167,7 @@ impl Attempt {
             awaits_acks: false,
             acked: VecDeque::new(),
             turns: BTreeMap::new(),
-            dial: None,
+            dial: previous.and_then(|attempt| attempt.dial),
             taken_back: BTreeSet::new(),
             has_looked_up: false,
             stream_pings_left: 0,
@@ -382,10 +392,16 @@ impl Attempt {
         }
     }
 
-    /// Records that the peer of the running push/pull is this node.
-    pub(super) const fn on_reached_itself(&mut self) {
+    /// Records who has answered the running push/pull.
+    pub(super) const fn on_peer(&mut self, peer: Peer) {
         if let Some(dial) = &mut self.dial {
-            dial.has_reached_itself = true;
+            dial.answerer = if !peer.is_member {
+                Answerer::ThisNode
+            } else if peer.may_be_self {
+                Answerer::Unknown
+            } else {
+                Answerer::Another
+            };
         }
     }
 
@@ -399,7 +415,7 @@ impl Attempt {
     ) {
         let Some(Dial {
             candidate,
-            has_reached_itself,
+            answerer,
         }) = self.dial.take()
         else {
             return;
@@ -416,15 +432,16 @@ impl Attempt {
         parts
             .seeds
             .confirm_port(candidate.endpoint, to, ctx.config.advertise);
-        if has_reached_itself {
-            parts.seeds.mark_own(to);
-            return;
-        }
-        if !self.is_completed() {
-            self.stage = Stage::Reached;
-        } else if ctx.is_member() {
-            // This peer may remember a leave of this node that is newer than the first join intent.
-            announce_join(ctx);
+        match answerer {
+            Answerer::ThisNode => parts.seeds.mark_own(to),
+            Answerer::Another | Answerer::Unknown if self.is_completed() => {
+                // This peer may remember a leave of this node that is newer than the first join intent.
+                if ctx.is_member() {
+                    announce_join(ctx);
+                }
+            }
+            Answerer::Another => self.stage = Stage::Reached,
+            Answerer::Unknown => (),
         }
     }
 
@@ -483,7 +500,7 @@ impl Attempt {
         self.has_looked_up = false;
         self.dial = Some(Dial {
             candidate,
-            has_reached_itself: false,
+            answerer: Answerer::Unknown,
         });
         swim.streams().contact(ctx, ExchangeKind::RetryJoin, to.0);
     }

@@ -30,6 +30,7 @@ use crate::base::types::{Addr, GossipAddr};
 use crate::serf::contacts::Contacts;
 use crate::serf::contacts::attempt::{Attempt, Parts};
 use crate::serf::contacts::join_kind::Queued;
+use crate::serf::history::Peer;
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::timer::Timer;
@@ -63,8 +64,9 @@ impl Contacts {
                 }
                 return;
             }
-            // Late dials can take minutes, and a new attempt would lose track of them.
-            if self.attempt.is_some() {
+            // Late dials can take minutes, and a new attempt would lose track of them. Only a node
+            // that has lost its whole cluster starts over.
+            if self.attempt.is_some() && ctx.table.has_live_others() {
                 self.drive_attempt(ctx, swim, Attempt::search_again);
                 self.arm_seed_check(ctx);
                 return;
@@ -80,7 +82,12 @@ impl Contacts {
         } else {
             Queued::Initial
         };
-        self.attempt = Some(Attempt::new(ctx.now, &self.seeds, queued));
+        self.attempt = Some(Attempt::new(
+            ctx.now,
+            &self.seeds,
+            queued,
+            self.attempt.as_ref(),
+        ));
         self.drive_attempt(ctx, swim, Attempt::on_start);
     }
 
@@ -125,8 +132,10 @@ impl Contacts {
             for seed in &mut self.seeds.all {
                 seed.waiting.clear();
             }
-            // The interval counts from the end of the late dials.
-            ctx.timers.disarm(Timer::RetryJoin);
+            // The interval counts from the end of the late dials, unless this node is alone.
+            if ctx.table.has_live_others() {
+                ctx.timers.disarm(Timer::RetryJoin);
+            }
             self.arm_seed_check(ctx);
         } else {
             self.retry_later(ctx, attempt.tally.errors);
@@ -161,10 +170,10 @@ impl Contacts {
         !is_outdated
     }
 
-    /// Handles an attempt's push/pull whose peer is this node. Its end follows.
-    pub(in crate::serf) const fn on_seed_is_self(&mut self) {
+    /// Handles the peer's state in an attempt's push/pull. The end of the exchange follows.
+    pub(in crate::serf) const fn on_seed_state(&mut self, peer: Peer) {
         if let Some(attempt) = &mut self.attempt {
-            attempt.on_reached_itself();
+            attempt.on_peer(peer);
         }
     }
 
