@@ -326,3 +326,18 @@ fn an_agent_that_is_left_alone_rejoins_its_seed_during_the_late_dials() {
         + &expects(&["at = 'new'\nby = '95s'\nsees = { near = 'alive' }"]);
     met(&play(&text));
 }
+
+#[test]
+fn an_agent_that_is_left_alone_still_skips_the_old_events_behind_a_slow_name() {
+    let text = two_groups("serf-0.9", &["near", "far.example"])
+        + &steps(&[
+            (
+                "0s",
+                "dns = { 'far.example' = { answer = ['far'], after = '70s' } }",
+            ),
+            ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+            ("22s", "leave = 'near'"),
+        ])
+        + &expects(&["at = 'new'\nsees = { far = 'alive' }", &handles("old", 0)]);
+    met(&play(&text));
+}

@@ -575,7 +575,7 @@ impl Attempt {
     }
 
     /// Returns `true` if a seed has had no answer in this attempt.
-    fn awaits_answer(&self) -> bool {
+    pub(super) fn awaits_answer(&self) -> bool {
         self.progress.iter().any(|progress| !progress.has_answer())
     }
 }

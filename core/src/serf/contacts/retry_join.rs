@@ -65,8 +65,10 @@ impl Contacts {
                 return;
             }
             // Late dials can take minutes, and a new attempt would lose track of them. Only a node
-            // that has lost its whole cluster starts over.
-            if self.attempt.is_some() && ctx.table.has_live_others() {
+            // that has lost its whole cluster starts over, once each name has had its first answer.
+            if let Some(attempt) = &self.attempt
+                && (ctx.table.has_live_others() || attempt.awaits_answer())
+            {
                 self.drive_attempt(ctx, swim, Attempt::search_again);
                 self.arm_seed_check(ctx);
                 return;
