@@ -26,14 +26,31 @@ pub(crate) enum TargetAddr {
 }
 
 impl JoinTarget {
-    /// Stores the text without parsing it. A command (`exec=`) is dropped, because it may have secrets.
+    /// Stores the text, which need not be valid. No address contains white space or `=`, but a command
+    /// with secrets does. So what follows the first of those characters is dropped.
     pub fn new(text: impl Into<Box<[u8]>>) -> Self {
-        let text = text.into();
-        let is_label = |char: char| char.is_ascii_alphanumeric() || "._-#".contains(char);
-        match Self::command(&String::from_utf8_lossy(&text)) {
-            Some(line) if !line.chars().all(is_label) => Self(b"exec=..."[..].into()),
-            Some(_) | None => Self(text),
-        }
+        let whole = Self(text.into());
+        let text = String::from_utf8_lossy(&whole.0);
+        let Some(start) = public_start(&text) else {
+            return whole;
+        };
+        let kept = if Self::command(&text).is_some() {
+            "exec=...".into()
+        } else if whole.problem().is_some() {
+            // An invalid port keeps the target invalid.
+            alloc::format!("{start}...:...")
+        } else if let Some(host) = host_after_name(&text) {
+            alloc::format!("{start}.../{host}")
+        } else {
+            alloc::format!("{start}...")
+        };
+        Self(kept.into_bytes().into())
+    }
+
+    /// Returns `true` if output shows only the start of this target.
+    #[doc(hidden)]
+    pub fn is_shortened(&self) -> bool {
+        public_start(&String::from_utf8_lossy(&self.0)).is_some()
     }
 
     /// Returns the command of `exec=COMMAND`.
@@ -126,6 +143,31 @@ impl JoinTarget {
     }
 }
 
+fn ends_address(char: char) -> bool {
+    char.is_whitespace() || char == '='
+}
+
+/// Returns a target up to and including its first white space or `=`, if a secret may follow.
+fn public_start(text: &str) -> Option<&str> {
+    // The daemon replaces a command by a label such as `exec=aws#1`.
+    let is_label = |char: char| char.is_ascii_alphanumeric() || "._-#".contains(char);
+    if JoinTarget::command(text).is_some_and(|line| line.chars().all(is_label)) {
+        return None;
+    }
+    let (_, rest) = text.trim_start().split_once(ends_address)?;
+    text.strip_suffix(rest).filter(|_| !rest.trim().is_empty())
+}
+
+/// Returns the host of a target such as `web 1/10.0.0.1`, which is valid because a member's name can
+/// have any character. That host is kept for the join, but is not shown.
+fn host_after_name(text: &str) -> Option<&str> {
+    let (name, host) = text.split_once('/')?;
+    // The end of `provider=aws secret_access_key=ab/cd` must not reach a name server.
+    let is_settings = name.contains('=') && name.contains(char::is_whitespace);
+    let is_host = !host.contains(ends_address) && !host.contains('/');
+    (is_host && !is_settings).then_some(host)
+}
+
 fn strip<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
     let (start, rest) = text.split_at_checked(prefix.len())?;
     start.eq_ignore_ascii_case(prefix).then_some(rest)
@@ -162,6 +204,54 @@ impl From<&str> for JoinTarget {
 
 impl fmt::Display for JoinTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&String::from_utf8_lossy(&self.0))
+        let text = String::from_utf8_lossy(&self.0);
+        match public_start(&text) {
+            Some(start) => write!(f, "{start}..."),
+            None => f.write_str(&text),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString as _;
+
+    use super::*;
+
+    #[test]
+    fn a_malformed_target_loses_what_may_be_secret() {
+        for (text, shown) in [
+            ("list --token hunter2", "list ..."),
+            (" EXEC\tlist hunter2", " EXEC\t..."),
+            ("/bin/list hunter2", "/bin/list ..."),
+            ("curl -u admin:hunter2", "curl ..."),
+            ("n/token=hunter2", "n/token=..."),
+            ("provider=aws secret_access_key=a/hunter2", "provider=..."),
+            ("exec=aws hunter2", "exec=..."),
+            ("exec=aws#1", "exec=aws#1"),
+            (" web1 \r", " web1 \r"),
+        ] {
+            let (target, whole) = (JoinTarget::from(text), JoinTarget(text.as_bytes().into()));
+            assert_eq!(target.to_string(), shown);
+            assert!(
+                !String::from_utf8_lossy(&target.0).contains("hunter2"),
+                "{text}"
+            );
+            assert_eq!(
+                target.problem().is_some(),
+                whole.problem().is_some(),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_name_before_a_host_may_have_white_space_or_an_equals_sign() {
+        for text in ["web 1/db:7", "web=1/db:7"] {
+            assert_eq!(
+                JoinTarget::from(text).host_and_port(0),
+                Ok(("db".into(), 7))
+            );
+        }
     }
 }

@@ -67,7 +67,7 @@ use crate::driver::shutdown::StopLimit;
 use crate::files::Files;
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
-use crate::gossip::resolver::Resolver;
+use crate::gossip::resolver::{Finished, Resolver};
 use crate::gossip::{Network, Spent};
 use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN, LOG_WAIT_MAX};
 use crate::log::Logger;
@@ -236,7 +236,16 @@ impl<P: Parts> Driver<P> {
         for problem in self.network.log_problems(now, &mut self.logger) {
             self.request(Asker::Nobody, problem);
         }
-        while let Some((id, result, warning)) = self.resolver.take() {
+        while let Some(Finished {
+            id,
+            name,
+            result,
+            warning,
+        }) = self.resolver.take()
+        {
+            if let Some(own_address) = &mut self.own_address {
+                own_address.on_lookup(now, &name, result.as_deref().unwrap_or_default());
+            }
             if let Some(warning) = warning {
                 self.logger.warn(format_args!("agent: {warning}"));
             }

@@ -16,7 +16,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::mem;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,15 +30,13 @@ use crate::os::default_address::{
     DefaultAddress, Hints, Standing, default_address, is_private, preferred_to,
 };
 use crate::os::interfaces::{self, Interface};
-use crate::os::paths;
+use crate::os::reachability::Listed;
+use crate::os::{paths, resolve};
 
 /// Time between two scans of the host's addresses.
 const SCAN_INTERVAL: Duration = Duration::from_secs(15);
 /// The same while a move may be near, and so also the time between the two scans that decide it.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Time for the lookups of a scan. It is longer than the system's resolver takes to give up.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The addresses of each join target. One that has not resolved has none.
 type Targets = Vec<Vec<IpAddr>>;
@@ -54,6 +52,8 @@ pub(super) struct OwnAddress {
     resolver: Background<Targets>,
     /// The addresses of the join targets, once they have been looked up.
     targets: Option<Targets>,
+    /// What the joins have found. `None` after the warning that is based on it, or if none can be due.
+    listed: Option<Listed>,
 }
 
 #[derive(Default)]
@@ -124,6 +124,7 @@ pub(super) struct Watch {
 impl OwnAddress {
     pub(super) fn new(watch: Watch, hints: Hints, now: Time, waker: Arc<Waker>) -> Self {
         Self {
+            listed: (!watch.origin.is_configured()).then(|| Listed::new(&hints.targets)),
             watch,
             hints,
             next_scan_at: now,
@@ -141,6 +142,18 @@ impl OwnAddress {
     /// Brings the next scan forward, because no member answers.
     pub(super) fn on_cut_off(&mut self, now: Time) {
         if self.watch.follows && self.watch.proposed.is_none() {
+            self.next_scan_at = now;
+        }
+    }
+
+    /// Handles the end of a join's lookup. `addrs` is empty if it has failed.
+    pub(super) fn on_lookup(&mut self, now: Time, host: &str, addrs: &[SocketAddr]) {
+        let is_last = self
+            .listed
+            .as_mut()
+            .is_some_and(|listed| listed.on_lookup(host, addrs));
+        // A warning should appear next to the join. But an early scan must not hasten a move.
+        if is_last && !self.watch.is_provisional() && !self.watch.expects_move() {
             self.next_scan_at = now;
         }
     }
@@ -164,11 +177,28 @@ impl OwnAddress {
         }
         let scan = self.scanner.take().ok()?;
         let due = self.watch.decide(&scan, || live_ips(node));
+        self.warn_if_unlisted(&scan, node, logger);
         self.watch.log_changes(scan, logger);
         if self.watch.expects_move() {
             self.next_scan_at = now + CONFIRM_INTERVAL;
         }
         due
+    }
+
+    /// Logs the warning of `os/reachability.rs` once, unless a move or another warning is on its way.
+    fn warn_if_unlisted(&mut self, scan: &Scan, node: &Node, logger: &mut Logger) {
+        let awaits_targets = self.watch.is_provisional() && scan.targets.is_none();
+        let is_lost = scan.find(self.watch.ip).is_none();
+        if awaits_targets || is_lost || self.watch.better(scan).is_some() {
+            return;
+        }
+        let chosen = node.config().advertise.socket_addr();
+        if let Some(listed) = &self.listed
+            && let Some(warning) = listed.warning(chosen, &scan.interfaces)
+        {
+            logger.warn(format_args!("agent: {warning}"));
+            self.listed = None;
+        }
     }
 
     /// Starts a scan, and the lookups for the next one. If no thread starts, that one tries again.
@@ -180,11 +210,10 @@ impl OwnAddress {
                 .scanner
                 .start(move || Scan::run(origin, targets, has_key));
         }
-        let is_provisional = matches!(origin, Origin::Chosen(it) if it != Standing::Final);
-        if is_provisional && !self.resolver.is_busy() {
+        if self.watch.is_provisional() && !self.resolver.is_busy() {
             let targets = self.hints.targets.clone();
             let _ = self.resolver.start(move || {
-                paths::resolve_within(&targets, LOOKUP_TIMEOUT)
+                paths::resolve_within(&targets, resolve::PATIENT)
                     .map(Option::unwrap_or_default)
                     .collect()
             });
@@ -273,6 +302,10 @@ impl Watch {
         {
             self.origin = Origin::Chosen(Standing::Final);
         }
+    }
+
+    fn is_provisional(&self) -> bool {
+        matches!(self.origin, Origin::Chosen(standing) if standing != Standing::Final)
     }
 
     fn is_early(&self) -> bool {

@@ -10,7 +10,7 @@ use villein_core::io::{Host, ResolveError, ResolveId};
 
 use crate::limits::NAMES_WAITING_MAX;
 use crate::os::errors::os_error;
-use crate::os::names::{STACK_BYTES, TargetNames};
+use crate::os::resolve::{Query, STACK_BYTES};
 use crate::os::threads;
 
 /// The result of a lookup.
@@ -29,7 +29,17 @@ pub trait SeedCommand: Send + Sync {
 /// A lookup that is running.
 struct Lookup {
     id: ResolveId,
+    name: String,
     result: Receiver<(Addrs, Option<String>)>,
+}
+
+/// A lookup that has ended.
+pub(crate) struct Finished {
+    pub(crate) id: ResolveId,
+    pub(crate) name: String,
+    pub(crate) result: Addrs,
+    /// A line for the log.
+    pub(crate) warning: Option<String>,
 }
 
 /// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
@@ -74,11 +84,13 @@ impl Resolver {
         let waker = Arc::clone(&self.waker);
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         let spawned = threads::spawn("resolver", STACK_BYTES, move || {
-            let mut names = TargetNames::default();
             let mut warning = None;
             let addrs = match command {
                 Some(command) => command.resolve(&mut warning),
-                None => names.look_up(&host.name, host.port).map_err(ResolveError),
+                None => Query::new(&host.name, host.port)
+                    .resolve_fully()
+                    .map(Box::from)
+                    .map_err(ResolveError),
             };
             if sender.send((addrs, warning)).is_ok() {
                 // If this fails, the loop takes the result in its next iteration.
@@ -86,7 +98,7 @@ impl Resolver {
             }
         });
         spawned.map_err(|error| refused(&format!("no thread for it: {}", os_error(&error))))?;
-        self.pending.push(Lookup { id, result });
+        self.pending.push(Lookup { id, name, result });
         Ok(())
     }
 
@@ -96,17 +108,23 @@ impl Resolver {
         self.pending.clear();
     }
 
-    /// Returns the next available result, and a warning to log.
-    pub(crate) fn take(&mut self) -> Option<(ResolveId, Addrs, Option<String>)> {
+    /// Returns the next available result.
+    pub(crate) fn take(&mut self) -> Option<Finished> {
         for index in 0..self.pending.len() {
-            let (addrs, warning) = match self.pending[index].result.try_recv() {
+            let (result, warning) = match self.pending[index].result.try_recv() {
                 Ok(answer) => answer,
                 Err(TryRecvError::Empty) => continue,
                 Err(TryRecvError::Disconnected) => {
                     (Err(ResolveError("the resolver has ended".into())), None)
                 }
             };
-            return Some((self.pending.remove(index).id, addrs, warning));
+            let Lookup { id, name, .. } = self.pending.remove(index);
+            return Some(Finished {
+                id,
+                name,
+                result,
+                warning,
+            });
         }
         None
     }
@@ -163,7 +181,7 @@ mod tests {
         let mut events = Events::with_capacity(1);
         while found.len() < 2 {
             match resolver.take() {
-                Some((id, addrs, _)) => found.push((id, addrs)),
+                Some(lookup) => found.push((lookup.id, lookup.result)),
                 None => villein_testing::wait_for_events(&mut poll, &mut events),
             }
         }

@@ -5,8 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::os::bounded::read_system_file;
 use crate::os::interfaces::is_shared;
-pub use crate::os::names::TargetNames;
-pub use crate::os::names::{look_up, look_up_all};
+pub use crate::os::resolve::look_up;
 
 /// Default gossip port.
 pub(crate) const GOSSIP_PORT: u16 = 7946;

@@ -21,10 +21,10 @@ use villein_core::JoinTarget;
 use crate::os::address::is_public;
 use crate::os::interfaces::{self, Interface, is_shared};
 use crate::os::paths::{self, Path, source_towards};
-use crate::os::sys;
+use crate::os::{resolve, sys};
 
 /// Time for all lookups together, if there is an address to fall back on.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The address of libvirt's default network. Any other one on `virbr0` was chosen for this host.
 const LIBVIRT_DEFAULT: Ipv4Addr = Ipv4Addr::new(192, 168, 122, 1);
 
@@ -74,7 +74,8 @@ pub(crate) fn default_address(Hints { targets, has_key }: &Hints) -> Option<Defa
         };
         let has_fallback = choose_for(&mut paths::literal(targets)).is_some();
         if !has_fallback {
-            return choose_for(&mut paths::resolve(targets));
+            let answers = paths::resolve_within(targets, resolve::PATIENT);
+            return choose_for(&mut answers.flatten().flatten());
         }
         let mut has_timed_out = false;
         // Most hosts need no lookup at all.

@@ -49,6 +49,11 @@ impl DomainName {
         (bytes.len() <= NAME_BYTES_MAX).then_some(Self(bytes))
     }
 
+    /// Reads labels that are separated by dots. A final dot is optional.
+    pub(crate) fn from_text(text: &str) -> Option<Self> {
+        Self::new(text.trim_end_matches('.').split('.').map(str::as_bytes))
+    }
+
     /// Returns the name with a dot after each label. The root is empty.
     pub(crate) fn text(&self) -> String {
         let (mut text, mut rest) = (String::new(), &self.0[..]);

@@ -6,8 +6,8 @@
 //! | `pause.rs` | Notices that the loop was slow or did not run |
 //! | `threads.rs`, `background.rs` | Threads for calls that can block |
 //! | `sockets.rs`, `listener.rs`, `tokens.rs` | Opening, accepting and registering sockets |
-//! | `address.rs`, `names.rs`, `srv.rs`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
-//! | `default_address.rs`, `paths.rs` | The choice of the address to advertise |
+//! | `address.rs`, `resolve/`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
+//! | `default_address.rs`, `paths.rs`, `reachability.rs` | The choice of the address to advertise, and warnings about it |
 //! | `bounded.rs` | Reading a file up to a limit |
 //! | `console.rs` | Escaping for the terminal, and quoting for the shell |
 //! | `errors.rs` | System errors in Go's words, which Serf's messages contain |
@@ -24,11 +24,11 @@ pub mod errors;
 pub mod interfaces;
 pub mod listener;
 pub mod local_time;
-pub(crate) mod names;
 pub(crate) mod paths;
 pub(crate) mod pause;
+pub mod reachability;
+pub mod resolve;
 pub mod sockets;
-mod srv;
 pub mod sys;
 pub mod threads;
 pub mod tokens;

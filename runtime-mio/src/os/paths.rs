@@ -1,18 +1,12 @@
 //! Finds the addresses from which this host reaches its join targets.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "runs at the start, or in the thread of a scan"
-)]
-
-use std::net::IpAddr;
-use std::sync::mpsc::sync_channel;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use villein_core::JoinTarget;
 
-use crate::os::clock::Deadline;
-use crate::os::{names, sockets, threads};
+use crate::os::resolve::{Query, resolve_all};
+use crate::os::sockets;
 
 /// The way to a join target.
 #[derive(Clone, Copy)]
@@ -32,12 +26,10 @@ pub(super) fn to(targets: impl IntoIterator<Item = IpAddr>) -> impl Iterator<Ite
 
 /// Returns the targets that are IP addresses.
 pub(super) fn literal(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
-    hosts(targets).filter_map(|host| host.parse().ok())
-}
-
-/// Returns the addresses of the targets, and looks their names up as it goes.
-pub(super) fn resolve(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
-    hosts(targets).flat_map(|host| look_up(&host))
+    queries(targets).filter_map(|query| match query {
+        Query::Ip(addr) => Some(addr.ip()),
+        Query::Name(..) | Query::Srv(..) | Query::Command => None,
+    })
 }
 
 /// Looks up all names at once. Returns the addresses of each target, or `None` for one that takes longer.
@@ -45,39 +37,15 @@ pub(crate) fn resolve_within(
     targets: &[JoinTarget],
     timeout: Duration,
 ) -> impl Iterator<Item = Option<Vec<IpAddr>>> {
-    let deadline = Deadline::after(timeout);
-    let start = |host: String| {
-        let (sender, answer) = sync_channel(1);
-        match host.parse() {
-            Ok(ip) => _ = sender.send(vec![ip]),
-            // A lookup cannot be cancelled, so its thread may outlast the wait. If no thread starts,
-            // there is no answer either.
-            Err(_) => {
-                let work = move || _ = sender.send(look_up(&host));
-                _ = threads::spawn("names", names::STACK_BYTES, work);
-            }
-        }
-        answer
-    };
-    let answers = Vec::from_iter(hosts(targets).map(start));
-    answers
-        .into_iter()
-        .map(move |it| it.recv_timeout(deadline.remaining()).ok())
+    resolve_all(queries(targets).collect(), timeout).map(|answer| {
+        let addrs = answer?.unwrap_or_default();
+        Some(addrs.iter().map(SocketAddr::ip).collect())
+    })
 }
 
-fn hosts(targets: &[JoinTarget]) -> impl Iterator<Item = String> {
-    targets
-        .iter()
-        .flat_map(|it| it.host_and_port(1))
-        .map(|(host, _)| host)
-}
-
-fn look_up(host: &str) -> Vec<IpAddr> {
-    let found = match JoinTarget::service(host) {
-        Some(name) => super::srv::look_up(name, 0),
-        None => names::look_up(host, 1),
-    };
-    found.iter().flatten().map(|addr| addr.ip()).collect()
+fn queries(targets: &[JoinTarget]) -> impl Iterator<Item = Query> {
+    // The port plays no part in a route.
+    targets.iter().flat_map(|target| Query::of(target, 1))
 }
 
 /// Returns the source address of packets to `target`.

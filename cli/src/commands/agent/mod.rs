@@ -145,7 +145,10 @@ fn check_reload(config: &AgentConfig) -> ExitCode {
 /// start. Fails only for the latter.
 fn check_start(config: AgentConfig, plan: &StartPlan, stored: StateFiles) -> ExitCode {
     let node = config::check_node(&config, plan);
-    let warnings = config::check_warnings(&config);
+    let mut warnings = config::check_warnings(&config);
+    if let Ok(chosen) = &node {
+        warnings.extend(config::check_reachable(&config, plan, chosen.as_ref()));
+    }
     let AgentConfig {
         mut settings,
         checked,
@@ -174,7 +177,7 @@ fn check_start(config: AgentConfig, plan: &StartPlan, stored: StateFiles) -> Exi
     }
     ui::print(listing::listing(&settings, &origins, checked.profile));
     show_notes(&warnings);
-    let problems = config::check_host(&settings, plan);
+    let problems = config::check_host(&settings, &checked.start_join, plan);
     for problem in &problems {
         ui::print(format!("==> {problem}"));
     }

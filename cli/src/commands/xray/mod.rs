@@ -44,7 +44,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use villein::internal::os::address::TargetNames;
+use villein::internal::os::resolve::Query;
 use villein_core::{JoinTarget, go};
 
 use crate::client::{ClientCommand, Failure, run_client, stopwatch};
@@ -292,12 +292,12 @@ fn wait(time: Duration, is_over: impl Fn() -> bool) {
 fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> {
     let mut seeds = Vec::new();
     let mut unknown = Vec::new();
-    let mut names = TargetNames::default();
     for operand in operands {
+        let target = JoinTarget::new(operand.as_encoded_bytes());
         let wrong = |problem| {
             format!(
                 "invalid address '{}': {problem}",
-                shown(operand.as_encoded_bytes())
+                shown(target.to_string().as_bytes())
             )
         };
         if operand.to_string_lossy().contains('/') {
@@ -305,10 +305,8 @@ fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> 
                 "expected HOST or HOST:PORT, not a URL or a range".to_owned(),
             ));
         }
-        let (host, port) = JoinTarget::new(operand.as_encoded_bytes())
-            .host_and_port(port)
-            .map_err(wrong)?;
-        let found = match names.look_up(&host, port) {
+        let query = Query::of(&target, port).map_err(wrong)?;
+        let found = match query.resolve_fully() {
             Ok(found) => found,
             Err(error) => {
                 unknown.push(wrong(error));

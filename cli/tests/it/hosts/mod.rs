@@ -7,4 +7,6 @@ mod discovery;
 mod folders;
 mod interface;
 mod names;
+mod reachability;
 mod seed_commands;
+mod srv;

@@ -137,3 +137,72 @@ fn why_names_the_causes_for_each_kind_of_target_that_fails() {
         "{text}"
     );
 }
+
+#[test]
+fn a_malformed_target_is_shown_only_up_to_its_first_blank_or_equals_sign() {
+    for target in [
+        "list --token hunter2",
+        "list --token a/hunter2",
+        "/bin/list a:hunter2",
+        "provider=aws,key=hunter2",
+    ] {
+        let Some(host) = Host::new("true") else {
+            return;
+        };
+        let file = host.folder.path("agent.json");
+        fs::write(&file, format!(r#"{{"retry_join": "{target}"}}"#)).unwrap();
+        let agent = host.agent(
+            &Program::Ours,
+            &["-bind=127.0.1.2", "-log-level=trace", "-retry-join", target],
+        );
+        agent.output.wait_for("Join failed");
+        let mut shown = String::new();
+        for words in [
+            &["health"][..],
+            &["why"],
+            &["join", target],
+            &["xray", target],
+            &[
+                "agent",
+                "-check",
+                "-bind=127.0.1.2",
+                "-join",
+                target,
+                "hunter2",
+            ],
+            &["agent", "-check", "-config-file", &file],
+            &["leave"],
+        ] {
+            shown += &host.spawn(Program::Ours.command(words)).end().1;
+        }
+        shown += &agent.end_with(0);
+        assert!(
+            !shown.contains("hunter2") && shown.contains("exec="),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn without_a_shell_only_the_argv_form_runs() {
+    let Some(host) = Host::new("true") else {
+        return;
+    };
+    let folder = host.folder.path("");
+    let agent = host.agent(
+        &Program::Ours,
+        &[
+            "-bind=127.0.1.2",
+            "-retry-interval=1s",
+            "-retry-join=exec=true",
+            &format!("-retry-join=exec=argv:{folder}/echo 127.0.1.9"),
+        ],
+    );
+    agent.output.wait_for(UP);
+    let hide_shell = format!("cp /bin/echo {folder}/echo && mount -t tmpfs none /bin");
+    host.namespace.run(&hide_shell).unwrap();
+    agent
+        .output
+        .wait_for("/bin/sh: no such file or directory. Write exec=argv:");
+    agent.output.wait_for("Failed to join 127.0.1.9");
+}

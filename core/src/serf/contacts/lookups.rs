@@ -81,10 +81,15 @@ pub(super) fn found_addrs(
     target: &JoinTarget,
     result: Resolved,
 ) -> Result<Box<[SocketAddr]>, String> {
-    let addrs = result.map_err(|ResolveError(reason)| reason)?;
-    if addrs.is_empty() {
-        let (host, _) = target.host_and_port(0)?;
-        return Err(format!("lookup {host}: no such host"));
+    let (host, _) = target.host_and_port(0)?;
+    let reason = match result {
+        Ok(addrs) if !addrs.is_empty() => return Ok(addrs),
+        Ok(_) => format!("lookup {host}: no such host"),
+        Err(ResolveError(reason)) => reason,
+    };
+    // What looks like the host after a member's name may be the end of a secret.
+    match reason.strip_prefix(&format!("lookup {host}")) {
+        Some(rest) if target.is_shortened() => Err(format!("lookup {target}{rest}")),
+        Some(_) | None => Err(reason),
     }
-    Ok(addrs)
 }

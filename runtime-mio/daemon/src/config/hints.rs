@@ -12,6 +12,7 @@ use super::json_file::{Entry, JsonFile};
 use super::nearest::nearest;
 use super::values::{Settings, Slot, duration};
 use super::{Mark, OBJECTS, Setting};
+use crate::seed_command::{is_mentioned, may_have_secrets};
 
 /// Entries of one object that get hints. Each costs a search, and a file with more is no configuration.
 const ENTRIES_MAX: usize = 200;
@@ -108,7 +109,7 @@ fn of_entry(
         let is_hidden = file.is_confidential && setting.tunable().is_none();
         let example = if is_hidden {
             "'serf agent -check' shows"
-        } else if crate::seed_command::is_mentioned(example) {
+        } else if is_mentioned(example) {
             r#"["exec=COMMAND"]"#
         } else {
             example
@@ -203,6 +204,10 @@ fn example(setting: &Setting, written: &str) -> Option<String> {
         ),
         Slot::List(_) if is_handlers && !value.is_string() => {
             (None, "[\"member-join=./joined.sh\"]")
+        }
+        Slot::List(_) if !is_handlers && is_mentioned(text) => (None, "[\"exec=COMMAND\"]"),
+        Slot::List(_) if !is_handlers && text.split(',').any(may_have_secrets) => {
+            (None, "[\"one\", \"two\"]")
         }
         Slot::List(_) => {
             // A handler may have commas in its filter, an address has none.

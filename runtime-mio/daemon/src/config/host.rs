@@ -12,9 +12,9 @@ use villein::internal::driver::advertised;
 use villein::internal::driver::options::StartError as DriverError;
 use villein::internal::files::durable::written_file;
 use villein::internal::files::{is_no_snapshot, read_snapshot};
-use villein::internal::os::address;
 use villein::internal::os::default_address::{DefaultAddress, Hints};
 use villein::internal::os::errors::os_error;
+use villein::internal::os::{address, reachability};
 use villein_core::types::JoinTarget;
 use villein_core::{Config, Name, Node, Saved, Seed, Time, forget_after};
 
@@ -38,7 +38,7 @@ pub fn check_node(
 ) -> Result<Option<DefaultAddress>, StartError> {
     let settings = &config.checked;
     let hints = Hints {
-        targets: [&settings.start_join[..], &settings.retry_join].concat(),
+        targets: join_targets(config),
         has_key: settings.encrypt_key.is_some() || !settings.keyring_file.is_empty(),
     };
     // With port 0, a real start advertises the port that the system assigns. No socket is opened
@@ -54,8 +54,26 @@ pub fn check_node(
     Ok(chosen)
 }
 
+/// Returns a warning if the other members probably cannot reach the agent. `chosen` is the result of
+/// [`check_node`].
+pub fn check_reachable(
+    config: &AgentConfig,
+    plan: &StartPlan,
+    chosen: Option<&DefaultAddress>,
+) -> Option<String> {
+    let targets = join_targets(config);
+    match chosen {
+        Some(chosen) => reachability::check_chosen((chosen.ip, plan.bind.port()).into(), &targets),
+        None => reachability::check_bind(plan.bind.ip(), &targets),
+    }
+}
+
+fn join_targets(config: &AgentConfig) -> Vec<JoinTarget> {
+    [&config.checked.start_join[..], &config.checked.retry_join].concat()
+}
+
 /// Returns what would prevent a start on this host. `check_warnings` returns the rest.
-pub fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
+pub fn check_host(settings: &Settings, start_join: &[JoinTarget], plan: &StartPlan) -> Vec<String> {
     let mut problems = Vec::new();
     if let Err(error) = UdpSocket::bind((plan.bind.ip(), 0)) {
         problems.push(format!(
@@ -65,7 +83,7 @@ pub fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
         ));
     }
     check_listeners(settings, plan.bind, &mut problems);
-    check_start_join(&settings.start_join, &mut problems);
+    check_start_join(start_join, &mut problems);
     if !settings.discover.is_empty()
         && let Some(problem) =
             mdns::name_problem(&settings.discover, &Name::new(&settings.node_name))
@@ -107,10 +125,10 @@ fn check_listeners(settings: &Settings, bind: SocketAddr, problems: &mut Vec<Str
     }
 }
 
-fn check_start_join(targets: &[String], problems: &mut Vec<String>) {
+fn check_start_join(targets: &[JoinTarget], problems: &mut Vec<String>) {
     let mut invalid = Vec::new();
     for target in targets {
-        match JoinTarget::from(&**target).problem() {
+        match target.problem() {
             Some(problem) => invalid.push(format!("'start_join': '{target}': {problem}")),
             // One valid target is enough for a start.
             None => return,

@@ -9,6 +9,7 @@ use super::config_file::{self, Sources};
 use super::json_file::JsonFile;
 use super::merge::Source as _;
 use super::values::Settings;
+use crate::seed_command::{is_mentioned, may_have_secrets};
 
 /// The first positional argument, and the flags after it.
 #[derive(Clone, Debug)]
@@ -28,8 +29,9 @@ impl IgnoredArguments {
     /// Returns an error if the ignored flags would have enabled encryption, and `settings` does
     /// not.
     pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
-        let mut targets = settings.retry_join.iter().chain([&self.first]);
-        let has_command = targets.any(|it| crate::seed_command::is_mentioned(it));
+        let mut targets = settings.retry_join.iter().chain(&settings.start_join);
+        let has_command = is_mentioned(&self.first)
+            || targets.any(|target| is_mentioned(target) || may_have_secrets(target));
         // It may be a secret argument of a command without quotes.
         let word = if has_command { "..." } else { &self.first };
         let remedy = match word {

@@ -122,6 +122,9 @@ impl AgentConfig {
         }
         let warnings = correct(&mut settings);
         let (checked, invalid) = CheckedSettings::parse(&settings);
+        // From here on these two lists are only shown, and a malformed target may have secrets.
+        settings.start_join = checked.start_join.iter().map(ToString::to_string).collect();
+        settings.retry_join = checked.retry_join.iter().map(ToString::to_string).collect();
         if let Err(refusal) = invalid.check(&["event_handlers"]) {
             let origin = refusal
                 .element

@@ -53,7 +53,7 @@ mod values;
 
 pub use checked::CheckedSettings;
 pub use command_line::{CommandLine, Flags};
-pub use host::{check_host, check_node, check_state_files, check_warnings};
+pub use host::{check_host, check_node, check_reachable, check_state_files, check_warnings};
 pub use ignored::IgnoredArguments;
 pub use load::AgentConfig;
 pub use merge::{Origin, Origins};

@@ -160,7 +160,9 @@ fn check_next_start(config: &mut AgentConfig) -> Result<(), Refusal> {
         StartError::Driver(DriverError::Config(problem)) => problem.to_string(),
         other => other.to_string(),
     })?;
-    let problem = check_host(&config.settings, &plan).into_iter().next();
+    let problem = check_host(&config.settings, &config.checked.start_join, &plan)
+        .into_iter()
+        .next();
     problem.map_or(Ok(()), |problem| Err(problem.into()))
 }
 

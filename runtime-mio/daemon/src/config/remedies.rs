@@ -75,11 +75,19 @@ pub(crate) fn join_targets(settings: &Settings, origins: &Origins) -> Vec<String
     notes
 }
 
-/// Returns what is wrong with a join target, beginning with the target unless it may have secrets.
+/// Returns what is wrong with a join target, beginning with the part of it that may be shown.
 pub fn target_problem(target: &str) -> Option<String> {
-    let value = |key| target.split(' ').find_map(|it| it.strip_prefix(key));
+    let unquoted = target.replace(['"', '\''], "");
+    let value = |key| {
+        let value = unquoted
+            .split_whitespace()
+            .find_map(|word| word.strip_prefix(key))?;
+        // Further settings may follow without white space.
+        value.split('=').next()
+    };
     let Some(provider) = value("provider=") else {
-        return malformed(target).map(|problem| format!("'{target}' {problem}"));
+        let shown = JoinTarget::from(target);
+        return malformed(target).map(|problem| format!("'{shown}' {problem}"));
     };
     let region = value("region=").map_or(String::new(), |it| format!(" --region {it}"));
     let command = match (provider, value("tag_key="), value("tag_value=")) {
@@ -99,15 +107,20 @@ fn malformed(target: &str) -> Option<String> {
     let is_network = target
         .split_once('/')
         .is_some_and(|(address, _)| address.parse::<IpAddr>().is_ok());
+    let parsed = JoinTarget::from(target);
+    let mentions_exec = crate::seed_command::is_mentioned(target)
+        || target.to_ascii_lowercase().starts_with("exec ");
     if JoinTarget::command(target).is_some() {
         None
-    } else if target == crate::seed_command::MISSPELT {
+    } else if parsed.is_shortened() && mentions_exec {
         Some("must begin with exec= to be a command".to_owned())
     } else if target.is_empty() {
         Some("is empty: a variable may be unset".to_owned())
-    } else if target != target.trim() && !target.trim().contains([',', ' ']) {
+    } else if parsed.is_shortened() {
+        Some("is read as one address: write each address on its own. A command must begin with exec=".to_owned())
+    } else if target != target.trim() && !target.contains(',') {
         Some("has whitespace around the address: remove it".to_owned())
-    } else if target.contains([',', ' ']) {
+    } else if target.contains(',') {
         Some("is read as one address: write each address on its own".to_owned())
     } else if target.parse::<u16>().is_ok() {
         Some(format!(
@@ -116,7 +129,7 @@ fn malformed(target: &str) -> Option<String> {
     } else if target.contains("://") || is_network {
         Some("must be HOST or HOST:PORT, without a slash".to_owned())
     } else {
-        JoinTarget::from(target)
+        parsed
             .problem()
             .map(|problem| format!("is invalid: {problem}"))
     }

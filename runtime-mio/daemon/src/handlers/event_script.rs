@@ -9,7 +9,7 @@ use villein_core::event::MemberEventKind;
 use crate::handlers::script_file;
 
 /// Prefix of a command line that is run without a shell.
-pub(super) const ARGV: &str = "argv:";
+pub(crate) const ARGV: &str = "argv:";
 
 /// A script and the events that start it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -473,7 +473,7 @@ pub(crate) fn refused(line: &str, problem: &io::Error) -> io::Error {
 
 /// Builds the command. A line is run by the shell; after `argv:` it is a program and its arguments,
 /// separated by blanks.
-fn command_of(line: &str) -> io::Result<Command> {
+pub(crate) fn command_of(line: &str) -> io::Result<Command> {
     let Some(words) = line.strip_prefix(ARGV) else {
         return Ok(process::shell(line));
     };

@@ -7,6 +7,8 @@
 //! The core repeats lookups every few seconds while it is alone, which a cloud's API must not see. So
 //! a result, also a failure, is reused for `retry_interval`.
 
+mod secrets;
+
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,18 +16,19 @@ use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
 use villein::internal::gossip::resolver::{Addrs, SeedCommand};
-use villein::internal::os::address::look_up_all;
 use villein::internal::os::clock::Clock;
+use villein::internal::os::errors::os_error;
+use villein::internal::os::resolve::{Query, resolve_listed};
 use villein::internal::os::threads::{self, Watched};
 use villein_core::io::ResolveError;
 use villein_core::{JoinTarget, Time};
 
-use crate::handlers::process::STACK_BYTES;
-use crate::limits::{SEED_COMMAND_TIMEOUT, SEED_ERROR_BYTES_MAX, SEED_OUTPUT_BYTES_MAX};
-use crate::subprocess::{Runner, shell};
-use crate::sys::process::pipe_from_child;
-
-pub(crate) const MISSPELT: &str = "... exec=...";
+use self::secrets::{excerpt, program_path};
+use crate::handlers::event_script::ARGV;
+use crate::handlers::process::{STACK_BYTES, command_of};
+use crate::limits::{SEED_COMMAND_TIMEOUT, SEED_OUTPUT_BYTES_MAX};
+use crate::subprocess::{Failure, Runner};
+use crate::sys::process::{SHELL, pipe_from_child};
 
 /// Returns `true` if the text may have a command, even a misspelt one, and so must not be shown.
 pub(crate) fn is_mentioned(text: &str) -> bool {
@@ -38,26 +41,21 @@ pub(crate) fn is_mentioned(text: &str) -> bool {
     })
 }
 
-/// Replaces each command by a label, and returns both. Similar targets lose their secrets too.
+/// Returns `true` if a join target is malformed in such a way that only its start may be shown.
+pub(crate) fn may_have_secrets(target: &str) -> bool {
+    JoinTarget::from(target).is_shortened()
+}
+
+/// Replaces each command by a label, and returns both.
 pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
     let mut commands = Vec::new();
     for target in targets {
-        let has_words = target.contains(char::is_whitespace);
-        if let Some(line) = JoinTarget::command(target).map(str::to_owned) {
-            let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/".contains(char);
-            let word = line.split_whitespace().next();
-            let path = word.filter(|it| it.chars().all(is_plain));
-            let program = path.and_then(|it| it.rsplit('/').next());
+        if let Some(line) = JoinTarget::command(target) {
+            let line = line.trim_start().to_owned();
+            let program = program_path(&line).and_then(|path| path.rsplit('/').next());
             let number = commands.len() + 1;
             *target = format!("exec={}#{number}", program.unwrap_or("command"));
             commands.push((target.clone(), line));
-        } else if has_words && (is_mentioned(target) || target.starts_with("exec ")) {
-            *target = MISSPELT.to_owned();
-        } else if has_words && target.contains("provider=") {
-            let keys = ["provider=", "region=", "tag_key=", "tag_value="];
-            let is_public = |word: &&str| keys.iter().any(|key| word.starts_with(key));
-            let text = target.replace(['"', '\''], "");
-            *target = Vec::from_iter(text.split_whitespace().filter(is_public)).join(" ");
         }
     }
     commands
@@ -113,16 +111,17 @@ impl SeedCommand for Exec {
 }
 
 impl Exec {
+    #[expect(clippy::disallowed_methods, reason = "each lookup has its own thread")]
     fn addresses(&self, warning: &mut Option<String>) -> Result<Vec<SocketAddr>, String> {
         let mut outputs = [Vec::new(), Vec::new()];
         let result = run(&self.runner, &self.line, &mut outputs);
         let [text, errors] = outputs.map(|it| String::from_utf8_lossy(&it).into_owned());
-        let errors = || excerpt(&errors, &self.line, &self.label);
+        let errors = || excerpt(&errors, &self.line);
         result.map_err(|error| format!("the command failed: {error}{}", errors()))?;
         let words = text.trim_start_matches('\u{feff}').split_whitespace();
         let count = words.clone().count();
-        let hosts = words.flat_map(|word| JoinTarget::from(word).host_and_port(0));
-        let found = look_up_all(hosts.collect());
+        let hosts = words.flat_map(|word| Query::of(&word.into(), 0));
+        let found = Vec::from_iter(resolve_listed(hosts.collect()).into_iter().flatten());
         if found.is_empty() {
             return Err(format!("no word of its output is an address{}", errors()));
         }
@@ -135,25 +134,20 @@ impl Exec {
     }
 }
 
-/// Returns the end of a command's standard error for the log, without the words of its arguments.
-fn excerpt(stderr: &str, line: &str, label: &str) -> String {
-    let is_gap = |char: char| !char.is_alphanumeric() && char != '_';
-    // The arguments of `echo ... >&2` are the error message itself.
-    let is_secret = |it: &&str| !(it.contains("echo ") && it.ends_with('>')) || it.ends_with("2>");
-    let mut secrets = String::from_iter(line.split([';', '|', '&']).filter(is_secret));
-    secrets.extend(line.split(is_gap).flat_map(std::env::var));
-    let is_argument = |it: &str| it.len() > 3 && secrets.contains(it) && !label.contains(it);
-    let mut errors = String::new();
-    for piece in stderr.split_inclusive(is_gap) {
-        let (word, gap) = piece.split_at(piece.find(is_gap).unwrap_or(piece.len()));
-        // A colour code or `%20` can be glued to its front.
-        let is_hidden = (0..4).flat_map(|at| word.get(at..)).any(is_argument);
-        errors.extend([if is_hidden { "..." } else { word }, gap]);
-    }
-    let start = errors.ceil_char_boundary(errors.len().saturating_sub(SEED_ERROR_BYTES_MAX));
-    match errors[start..].trim() {
-        "" => String::new(),
-        end => format!(": {end:?}"),
+/// Explains why the process for a command line could not be started.
+fn start_failure(line: &str, error: &io::Error) -> String {
+    let reason = os_error(error);
+    if line.starts_with(ARGV) {
+        format!(
+            "fork/exec {}: {reason}",
+            program_path(line).unwrap_or("...")
+        )
+    } else if error.kind() == io::ErrorKind::NotFound {
+        format!(
+            "fork/exec {SHELL}: {reason}. Write exec=argv:PROGRAM to run a program without a shell"
+        )
+    } else {
+        format!("fork/exec {SHELL}: {reason}")
     }
 }
 
@@ -166,7 +160,7 @@ fn run(runner: &Arc<Runner>, line: &str, [text, errors]: &mut [Vec<u8>; 2]) -> i
     let registry = poll.registry();
     registry.register(&mut stdout, Token(0), Interest::READABLE)?;
     registry.register(&mut stderr, Token(1), Interest::READABLE)?;
-    let mut command = shell(line);
+    let mut command = command_of(line)?;
     command.stdout(out).stderr(err);
     let end = Arc::new(Watched::new(None));
     let (waiter, outcome) = (Arc::clone(runner), Arc::clone(&end));
@@ -184,7 +178,12 @@ fn run(runner: &Arc<Runner>, line: &str, [text, errors]: &mut [Vec<u8>; 2]) -> i
             runner.kill();
             return Err(io::Error::other("its output exceeds 64 KiB"));
         } else if let Some(result) = result {
-            return result.map_err(|failure| io::Error::other(failure.to_string()));
+            return result.map_err(|failure| match failure {
+                Failure::Start(error) => io::Error::other(start_failure(line, &error)),
+                Failure::Exit(_) | Failure::TimedOut | Failure::Unkillable => {
+                    io::Error::other(failure.to_string())
+                }
+            });
         }
     }
 }
@@ -236,6 +235,9 @@ mod tests {
                 "Ok([10.0.0.1:0, [::1]:7])",
             ),
             ("true", "no word"),
+            ("argv:echo ::1 ; false:x", "Ok([[::1]:0])"),
+            ("argv:/no/such hunter2", "fork/exec /no/such: no such file"),
+            ("/no/such/seeds.sh", "/no/such/seeds.sh: "),
             ("cat /hunter2", "cat: /...: "),
             (
                 "cat /prod-hunter2/$CARGO_PKG_NAME",

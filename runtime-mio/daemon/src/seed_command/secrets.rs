@@ -1,0 +1,201 @@
+//! Keeps the arguments of a command out of the log.
+//!
+//! A tool that fails often repeats its arguments, and any of them may be a secret. So each *word* of the
+//! command line, and of the variables that it names, is hidden in the standard error. The paths of its
+//! programs and their subcommands are *public*, because an error is useless without them.
+
+use std::collections::BTreeSet;
+
+use crate::handlers::event_script::ARGV;
+use crate::limits::SEED_ERROR_BYTES_MAX;
+
+/// Shorter words are never hidden.
+const WORD_BYTES_MIN: usize = 4;
+/// A word of this length is unlikely to be part of another one by chance.
+const DISTINCTIVE_BYTES: usize = 12;
+
+/// Returns the path with which a command line begins, unless that may be something else.
+pub(super) fn program_path(line: &str) -> Option<&str> {
+    let line = line.strip_prefix(ARGV).unwrap_or(line);
+    line.split_whitespace()
+        .next()
+        .filter(|first| is_path(first))
+}
+
+/// Returns the end of a command's standard error for the log, without the words of its arguments.
+pub(super) fn excerpt(stderr: &str, line: &str) -> String {
+    let public = public_words(line);
+    let secrets = secret_words(line, &public);
+    let mut shown = String::new();
+    for piece in stderr.split_inclusive(is_gap) {
+        let (word, gap) = piece.split_at(piece.find(is_gap).unwrap_or(piece.len()));
+        // The rest of `%20`, `\n` or a colour code becomes the start of the next word.
+        let follows_escape = shown.ends_with(['%', '\\', '[', ';']);
+        let is_hidden = word.len() >= WORD_BYTES_MIN
+            && !public.contains(word)
+            && secrets
+                .iter()
+                .any(|secret| reveals(word, secret, follows_escape));
+        shown.extend([if is_hidden { "..." } else { word }, gap]);
+    }
+    let start = shown.ceil_char_boundary(shown.len().saturating_sub(SEED_ERROR_BYTES_MAX));
+    match shown[start..].trim() {
+        "" => String::new(),
+        end => format!(": {end:?}"),
+    }
+}
+
+fn reveals(word: &str, secret: &str, follows_escape: bool) -> bool {
+    // A tool may also print a part of a token, or add a prefix to it.
+    let is_part = |part: &str, whole: &str| {
+        let is_distinctive = part.len() >= DISTINCTIVE_BYTES || part.contains(char::is_numeric);
+        is_distinctive && whole.contains(part)
+    };
+    word == secret
+        || (follows_escape && word.ends_with(secret))
+        || is_part(word, secret)
+        || is_part(secret, word)
+}
+
+fn secret_words(line: &str, public: &BTreeSet<&str>) -> BTreeSet<String> {
+    // The arguments of `echo ... >&2` are the error message itself.
+    let is_message =
+        |part: &str| part.contains("echo ") && part.ends_with('>') && !part.ends_with("2>");
+    let parts = line.split([';', '|', '&']).filter(|part| !is_message(part));
+    let variables = line.split(is_gap).flat_map(std::env::var);
+    let text = Vec::from_iter(parts.map(str::to_owned).chain(variables)).join(" ");
+    let mut words = Vec::from_iter(text.split(is_gap));
+    // The tool sees `-pWORD` and `%20WORD` as `WORD`.
+    for (marker, skipped) in [(" -", 1), ("%", 2)] {
+        for rest in text.split(marker).skip(1) {
+            words.extend(
+                rest.get(skipped..)
+                    .and_then(|rest| rest.split(is_gap).next()),
+            );
+        }
+    }
+    words.retain(|word| word.len() >= WORD_BYTES_MIN && !public.contains(word));
+    words.into_iter().map(str::to_owned).collect()
+}
+
+/// Returns the words of the programs' paths, and of their subcommands before the first flag.
+fn public_words(line: &str) -> BTreeSet<&str> {
+    let commands = match line.strip_prefix(ARGV) {
+        Some(command) => vec![command],
+        None => split_unquoted(line, |char| ";|&".contains(char)),
+    };
+    let mut public = BTreeSet::new();
+    for command in commands {
+        let arguments = split_unquoted(command, char::is_whitespace).into_iter();
+        // Assignments to variables come before the program.
+        let mut arguments = arguments.skip_while(|argument| argument.contains('='));
+        let Some(program) = arguments.next().filter(|program| is_path(program)) else {
+            continue;
+        };
+        public.extend(program.split(is_gap));
+        // These two have no subcommands, and often pass a secret to the next program.
+        if matches!(program, "echo" | "printf") {
+            continue;
+        }
+        for subcommand in arguments.take_while(|argument| may_be_subcommand(argument)) {
+            // With a digit, it could just as well be a token.
+            if !subcommand.contains(char::is_numeric) {
+                public.extend(subcommand.split(is_gap));
+            }
+        }
+    }
+    public
+}
+
+/// Splits a shell's text at the separators that are not quoted, escaped or in parentheses.
+fn split_unquoted(text: &str, is_separator: impl Fn(char) -> bool) -> Vec<&str> {
+    let mut closers = Vec::new();
+    let mut is_escaped = false;
+    let parts = text.split(|char| {
+        if std::mem::take(&mut is_escaped) {
+            return false;
+        }
+        match (closers.last(), char) {
+            (Some(&closer), _) if closer == char => _ = closers.pop(),
+            (Some('\''), _) | (Some('"'), '\'') => (),
+            (_, '\\') => is_escaped = true,
+            (_, '\'' | '"' | '`') => closers.push(char),
+            (_, '(') => closers.push(')'),
+            (closer, _) => return closer.is_none() && is_separator(char),
+        }
+        false
+    });
+    parts.filter(|part| !part.is_empty()).collect()
+}
+
+fn is_gap(char: char) -> bool {
+    !char.is_alphanumeric() && char != '_'
+}
+
+fn is_path(text: &str) -> bool {
+    text.chars()
+        .all(|char| char.is_ascii_alphanumeric() || "._-/".contains(char))
+}
+
+fn may_be_subcommand(text: &str) -> bool {
+    let is_allowed = |char: char| char.is_ascii_lowercase() || char.is_ascii_digit() || char == '-';
+    !text.starts_with('-') && text.chars().all(is_allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_subcommands_and_similar_words_are_shown() {
+        for (line, stderr) in [
+            (
+                "gcloud compute instances list --filter=status=RUNNING",
+                "WARNING: compute.instances.list",
+            ),
+            (
+                "A='x y' aws ec2 describe-instances --resource x",
+                "describe-instances: no source",
+            ),
+            (
+                "argv:/etc/serf/seeds.sh -c /etc/serf",
+                "/etc/serf/seeds.sh: not found",
+            ),
+            (
+                "list -a | /opt/tools/filter",
+                "/opt/tools/filter: not found",
+            ),
+        ] {
+            assert_eq!(excerpt(stderr, line), format!(": {stderr:?}"));
+        }
+    }
+
+    #[test]
+    fn arguments_are_hidden_wherever_they_appear() {
+        for line in [
+            "tool list --token swordfish",
+            "tool -pswordfish",
+            "tool token=a%20swordfish",
+            "tool 'a swordfish b'",
+            "tool -t 'a&swordfish&b'",
+            r"tool -t a\;swordfish",
+            "argv:tool -t a;swordfish",
+            "T=$(get swordfish x) tool",
+            "echo swordfish | tool",
+        ] {
+            for stderr in [
+                "swordfish",
+                "a%20swordfish",
+                "\x1b[1;31mswordfish",
+                "\x1b[Kswordfish",
+                r"a\nswordfish",
+            ] {
+                assert!(
+                    !excerpt(stderr, line).contains("swordfish"),
+                    "{line}: {stderr:?}"
+                );
+            }
+        }
+        assert_eq!(excerpt("x_hunter2 ter2", "tool hunter2"), r#": "... ...""#);
+    }
+}
