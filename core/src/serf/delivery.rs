@@ -284,13 +284,14 @@ impl Delivery<'_> {
     ) -> PendingMerge {
         let is_retry_join = peer.kind == Some(ExchangeKind::RetryJoin);
         if is_retry_join {
-            self.contacts.on_seed_state(peer);
+            self.contacts.on_seed_state(peer.answerer());
         }
         let before = self.events.log().time();
         // An agent that has started with this one may have skipped the past events a moment ago. Its
-        // push/pull then advances the clock, but brings no event.
-        let is_blank =
-            before <= LamportTime(1) || (is_retry_join && self.events.log().is_untouched());
+        // push/pull then advances the clock, but brings no event. With a snapshot, an empty log may
+        // instead mean that the missed events are being fetched.
+        let is_untouched = !self.history.has_snapshot() && self.events.log().is_untouched();
+        let is_blank = before <= LamportTime(1) || (is_retry_join && is_untouched);
         let past = self.history.decide(ctx, self.contacts, peer, is_blank);
         let clocks = Clocks {
             members: state.ltime,

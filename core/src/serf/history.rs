@@ -55,7 +55,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Name;
-use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
+use crate::serf::contacts::{Answerer, Contacts, Decides, JoinKind, Queued};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::swim::ExchangeKind;
@@ -75,6 +75,16 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    pub(super) const fn answerer(self) -> Answerer {
+        if !self.is_member {
+            Answerer::ThisNode
+        } else if self.may_be_self {
+            Answerer::Unknown
+        } else {
+            Answerer::Another
+        }
+    }
+
     /// Returns `true` if this node has started the push/pull in order to join the peer.
     pub(super) fn is_join_target(self) -> bool {
         self.kind.is_some_and(ExchangeKind::is_join)

@@ -341,3 +341,20 @@ fn an_agent_that_is_left_alone_still_skips_the_old_events_behind_a_slow_name() {
         + &expects(&["at = 'new'\nsees = { far = 'alive' }", &handles("old", 0)]);
     met(&play(&text));
 }
+
+#[test]
+fn members_that_restart_together_from_snapshots_get_the_missed_events() {
+    for seed in 10..20 {
+        let text = format!(
+            "[run]\nedition = 2\nseed = {seed}\nuntil = '200s'\n[cluster]\nnodes = ['a', 'b', 'c', 'd']\n\
+            start = 'joined'\nsnapshot = true\nretry_join = {{ targets = ['a'], interval = '5s' }}\n"
+        ) + &steps(&[
+            ("7s", "crash = 'd'"),
+            ("10s", "event = { nodes = 'b', name = 'deploy' }"),
+            ("15s", "crash = 'b'"),
+            ("18s", "event = { nodes = 'c', name = 'deploy' }"),
+            ("112181ms", "restart = ['b', 'd']"),
+        ]) + &expects(&["delivered = true"]);
+        met(&play(&text));
+    }
+}

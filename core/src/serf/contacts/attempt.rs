@@ -49,7 +49,6 @@ use crate::serf::contacts::join_kind::Queued;
 use crate::serf::contacts::lookups::Lookups;
 use crate::serf::contacts::seeds::{Seed, Seeds, ack_wait};
 use crate::serf::contacts::tally::Tally;
-use crate::serf::history::Peer;
 use crate::serf::intent::announce_join;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
@@ -148,7 +147,7 @@ struct Dial {
 
 /// Who is at the other end of a dial.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Answerer {
+pub(in crate::serf) enum Answerer {
     Unknown,
     ThisNode,
     Another,
@@ -393,15 +392,9 @@ impl Attempt {
     }
 
     /// Records who has answered the running push/pull.
-    pub(super) const fn on_peer(&mut self, peer: Peer) {
+    pub(super) const fn set_answerer(&mut self, answerer: Answerer) {
         if let Some(dial) = &mut self.dial {
-            dial.answerer = if !peer.is_member {
-                Answerer::ThisNode
-            } else if peer.may_be_self {
-                Answerer::Unknown
-            } else {
-                Answerer::Another
-            };
+            dial.answerer = answerer;
         }
     }
 

@@ -57,6 +57,7 @@ mod retry_join;
 mod seeds;
 mod tally;
 
+pub(super) use attempt::Answerer;
 use attempt::Attempt;
 use contact::ContactState;
 use departures::Departures;

@@ -28,9 +28,8 @@ use crate::base::rng::{Purpose, Rng};
 use crate::base::time::nanos;
 use crate::base::types::{Addr, GossipAddr};
 use crate::serf::contacts::Contacts;
-use crate::serf::contacts::attempt::{Attempt, Parts};
+use crate::serf::contacts::attempt::{Answerer, Attempt, Parts};
 use crate::serf::contacts::join_kind::Queued;
-use crate::serf::history::Peer;
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::timer::Timer;
@@ -173,9 +172,9 @@ impl Contacts {
     }
 
     /// Handles the peer's state in an attempt's push/pull. The end of the exchange follows.
-    pub(in crate::serf) const fn on_seed_state(&mut self, peer: Peer) {
+    pub(in crate::serf) const fn on_seed_state(&mut self, answerer: Answerer) {
         if let Some(attempt) = &mut self.attempt {
-            attempt.on_peer(peer);
+            attempt.set_answerer(answerer);
         }
     }
 
