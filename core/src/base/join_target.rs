@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::go::quoted::GoQuoted;
 
+/// Replaces the end of an invalid target, which must stay invalid without it.
+const INVALID_REST: &str = "...:...";
+
 /// A join target in the operator's notation: `[name/]host[:port]`. The host `dnssrv+NAME` stands for
 /// the SRV records of a name, which the driver resolves.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,8 +40,7 @@ impl JoinTarget {
         let kept = if Self::command(&text).is_some() {
             "exec=...".into()
         } else if whole.problem().is_some() {
-            // An invalid port keeps the target invalid.
-            alloc::format!("{start}...:...")
+            alloc::format!("{start}{INVALID_REST}")
         } else if let Some(host) = host_after_name(&text) {
             alloc::format!("{start}.../{host}")
         } else {
@@ -104,6 +106,9 @@ impl JoinTarget {
     /// without a port needs no brackets. The error texts are those of a Serf agent.
     pub(crate) fn read(&self, default_port: u16) -> TargetAddr {
         let text = String::from_utf8_lossy(&self.0);
+        if text.ends_with(INVALID_REST) {
+            return TargetAddr::Bad(alloc::format!("lookup {self}: no such host"));
+        }
         let host = match text.split_once('/') {
             Some(("", _)) => return TargetAddr::Bad("empty node name provided".into()),
             Some((_, host)) => host,
@@ -162,10 +167,16 @@ fn public_start(text: &str) -> Option<&str> {
 /// have any character. That host is kept for the join, but is not shown.
 fn host_after_name(text: &str) -> Option<&str> {
     let (name, host) = text.split_once('/')?;
-    // The end of `provider=aws secret_access_key=ab/cd` must not reach a name server.
-    let is_settings = name.contains('=') && name.contains(char::is_whitespace);
-    let is_host = !host.contains(ends_address) && !host.contains('/');
-    (is_host && !is_settings).then_some(host)
+    if host.contains(ends_address) || host.contains('/') {
+        return None;
+    }
+    // The end of `--token ab/cd` or `provider=aws secret_access_key=ab/cd` must not reach a name server.
+    let has_flag = name
+        .split_whitespace()
+        .any(|word| word.len() > 1 && word.starts_with('-'));
+    let has_settings = name.contains(['=', ':']) && name.contains([' ', '\t', '\n', ',']);
+    let may_leak = JoinTarget::from(host).is_name() && (has_flag || has_settings);
+    (!may_leak).then_some(host)
 }
 
 fn strip<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
@@ -227,6 +238,8 @@ mod tests {
             ("curl -u admin:hunter2", "curl ..."),
             ("n/token=hunter2", "n/token=..."),
             ("provider=aws secret_access_key=a/hunter2", "provider=..."),
+            ("list --token a/hunter2", "list ..."),
+            ("exec:list a/hunter2", "exec:list ..."),
             ("exec=aws hunter2", "exec=..."),
             ("exec=aws#1", "exec=aws#1"),
             (" web1 \r", " web1 \r"),
@@ -237,20 +250,25 @@ mod tests {
                 !String::from_utf8_lossy(&target.0).contains("hunter2"),
                 "{text}"
             );
-            assert_eq!(
-                target.problem().is_some(),
-                whole.problem().is_some(),
-                "{text}"
-            );
+            if whole.problem().is_some() {
+                assert_eq!(
+                    target.problem(),
+                    Some(alloc::format!("lookup {shown}: no such host"))
+                );
+            }
         }
     }
 
     #[test]
     fn the_name_before_a_host_may_have_white_space_or_an_equals_sign() {
-        for text in ["web 1/db:7", "web=1/db:7"] {
+        for (text, host) in [
+            ("web 1/db:7", "db"),
+            ("web=1/db:7", "db"),
+            ("role=web -1/10.0.0.1:7", "10.0.0.1"),
+        ] {
             assert_eq!(
                 JoinTarget::from(text).host_and_port(0),
-                Ok(("db".into(), 7))
+                Ok((host.into(), 7))
             );
         }
     }

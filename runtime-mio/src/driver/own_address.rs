@@ -148,12 +148,12 @@ impl OwnAddress {
 
     /// Handles the end of a join's lookup. `addrs` is empty if it has failed.
     pub(super) fn on_lookup(&mut self, now: Time, host: &str, addrs: &[SocketAddr]) {
-        let is_last = self
+        let may_warn = self
             .listed
             .as_mut()
             .is_some_and(|listed| listed.on_lookup(host, addrs));
         // A warning should appear next to the join. But an early scan must not hasten a move.
-        if is_last && !self.watch.is_provisional() && !self.watch.expects_move() {
+        if may_warn && !self.watch.is_provisional() && !self.watch.expects_move() {
             self.next_scan_at = now;
         }
     }

@@ -13,34 +13,39 @@ use crate::os::address::{GOSSIP_PORT, is_link_local};
 use crate::os::default_address::LOOKUP_TIMEOUT;
 use crate::os::interfaces::{self, Interface};
 use crate::os::paths;
+use crate::os::resolve::Query;
 
 /// The addresses of the join targets, as the agent's joins find them. So they cost no further lookup.
 pub(crate) struct Listed {
     /// The latest answer for each host. `None` until its first lookup has ended.
-    answers: BTreeMap<String, Option<Vec<IpAddr>>>,
+    answers: BTreeMap<String, Option<BTreeSet<IpAddr>>>,
 }
 
 impl Listed {
     pub(crate) fn new(targets: &[JoinTarget]) -> Self {
         let mut answers = BTreeMap::new();
         for (host, _) in targets.iter().flat_map(|target| target.host_and_port(0)) {
-            let literal = host.parse().ok().map(|ip| vec![ip]);
+            let literal = host.parse().ok().map(|ip| BTreeSet::from([ip]));
             answers.insert(host, literal);
         }
         Self { answers }
     }
 
-    /// Stores an answer if `host` is a join target. Returns `true` if it was the last one missing.
+    /// Stores an answer if `host` is a join target. Returns `true` if the warning may have become due.
     pub(crate) fn on_lookup(&mut self, host: &str, addrs: &[SocketAddr]) -> bool {
         let Some(answer) = self.answers.get_mut(host) else {
             return false;
         };
-        let is_first = answer.is_none();
+        let ips = BTreeSet::from_iter(addrs.iter().map(SocketAddr::ip));
         // A failed lookup keeps the last addresses.
-        if is_first || !addrs.is_empty() {
-            *answer = Some(addrs.iter().map(SocketAddr::ip).collect());
+        if answer
+            .as_ref()
+            .is_some_and(|last| ips.is_empty() || *last == ips)
+        {
+            return false;
         }
-        is_first && self.is_complete()
+        *answer = Some(ips);
+        self.is_complete()
     }
 
     fn is_complete(&self) -> bool {
@@ -62,7 +67,15 @@ pub fn check_chosen(chosen: SocketAddr, targets: &[JoinTarget]) -> Option<String
     let interfaces = interfaces::all();
     // A host with only one address needs no lookup.
     alternatives(chosen.ip(), &interfaces).next()?;
-    unlisted_warning(chosen, look_up(targets), &interfaces)
+    // A command or a slow name may list the chosen address.
+    if targets
+        .iter()
+        .any(|target| Query::of(target, 0) == Ok(Query::Command))
+    {
+        return None;
+    }
+    let answers: Vec<_> = paths::resolve_within(targets, LOOKUP_TIMEOUT).collect::<Option<_>>()?;
+    unlisted_warning(chosen, answers.into_iter().flatten(), &interfaces)
 }
 
 /// Returns a warning if `bind` is a loopback address, and a target is another host. Blocks for the lookups.
@@ -74,16 +87,11 @@ pub fn check_bind(bind: IpAddr, targets: &[JoinTarget]) -> Option<String> {
     let is_local = |ip: IpAddr| {
         ip.is_loopback() || ip.is_unspecified() || interfaces.iter().any(|own| own.ip == ip)
     };
-    let remote = look_up(targets).find(|ip| !is_local(ip.to_canonical()))?;
+    let answers = paths::resolve_within(targets, LOOKUP_TIMEOUT).flatten();
+    let remote = answers.flatten().find(|ip| !is_local(ip.to_canonical()))?;
     Some(format!(
         "'bind': the join target {remote} is another host, which cannot reach the loopback address {bind}. Set -bind to 0.0.0.0, or to an address on the cluster's network"
     ))
-}
-
-fn look_up(targets: &[JoinTarget]) -> impl Iterator<Item = IpAddr> {
-    paths::resolve_within(targets, LOOKUP_TIMEOUT)
-        .flatten()
-        .flatten()
 }
 
 /// Returns the other addresses that this host could advertise. One on the loopback interface usually

@@ -38,6 +38,7 @@ fn a_check_warns_but_succeeds() {
         ("-retry-join=tasks -join=172.18.0.3", None),
         ("-retry-join=tasks -iface=eth1", None),
         ("-retry-join=other", None),
+        ("-retry-join=tasks -retry-join=exec=list", None),
         (
             "-bind=127.0.0.1 -retry-join=other",
             Some("cannot reach the loopback address"),

@@ -142,7 +142,7 @@ fn why_names_the_causes_for_each_kind_of_target_that_fails() {
 fn a_malformed_target_is_shown_only_up_to_its_first_blank_or_equals_sign() {
     for target in [
         "list --token hunter2",
-        "list --token a/hunter2",
+        "list a/hunter2",
         "/bin/list a:hunter2",
         "provider=aws,key=hunter2",
     ] {

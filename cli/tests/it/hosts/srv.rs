@@ -60,6 +60,7 @@ fn records_with_port_zero_need_a_port() {
 fn only_conclusive_answers_mean_that_there_are_no_records() {
     check_local("search failing", "unknown", "SERVFAIL");
     check_local("search truncated", "unknown", "truncated, and TCP fails");
+    check_local("search lame", "unknown", "no recursion");
     check_local("search unknown", "unknown", "no SRV records");
 }
 
@@ -84,6 +85,7 @@ fn serves_faults() {
         match fault {
             b"silent" => continue,
             b"lossy" if *count < 3 => continue,
+            b"lame" => answer[2] = 0x80,
             b"failing" => answer[3] = 2,
             b"unknown" => answer[3] = 3,
             b"truncated" => answer[2] |= 2,

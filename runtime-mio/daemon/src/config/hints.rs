@@ -206,9 +206,7 @@ fn example(setting: &Setting, written: &str) -> Option<String> {
             (None, "[\"member-join=./joined.sh\"]")
         }
         Slot::List(_) if !is_handlers && is_mentioned(text) => (None, "[\"exec=COMMAND\"]"),
-        Slot::List(_) if !is_handlers && text.split(',').any(may_have_secrets) => {
-            (None, "[\"one\", \"two\"]")
-        }
+        Slot::List(_) if !is_handlers && !is_list_of_targets(text) => (None, "[\"one\", \"two\"]"),
         Slot::List(_) => {
             // A handler may have commas in its filter, an address has none.
             let is_separator = |c: char| !is_handlers && (c == ',' || c.is_whitespace());
@@ -220,6 +218,12 @@ fn example(setting: &Setting, written: &str) -> Option<String> {
         Slot::Tags(_) => (None, "{ \"role\": \"web\" }"),
     };
     Some(own.unwrap_or_else(|| usual.to_owned()))
+}
+
+/// Returns `false` if a string in place of a list may be a command with secrets.
+fn is_list_of_targets(text: &str) -> bool {
+    let has_only_numbers = !text.contains(char::is_alphabetic);
+    has_only_numbers || !text.split(',').any(may_have_secrets)
 }
 
 /// Returns `true` if a value has the type of the slot. The elements of a collection are not checked.

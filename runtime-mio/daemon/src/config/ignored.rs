@@ -30,7 +30,9 @@ impl IgnoredArguments {
     /// not.
     pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
         let mut targets = settings.retry_join.iter().chain(&settings.start_join);
-        let has_command = is_mentioned(&self.first)
+        let may_be_target = !settings.retry_join.is_empty() && self.first.contains(' ');
+        let has_command = may_be_target
+            || is_mentioned(&self.first)
             || targets.any(|target| is_mentioned(target) || may_have_secrets(target));
         // It may be a secret argument of a command without quotes.
         let word = if has_command { "..." } else { &self.first };

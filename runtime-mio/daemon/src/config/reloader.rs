@@ -38,9 +38,13 @@ fn hide_secrets(settings: &Settings, hasher: &RandomState) -> Settings {
 }
 
 impl AgentConfig {
-    /// Returns the settings with the commands of `retry_join`, whose labels would hide a change.
+    /// Returns the settings for a comparison. A command's label or a shortened target would hide a change.
     pub(super) fn with_commands(&self) -> Settings {
         let (mut settings, lines) = (self.settings.clone(), self.commands.iter());
+        let whole =
+            |targets: &[_]| Vec::from_iter(targets.iter().map(|target| format!("{target:?}")));
+        settings.start_join = whole(&self.checked.start_join);
+        settings.retry_join = whole(&self.checked.retry_join);
         settings.retry_join.extend(lines.map(|it| it.1.clone()));
         settings
     }

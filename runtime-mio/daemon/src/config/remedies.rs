@@ -258,7 +258,11 @@ mod tests {
             ("", "a variable may be unset"),
             ("127.0.0.1 ", "has whitespace around the address"),
             ("web1\r", "has whitespace around the address"),
-            ("web1 web2 ", "is read as one address"),
+            ("web1 web2 ", "'web1 ...' is read as one address"),
+            (
+                "provider=aws,key=secret",
+                "'provider=aws,key ...' cannot work",
+            ),
         ] {
             assert!(
                 target_problem(target).is_some_and(|problem| problem.contains(part)),

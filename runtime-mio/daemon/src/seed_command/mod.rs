@@ -123,7 +123,10 @@ impl Exec {
         let hosts = words.flat_map(|word| Query::of(&word.into(), 0));
         let found = Vec::from_iter(resolve_listed(hosts.collect()).into_iter().flatten());
         if found.is_empty() {
-            return Err(format!("no word of its output is an address{}", errors()));
+            return Err(format!(
+                "no word of its output is an address, or a name that resolves{}",
+                errors()
+            ));
         }
         if found.len() < count {
             let (label, skipped) = (&self.label, count - found.len());

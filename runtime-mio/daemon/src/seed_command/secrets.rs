@@ -13,6 +13,8 @@ use crate::limits::SEED_ERROR_BYTES_MAX;
 const WORD_BYTES_MIN: usize = 4;
 /// A word of this length is unlikely to be part of another one by chance.
 const DISTINCTIVE_BYTES: usize = 12;
+/// Programs whose first argument is the real program.
+const LAUNCHERS: [&str; 4] = ["env", "sh", "bash", "python3"];
 
 /// Returns the path with which a command line begins, unless that may be something else.
 pub(super) fn program_path(line: &str) -> Option<&str> {
@@ -29,8 +31,8 @@ pub(super) fn excerpt(stderr: &str, line: &str) -> String {
     let mut shown = String::new();
     for piece in stderr.split_inclusive(is_gap) {
         let (word, gap) = piece.split_at(piece.find(is_gap).unwrap_or(piece.len()));
-        // The rest of `%20`, `\n` or a colour code becomes the start of the next word.
-        let follows_escape = shown.ends_with(['%', '\\', '[', ';']);
+        // The rest of `%20`, `\n`, `-p` or a colour code becomes the start of the next word.
+        let follows_escape = shown.ends_with(['%', '\\', '-', '[', '(', ';', ':']);
         let is_hidden = word.len() >= WORD_BYTES_MIN
             && !public.contains(word)
             && secrets
@@ -65,9 +67,13 @@ fn secret_words(line: &str, public: &BTreeSet<&str>) -> BTreeSet<String> {
     let variables = line.split(is_gap).flat_map(std::env::var);
     let text = Vec::from_iter(parts.map(str::to_owned).chain(variables)).join(" ");
     let mut words = Vec::from_iter(text.split(is_gap));
-    // The tool sees `-pWORD` and `%20WORD` as `WORD`.
-    for (marker, skipped) in [(" -", 1), ("%", 2)] {
-        for rest in text.split(marker).skip(1) {
+    // The tool sees `-pWORD`, `-vpWORD` and `%20WORD` as `WORD`.
+    for (marker, skipped) in [(" -", 1), (" -", 2), (" -", 3), ("%", 2)] {
+        for rest in text
+            .split(marker)
+            .skip(1)
+            .filter(|rest| !rest.starts_with('-'))
+        {
             words.extend(
                 rest.get(skipped..)
                     .and_then(|rest| rest.split(is_gap).next()),
@@ -84,17 +90,19 @@ fn public_words(line: &str) -> BTreeSet<&str> {
         Some(command) => vec![command],
         None => split_unquoted(line, |char| ";|&".contains(char)),
     };
-    let mut public = BTreeSet::new();
+    let mut public = BTreeSet::from(LAUNCHERS);
     for command in commands {
         let arguments = split_unquoted(command, char::is_whitespace).into_iter();
-        // Assignments to variables come before the program.
-        let mut arguments = arguments.skip_while(|argument| argument.contains('='));
-        let Some(program) = arguments.next().filter(|program| is_path(program)) else {
+        // Assignments to variables, and a launcher, come before the program.
+        let mut arguments = arguments.skip_while(|argument| {
+            argument.contains('=') || LAUNCHERS.contains(&file_name(argument))
+        });
+        let Some(program) = arguments.next().filter(|program| may_be_program(program)) else {
             continue;
         };
         public.extend(program.split(is_gap));
         // These two have no subcommands, and often pass a secret to the next program.
-        if matches!(program, "echo" | "printf") {
+        if matches!(file_name(program), "echo" | "printf") {
             continue;
         }
         for subcommand in arguments.take_while(|argument| may_be_subcommand(argument)) {
@@ -137,6 +145,18 @@ fn is_path(text: &str) -> bool {
         .all(|char| char.is_ascii_alphanumeric() || "._-/".contains(char))
 }
 
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+/// Unlike [`is_path`], this allows quotes and a start such as `$HOME/`.
+fn may_be_program(text: &str) -> bool {
+    !text.starts_with('-')
+        && text
+            .split(['"', '\'', '$', '{', '}', '~', '@'])
+            .all(is_path)
+}
+
 fn may_be_subcommand(text: &str) -> bool {
     let is_allowed = |char: char| char.is_ascii_lowercase() || char.is_ascii_digit() || char == '-';
     !text.starts_with('-') && text.chars().all(is_allowed)
@@ -149,6 +169,7 @@ mod tests {
     #[test]
     fn paths_subcommands_and_similar_words_are_shown() {
         for (line, stderr) in [
+            ("env A=b sh ~/seeds.sh list", "seeds.sh: list failed"),
             (
                 "gcloud compute instances list --filter=status=RUNNING",
                 "WARNING: compute.instances.list",
@@ -181,13 +202,18 @@ mod tests {
             r"tool -t a\;swordfish",
             "argv:tool -t a;swordfish",
             "T=$(get swordfish x) tool",
-            "echo swordfish | tool",
+            "/bin/echo swordfish | tool",
+            "tool -vpswordfish",
+            "sh -c 'tool swordfish'",
         ] {
             for stderr in [
                 "swordfish",
                 "a%20swordfish",
                 "\x1b[1;31mswordfish",
                 "\x1b[Kswordfish",
+                "\x1b[38:5:1mswordfish",
+                "\x1b(Bswordfish",
+                "-xswordfish",
                 r"a\nswordfish",
             ] {
                 assert!(

@@ -138,13 +138,17 @@ pub(crate) fn resolve_all(
         .map(move |answer| answer.recv_timeout(deadline.remaining()).ok())
 }
 
-/// Resolves the hosts that SRV records or a command have listed. A host that takes too long has no answer.
+/// Resolves the hosts that SRV records or a command have listed. Slow ones are left out.
 pub fn resolve_listed(hosts: Vec<Query>) -> Vec<Answer> {
     // This outlasts two dead name servers, or all attempts with one.
     let settings = Settings::read();
     let timeout = settings.timeout * settings.attempts.max(2) + Duration::from_secs(2);
     let timeout = timeout.max(Duration::from_secs(12));
-    let mut answers = Vec::from_iter(resolve_all(hosts, timeout).flatten());
+    let mut answers = Vec::from_iter(resolve_all(hosts.clone(), timeout).flatten());
+    // All lookups may be slow, for example if the name server ignores questions for IPv6 addresses.
+    if answers.len() < hosts.len() && answers.iter().all(Result::is_err) {
+        answers = resolve_all(hosts, 3 * timeout).flatten().collect();
+    }
     // The core keeps only the first addresses, which must not always be the same dead ones.
     if answers.len() > RESOLVED_MAX {
         let start = getrandom::u32().unwrap_or_default() as usize % answers.len();

@@ -7,6 +7,7 @@ use resolv_conf::{Config, ScopedIp};
 
 use crate::os::bounded::read_system_file;
 use crate::os::interfaces::{self, Interface};
+use crate::os::sys;
 
 pub(super) const DNS_PORT: u16 = 53;
 
@@ -25,7 +26,13 @@ pub(super) struct Settings {
 impl Settings {
     /// Reads /etc/resolv.conf, and the variables that override it.
     pub(super) fn read() -> Self {
-        let mut text = read_system_file("/etc/resolv.conf".as_ref());
+        let mut text = String::new();
+        // The domain of this host is searched unless a later line replaces it.
+        let own_name = sys::read_proc("sys/kernel/hostname").unwrap_or_default();
+        if let Some((_, domain)) = own_name.split_once('.') {
+            text.extend(["search ", domain, "\n"]);
+        }
+        text += &read_system_file("/etc/resolv.conf".as_ref());
         for (variable, keyword) in [("LOCALDOMAIN", "search"), ("RES_OPTIONS", "options")] {
             if let Ok(value) = std::env::var(variable) {
                 text.extend(["\n", keyword, " ", &value]);
@@ -36,8 +43,13 @@ impl Settings {
 
     /// Skips what it cannot read, as the system does.
     pub(super) fn parse(text: &str, interfaces: impl Fn() -> Vec<Interface>) -> Self {
-        let (config, _) =
-            Config::parse_with_errors(with_numeric_zones(text, interfaces).as_bytes());
+        let mut readable = String::new();
+        // The system ignores an empty list of domains.
+        for line in text.lines().filter(|line| line.trim() != "search") {
+            let numeric = with_numeric_zone(line, &interfaces);
+            readable.extend([numeric.as_deref().unwrap_or(line), "\n"]);
+        }
+        let (config, _) = Config::parse_with_errors(readable.as_bytes());
         Self {
             servers: config.nameservers.iter().take(3).map(server_addr).collect(),
             search_domains: config.get_last_search_or_domain().cloned().collect(),
@@ -51,19 +63,13 @@ impl Settings {
 
 /// Replaces the interface in `fe80::1%eth0` by its index. That comes before the parser, which refuses
 /// names such as `br-lan` and `eth0.10`.
-fn with_numeric_zones(text: &str, interfaces: impl Fn() -> Vec<Interface>) -> String {
-    let replace_zone = |line: &str| {
-        let (before, rest) = line.split_once('%')?;
-        let zone = rest.split([' ', '\t', '#', ';']).next()?;
-        let interface = interfaces()
-            .into_iter()
-            .find(|found| found.is_named(zone))?;
-        Some(format!("{before}%{}", interface.index?))
-    };
-    let lines = text
-        .lines()
-        .map(|line| replace_zone(line).unwrap_or_else(|| line.to_owned()));
-    Vec::from_iter(lines).join("\n")
+fn with_numeric_zone(line: &str, interfaces: impl Fn() -> Vec<Interface>) -> Option<String> {
+    let (before, rest) = line.split_once('%')?;
+    let zone = rest.split([' ', '\t', '#', ';']).next()?;
+    let interface = interfaces()
+        .into_iter()
+        .find(|found| found.is_named(zone))?;
+    Some(format!("{before}%{}", interface.index?))
 }
 
 fn server_addr(server: &ScopedIp) -> SocketAddr {

@@ -20,8 +20,10 @@ use crate::os::dns::{Data, DomainName, Message, Record, TYPE_SRV};
 use crate::os::errors::os_error;
 use crate::os::sockets::connect_udp;
 
-/// The header's flag for a truncated answer.
+// Flags in the third byte of the header, and one in the fourth.
 const TRUNCATED: u8 = 0x02;
+const AUTHORITATIVE: u8 = 0x04;
+const RECURSION_AVAILABLE: u8 = 0x80;
 // Response codes (RFC 1035, 4.1.1).
 const NOERROR: u8 = 0;
 const SERVFAIL: u8 = 2;
@@ -74,12 +76,14 @@ pub(super) fn look_up(settings: &Settings, name: &str, fixed_port: Option<u16>) 
 /// Returns the first answer that has SRV records.
 fn search(settings: &Settings, name: &str) -> Result<Vec<Record>, String> {
     let as_written = DomainName::from_text(name).ok_or("invalid name")?;
-    let mut servers = settings.servers.clone();
+    let mut addrs = settings.servers.clone();
     let mut hint = "";
-    if servers.is_empty() {
-        servers.push((Ipv4Addr::LOCALHOST, DNS_PORT).into());
+    if addrs.is_empty() {
+        addrs.push((Ipv4Addr::LOCALHOST, DNS_PORT).into());
         hint = " (/etc/resolv.conf has no nameserver)";
     }
+    let needs_tcp = settings.uses_only_tcp;
+    let mut servers = Vec::from_iter(addrs.into_iter().map(|addr| Server { addr, needs_tcp }));
     let mut first_failure = None;
     let mut skips_domains = false;
     for full_name in full_names(settings, name) {
@@ -130,7 +134,7 @@ fn full_names(settings: &Settings, name: &str) -> Vec<DomainName> {
 /// Returns the first conclusive answer, and moves its server to the front for the next name.
 fn ask_servers(
     settings: &Settings,
-    servers: &mut [SocketAddr],
+    servers: &mut [Server],
     name: &DomainName,
 ) -> Result<Vec<Record>, (SocketAddr, Failure)> {
     let mut exchanges = Vec::from_iter(servers.iter().map(|&server| Exchange::new(server, name)));
@@ -139,10 +143,11 @@ fn ask_servers(
         for (index, exchange) in exchanges.iter_mut().enumerate() {
             match exchange.ask(settings, attempt) {
                 Ok(records) => {
+                    servers[index] = exchange.server;
                     servers[..=index].rotate_right(1);
                     return Ok(records);
                 }
-                Err(failure) => failures.push((exchange.server, failure)),
+                Err(failure) => failures.push((exchange.server.addr, failure)),
             }
         }
     }
@@ -153,11 +158,20 @@ fn ask_servers(
     Err(failures.swap_remove(answered.unwrap_or(0)))
 }
 
+#[derive(Clone, Copy)]
+struct Server {
+    addr: SocketAddr,
+    /// Set if the rest of this search does not try UDP.
+    needs_tcp: bool,
+}
+
 /// Why an answer is not conclusive.
 enum Failure {
     NoAnswer(io::Error),
     Code(u8),
     Malformed,
+    /// The server neither has the zone nor asks others for it.
+    NoRecursion,
     /// The answer over UDP was truncated, and this has happened over TCP.
     Truncated(Box<Self>),
 }
@@ -169,6 +183,7 @@ impl fmt::Display for Failure {
             Self::Code(SERVFAIL) => f.write_str("the server has failed (SERVFAIL)"),
             Self::Code(REFUSED) => f.write_str("the server has refused (REFUSED)"),
             Self::Code(code) => write!(f, "the server has failed (response code {code})"),
+            Self::NoRecursion => f.write_str("the server offers no recursion"),
             Self::Malformed => f.write_str("malformed answer"),
             Self::Truncated(over_tcp) => {
                 write!(f, "the answer is truncated, and TCP fails: {over_tcp}")
@@ -179,14 +194,14 @@ impl fmt::Display for Failure {
 
 /// One question to one server. All attempts share its socket, so that a late answer still counts.
 struct Exchange {
-    server: SocketAddr,
+    server: Server,
     id: u16,
     question: Vec<u8>,
     socket: Option<UdpSocket>,
 }
 
 impl Exchange {
-    fn new(server: SocketAddr, name: &DomainName) -> Self {
+    fn new(server: Server, name: &DomainName) -> Self {
         let id = (getrandom::u32().unwrap_or_default() as u16).max(1);
         let question = Message::asking(id, name.clone(), TYPE_SRV).encode();
         Self {
@@ -199,7 +214,7 @@ impl Exchange {
 
     /// Makes one attempt. The first has the number 1.
     fn ask(&mut self, settings: &Settings, attempt: u32) -> Result<Vec<Record>, Failure> {
-        if settings.uses_only_tcp {
+        if self.server.needs_tcp {
             return self.over_tcp(settings.timeout);
         }
         let answer = match self.over_udp(settings.timeout) {
@@ -208,14 +223,16 @@ impl Exchange {
             // The network may pass only TCP.
             Err(error) => {
                 let timeout = settings.timeout.min(completion::TIMEOUT);
-                return self.over_tcp(timeout).or(Err(Failure::NoAnswer(error)));
+                let records = self.over_tcp(timeout).or(Err(Failure::NoAnswer(error)))?;
+                self.server.needs_tcp = true;
+                return Ok(records);
             }
         };
         let is_truncated = answer.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
         match self.read(&answer) {
             // Some records are enough for a join, so TCP may fail.
             Ok(some) if has_service(&some) => {
-                let long = completion::try_over_tcp(self.server, |connection| {
+                let long = completion::try_over_tcp(self.server.addr, |connection| {
                     connection.ask(&self.question)
                 });
                 let all = long.and_then(|answer| self.read(&answer).ok());
@@ -231,13 +248,14 @@ impl Exchange {
     fn over_udp(&mut self, timeout: Duration) -> io::Result<Vec<u8>> {
         let socket = match &self.socket {
             Some(socket) => socket,
-            None => self.socket.insert(connect_udp(self.server)?),
+            None => self.socket.insert(connect_udp(self.server.addr)?),
         };
         ask_over_udp(socket, &self.question, timeout)
     }
 
     fn over_tcp(&self, timeout: Duration) -> Result<Vec<Record>, Failure> {
-        let mut connection = Connection::open(self.server, timeout).map_err(Failure::NoAnswer)?;
+        let mut connection =
+            Connection::open(self.server.addr, timeout).map_err(Failure::NoAnswer)?;
         self.read(&connection.ask(&self.question).map_err(Failure::NoAnswer)?)
     }
 
@@ -245,7 +263,9 @@ impl Exchange {
         let message = Message::parse_up_to(4 * NAME_ADDRESSES_MAX, answer)
             .filter(|message| message.id == self.id && message.is_response)
             .ok_or(Failure::Malformed)?;
+        let can_know = answer[2] & AUTHORITATIVE != 0 || answer[3] & RECURSION_AVAILABLE != 0;
         match answer[3] & 0x0f {
+            NOERROR if !can_know && !has_service(&message.records) => Err(Failure::NoRecursion),
             NOERROR | NXDOMAIN => Ok(message.records),
             code => Err(Failure::Code(code)),
         }
@@ -259,7 +279,7 @@ mod tests {
     #[test]
     fn search_domains_come_first_unless_the_name_has_enough_dots() {
         let settings = Settings::parse(
-            "domain old\nsearch a. b # c\r\noptions rotate ndots:2\n",
+            "domain old\nsearch a. b # c\r\nsearch\noptions rotate ndots:2\n",
             Vec::new,
         );
         for (name, wanted) in [
