@@ -171,11 +171,12 @@ fn host_after_name(text: &str) -> Option<&str> {
         return None;
     }
     // The end of `--token ab/cd` or `provider=aws secret_access_key=ab/cd` must not reach a name server.
-    let has_flag = name
-        .split_whitespace()
-        .any(|word| word.len() > 1 && word.starts_with('-'));
-    let has_settings = name.contains(['=', ':']) && name.contains([' ', '\t', '\n', ',']);
-    let may_leak = JoinTarget::from(host).is_name() && (has_flag || has_settings);
+    let is_of_command = |word: &str| {
+        let is_flag = word.starts_with('-') && word.contains(char::is_alphabetic);
+        is_flag || word.contains("provider=") || word.eq_ignore_ascii_case("exec")
+    };
+    let mut words = name.split(|char: char| char.is_whitespace() || char == ':');
+    let may_leak = words.any(is_of_command) && JoinTarget::from(host).is_name();
     (!may_leak).then_some(host)
 }
 
@@ -263,8 +264,8 @@ mod tests {
     fn the_name_before_a_host_may_have_white_space_or_an_equals_sign() {
         for (text, host) in [
             ("web 1/db:7", "db"),
-            ("web=1/db:7", "db"),
-            ("role=web -1/10.0.0.1:7", "10.0.0.1"),
+            ("dc=a,role=b -1/db:7", "db"),
+            ("web -a/10.0.0.1:7", "10.0.0.1"),
         ] {
             assert_eq!(
                 JoinTarget::from(text).host_and_port(0),

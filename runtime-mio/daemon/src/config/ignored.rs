@@ -30,7 +30,7 @@ impl IgnoredArguments {
     /// not.
     pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
         let mut targets = settings.retry_join.iter().chain(&settings.start_join);
-        let may_be_target = !settings.retry_join.is_empty() && self.first.contains(' ');
+        let may_be_target = targets.clone().next().is_some() && self.first.contains(' ');
         let has_command = may_be_target
             || is_mentioned(&self.first)
             || targets.any(|target| is_mentioned(target) || may_have_secrets(target));

@@ -31,8 +31,7 @@ pub(super) fn excerpt(stderr: &str, line: &str) -> String {
     let mut shown = String::new();
     for piece in stderr.split_inclusive(is_gap) {
         let (word, gap) = piece.split_at(piece.find(is_gap).unwrap_or(piece.len()));
-        // The rest of `%20`, `\n`, `-p` or a colour code becomes the start of the next word.
-        let follows_escape = shown.ends_with(['%', '\\', '-', '[', '(', ';', ':']);
+        let follows_escape = ends_in_escape(&shown);
         let is_hidden = word.len() >= WORD_BYTES_MIN
             && !public.contains(word)
             && secrets
@@ -47,16 +46,28 @@ pub(super) fn excerpt(stderr: &str, line: &str) -> String {
     }
 }
 
+/// Returns `true` if the next word begins with the rest of `%20`, `\n`, `-p` or a colour code.
+fn ends_in_escape(text: &str) -> bool {
+    let is_short_flag = text
+        .strip_suffix('-')
+        .is_some_and(|before| before.is_empty() || before.ends_with([' ', '\n', '\'', '"']));
+    is_short_flag
+        || ["%", "\\", "\x1b[", "\x1b("]
+            .iter()
+            .any(|start| text.ends_with(start))
+}
+
 fn reveals(word: &str, secret: &str, follows_escape: bool) -> bool {
     // A tool may also print a part of a token, or add a prefix to it.
     let is_part = |part: &str, whole: &str| {
         let is_distinctive = part.len() >= DISTINCTIVE_BYTES || part.contains(char::is_numeric);
         is_distinctive && whole.contains(part)
     };
-    word == secret
-        || (follows_escape && word.ends_with(secret))
-        || is_part(word, secret)
-        || is_part(secret, word)
+    // "report" merely ends like "port", but "31mport" and "tok_port" contain that word.
+    let is_glued = word
+        .strip_suffix(secret)
+        .is_some_and(|prefix| follows_escape || !prefix.chars().all(char::is_alphabetic));
+    word == secret || is_glued || is_part(word, secret) || is_part(secret, word)
 }
 
 fn secret_words(line: &str, public: &BTreeSet<&str>) -> BTreeSet<String> {
@@ -66,6 +77,7 @@ fn secret_words(line: &str, public: &BTreeSet<&str>) -> BTreeSet<String> {
     let parts = line.split([';', '|', '&']).filter(|part| !is_message(part));
     let variables = line.split(is_gap).flat_map(std::env::var);
     let text = Vec::from_iter(parts.map(str::to_owned).chain(variables)).join(" ");
+    let text = text.replace(['"', '\''], " ");
     let mut words = Vec::from_iter(text.split(is_gap));
     // The tool sees `-pWORD`, `-vpWORD` and `%20WORD` as `WORD`.
     for (marker, skipped) in [(" -", 1), (" -", 2), (" -", 3), ("%", 2)] {
@@ -86,13 +98,17 @@ fn secret_words(line: &str, public: &BTreeSet<&str>) -> BTreeSet<String> {
 
 /// Returns the words of the programs' paths, and of their subcommands before the first flag.
 fn public_words(line: &str) -> BTreeSet<&str> {
-    let commands = match line.strip_prefix(ARGV) {
-        Some(command) => vec![command],
-        None => split_unquoted(line, |char| ";|&".contains(char)),
+    let (arguments, has_shell) = match line.strip_prefix(ARGV) {
+        Some(command) => (command.split_whitespace().collect(), false),
+        None => (split_unquoted(line), true),
     };
+    // Without white space after it, such a character may be part of a password that lacks its quotes.
+    let ends_command = |argument: &&str| has_shell && argument.ends_with([';', '|', '&']);
     let mut public = BTreeSet::from(LAUNCHERS);
-    for command in commands {
-        let arguments = split_unquoted(command, char::is_whitespace).into_iter();
+    for command in arguments.split_inclusive(ends_command) {
+        let arguments = command
+            .iter()
+            .map(|&argument| argument.trim_end_matches(';'));
         // Assignments to variables, and a launcher, come before the program.
         let mut arguments = arguments.skip_while(|argument| {
             argument.contains('=') || LAUNCHERS.contains(&file_name(argument))
@@ -101,8 +117,11 @@ fn public_words(line: &str) -> BTreeSet<&str> {
             continue;
         };
         public.extend(program.split(is_gap));
+        let name = file_name(program);
         // These two have no subcommands, and often pass a secret to the next program.
-        if matches!(file_name(program), "echo" | "printf") {
+        let is_echo = matches!(name, "echo" | "printf");
+        // A variable may end in a flag.
+        if is_echo || !is_path(name) {
             continue;
         }
         for subcommand in arguments.take_while(|argument| may_be_subcommand(argument)) {
@@ -115,8 +134,8 @@ fn public_words(line: &str) -> BTreeSet<&str> {
     public
 }
 
-/// Splits a shell's text at the separators that are not quoted, escaped or in parentheses.
-fn split_unquoted(text: &str, is_separator: impl Fn(char) -> bool) -> Vec<&str> {
+/// Splits a shell's text at the white space that is not quoted, escaped or in parentheses.
+fn split_unquoted(text: &str) -> Vec<&str> {
     let mut closers = Vec::new();
     let mut is_escaped = false;
     let parts = text.split(|char| {
@@ -129,7 +148,7 @@ fn split_unquoted(text: &str, is_separator: impl Fn(char) -> bool) -> Vec<&str> 
             (_, '\\') => is_escaped = true,
             (_, '\'' | '"' | '`') => closers.push(char),
             (_, '(') => closers.push(')'),
-            (closer, _) => return closer.is_none() && is_separator(char),
+            (closer, _) => return closer.is_none() && char.is_whitespace(),
         }
         false
     });
@@ -169,6 +188,10 @@ mod tests {
     #[test]
     fn paths_subcommands_and_similar_words_are_shown() {
         for (line, stderr) in [
+            (
+                "tool --name port",
+                "(hostname) --hostname error:transport a-report",
+            ),
             ("env A=b sh ~/seeds.sh list", "seeds.sh: list failed"),
             (
                 "gcloud compute instances list --filter=status=RUNNING",
@@ -204,6 +227,9 @@ mod tests {
             "T=$(get swordfish x) tool",
             "/bin/echo swordfish | tool",
             "tool -vpswordfish",
+            "tool '-pswordfish'",
+            "tool -u a&swordfish",
+            "$TOOL swordfish",
             "sh -c 'tool swordfish'",
         ] {
             for stderr in [
@@ -214,6 +240,8 @@ mod tests {
                 "\x1b[38:5:1mswordfish",
                 "\x1b(Bswordfish",
                 "-xswordfish",
+                "\x1b[?25hswordfish",
+                "tok_swordfish",
                 r"a\nswordfish",
             ] {
                 assert!(
