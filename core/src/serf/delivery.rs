@@ -29,6 +29,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use crate::api::command::Reply;
+use crate::api::config::Wire;
 use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamId};
 use crate::base::lamport::LamportTime;
@@ -274,6 +275,22 @@ impl Delivery<'_> {
         }
     }
 
+    /// Returns `true` if this node still has to skip the past events, although its clock has advanced.
+    /// An agent that has started with it may have skipped them a moment ago, and then sends only its clock.
+    ///
+    /// An empty log can also mean that new events are being fetched. So this is not assumed where a
+    /// snapshot or the events' ages tell which ones are past.
+    fn has_only_a_clock(&self, ctx: &Ctx<'_>) -> bool {
+        let lacks_ages = || {
+            ctx.config.wire == Wire::Memberlist
+                || ctx
+                    .table
+                    .live_others()
+                    .any(|member| !member.supports_native())
+        };
+        !self.history.has_snapshot() && self.events.log().is_untouched() && lacks_ages()
+    }
+
     /// Begins to merge a push/pull: advances our clocks to the peer's, and decides which past
     /// events and queries to skip.
     pub(crate) fn begin_merge(
@@ -287,11 +304,7 @@ impl Delivery<'_> {
             self.contacts.on_seed_state(peer.answerer());
         }
         let before = self.events.log().time();
-        // An agent that has started with this one may have skipped the past events a moment ago. Its
-        // push/pull then advances the clock, but brings no event. With a snapshot, an empty log may
-        // instead mean that the missed events are being fetched.
-        let is_untouched = !self.history.has_snapshot() && self.events.log().is_untouched();
-        let is_blank = before <= LamportTime(1) || (is_retry_join && is_untouched);
+        let is_blank = before <= LamportTime(1) || (is_retry_join && self.has_only_a_clock(ctx));
         let past = self.history.decide(ctx, self.contacts, peer, is_blank);
         let clocks = Clocks {
             members: state.ltime,

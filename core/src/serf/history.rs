@@ -319,7 +319,9 @@ impl History {
             unannounced.any(is_hashicorp) && !known.into_iter().any(is_hashicorp)
         };
         let has_come_later = is_late && contacts.dials_latecomer(ctx.table);
-        if is_other_group && !has_come_later {
+        // When a partition heals, the second side has newer events than the first.
+        let may_be_other_side = !is_blank && contacts.dials_after_outage();
+        if is_other_group && !has_come_later && !may_be_other_side {
             return Found::GroupWithoutAges;
         }
         match new.iter().find(|member| member.supports_native()) {

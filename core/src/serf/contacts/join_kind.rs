@@ -69,6 +69,14 @@ impl Contacts {
         host.is_some_and(|host| host.addrs().any(|addr| is_live(table, addr)))
     }
 
+    /// Returns `true` if retry-join has dialed an address that answers now, after an attempt in which
+    /// no other member did.
+    pub(in crate::serf) fn dials_after_outage(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| {
+            attempt.queued == Queued::BeforeContact && attempt.silent_dial().is_none()
+        })
+    }
+
     /// Returns `true` while a join that is [`Queued::Initial`] has no result.
     pub(in crate::serf) fn has_initial_join(&self) -> bool {
         self.join_kinds().any(|join| join.queued == Queued::Initial)
