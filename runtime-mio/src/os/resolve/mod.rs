@@ -1,7 +1,7 @@
 //! Finds the addresses of join targets and other hosts.
 //!
 //! A name server can hang, and a lookup cannot be cancelled. So every lookup here blocks, and a caller
-//! with a deadline uses [`resolve_all`], whose threads may outlast the wait.
+//! with a deadline uses `resolve_all`, whose threads may outlast the wait.
 //!
 //! | File | Contents |
 //! |---|---|
