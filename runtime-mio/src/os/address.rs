@@ -41,7 +41,7 @@ pub fn resolve(address: &str) -> Result<SocketAddr, String> {
 }
 
 /// Appends the default gossip port to an address that is only a host.
-pub(crate) fn with_gossip_port(address: &str) -> String {
+pub fn with_gossip_port(address: &str) -> String {
     if lacks_port(address) {
         format!("{address}:{GOSSIP_PORT}")
     } else {

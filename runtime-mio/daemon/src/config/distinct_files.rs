@@ -8,8 +8,12 @@ use super::AgentConfig;
 use super::refusal::Refusal;
 use crate::handlers::state_file::state_path;
 
-/// Compares each file that the agent writes with all others.
-pub(super) fn check(config: &AgentConfig) -> Result<(), Refusal> {
+/// Compares each file that the agent writes with all others. `identify` returns one path for all
+/// spellings of a file, or `None` if it can be shared.
+pub(super) fn check(
+    config: &AgentConfig,
+    identify: fn(&Path) -> Option<PathBuf>,
+) -> Result<(), Refusal> {
     let settings = &config.settings;
     let socket = settings.rpc_addr.strip_prefix("unix:").unwrap_or_default();
     let config_files = config.files.iter();
@@ -20,10 +24,10 @@ pub(super) fn check(config: &AgentConfig) -> Result<(), Refusal> {
             ("'rpc_addr'", Path::new(socket)),
             ("'record'", Path::new(&settings.record)),
         ])
-        .filter_map(|(user, path)| Some((user.to_owned(), real_path(path)?)))
+        .filter_map(|(user, path)| Some((user.to_owned(), identify(path)?)))
         .collect();
     let snapshot = Path::new(&settings.snapshot_path);
-    let handlers = real_path(snapshot)
+    let handlers = identify(snapshot)
         .map(|_| state_path(snapshot))
         .unwrap_or_default();
     for (key, path) in [
@@ -32,7 +36,7 @@ pub(super) fn check(config: &AgentConfig) -> Result<(), Refusal> {
         ("snapshot_path", snapshot),
         ("snapshot_path", &handlers),
     ] {
-        let Some(file) = real_path(path) else {
+        let Some(file) = identify(path) else {
             continue;
         };
         let temporary = beside(&file);
@@ -52,7 +56,7 @@ pub(super) fn check(config: &AgentConfig) -> Result<(), Refusal> {
 
 /// Returns the absolute path without links of a file, which need not exist. Returns `None` for a
 /// device such as `/dev/null`, and for a path that is empty or fails anyway.
-fn real_path(path: &Path) -> Option<PathBuf> {
+pub(super) fn real_path(path: &Path) -> Option<PathBuf> {
     if path.exists() && !path.is_file() {
         return None;
     }

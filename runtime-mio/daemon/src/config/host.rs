@@ -82,7 +82,7 @@ pub fn check_host(settings: &Settings, start_join: &[JoinTarget], plan: &StartPl
             os_error(&error)
         ));
     }
-    check_listeners(settings, plan.bind, &mut problems);
+    problems.extend(check_listeners(settings, Some(plan.bind), listener));
     check_start_join(start_join, &mut problems);
     if !settings.discover.is_empty()
         && let Some(problem) =
@@ -102,13 +102,19 @@ pub fn check_host(settings: &Settings, start_join: &[JoinTarget], plan: &StartPl
 }
 
 /// Checks the addresses for RPC and HTTP, which must differ from each other and from `bind`.
-fn check_listeners(settings: &Settings, bind: SocketAddr, problems: &mut Vec<String>) {
-    let mut taken = vec![("bind", bind)];
+/// `resolve` returns the TCP address of such a setting, if it has one.
+pub(super) fn check_listeners(
+    settings: &Settings,
+    bind: Option<SocketAddr>,
+    resolve: fn(&str) -> Result<Option<SocketAddr>, String>,
+) -> Vec<String> {
+    let mut problems = Vec::new();
+    let mut taken = Vec::from_iter(bind.map(|addr| ("bind", addr)));
     for (key, addr) in [
         ("rpc_addr", &settings.rpc_addr),
         ("metrics_addr", &settings.metrics_addr),
     ] {
-        match listener(addr) {
+        match resolve(addr) {
             Ok(None) => {}
             Ok(Some(addr)) => {
                 if let Some((other, _)) = taken.iter().find(|(_, other)| is_same_port(addr, *other))
@@ -123,6 +129,7 @@ fn check_listeners(settings: &Settings, bind: SocketAddr, problems: &mut Vec<Str
             Err(problem) => problems.push(format!("'{key}': {problem}")),
         }
     }
+    problems
 }
 
 fn check_start_join(targets: &[JoinTarget], problems: &mut Vec<String>) {

@@ -55,7 +55,7 @@ impl AgentConfig {
     /// reach the protocol, and opens no file that they name.
     ///
     /// # Errors
-    /// As for [`Self::load`]. Finding no file at all is an error too.
+    /// As for [`Self::load`]. Paths without any file are an error too.
     pub fn load_elsewhere(paths: &[PathBuf]) -> Result<Self, Refusal> {
         let flags = Flags {
             config_paths: paths.to_vec(),
@@ -68,7 +68,7 @@ impl AgentConfig {
             notes,
             ..
         } = merge_sources(&flags, Sources::Confidential)?;
-        if files.is_empty() {
+        if files.is_empty() && !paths.is_empty() {
             return Err(String::from("it has no file whose name ends in .json").into());
         }
         let warnings = correct(&mut settings);
@@ -96,17 +96,7 @@ impl AgentConfig {
             mut notes,
             ..
         } = merge_sources(&command_line.flags, sources)?;
-        let commands = seed_command::extract(&mut settings.retry_join);
-        if !commands.is_empty() && settings.retry_join.iter().any(|it| it.starts_with('-')) {
-            let problem = "'retry_join' has a flag as a target";
-            let remedy = "write all of exec=COMMAND in one string";
-            return Err(Refusal::with_remedy("retry_join", problem, remedy).explain(&origins));
-        }
-        if !seed_command::extract(&mut settings.start_join).is_empty() {
-            let problem = "'start_join' (-join) cannot name a command";
-            let remedy = "move exec= to 'retry_join' (-retry-join)";
-            return Err(Refusal::with_remedy("start_join", problem, remedy).explain(&origins));
-        }
+        let commands = extract_commands(&mut settings).map_err(|it| it.explain(&origins))?;
         for (handler, origin) in settings.event_handlers.iter().zip(&handler_origins) {
             notes.extend(remedies::without_equals_sign(handler, origin.as_ref()));
         }
@@ -119,6 +109,9 @@ impl AgentConfig {
             notes.push(
                 "'role' replaces the tag 'role', which has another value: remove one".to_owned(),
             );
+        }
+        if settings.node_name.is_empty() {
+            settings.node_name = gethostname::gethostname().into_encoded_bytes();
         }
         let warnings = correct(&mut settings);
         let (checked, invalid) = CheckedSettings::parse(&settings);
@@ -134,7 +127,7 @@ impl AgentConfig {
             );
         }
         let explain = |refusal: Refusal| refusal.explain(&origins);
-        check_interfaces(&settings).map_err(explain)?;
+        check_interfaces(&settings, interface_exists).map_err(explain)?;
         // As in upstream, a reload with an invalid level applies the other settings.
         invalid
             .check_all(|key| is_reloaded(key) && key != "log_level")
@@ -153,6 +146,22 @@ impl AgentConfig {
             commands,
         })
     }
+}
+
+/// Replaces each command in `retry_join` by a label. Returns the labels with their commands.
+pub(super) fn extract_commands(settings: &mut Settings) -> Result<Vec<(String, String)>, Refusal> {
+    let commands = seed_command::extract(&mut settings.retry_join);
+    if !commands.is_empty() && settings.retry_join.iter().any(|it| it.starts_with('-')) {
+        let problem = "'retry_join' has a flag as a target";
+        let remedy = "write all of exec=COMMAND in one string";
+        return Err(Refusal::with_remedy("retry_join", problem, remedy));
+    }
+    if !seed_command::extract(&mut settings.start_join).is_empty() {
+        let problem = "'start_join' (-join) cannot name a command";
+        let remedy = "move exec= to 'retry_join' (-retry-join)";
+        return Err(Refusal::with_remedy("start_join", problem, remedy));
+    }
+    Ok(commands)
 }
 
 /// Merges the defaults, the files that the flags name, and the flags.
@@ -217,9 +226,6 @@ impl Source for FileSource<'_> {
 fn correct(settings: &mut Settings) -> Vec<String> {
     const SECOND: i64 = 1_000_000_000;
     let mut warnings = Vec::new();
-    if settings.node_name.is_empty() {
-        settings.node_name = gethostname::gethostname().into_encoded_bytes();
-    }
     if !settings.role.is_empty() {
         warnings.push("Deprecation warning: 'Role' has been replaced with 'Tags'".into());
         settings
@@ -245,8 +251,8 @@ fn correct(settings: &mut Settings) -> Vec<String> {
 const NO_INTERFACE: &str = "route ip+net: no such network interface";
 
 /// Checks the interface and discovery settings, in upstream's order.
-fn check_interfaces(set: &Settings) -> Result<(), Refusal> {
-    let is_missing = |name: &str| !name.is_empty() && !interface_exists(name);
+pub(super) fn check_interfaces(set: &Settings, exists: fn(&str) -> bool) -> Result<(), Refusal> {
+    let is_missing = |name: &str| !name.is_empty() && !exists(name);
     if is_missing(&set.interface) {
         return Err(Refusal::with_remedy(
             "interface",

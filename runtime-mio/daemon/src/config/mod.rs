@@ -11,6 +11,7 @@
 //! | The files with tags and keys | `state_files.rs` |
 //! | The options of the start, and those of each reload | `options.rs`, `start.rs`, `banner.rs`, `reloader.rs` |
 //! | What `serf agent -check` adds | `host.rs` |
+//! | The checks that need no host, for the simulator | `elsewhere.rs` |
 //! | Errors, how to fix them, and "did you mean" | `refusal.rs`, `remedies.rs`, `nearest.rs` |
 //!
 //! The checks are in the order of HashiCorp's agent, so that the first error is the same
@@ -29,6 +30,7 @@ mod checked;
 mod command_line;
 pub mod config_file;
 mod distinct_files;
+mod elsewhere;
 pub mod hints;
 mod host;
 mod ignored;
@@ -53,6 +55,7 @@ mod values;
 
 pub use checked::CheckedSettings;
 pub use command_line::{CommandLine, Flags};
+pub use elsewhere::split_gossip_address;
 pub use host::{check_host, check_node, check_reachable, check_state_files, check_warnings};
 pub use ignored::IgnoredArguments;
 pub use load::AgentConfig;

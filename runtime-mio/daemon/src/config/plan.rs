@@ -75,7 +75,7 @@ pub fn plan(config: &AgentConfig) -> Result<StartPlan, Refusal> {
     };
     invalid.check(&["encrypt_key", "profile", "wire"])?;
     invalid.check_all(|key| !REFUSED_LATE.contains(&key))?;
-    distinct_files::check(config)?;
+    distinct_files::check(config, distinct_files::real_path)?;
     let rpc_auth = rpc_token(settings, &mut notices)?;
     Ok(StartPlan {
         syslog,
@@ -94,11 +94,7 @@ fn open_syslog(settings: &Settings) -> Result<Option<Syslog>, Refusal> {
     }
     match Syslog::open(&settings.syslog_facility, SYSLOG_PATHS) {
         Ok(syslog) => Ok(Some(syslog)),
-        Err(error @ SyslogError::Facility(_)) => Err(Refusal::with_remedy(
-            "syslog_facility",
-            error.to_string(),
-            "write a facility such as LOCAL0 or DAEMON",
-        )),
+        Err(SyslogError::Facility(name)) => Err(unknown_facility(name)),
         Err(error @ SyslogError::Unreachable) => {
             let mut refusal = Refusal::from(error.to_string());
             refusal.hint = Some(
@@ -107,6 +103,15 @@ fn open_syslog(settings: &Settings) -> Result<Option<Syslog>, Refusal> {
             Err(refusal)
         }
     }
+}
+
+pub(super) fn unknown_facility(name: String) -> Refusal {
+    let message = SyslogError::Facility(name).to_string();
+    Refusal::with_remedy(
+        "syslog_facility",
+        message,
+        "write a facility such as LOCAL0 or DAEMON",
+    )
 }
 
 /// Returns the gossip address, with the IP address of the interface if one is configured.
@@ -127,10 +132,12 @@ fn bind_addr(
 }
 
 fn resolve(key: &'static str, text: &str) -> Result<SocketAddr, Refusal> {
-    address::resolve(text).map_err(|error| {
-        let message = format!("Invalid {key} address: {error}");
-        Refusal::with_remedy(key, message, remedies::address(key, text))
-    })
+    address::resolve(text).map_err(|error| invalid_address(key, text, &error))
+}
+
+pub(super) fn invalid_address(key: &'static str, text: &str, error: &str) -> Refusal {
+    let message = format!("Invalid {key} address: {error}");
+    Refusal::with_remedy(key, message, remedies::address(key, text))
 }
 
 /// Returns the token for RPC clients, from the configuration or else from its file.
@@ -162,6 +169,13 @@ pub fn check_serf(config: &mut AgentConfig) -> Result<StateFiles, Refusal> {
         settings.tags.clone_from(tags);
         config.checked.tags.clone_from(tags);
     }
+    check_serf_settings(config)?;
+    Ok(stored)
+}
+
+/// Performs those checks of [`check_serf`] that need no file.
+pub(super) fn check_serf_settings(config: &AgentConfig) -> Result<(), Refusal> {
+    let settings = &config.settings;
     config.invalid.check(&REFUSED_LATE)?;
     check_tags(settings).map_err(serf_failure)?;
     if let Some(Err(error)) = config.checked.encrypt_key.as_deref().map(Key::new) {
@@ -176,7 +190,7 @@ pub fn check_serf(config: &mut AgentConfig) -> Result<StateFiles, Refusal> {
     if matches!(address::split(&settings.advertise), Ok(("", _))) {
         return Err(serf_failure(NOTHING_TO_ADVERTISE).into());
     }
-    Ok(stored)
+    Ok(())
 }
 
 /// Checks the settings that a running agent would refuse at a reload.

@@ -76,10 +76,7 @@ pub(super) fn node_config(config: &AgentConfig, plan: &StartPlan) -> Config {
     node.wire = settings.wire;
     node.label = settings.label.clone();
     node.compress = settings.enable_compression;
-
-    // Only the last number, the current version of Serf's protocol, can be configured.
-    let [pmin, pmax, pcur, dmin, dmax, _] = Versions::CURRENT.0;
-    node.versions = Versions([pmin, pmax, pcur, dmin, dmax, settings.protocol]);
+    node.versions = settings.versions();
     config.settings.apply(&mut node);
     node.serf.coalesce = Some(Coalesce::AGENT);
     node.serf.snapshot = Some(SnapshotConfig {
@@ -104,6 +101,12 @@ impl CheckedSettings {
         options.direct_send = !self.disable_direct_send;
         options.accept_runs = !self.disable_runs;
         options
+    }
+
+    /// Returns the versions to announce. Only the last, that of Serf's protocol, can be configured.
+    pub const fn versions(&self) -> Versions {
+        let [pmin, pmax, pcur, dmin, dmax, _] = Versions::CURRENT.0;
+        Versions([pmin, pmax, pcur, dmin, dmax, self.protocol])
     }
 
     /// Returns the limit of join attempts. A negative number means no limit, like 0.

@@ -75,7 +75,7 @@ impl StateFiles {
         if !settings.encrypt_key.is_empty() {
             return Err(Refusal::with_remedy(
                 "encrypt_key",
-                "Encryption key not allowed while using a keyring",
+                KEYS_TWICE,
                 remedies::key_or_file(file),
             ));
         }
@@ -93,6 +93,9 @@ impl StateFiles {
         Ok(())
     }
 }
+
+/// Error if a key is configured together with a keyring file.
+pub(super) const KEYS_TWICE: &str = "Encryption key not allowed while using a keyring";
 
 /// Error if tags are configured together with a tags file.
 pub(super) const TAGS_TWICE: &str = "Tags config not allowed while using tag files";

@@ -184,7 +184,7 @@ impl Mirror for SyslogQueue {
     }
 }
 
-fn facility_code(name: &str) -> Option<u8> {
+pub(crate) fn facility_code(name: &str) -> Option<u8> {
     let mut codes = (0..).zip(FACILITIES).chain((16..).zip(LOCAL_FACILITIES));
     let (code, _) = codes.find(|(_, known)| *known == name)?;
     Some(code)
