@@ -16,7 +16,7 @@ use crate::ui;
 #[command(about = "Prints completions for a shell", long_about)]
 #[command(override_usage = "serf completion shell")]
 #[command(
-    after_help = "source <(serf completion bash)\nsource <(serf completion zsh)\nserf completion fish | source"
+    after_help = "eval \"$(serf completion bash)\"\nsource <(serf completion zsh)\nserf completion fish | source"
 )]
 pub(crate) struct Completion {}
 
@@ -99,10 +99,20 @@ fn bash(commands: &[Named]) -> String {
     let cases = cases(commands, |name, flags| {
         format!("        {name}) words='{flags}' ;;\n")
     });
+    let list = list(commands);
     format!(
-        "_serf() {{\n    local words='{}'\n    [ \"$COMP_CWORD\" -gt 1 ] && case ${{COMP_WORDS[1]}} in\n{cases}        *) words= ;;\n    \
-         esac\n    COMPREPLY=($(compgen -W \"$words\" -- \"$2\"))\n}}\ncomplete -o default -F _serf serf\n",
-        list(commands)
+        r#"_serf() {{
+    local words='{list}'
+    if [ "$COMP_CWORD" -gt 1 ]; then
+        # Without any word, bash offers files.
+        words=
+        [[ $2 == -* ]] && case ${{COMP_WORDS[1]}} in
+{cases}        esac
+    fi
+    COMPREPLY=($(compgen -W "$words" -- "$2"))
+}}
+complete -o default -F _serf serf
+"#
     )
 }
 

@@ -258,3 +258,19 @@ fn a_reader_that_goes_away_ends_the_program_as_it_ends_a_filter() {
     // SIGPIPE has the number 13 on every Unix.
     assert_eq!(status.signal(), Some(13));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn bash_offers_flags_only_after_a_hyphen() {
+    let script = serf(&["completion", "bash"]).stdout;
+    for (word, wanted) in [("", ""), ("-config-f", "-config-file")] {
+        let press_tab = format!(
+            "{script}\nCOMP_WORDS=(serf agent '{word}'); COMP_CWORD=2; _serf serf '{word}' agent; echo -n ${{COMPREPLY[*]}}"
+        );
+        let output = std::process::Command::new("bash")
+            .args(["-c", &press_tab])
+            .output()
+            .unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), wanted);
+    }
+}
