@@ -103,7 +103,7 @@ counters! {
     timeouts,
     /// Processes or hosts that crashed.
     crashes,
-    /// Processes that were stopped without a leave.
+    /// Processes that a `stop` step has ended.
     stops,
     /// Processes that started again.
     restarts,

@@ -66,7 +66,7 @@ mod workers;
 mod sys;
 
 pub use check::expectations::Unmet;
-pub use describe::words::{escaped, escaped_lines, printable};
+pub use describe::words::{ExitReason, escaped, escaped_lines, printable};
 pub use results::digest::Digest;
 pub use snapshots::{SnapshotError, snapshot};
 pub use units::{Chance, Delay, Seconds};

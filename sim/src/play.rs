@@ -84,7 +84,13 @@ impl fmt::Display for Failure<'_> {
             Self::Differs(from) => write!(f, "the two runs differ after {}", Seconds::at(*from)),
             Self::Broken(violation) => violation.broken.fmt(f),
             Self::Unmet(unmet) => match (&unmet.excess, &unmet.closest_reply) {
-                (Some(excess), _) => write!(f, "{excess}; expected {}", unmet.expected),
+                (Some(excess), _) => {
+                    write!(f, "{excess}; expected {}", unmet.expected)?;
+                    match unmet.excess_count.filter(|&count| count > 1) {
+                        Some(count) => write!(f, ", but counted {count}"),
+                        None => Ok(()),
+                    }
+                }
                 (None, Some(reply)) => write!(f, "expected {}; {reply}", unmet.expected),
                 (None, None) => write!(f, "expected {}; {}", unmet.expected, unmet.seen),
             },
@@ -299,6 +305,7 @@ fn run(
     warnings.extend(scenario.idle_settings());
     warnings.extend(scenario.doubts.iter().cloned());
     if !seen.unmet.is_empty() {
+        warnings.extend(scenario.changed_key());
         warnings.extend(still_apart(scenario, &played.links));
     }
     Outcome {

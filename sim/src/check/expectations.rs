@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
+use std::ops::Range;
 
 use villein_core::event::{MemberEventKind, UserEvent};
 use villein_core::lamport::LamportTime;
@@ -16,7 +17,7 @@ use villein_core::{Command, Reply, RequestId, Time};
 use super::Mismatch;
 use crate::describe::reply::ReplyLine;
 use crate::describe::words::printable;
-use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
+use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, TrafficUnit};
 
 /// An expectation that is not met.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +36,10 @@ pub struct Unmet {
     pub(crate) seen: Mismatch,
     /// The event that first made a count too high.
     pub(crate) excess: Option<Mismatch>,
+    /// The count of that node at the end of the window.
+    pub(crate) excess_count: Option<u64>,
+    /// The last time before the verdict during which the expectation held.
+    pub(crate) held: Option<Range<Time>>,
     /// Set if a node lacks an expected reply, and has another one.
     pub(crate) closest_reply: Option<ClosestReply>,
 }
@@ -79,6 +84,7 @@ impl Display for ClosestReply {
 #[derive(Clone)]
 pub(crate) struct Breach {
     pub(crate) at: Time,
+    pub(crate) host: HostId,
     pub(crate) seen: Mismatch,
 }
 
@@ -101,6 +107,8 @@ pub(crate) struct Watch<'a> {
     pub(crate) excess: Option<Breach>,
     /// Time since which the awaited condition has held, or at which it held too late.
     pub(crate) reached: Option<Time>,
+    /// The last time during which it held, if that has ended.
+    pub(crate) held: Option<Range<Time>>,
     pub(crate) is_judged: bool,
 }
 
@@ -120,6 +128,7 @@ impl<'a> Watch<'a> {
             forbidden: None,
             excess: None,
             reached: None,
+            held: None,
             is_judged: false,
         }
     }
@@ -139,6 +148,7 @@ impl<'a> Watch<'a> {
         if self.counts[host.index()] > max && self.covers(host) && now <= self.expect.by {
             self.excess.get_or_insert_with(|| Breach {
                 at: now,
+                host,
                 seen: describe(),
             });
         }
@@ -166,7 +176,11 @@ impl<'a> Watch<'a> {
                     standing,
                     is_from_start: now == self.expect.from && now > Time::ZERO,
                 };
-                self.forbidden = Some(Breach { at: now, seen });
+                self.forbidden = Some(Breach {
+                    at: now,
+                    host,
+                    seen,
+                });
                 break;
             }
         }
@@ -192,6 +206,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) met: usize,
     /// `true` if an expectation forbids a standing that [`Standing::is_brief`].
     pub(crate) forbids_brief_status: bool,
+    /// `true` if an expectation limits the traffic. Otherwise no packet has to visit them.
+    limits_traffic: bool,
     /// The names of the running queries.
     queries: BTreeMap<(HostId, RequestId), Box<[u8]>>,
 }
@@ -215,6 +231,10 @@ impl<'a> Judge<'a> {
                 matches!(&expect.what, Expectation::NeverSees(sees)
                     if sees.iter().any(|(_, standing)| standing.is_brief()))
             }),
+            limits_traffic: scenario
+                .expects
+                .iter()
+                .any(|it| matches!(it.what, Expectation::Traffic(..))),
             queries: BTreeMap::new(),
         }
     }
@@ -295,7 +315,11 @@ impl<'a> Judge<'a> {
                     ltime: event.ltime,
                     previous,
                 };
-                watch.forbidden = Some(Breach { at: now, seen });
+                watch.forbidden = Some(Breach {
+                    at: now,
+                    host,
+                    seen,
+                });
             }
         }
     }
@@ -374,7 +398,7 @@ impl<'a> Judge<'a> {
 
     /// Counts the line in which the timeline shows a command and its last reply.
     pub(crate) fn on_reply_line(&mut self, now: Time, host: HostId, reply: &ReplyLine) {
-        let line = reply.text.as_str();
+        let line = reply.folded();
         let node = &self.names[host.index()];
         for index in open(&self.windows, now) {
             let watch = &mut self.watches[index];
@@ -400,7 +424,7 @@ impl<'a> Judge<'a> {
                 text,
                 is_whole: true,
             } => reply.is(text),
-            Counted::Replies { text, .. } => line.contains(text),
+            Counted::Replies { text, .. } => reply.text.contains(text) || line.contains(text),
             _ => false,
         };
         count(
@@ -431,6 +455,19 @@ impl<'a> Judge<'a> {
                 line: line.to_string(),
             },
         );
+    }
+
+    /// Counts a packet or a connection.
+    pub(crate) fn on_traffic(&mut self, now: Time, host: HostId, unit: TrafficUnit) {
+        if !self.limits_traffic {
+            return;
+        }
+        for index in open(&self.windows, now) {
+            let watch = &mut self.watches[index];
+            if matches!(watch.expect.what, Expectation::Traffic(counted, _) if counted == unit) {
+                watch.counts[host.index()] += 1;
+            }
+        }
     }
 
     /// Records that a node asks to be stopped.

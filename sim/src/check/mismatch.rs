@@ -76,6 +76,8 @@ pub(crate) enum Mismatch {
     },
     /// The hosts with a wrong count, by that count.
     Counts(BTreeMap<u64, Vec<String>>),
+    /// The number of packets or connections.
+    Traffic(u64),
     ShutDown(String),
     KeptRunning(String),
     OutOfOrder {
@@ -171,7 +173,7 @@ impl Mismatch {
         let name = |text: &String| Name::from(text.as_str());
         let host = |watcher: &Watcher| name(watcher.host.as_ref().unwrap_or(&watcher.name));
         match self {
-            Self::NoMember => Vec::new(),
+            Self::NoMember | Self::Traffic(_) => Vec::new(),
             Self::NoProcess(host) | Self::NoReply(host) | Self::TooFewEvents(host) => {
                 host.iter().map(name).collect()
             }
@@ -286,6 +288,7 @@ impl fmt::Display for Mismatch {
                 };
                 f.write_str(&join(counts.iter().map(part), "; "))
             }
+            Self::Traffic(count) => write!(f, "there were {count}"),
             Self::ShutDown(host) => write!(f, "{host} shut down"),
             Self::KeptRunning(host) => write!(f, "{host} did not shut down"),
             Self::OutOfOrder {

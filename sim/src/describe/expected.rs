@@ -3,7 +3,7 @@
 use villein_core::types::Tags;
 
 use crate::describe::words;
-use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
+use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, TrafficUnit};
 use crate::units::{Seconds, join};
 
 /// Maximum number of members that the text of an expectation lists with their statuses.
@@ -39,7 +39,7 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
         }
         Expectation::Tags(members) => {
             let text = |(host, tags): &(_, _)| format!("{}:{}", scenario.name(*host), shown(tags));
-            format!("to see the tags {}", join(members.iter().map(text), ", "))
+            format!("to see the tags {}", first_few(members.iter().map(text)))
         }
         Expectation::Keys(words) => format!("the keys {}", words.join(", ")),
         Expectation::Shutdown(nodes) => match nodes[..] {
@@ -52,6 +52,13 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
         Expectation::Converged => "all running nodes that reach each other to agree".to_owned(),
         Expectation::TagsAgree => {
             "all running nodes that reach each other to list each other's current tags".to_owned()
+        }
+        Expectation::Traffic(unit, max) => {
+            let what = match unit {
+                TrafficUnit::Packets => "UDP packets",
+                TrafficUnit::Connections => "TCP connections",
+            };
+            format!("{} {what} between {from} and {by}", range(0, *max))
         }
         Expectation::Delivered => "all events and responses to be delivered".to_owned(),
     }
@@ -93,8 +100,16 @@ fn counted(scenario: &Scenario, what: &Counted, is_one: bool) -> String {
 
 fn listed(scenario: &Scenario, sees: &[(HostId, Standing)]) -> String {
     let text = |&(host, status)| format!("{} {status}", scenario.name(host));
-    let more = if sees.len() > LISTED_MAX { ", …" } else { "" };
-    join(sees.iter().take(LISTED_MAX).map(text), ", ") + more
+    first_few(sees.iter().map(text))
+}
+
+fn first_few(texts: impl ExactSizeIterator<Item = String>) -> String {
+    let more = if texts.len() > LISTED_MAX {
+        ", …"
+    } else {
+        ""
+    };
+    join(texts.take(LISTED_MAX), ", ") + more
 }
 
 pub(crate) fn shown(tags: &Tags) -> String {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
-use villein_core::{Finding, JoinError, KeyOutcome, Reply};
+use villein_core::{Finding, JoinError, KeyOutcome, Name, Reply};
 
 use crate::describe::words::{
     answer, counted, key_name, key_outcome, name_list, sorted_names, value,
@@ -29,6 +29,10 @@ pub(crate) struct QueryTally {
 pub(crate) struct ReplyLine {
     /// For the timeline. Users' scenarios match parts of it, so it must not change.
     pub(crate) text: String,
+    /// For the folded timeline, if that has a shorter form.
+    folded: Option<String>,
+    /// A further line for the timeline, with what `text` lacks.
+    pub(crate) remark: Option<String>,
     /// For the explanation of a failure: with the members that have failed or not responded.
     pub(crate) evidence: String,
     /// The command, for a snapshot.
@@ -70,10 +74,17 @@ impl ReplyLine {
         Self {
             evidence: text.clone(),
             text,
+            folded: None,
+            remark: None,
             command: command.to_owned(),
             step: None,
             parts: vec![Part::new(reply.to_owned(), "")],
         }
+    }
+
+    /// Returns the line for the folded timeline.
+    pub(crate) fn folded(&self) -> &str {
+        self.folded.as_ref().unwrap_or(&self.text)
     }
 
     /// Returns the line for a snapshot.
@@ -117,8 +128,13 @@ impl ReplyLine {
         line
     }
 
-    /// Names the listed keys in the line for a snapshot.
-    pub(crate) fn name_keys(&mut self, outcome: &KeyOutcome, names: &BTreeMap<String, &str>) {
+    /// Names the listed keys in a remark, and in the line for a snapshot if the edition allows that.
+    pub(crate) fn name_keys(
+        &mut self,
+        scenario: &Scenario,
+        outcome: &KeyOutcome,
+        names: &BTreeMap<String, &str>,
+    ) {
         let keys = outcome.keys.iter().map(|(key, count)| {
             let name = key_name(names, key);
             match outcome.primaries.get(key) {
@@ -128,7 +144,22 @@ impl ReplyLine {
         });
         // The keys depend on the seed, and so would their order.
         let keys = join(BTreeSet::from_iter(keys), ", ");
-        self.parts = vec![Part::new(key_outcome(outcome, &keys), "")];
+        if !keys.is_empty() {
+            self.remark = Some(format!("keys: {keys}"));
+        }
+        if scenario.edition.names_keys {
+            self.parts = vec![Part::new(key_outcome(outcome, &keys), "")];
+        }
+    }
+
+    /// Names the failed members, if there are any, after a change of keys that can lock them out.
+    pub(crate) fn warn_of_lockout(&mut self, failed: &[Name]) {
+        if !failed.is_empty() {
+            self.remark = Some(format!(
+                "warning: failed members have missed this change, and may be unable to rejoin: {}",
+                sorted_names(failed)
+            ));
+        }
     }
 
     /// Describes a query that has ended.
@@ -167,11 +198,19 @@ impl ReplyLine {
                 evidence += &format!("; {what} {}", sorted_names(&names));
             }
         }
-        Self {
+        let mut line = Self {
             evidence,
             parts: parts(&sorted_names(&tally.acks), &grouped.join("; ")),
             ..Self::plain(command, &format!("{text}, over after {}", Seconds(took)))
+        };
+        if scenario.edition.groups_answers {
+            line.folded = Some(line.stable());
         }
+        if !tally.silent.is_empty() {
+            let silent = sorted_names(&Vec::from_iter(&tally.silent));
+            line.remark = Some(format!("silent: {silent} ({command})"));
+        }
+        line
     }
 
     /// Describes a run or an inquiry that has ended, given its members by their result.

@@ -31,18 +31,40 @@ pub(crate) const fn member_change(kind: MemberEventKind) -> &'static str {
     }
 }
 
-pub(crate) const fn shutdown(reason: ShutdownReason) -> &'static str {
+/// Why a process ends by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExitReason {
+    /// No target of its `start_join` has responded.
+    StartJoinFailed,
+    /// Its retry-join has used up its attempts.
+    RetryJoinExhausted,
+    /// Another member has its name.
+    NameConflict,
+}
+
+impl From<ShutdownReason> for ExitReason {
+    fn from(reason: ShutdownReason) -> Self {
+        match reason {
+            ShutdownReason::RetryJoinExhausted => Self::RetryJoinExhausted,
+            ShutdownReason::NameConflict => Self::NameConflict,
+        }
+    }
+}
+
+pub(crate) const fn shutdown(reason: ExitReason) -> &'static str {
     match reason {
-        ShutdownReason::RetryJoinExhausted => "ran out of join attempts",
-        ShutdownReason::NameConflict => "lost the name conflict",
+        ExitReason::StartJoinFailed => "no target of start_join responded",
+        ExitReason::RetryJoinExhausted => "ran out of join attempts",
+        ExitReason::NameConflict => "lost the name conflict",
     }
 }
 
 /// Returns the `reason` of a shutdown in JSON, which programs compare.
-pub(crate) const fn shutdown_code(reason: ShutdownReason) -> &'static str {
+pub(crate) const fn shutdown_code(reason: ExitReason) -> &'static str {
     match reason {
-        ShutdownReason::RetryJoinExhausted => "retry-join exhausted",
-        ShutdownReason::NameConflict => "its name is another's",
+        ExitReason::StartJoinFailed => "start-join failed",
+        ExitReason::RetryJoinExhausted => "retry-join exhausted",
+        ExitReason::NameConflict => "its name is another's",
     }
 }
 

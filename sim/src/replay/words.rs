@@ -137,7 +137,7 @@ pub(super) fn output(output: &Output) -> String {
             ),
             Event::User(event) => named("deliver the event", &event.name, &event.payload),
             Event::Query(query) => named("deliver the query", &query.name, &query.payload),
-            Event::Shutdown(reason) => format!("shut down: {}", shutdown(*reason)),
+            Event::Shutdown(reason) => format!("shut down: {}", shutdown((*reason).into())),
         },
         Output::Reply { reply, .. } => format!("reply: {}", answer(reply)),
         Output::Persist { record, .. } => match &**record {

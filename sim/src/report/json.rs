@@ -149,6 +149,7 @@ pub(crate) fn entry_json<'a>(
         } => (&kind.to_string(), host, "member", name),
         Entry::Received { host, text } => ("heard", host, "text", text),
         Entry::Reply { host, text } => ("reply", host, "text", text),
+        Entry::Remark { host, text } => ("remark", host, "text", text),
         Entry::Shutdown { host, reason } => ("shutdown", host, "reason", shutdown_code(*reason)),
         Entry::Log { host, text } => ("log", host, "text", text),
     };

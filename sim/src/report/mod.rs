@@ -142,7 +142,7 @@ pub fn panicked(scenario: &Scenario, seed: u64) -> String {
 
 /// Returns the command that repeats a run, with the program as it was called.
 pub fn repeat(scenario: &Scenario, seed: u64) -> String {
-    let flags = scenario.flags.iter().filter(|it| it.option != "--set");
+    let flags = scenario.flags.iter().filter(|it| !it.changes_run());
     let words = flags.flat_map(|flag| [flag.option, &flag.value]);
     run_command(scenario, Some(seed), words.filter(|word| !word.is_empty()))
 }
@@ -156,7 +156,8 @@ pub fn run_command<'a>(
     let seed = seed.map(|seed| seed.to_string());
     let mut words = vec!["run", &scenario.file];
     words.extend(seed.iter().flat_map(|seed| ["--seed", seed]));
-    words.extend(scenario.settings().flat_map(|setting| ["--set", setting]));
+    let flags = scenario.flags.iter().filter(|it| it.changes_run());
+    words.extend(flags.flat_map(|flag| [flag.option, &flag.value]));
     words.extend(&Vec::from_iter(more));
     command(words)
 }
@@ -170,7 +171,7 @@ pub fn command<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 /// Quotes a word for the shell, but leaves `KEY=VALUE` and non-ASCII names as they were typed.
-fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |byte: u8| {
         byte.is_ascii_alphanumeric() || b"/._-+=:,@%".contains(&byte) || !byte.is_ascii()
     };
@@ -202,20 +203,28 @@ pub(crate) fn options(scenario: &Scenario) -> String {
     } else {
         String::new()
     };
+    let profile = if scenario
+        .nodes
+        .iter()
+        .all(|it| it.profile == scenario.profile)
+    {
+        format!("{} profile", scenario.profile)
+    } else {
+        "mixed profiles".to_owned()
+    };
     format!(
-        "{}{like}, {} profile, {start}, {sealed}, until {}{edition}",
+        "{}{like}, {profile}, {start}, {sealed}, until {}{edition}",
         counted(count, "node"),
-        scenario.profile,
         Seconds::at(scenario.until),
     )
 }
 
 /// Describes what the nodes have taken from `agent_config`, in one line for each list of files.
-pub(crate) fn agent_configs(scenario: &Scenario) -> impl Iterator<Item = String> {
+pub fn agent_configs(scenario: &Scenario) -> impl Iterator<Item = String> {
     let mut groups = std::collections::BTreeMap::<_, Vec<_>>::new();
     for (host, node) in scenario.hosts().zip(&scenario.nodes) {
         if let Some(config) = &node.agent_config {
-            let summary = config.describe(node, scenario.profile);
+            let summary = config.describe(node, scenario.edition);
             groups.entry(summary).or_default().push(host);
         }
     }
@@ -267,6 +276,10 @@ fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<Finding> {
         );
         if let Some(late) = late(outcome, unmet) {
             text += &format!("; met late, at {}", Seconds::at(late));
+        } else if let Some(held) = unmet.held.as_ref().filter(|it| it.start > Time::ZERO) {
+            let [from, to] = [held.start, held.end].map(Seconds::at);
+            text +=
+                &format!("; it held from {from} to {to}, but is checked only at the time \"by\"");
         }
         findings.push(Finding {
             at: unmet.at,

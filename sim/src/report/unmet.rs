@@ -7,15 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::{Name, Time};
+use villein_core::{Name, Status, Time};
 
 use super::bars::{self, Fault, Scope};
 use super::{outages, run_command, sending};
+use crate::check::Mismatch;
 use crate::check::expectations::Unmet;
 use crate::describe::words;
 use crate::play::Outcome;
 use crate::results::story::{Kind, Occurrence, Story};
-use crate::scenario::{Counted, Expectation, HostId, KeyOperation, Scenario, Step, Verb};
+use crate::scenario::{Counted, Expectation, HostId, KeyOperation, Scenario, Standing, Step, Verb};
 use crate::units::{SECOND, Seconds, TimeExt, join};
 use crate::world::ProcessChange;
 
@@ -125,6 +126,9 @@ impl<'a> Context<'a> {
     }
 
     fn lines(&self) -> Vec<String> {
+        if let Some(hint) = self.missing_at() {
+            return vec![format!("  {hint}")];
+        }
         let mut lines = Vec::new();
         let nodes = self.hosts.iter().map(|&host| self.node(host));
         let nodes = Some(join(nodes, ", ")).filter(|it| !it.is_empty());
@@ -145,6 +149,42 @@ impl<'a> Context<'a> {
             );
         }
         lines
+    }
+
+    /// Returns a hint if the expectation lacks `at`, and so applies to a node that can never meet it.
+    fn missing_at(&self) -> Option<String> {
+        let expect = &self.scenario.expects[self.unmet.index];
+        if expect.at.is_some() || !self.unmet.missing {
+            return None;
+        }
+        let (node, reason) = match (&expect.what, &self.unmet.seen) {
+            (Expectation::Sees(sees), Mismatch::Status { watcher, .. }) => {
+                let is_own_absence = |&(member, standing): &(HostId, Standing)| {
+                    self.scenario.name(member) == watcher.name
+                        && matches!(
+                            standing,
+                            Standing::Suspect | Standing::Status(Status::Failed | Status::None)
+                        )
+                };
+                if !sees.iter().any(is_own_absence) {
+                    return None;
+                }
+                (&watcher.name, "always sees itself as alive")
+            }
+            (
+                Expectation::Count {
+                    what: Counted::Answers(_) | Counted::Replies { .. },
+                    ..
+                },
+                Mismatch::Counts(counts),
+            ) if self.sent.is_empty() && self.unmet.closest_reply.is_none() => {
+                (counts.get(&0)?.first()?, "has sent no such command")
+            }
+            _ => return None,
+        };
+        Some(format!(
+            "Every node is checked, including {node}, which {reason}. Add at = [...] with the nodes to check."
+        ))
     }
 
     /// Returns the name of a node, with those of its settings that can keep it from the others.

@@ -79,7 +79,9 @@ impl Topic {
                 (*host, topic)
             }
             Entry::Received { host, text } => (*host, Self::new(Kind::Received, text)),
-            Entry::Reply { host, text } => (*host, Self::new(Kind::Reply, text)),
+            Entry::Reply { host, text } | Entry::Remark { host, text } => {
+                (*host, Self::new(Kind::Reply, text))
+            }
             Entry::Log { host, text } => (*host, Self::new(Kind::Log, text)),
             Entry::Shutdown { host, reason } => {
                 let text = format!("shuts down ({})", shutdown(*reason));

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use villein_core::Time;
-use villein_core::event::{MemberEventKind, ShutdownReason};
+use villein_core::event::MemberEventKind;
 use villein_core::types::Name;
 
-use crate::describe::words::{all_names, first_two, member_change, one_line, shutdown};
+use crate::describe::words::{ExitReason, all_names, first_two, member_change, one_line, shutdown};
 use crate::results::cause::FailureCause;
 use crate::scenario::{HostId, Scenario};
 use crate::units::{Clock, TimeExt};
@@ -77,12 +77,19 @@ pub enum Entry {
         /// Command and reply.
         text: String,
     },
+    /// More about the preceding reply, which no expectation matches.
+    Remark {
+        /// The node that ran the command.
+        host: HostId,
+        /// The remark.
+        text: String,
+    },
     /// A node asks to be stopped.
     Shutdown {
         /// The node.
         host: HostId,
         /// Reason for the request.
-        reason: ShutdownReason,
+        reason: ExitReason,
     },
     /// A log line at or above the level that the scenario asks for.
     Log {
@@ -111,6 +118,7 @@ impl Entry {
             }
             Self::Received { host, .. }
             | Self::Reply { host, .. }
+            | Self::Remark { host, .. }
             | Self::Shutdown { host, .. } => is(host, &one),
             Self::Log { host, text } => is(host, &one) || mentions(text, scenario.name(one)),
         })
@@ -277,7 +285,8 @@ pub(crate) enum What<'a> {
     Shared(Option<MemberEventKind>, Vec<&'a str>),
 }
 
-/// Groups the entries of one moment by event, then by the nodes that report it.
+/// Groups the entries of one moment by event, then by the nodes that report it. Each group has the
+/// place of its first entry, so that a query precedes its reply.
 fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
     let (at, _) = moment[0];
     let (until, _) = moment[moment.len() - 1];
@@ -288,19 +297,23 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
         what,
         causes: Vec::new(),
     };
-    let mut all = Vec::new();
-    let mut single = |hosts, what| all.push(group(hosts, what));
+    let mut all = BTreeMap::new();
     let mut reports = Reports::default();
-    for (_, entry) in moment {
+    for (index, (_, entry)) in moment.iter().enumerate() {
+        let mut single = |hosts, what| {
+            all.insert(index, group(hosts, what));
+        };
         match entry {
             Entry::Step { text } => single(Vec::new(), What::Single("step", text.clone())),
-            Entry::Reply { host, text } => single(vec![*host], What::Single("reply", text.clone())),
+            Entry::Reply { host, text } | Entry::Remark { host, text } => {
+                single(vec![*host], What::Single("reply", text.clone()))
+            }
             Entry::Log { host, text } => single(vec![*host], What::Single("log", one_line(text))),
             Entry::Shutdown { host, reason } => {
                 let text = format!("shuts down ({})", shutdown(*reason));
                 single(vec![*host], What::Single("shutdown", text));
             }
-            Entry::Received { host, text } => reports.add(None, text, *host),
+            Entry::Received { host, text } => reports.add(index, None, text, *host),
             Entry::Member {
                 host,
                 kind,
@@ -309,7 +322,7 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
                 cause,
             } => {
                 let name = place.as_ref().map_or(name, |place| &place.label);
-                reports.add(Some(*kind), name, *host);
+                reports.add(index, Some(*kind), name, *host);
                 if let Some(cause) = cause {
                     reports.causes.insert((name, *host), cause);
                 }
@@ -317,12 +330,15 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
         }
     }
     for shared in reports.take_shared() {
-        all.push(EntryGroup {
-            causes: reports.causes_of(&shared),
-            ..group(shared.hosts, What::Shared(shared.kind, shared.texts))
-        });
+        all.insert(
+            shared.first,
+            EntryGroup {
+                causes: reports.causes_of(&shared),
+                ..group(shared.hosts, What::Shared(shared.kind, shared.texts))
+            },
+        );
     }
-    all
+    all.into_values().collect()
 }
 
 /// The events of one moment that several nodes may report. An event is a kind with the name of a
@@ -331,35 +347,34 @@ fn moment(moment: &[(Time, Entry)]) -> Vec<EntryGroup<'_>> {
 struct Reports<'a> {
     /// The nodes that report each event.
     hosts: BTreeMap<(Option<MemberEventKind>, &'a str), Vec<HostId>>,
-    /// The events in the order of their first reports.
-    order: Vec<(Option<MemberEventKind>, &'a str)>,
+    /// The events in the order of their first reports, each with the index of that entry.
+    order: Vec<(usize, Option<MemberEventKind>, &'a str)>,
     /// By the member and the reporting node.
     causes: BTreeMap<(&'a str, HostId), &'a FailureCause>,
 }
 
 /// Events of one kind that the same nodes report.
 struct SharedEvents<'a> {
+    /// The index of their first entry.
+    first: usize,
     kind: Option<MemberEventKind>,
     hosts: Vec<HostId>,
     texts: Vec<&'a str>,
 }
 
 impl<'a> Reports<'a> {
-    fn add(&mut self, kind: Option<MemberEventKind>, text: &'a str, host: HostId) {
+    fn add(&mut self, index: usize, kind: Option<MemberEventKind>, text: &'a str, host: HostId) {
         let hosts = self.hosts.entry((kind, text)).or_default();
         if hosts.is_empty() {
-            self.order.push((kind, text));
+            self.order.push((index, kind, text));
         }
         hosts.push(host);
     }
 
     /// Takes the events, grouped by their kind and the nodes that report them.
     fn take_shared(&mut self) -> Vec<SharedEvents<'a>> {
-        // Keeps the order of the first reports, because a member that moves to another address
-        // fails before it joins.
-        self.order.sort_by_key(|(kind, _)| kind.is_some());
         let mut all: Vec<SharedEvents<'a>> = Vec::new();
-        for (kind, text) in self.order.drain(..) {
+        for (first, kind, text) in self.order.drain(..) {
             let mut hosts = self.hosts.remove(&(kind, text)).unwrap_or_default();
             hosts.sort();
             match all
@@ -368,6 +383,7 @@ impl<'a> Reports<'a> {
             {
                 Some(shared) => shared.texts.push(text),
                 None => all.push(SharedEvents {
+                    first,
                     kind,
                     hosts,
                     texts: vec![text],

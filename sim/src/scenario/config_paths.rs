@@ -15,21 +15,11 @@ pub fn list(text: &str) -> Vec<String> {
 
 /// Makes the relative paths of `file` work in the file `out`. Without that, they become absolute.
 pub(crate) fn relocate(document: &mut DocumentMut, file: &Path, out: Option<&Path>) {
-    let folder = |file: &Path| file.with_file_name(".").canonicalize().ok();
     let moved = |path: &str| {
-        let path = Path::new(path)
-            .is_relative()
-            .then(|| file.with_file_name(path))?;
-        // The last name may be a link that a deployment switches, so it stays.
-        let path = match path.file_name() {
-            Some(name) => folder(&path)?.join(name),
-            None => path.canonicalize().ok()?,
-        };
-        let base = out.and_then(folder).unwrap_or_default();
-        let relative = base.ancestors().enumerate().find_map(|(ups, common)| {
-            Some(PathBuf::from("../".repeat(ups)).join(path.strip_prefix(common).ok()?))
-        });
-        Some(relative.filter(|it| it != Path::new("")).unwrap_or(path))
+        if Path::new(path).is_absolute() {
+            return None;
+        }
+        relative_to(&file.with_file_name(path), out)
     };
     visit(document, &mut |value| {
         if let Some(path) = value.as_str().and_then(moved) {
@@ -38,6 +28,25 @@ pub(crate) fn relocate(document: &mut DocumentMut, file: &Path, out: Option<&Pat
             *value.decor_mut() = decor;
         }
     });
+}
+
+/// Returns a path as the scenario `out` has to write it, or without one, as an absolute path. Returns
+/// `None` if its directory does not exist.
+pub fn relative_to(path: &Path, out: Option<&Path>) -> Option<PathBuf> {
+    let folder = |file: &Path| file.with_file_name(".").canonicalize().ok();
+    // The last name may be a link that a deployment switches, so it stays.
+    let path = match path.file_name() {
+        Some(name) => folder(path)?.join(name),
+        None => path.canonicalize().ok()?,
+    };
+    let base = out.and_then(folder).unwrap_or_default();
+    if path == base {
+        return Some(".".into());
+    }
+    let relative = base.ancestors().enumerate().find_map(|(ups, common)| {
+        Some(PathBuf::from("../".repeat(ups)).join(path.strip_prefix(common).ok()?))
+    });
+    Some(relative.unwrap_or(path))
 }
 
 fn visit(document: &mut DocumentMut, each: &mut dyn FnMut(&mut Value)) {

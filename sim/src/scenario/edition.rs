@@ -28,6 +28,9 @@ pub(crate) struct Edition {
     /// The default limits of handlers. With `None`, there is no queue, and the core is not told about
     /// the progress of queries and user events.
     pub(crate) concurrency: Option<Concurrency>,
+    /// Whether `agent_config` also decides joins, keys, `stop` and the profile of each node, and is
+    /// refused if real agents could not work with it.
+    pub(crate) obeys_agent_config: bool,
 
     /// Whether an agent that listens on all addresses chooses one. It then needs an interface at its
     /// start, and asks for its acks at that address.
@@ -59,6 +62,8 @@ pub(crate) struct Edition {
 
     /// Whether snapshots name the keys of a list, and those in which the nodes differ at the end.
     pub(crate) names_keys: bool,
+    /// Whether the folded timeline shows the reply to a query as a snapshot does.
+    pub(crate) groups_answers: bool,
     /// The length above which snapshots shorten a payload or the value of a tag, in characters.
     pub(crate) value_chars_max: usize,
 }
@@ -103,6 +108,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         coalesce: None,
         persist: true,
         concurrency: None,
+        obeys_agent_config: false,
         chooses_address: false,
         address_scans: None,
         shutdown: None,
@@ -115,6 +121,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         has_loopback: false,
         serf_repeats_updates: false,
         names_keys: false,
+        groups_answers: false,
         value_chars_max: usize::MAX,
     },
     Edition {
@@ -124,6 +131,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         coalesce: Some(Coalesce::AGENT),
         persist: false,
         concurrency: Some(Concurrency::ONE_AT_A_TIME),
+        obeys_agent_config: true,
         chooses_address: true,
         address_scans: Some(AddressScans {
             interval: Duration::from_secs(15),
@@ -145,6 +153,7 @@ pub(crate) static EDITIONS: [Edition; 2] = [
         has_loopback: true,
         serf_repeats_updates: true,
         names_keys: true,
+        groups_answers: true,
         value_chars_max: 64,
     },
 ];

@@ -63,6 +63,17 @@ pub enum Expectation {
     /// At `by`, each process has handled the user events that it must and none that it must skip,
     /// and each query so far got the responses of the members that its asker could reach.
     Delivered,
+    /// From `from` to `by`, the nodes together send at most this many.
+    Traffic(TrafficUnit, u64),
+}
+
+/// What [`Expectation::Traffic`] counts. Unlike bytes, these do not depend on the encoding or on tags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TrafficUnit {
+    /// Sent datagrams.
+    Packets,
+    /// Opened TCP connections.
+    Connections,
 }
 
 /// The way in which a node lists a member.
@@ -102,7 +113,7 @@ impl Expectation {
     /// Returns `true` if it waits for something, and `false` if it only forbids something.
     pub const fn waits(&self) -> bool {
         match self {
-            Self::NeverSees(_) | Self::Ordered => false,
+            Self::NeverSees(_) | Self::Ordered | Self::Traffic(..) => false,
             Self::Count { min, .. } => *min > 0,
             Self::Shutdown(nodes) => !nodes.is_empty(),
             Self::Sees(_)
@@ -119,7 +130,11 @@ impl Expectation {
     pub(crate) const fn has_window(&self) -> bool {
         matches!(
             self,
-            Self::NeverSees(_) | Self::Ordered | Self::Count { .. } | Self::Shutdown(_)
+            Self::NeverSees(_)
+                | Self::Ordered
+                | Self::Count { .. }
+                | Self::Shutdown(_)
+                | Self::Traffic(..)
         )
     }
 

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::Time;
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
 use villein_core::log::Level;
-use villein_core::types::{Name, Tags};
+use villein_core::types::{JoinTarget, Name, Tags, Versions};
 
 use crate::sys::read_bounded;
 use crate::units::{Delay, TimeExt};
@@ -31,15 +31,17 @@ pub(crate) mod writer;
 
 pub(crate) use addresses::{Address, addr, host_at, mapped, mapped_host};
 use agent_config::AgentConfig;
+#[cfg(feature = "cli")]
+pub use agent_config::changes::{Change, changes};
 pub use edition::Concurrency;
 pub(crate) use edition::{EDITIONS, Edition, ShutdownLimits};
-pub use expect::{Counted, Expect, Expectation, Standing};
+pub use expect::{Counted, Expect, Expectation, Standing, TrafficUnit};
 pub(crate) use link::LinkProperty;
 pub use link::{Block, Link, LinkRule, Stateful};
 pub(crate) use node::{config, entropy, gossip_addr, key, key_names, model_draw, seed};
-pub use parse::effective;
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
+pub use parse::{effective, replaced_configs};
 pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Series, Step};
 pub(crate) use step::{HostFault, Lasting, Rolling, Turn, Verb, across, one_way};
 pub use steps::Steps;
@@ -91,6 +93,13 @@ pub struct Flag {
     pub option: &'static str,
     /// Its value, as it was typed. Empty if it takes none.
     pub value: String,
+}
+
+impl Flag {
+    /// Returns `true` if it changes what happens, rather than what is shown.
+    pub(crate) fn changes_run(&self) -> bool {
+        matches!(self.option, "--set" | "--previous")
+    }
 }
 
 /// What the timeline of a run shows. It has no effect on the run.
@@ -148,7 +157,7 @@ pub struct Scenario {
     pub selection: Selection,
     /// The options of the command line that have changed the scenario.
     pub flags: Vec<Flag>,
-    /// Profile with the default timings of the nodes.
+    /// The profile of the cluster. A node can have another one from its `agent_config`.
     pub profile: Profile,
     /// The way in which the cluster forms.
     pub start: Start,
@@ -217,6 +226,20 @@ pub struct NodeSpec {
     pub name: String,
     /// The files that the other fields start from.
     pub(crate) agent_config: Option<Arc<AgentConfig>>,
+    /// `true` if those are the files of `--previous`.
+    pub has_previous_config: bool,
+    /// Profile with the default timings.
+    pub profile: Profile,
+    /// The protocol versions that it announces.
+    versions: Versions,
+    /// The nodes that the join targets of its files stand for.
+    join_targets: Option<Vec<JoinTarget>>,
+    /// `true` if the scenario gives it a `retry_join`, which replaces that of its files.
+    has_own_retry_join: bool,
+    /// The targets of the join at each start. The process exits if none responds.
+    pub start_join: Vec<JoinTarget>,
+    /// `true` if SIGTERM makes it leave.
+    pub leave_on_terminate: bool,
     /// The program.
     pub like: Like,
     /// Settings for failure detection and gossip.
@@ -261,6 +284,13 @@ pub struct NodeSpec {
     pub answers: BTreeMap<String, HandlerAnswer>,
     /// The limits of those handlers, if they take turns.
     pub concurrency: Option<Concurrency>,
+}
+
+impl NodeSpec {
+    /// Returns `true` if a new process joins others without a command.
+    pub const fn joins_by_itself(&self) -> bool {
+        self.serf.retry_join.is_some() || !self.start_join.is_empty()
+    }
 }
 
 /// The response of a query handler.
@@ -349,7 +379,21 @@ impl Scenario {
     /// # Errors
     /// As for [`Scenario::load`]. An invalid setting takes the place of the file.
     pub fn parse_with(file: &str, text: &str, settings: &[String]) -> Result<Self, ScenarioError> {
-        parse::scenario(file, text, settings, None)
+        Self::parse_rollout(file, text, settings, &[])
+    }
+
+    /// Like [`Scenario::parse_with`]. The nodes with `previous = true` get these files, if there are
+    /// any, in the place of their `agent_config`.
+    ///
+    /// # Errors
+    /// As for [`Scenario::parse_with`].
+    pub fn parse_rollout(
+        file: &str,
+        text: &str,
+        settings: &[String],
+        previous: &[PathBuf],
+    ) -> Result<Self, ScenarioError> {
+        parse::scenario(file, text, settings, None, previous)
     }
 
     /// Parses a scenario whose `agent_config` may have only the `readable` paths.
@@ -361,7 +405,7 @@ impl Scenario {
         text: &str,
         readable: &[String],
     ) -> Result<Self, ScenarioError> {
-        parse::scenario(file, text, &[], Some(readable))
+        parse::scenario(file, text, &[], Some(readable), &[])
     }
 
     /// Limits the timeline to the steps, and to the entries of these nodes or about them.

@@ -16,7 +16,8 @@ use crate::draw::{Draw, Purpose};
 pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     let node = &scenario.nodes[host.index()];
     let addr = gossip_addr(node, scenario.announced(host));
-    let mut config = Config::new(Name::from(node.name.as_str()), addr, scenario.profile);
+    let mut config = Config::new(Name::from(node.name.as_str()), addr, node.profile);
+    config.versions = node.versions;
     config.tags = node.tags.clone();
     config.wire = node.wire;
     // An agent behind a gateway that forwards is told to advertise the gateway's address.

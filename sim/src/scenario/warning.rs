@@ -3,6 +3,7 @@
 //! This file finds those that follow from the scenario and the fault counters. The world finds those
 //! about single steps while it runs (`world/effects.rs`).
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -12,7 +13,8 @@ use villein_core::event::Status;
 use villein_core::settings::Tunable;
 
 use super::{
-    Block, Counted, Expect, Expectation, HostId, Like, NodeSpec, Scenario, Standing, Verb,
+    Block, Counted, Expect, Expectation, HostId, KeyOperation, Like, NodeSpec, Scenario, Standing,
+    Verb, key_names,
 };
 use crate::faults::Faults;
 use crate::units::{Seconds, join};
@@ -38,6 +40,12 @@ pub enum Warning {
     FilterPassedAll(&'static str),
     /// This setting is Villein's own, and a node that runs the model of HashiCorp's agent has it.
     IgnoredByModel(&'static str),
+    /// The scenario's edition ignores this part of `agent_config`.
+    IgnoredByEdition(&'static str),
+    /// Real agents could not work with `agent_config`, for this reason.
+    UnusableConfig(String),
+    /// A run has failed, and the nodes with the files of `--previous` have another key.
+    KeyChanged,
     /// The first setting needs the second, and no node has both.
     Needs(&'static str, &'static str),
     /// An agent that has to choose its address has started on this host while it was unplugged.
@@ -81,6 +89,13 @@ pub enum Doubt {
         omitted: Vec<String>,
         /// A range that selects the nodes by their numbers.
         by_number: String,
+    },
+    /// A step removes a key that no node ever has.
+    UnknownKey {
+        /// The name of the key.
+        name: String,
+        /// The names of the scenario's keys.
+        known: Vec<String>,
     },
     /// The error of a `dns` step would be valid as an answer.
     DnsError {
@@ -266,6 +281,16 @@ impl Warning {
                 "{setting} has no effect on nodes like {}",
                 Like::Serf.name()
             ),
+            Self::IgnoredByEdition(setting) => write!(
+                f,
+                "edition 1 ignores {setting} in agent_config; add edition = 2 to [run]"
+            ),
+            Self::UnusableConfig(problem) => write!(f, "agent_config: {problem}"),
+            Self::KeyChanged => f.write_str(
+                "the encryption key differs from that of --previous, so old and new hosts cannot talk during the rollout. \
+                 Change a key with `serf keys -rotate` first. Omit --previous if the cluster has already been rotated, \
+                 or if you restart all hosts at once",
+            ),
             Self::Needs(setting, other) => write!(f, "{setting} has no effect without {other}"),
             Self::StartWithoutAddress(host) => write!(
                 f,
@@ -333,6 +358,10 @@ impl fmt::Display for Doubt {
                     join(effects, " and ")
                 )
             }
+            Self::UnknownKey { name, known } => write!(
+                f,
+                "no node ever has the key {name:?}, so removing it has no effect; the keys are {known:?}"
+            ),
             Self::DnsError { name, text } => write!(
                 f,
                 "lookups of {name} fail with the error {text:?}; for an answer, write [{text:?}]"
@@ -472,12 +501,24 @@ impl Scenario {
         needs("retry_max_attempts", "retry_join", |it| {
             (it.retry_max.is_some(), it.serf.retry_join.is_some())
         });
+        needs(
+            "join_targets",
+            "retry_join or start_join in agent_config",
+            |it| {
+                let joins = it
+                    .agent_config
+                    .as_ref()
+                    .is_some_and(|config| config.joins());
+                (it.join_targets.is_some(), joins)
+            },
+        );
         needs("rejoin_after_leave", "snapshot", |it| {
             (
                 it.rejoin_after_leave == Some(true),
                 it.serf.snapshot.is_some(),
             )
         });
+        warnings.extend(self.unknown_keys());
         if self.is_stateful() && !self.has_filter() {
             warnings.push(Warning::StatefulWithoutBlock);
         }
@@ -487,6 +528,35 @@ impl Scenario {
                 .filter_map(|expect| self.absent_member(expect)),
         );
         warnings
+    }
+
+    /// Returns a warning for each step that removes an unknown key. Nodes report that as a success.
+    fn unknown_keys(&self) -> Vec<Warning> {
+        let known = LazyCell::new(|| BTreeSet::from_iter(key_names(self, self.seed).into_values()));
+        let mut warnings = Vec::new();
+        for step in self.steps.distinct() {
+            if let Verb::Key {
+                operation: KeyOperation::Remove(name),
+                ..
+            } = &step.verb
+                && !known.is_empty()
+                && !known.contains(name.as_str())
+            {
+                let doubt = Doubt::UnknownKey {
+                    name: name.clone(),
+                    known: known.iter().map(ToString::to_string).collect(),
+                };
+                warnings.push(Warning::Doubtful(Some(step.line), doubt));
+            }
+        }
+        warnings
+    }
+
+    /// Returns a warning if the files of `--previous` have another key than the current ones.
+    pub(crate) fn changed_key(&self) -> Option<Warning> {
+        let old = self.nodes.iter().find(|it| it.has_previous_config)?;
+        let new = self.nodes.iter().find(|it| !it.has_previous_config)?;
+        (old.key != new.key).then_some(Warning::KeyChanged)
     }
 
     /// Returns the nodes that run the model of HashiCorp's agent, and never restart as Villein.

@@ -25,7 +25,7 @@ impl World<'_> {
     pub(super) fn on_node_event(&mut self, host: HostId, event: Event) {
         self.observe(|observer, world| observer.on_event(world, host, &event));
         match event {
-            Event::Shutdown(reason) => self.on_shutdown(host, reason),
+            Event::Shutdown(reason) => self.on_shutdown(host, reason.into()),
             _ if self.hosts[host].stage != Stage::Running => self.observer.on_dropped(host, &event),
             _ => self.enqueue(host, Job::Event(event)),
         }

@@ -9,14 +9,16 @@ use villein_core::io::{Activity, RequestId, StreamAction};
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming};
 use villein_core::{
-    Log, MemberView, Name, Output, Request, Stimulus, may_exceed_packet, may_fill_lone_packet,
+    KeyOutcome, Log, MemberView, Name, Output, Request, Status, Stimulus, may_exceed_packet,
+    may_fill_lone_packet,
 };
 
-use crate::scenario::{HostId, Scenario, key_names};
+use crate::scenario::{HostId, KeyOperation, Scenario, Step, TrafficUnit, Verb, key_names};
 use crate::world::World;
 use crate::world::effects::is_refusal;
 use crate::world::hosts::{Agent, Host, Inbound};
 use crate::world::network::CHECKSUM;
+use crate::world::pending_commands::{AfterReply, Answered};
 use crate::world::schedule::ProcessEvent;
 
 /// A name lookup takes this time, and up to the next constant more.
@@ -36,7 +38,10 @@ impl World<'_> {
                 bytes,
             } => self.send_datagram(host, activity, to, bytes),
             Output::Stream { id, action, .. } => {
-                if let StreamAction::Write(bytes) = &action {
+                if let StreamAction::Connect(_) = action {
+                    self.observer
+                        .on_traffic(&self.schedule, host, TrafficUnit::Connections);
+                } else if let StreamAction::Write(bytes) = &action {
                     let is_open = self.network.has_stream(host, id);
                     self.observer
                         .on_stream_write(&self.schedule, bytes.len(), is_open);
@@ -115,29 +120,41 @@ impl World<'_> {
         else {
             return;
         };
-        if let Reply::Keys(outcome) = &reply
-            && self.scenario.edition.names_keys
-        {
-            let names = key_names(self.scenario, self.hosts.seed());
-            answered.reply.name_keys(outcome, &names);
+        if let Reply::Keys(outcome) = &reply {
+            self.describe_keys(host, outcome, &mut answered);
         }
         if is_refusal(&reply)
-            && let Some(line) = answered.line
+            && let Some(&Step { line, .. }) = answered.step
             && let Some(warning) = self.state().refused_step(line, host, &answered.reply.text)
         {
             self.warnings.entry(line).or_insert(warning);
         }
-        if answered.ends_process {
-            self.faults.stops += u64::from(reply == Reply::Stopping);
-            self.exit(host);
-        }
-        if reply == Reply::EventSent {
-            // The nodes that receive the event add their own timeline entries.
+        let has_started = answered.then == AfterReply::ExitIfAlone
+            && matches!(reply, Reply::Joined { contacted: 1.., .. });
+        if reply == Reply::EventSent || has_started {
+            // The timeline has the user events or the joins that follow.
             self.observer
                 .count_reply_line(&self.schedule, host, &answered.reply);
         } else {
             self.observer
                 .on_reply_line(&self.schedule, host, answered.reply);
+        }
+        self.exit_after_reply(host, &reply, answered.then);
+    }
+
+    /// Adds the names of listed keys to a reply, and the warning of `serf keys` about failed members.
+    fn describe_keys(&self, host: HostId, outcome: &KeyOutcome, answered: &mut Answered<'_>) {
+        let names = key_names(self.scenario, self.hosts.seed());
+        answered.reply.name_keys(self.scenario, outcome, &names);
+        if let Some(Verb::Key { operation, .. }) = answered.step.map(|it| &it.verb)
+            && matches!(operation, KeyOperation::Use(_) | KeyOperation::Remove(_))
+            && let Some(node) = self.hosts[host].core()
+        {
+            let members = node.members().into_iter().map(|it| it.info);
+            let failed = members.filter(|it| it.status == Status::Failed);
+            answered
+                .reply
+                .warn_of_lockout(&Vec::from_iter(failed.map(|it| it.name)));
         }
     }
 }

@@ -28,8 +28,20 @@ pub(crate) struct Invocation {
     pub(super) command: Command,
     /// The command as the timeline shows it.
     pub(super) text: String,
-    /// `true` if the process keeps running after a leave.
-    pub(super) stays: bool,
+    pub(super) then: AfterReply,
+}
+
+/// What a process does when a command has its last reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AfterReply {
+    /// It exits if it has stopped or left.
+    Usual,
+    /// It keeps running after a leave.
+    Stay,
+    /// It exits if the join has contacted nobody.
+    ExitIfAlone,
+    /// It has got SIGTERM, and so exits even if its leave fails. A new one starts after `down`.
+    Exit { down: Option<Duration> },
 }
 
 impl Invocation {
@@ -37,7 +49,7 @@ impl Invocation {
         Self {
             command,
             text: text.into(),
-            stays: false,
+            then: AfterReply::Usual,
         }
     }
 }
@@ -49,7 +61,7 @@ struct Pending<'a> {
     whole_text: Option<String>,
     /// `true` for a leave or a stop.
     is_ending: bool,
-    stays: bool,
+    then: AfterReply,
     given_at: Time,
     due_at: Time,
     /// The step that gave it.
@@ -58,11 +70,11 @@ struct Pending<'a> {
 }
 
 /// A command that has its last reply.
-pub(super) struct Answered {
+pub(super) struct Answered<'a> {
     pub(super) reply: ReplyLine,
-    pub(super) ends_process: bool,
-    /// The line of the step that gave it.
-    pub(super) line: Option<usize>,
+    pub(super) then: AfterReply,
+    /// The step that gave it.
+    pub(super) step: Option<&'a Step>,
 }
 
 /// The commands of a run.
@@ -111,7 +123,7 @@ impl<'a> PendingCommands<'a> {
             whole_text,
             text: invocation.text.clone(),
             is_ending: matches!(invocation.command, Command::Leave | Command::Stop),
-            stays: invocation.stays,
+            then: invocation.then,
             given_at: now,
             due_at: now + self.time_limit(host, &invocation.command, addresses_max),
             step: self.step,
@@ -136,7 +148,7 @@ impl<'a> PendingCommands<'a> {
         id: RequestId,
         reply: &Reply,
         now: Time,
-    ) -> Option<Answered> {
+    ) -> Option<Answered<'a>> {
         let tally = &mut self.pending.get_mut(&(host, id))?.tally;
         match reply {
             Reply::QueryStarted => {}
@@ -161,7 +173,7 @@ impl<'a> PendingCommands<'a> {
         id: RequestId,
         reply: &Reply,
         now: Time,
-    ) -> Option<Answered> {
+    ) -> Option<Answered<'a>> {
         let pending = self.pending.remove(&(host, id))?;
         let mut answer = match reply {
             // The asker's timeline entry shows the response.
@@ -176,8 +188,8 @@ impl<'a> PendingCommands<'a> {
         answer.step = pending.step.map(|it| it.series);
         Some(Answered {
             reply: answer,
-            ends_process: *reply == Reply::Stopping || (*reply == Reply::Left && !pending.stays),
-            line: pending.step.map(|it| it.line),
+            then: pending.then,
+            step: pending.step,
         })
     }
 

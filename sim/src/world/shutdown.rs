@@ -10,12 +10,14 @@
 
 use std::time::Duration;
 
-use villein_core::{Command, LamportTime, Node, Request, RequestId, ShutdownReason, Stimulus};
+use villein_core::{Command, LamportTime, Node, Reply, Request, RequestId, Stimulus};
 
+use crate::describe::words::ExitReason;
 use crate::scenario::{HostId, ShutdownLimits};
 use crate::world::World;
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Inbound, Stage};
+use crate::world::pending_commands::{AfterReply, Invocation};
 use crate::world::schedule::ProcessEvent;
 
 /// Interval at which an ending process tests whether it still has to wait.
@@ -69,8 +71,45 @@ impl World<'_> {
         }
     }
 
+    /// Returns `true` if SIGTERM makes a process leave. During a leave, it stops the process at once.
+    pub(super) fn leaves_on_signal(&self, host: HostId) -> bool {
+        self.scenario.nodes[host.index()].leave_on_terminate
+            && !self.pending_commands.is_ending(host)
+            && !self.endings.contains_key(&host)
+    }
+
+    /// Lets a process leave and exit. A new one starts after `down`.
+    pub(super) fn leave_on_signal(&mut self, host: HostId, down: Option<Duration>) {
+        let leave = Invocation {
+            then: AfterReply::Exit { down },
+            ..Invocation::new("stop", Command::Leave)
+        };
+        self.command(host, leave);
+    }
+
+    /// Lets a process end if that follows from the last reply to a command.
+    pub(super) fn exit_after_reply(&mut self, host: HostId, reply: &Reply, then: AfterReply) {
+        match (then, reply) {
+            (AfterReply::Usual, Reply::Left) => self.exit(host),
+            (AfterReply::Usual, Reply::Stopping) => {
+                self.faults.stops += 1;
+                self.exit(host);
+            }
+            (AfterReply::Exit { down }, _) => {
+                self.ending(host).down = down;
+                self.exit(host);
+            }
+            (AfterReply::ExitIfAlone, Reply::Joined { contacted: 0, .. }) => {
+                let reason = ExitReason::StartJoinFailed;
+                self.observe(|observer, world| observer.on_shutdown(world, host, reason));
+                self.on_shutdown(host, reason);
+            }
+            _ => {}
+        }
+    }
+
     /// Lets a process end after the reply to its leave or stop.
-    pub(super) fn exit(&mut self, host: HostId) {
+    fn exit(&mut self, host: HostId) {
         self.ending(host);
         if let Some(limits) = self.shutdown_limits(host)
             && self.hosts[host].stage == Stage::Running
@@ -81,13 +120,13 @@ impl World<'_> {
     }
 
     /// Ends a process whose node cannot continue.
-    pub(super) fn on_shutdown(&mut self, host: HostId, reason: ShutdownReason) {
+    pub(super) fn on_shutdown(&mut self, host: HostId, reason: ExitReason) {
         if !self.endings.contains_key(&host) {
             // Exit code 1 makes a supervisor restart the agent.
             self.ending(host).down = self.scenario.has_attacker().then_some(SUPERVISOR_DELAY);
         }
         // The loser of a name conflict must not announce anything under that name.
-        if reason == ShutdownReason::RetryJoinExhausted && self.shutdown_limits(host).is_some() {
+        if reason != ExitReason::NameConflict && self.shutdown_limits(host).is_some() {
             let id = self.pending_commands.next_id(host);
             self.ending(host).stops.push(id);
         }
@@ -97,6 +136,9 @@ impl World<'_> {
     pub(super) fn restart_for_handler(&mut self, host: HostId, down: Duration) {
         self.observer.note_change();
         self.runs.record_all(host);
+        if self.leaves_on_signal(host) {
+            return self.leave_on_signal(host, Some(down));
+        }
         self.ending(host).down = Some(down);
         if self.shutdown_limits(host).is_some() {
             let id = self.pending_commands.next_id(host);

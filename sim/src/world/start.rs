@@ -50,11 +50,12 @@ impl World<'_> {
     /// one.
     pub(super) fn start_first(&mut self, host: HostId) {
         self.start(host);
-        let joins_by_itself = self.scenario.nodes[host.index()].serf.retry_join.is_some();
-        if self.scenario.start == Start::Join
-            && !joins_by_itself
-            && self.state().first_other(host).is_some()
-        {
+        if self.scenario.start == Start::Joined {
+            return;
+        }
+        if self.scenario.nodes[host.index()].joins_by_itself() {
+            self.start_join(host);
+        } else if self.scenario.start == Start::Join && self.state().first_other(host).is_some() {
             let after = self.hosts.timing().duration_below(SECOND);
             self.schedule.push(after, WorldEvent::FirstJoin(host));
         }

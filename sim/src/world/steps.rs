@@ -13,6 +13,7 @@ use crate::describe::words;
 use crate::scenario::{HostId, KeyOperation, Series, Start, Verb, Warning, across, one_way};
 use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
+use crate::world::pending_commands::AfterReply;
 use crate::world::reach::memory;
 use crate::world::schedule::ProcessEvent;
 use crate::world::{Invocation, World};
@@ -101,7 +102,11 @@ impl World<'_> {
             }
             Verb::Leave { nodes, stay } => {
                 let leave = Invocation {
-                    stays: *stay,
+                    then: if *stay {
+                        AfterReply::Stay
+                    } else {
+                        AfterReply::Usual
+                    },
                     ..Invocation::new("leave", Command::Leave)
                 };
                 self.command_all(nodes, &leave);
@@ -279,11 +284,14 @@ impl World<'_> {
         self.stop(host, Down::Process);
         self.faults.restarts += 1;
         self.start(host);
+        let node = &self.scenario.nodes[host.index()];
+        let files_decide = self.scenario.edition.obeys_agent_config && node.agent_config.is_some();
         match join {
             Some([]) => {}
             Some(targets) => self.join(host, targets.to_vec()),
+            None if node.joins_by_itself() => self.start_join(host),
             None if self.scenario.start == Start::Apart => {}
-            None if self.scenario.nodes[host.index()].serf.retry_join.is_some() => {}
+            None if self.scenario.start == Start::Joined && files_decide => {}
             None => self.first_join(host),
         }
     }
@@ -348,12 +356,28 @@ impl World<'_> {
         }
     }
 
+    /// Lets a new process join the targets of its `start_join`, if it has any.
+    pub(super) fn start_join(&mut self, host: HostId) {
+        let targets = &self.scenario.nodes[host.index()].start_join;
+        if !targets.is_empty() {
+            let join = Invocation {
+                then: AfterReply::ExitIfAlone,
+                ..self.join_command(host, targets.clone())
+            };
+            self.command(host, join);
+        }
+    }
+
     /// Gives a node the command to join others.
     pub(crate) fn join(&mut self, host: HostId, targets: Vec<JoinTarget>) {
+        self.command(host, self.join_command(host, targets));
+    }
+
+    fn join_command(&self, host: HostId, targets: Vec<JoinTarget>) -> Invocation {
         let replay = self.scenario.nodes[host.index()].options.replay;
         let command = Command::Join { targets, replay };
         let text = words::command(self.scenario, &command);
-        self.command(host, Invocation::new(text, command));
+        Invocation::new(text, command)
     }
 
     fn command_all(&mut self, nodes: &[HostId], invocation: &Invocation) {
@@ -395,6 +419,10 @@ impl World<'_> {
             let line = ReplyLine::plain(&invocation.text, "no process runs");
             return self.observer.record_reply(&self.schedule, host, line);
         }
+        if invocation.command == Command::Stop && self.leaves_on_signal(host) {
+            self.faults.stops += 1;
+            return self.leave_on_signal(host, None);
+        }
         let tally = match &invocation.command {
             Command::Query(query) if self.observer.narrates() => {
                 self.state().addressees(host, query)
@@ -412,7 +440,7 @@ impl World<'_> {
         if self.shutdown_limits(host).is_some() {
             match command {
                 Command::Stop => return self.terminate(host, id),
-                Command::Leave if !invocation.stays => self.on_leave(host),
+                Command::Leave if invocation.then != AfterReply::Stay => self.on_leave(host),
                 _ => {}
             }
         }

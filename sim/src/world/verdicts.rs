@@ -90,12 +90,29 @@ impl<'w> ExpectCheck<'w> {
             index: self.index,
             line: self.expect.line,
             at,
-            expected: expected(self.world.scenario, self.expect),
+            expected: self.expected(&difference.seen),
             missing: difference.is_missing && excess.is_none(),
             seen: difference.seen,
             excess: excess.as_ref().map(|breach| breach.seen.clone()),
+            excess_count: excess.as_ref().map(|breach| self.count(breach.host)),
+            held: self.watch.held.clone(),
             closest_reply: self.closest_reply(),
         })
+    }
+
+    /// Describes the expectation, beginning with the member that is wrong.
+    fn expected(&self, seen: &Mismatch) -> String {
+        let wrong = seen.names().pop();
+        let is_right = |host: HostId| Some(&self.members[host.index()]) != wrong.as_ref();
+        let mut expect = self.expect.clone();
+        match &mut expect.what {
+            Expectation::Sees(members) | Expectation::NeverSees(members) => {
+                members.sort_by_key(|&(host, _)| is_right(host));
+            }
+            Expectation::Tags(members) => members.sort_by_key(|&(host, _)| is_right(host)),
+            _ => {}
+        }
+        expected(self.world.scenario, &expect)
     }
 
     fn difference(&self) -> Option<Difference> {
@@ -114,6 +131,20 @@ impl<'w> ExpectCheck<'w> {
                     return Some(Difference {
                         seen,
                         is_missing: !has_excess,
+                    });
+                }
+                self.vacuous()
+            }
+            Expectation::Traffic(_, max) => {
+                let sent = self
+                    .counted_hosts()
+                    .into_iter()
+                    .map(|host| self.count(host))
+                    .sum();
+                if sent > *max {
+                    return Some(Difference {
+                        seen: Mismatch::Traffic(sent),
+                        is_missing: false,
                     });
                 }
                 self.vacuous()

@@ -744,7 +744,7 @@ fn a_mistake_in_a_scenario_says_where_and_what_would_be_right() {
         (
             "[[step]]\nat = \"1s\"\nevent = { nodes = [\"a\"], nam = \"x\" }",
             7,
-            "event needs the key \"name\"",
+            "unknown key \"nam\" in event; did you mean \"name\"?",
         ),
         (
             "[[step]]\nat = \"1s\"\nquery = { nodes = [\"a\"], name = \"x\", timeot = \"1s\" }",

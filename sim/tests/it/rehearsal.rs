@@ -103,7 +103,7 @@ fn an_invalid_setting_is_named_with_its_cure() {
     for (setting, cure) in [
         (
             "like=serf",
-            "setting like=serf: invalid value \"serf\" of like; expected: villein, serf-0.9",
+            "setting like=serf: invalid value \"serf\" of like; did you mean \"serf-0.9\"? Expected: villein, serf-0.9",
         ),
         (
             "probe_intervall=2s",

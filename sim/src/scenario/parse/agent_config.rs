@@ -1,73 +1,213 @@
 //! Parses `agent_config`. A node has the files of `[cluster]`, and then those of its `[[node]]` entries.
+//! If it is marked as `previous`, the files of `--previous` replace them all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use toml::de::DeTable;
 use villein_core::Profile;
 
 use super::Names;
-use super::read::{Parsed, Table, Value};
+use super::cluster::cluster_names;
+use super::read::{Parsed, Source, Table, Value};
+use super::settings::with_table;
 use crate::scenario::{AgentConfig, Edition};
 
+/// The name, in scenarios, of the key that an encrypted cluster starts with.
+pub(super) const FIRST_KEY: &str = "first";
+
+const PROFILES: [(&str, Profile); 3] = [
+    ("lan", Profile::Lan),
+    ("wan", Profile::Wan),
+    ("local", Profile::Local),
+];
+
+/// What a node gets from its files.
+pub(super) struct NodeConfig {
+    pub(super) files: Arc<AgentConfig>,
+    pub(super) is_previous: bool,
+    pub(super) profile: Profile,
+    /// The name of its key, in case it is encrypted.
+    pub(super) key: String,
+}
+
 /// The configuration of each node.
-pub(super) type Configs = Vec<Option<Arc<AgentConfig>>>;
+pub(super) type Configs = Vec<Option<NodeConfig>>;
+
+/// What a scenario says about the files of a node.
+#[derive(Clone, Default)]
+struct Listed<'a> {
+    paths: Vec<PathBuf>,
+    /// Its last `agent_config`, to which errors point.
+    origin: Option<Value<'a>>,
+    /// Its `previous`, if that is true.
+    previous: Option<Value<'a>>,
+}
+
+impl<'a> Listed<'a> {
+    fn add(&mut self, root: &Table<'_>, value: Option<&Value<'a>>) -> Parsed<()> {
+        if let Some(value) = value {
+            self.paths
+                .extend(value.texts(|text, item| path(root, text, item))?);
+            if self.paths.is_empty() {
+                return Err(value.error(EMPTY));
+            }
+            self.origin = Some(value.clone());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the files of `[cluster]`, and those of each node.
+fn lists<'a>(
+    root: &Table<'a>,
+    cluster: &Table<'a>,
+    names: &Names,
+) -> Parsed<(Listed<'a>, Vec<Listed<'a>>)> {
+    let mut common = Listed::default();
+    common.add(root, cluster.take("agent_config").as_ref())?;
+    let mut lists = vec![common.clone(); names.all.len()];
+    for item in root.items("node")? {
+        let table = item.table()?.named("[[node]]");
+        let (files, previous) = (table.take("agent_config"), table.take("previous"));
+        if files.is_none() && previous.is_none() {
+            continue;
+        }
+        for host in names.list(&table.need("name")?, "[[node]]")? {
+            let list = &mut lists[host.index()];
+            list.add(root, files.as_ref())?;
+            if let Some(value) = &previous {
+                list.previous = value.flag()?.then(|| value.clone());
+            }
+        }
+    }
+    Ok((common, lists))
+}
+
+/// Returns the lists of files that `--previous` replaces in a scenario. It reads nothing else, so
+/// the changes can be shown even if one of them makes the scenario invalid.
+pub fn replaced_configs(file: &str, text: &str, settings: &[String]) -> BTreeSet<Vec<PathBuf>> {
+    let source = Source::new(file, text);
+    let mut replaced = BTreeSet::new();
+    let Ok(root) = DeTable::parse(text) else {
+        return replaced;
+    };
+    // The run of the scenario reports its errors.
+    _ = with_table(settings, |set| {
+        let root = Table::new(&source, "the scenario", root.span(), root.get_ref());
+        let cluster = root.need("cluster")?.table()?.under(set);
+        let (_, lists) = lists(&root, &cluster, &cluster_names(&cluster)?)?;
+        let marked = lists.into_iter().filter(|it| it.previous.is_some());
+        replaced.extend(marked.map(|it| it.paths));
+        Ok(())
+    });
+    replaced
+}
+
+/// Reads each list of files once.
+struct Reader<'a> {
+    edition: &'a Edition,
+    /// The scenario's own profile, which overrides those of all files.
+    profile: Option<Profile>,
+    known: BTreeMap<Vec<PathBuf>, Arc<AgentConfig>>,
+    /// The hashes of the different keys, in the order of the nodes.
+    keys: Vec<u64>,
+}
+
+impl Reader<'_> {
+    fn files(&mut self, paths: &[PathBuf], origin: &Value<'_>) -> Parsed<Arc<AgentConfig>> {
+        if !self.known.contains_key(paths) {
+            let config = AgentConfig::read(paths, self.profile, self.edition)
+                .map_err(|problem| origin.error(format!("{}: {problem}", origin.what)))?;
+            self.known.insert(paths.to_vec(), Arc::new(config));
+        }
+        Ok(Arc::clone(&self.known[paths]))
+    }
+
+    fn node(&mut self, list: &Listed<'_>, previous: &[PathBuf]) -> Parsed<Option<NodeConfig>> {
+        let (files, is_previous) = match (&list.previous, &list.origin) {
+            (Some(mark), _) if !self.edition.obeys_agent_config => {
+                return Err(mark.error("previous needs edition = 2 in [run]"));
+            }
+            (Some(mark), _) if !previous.is_empty() => (self.files(previous, mark)?, true),
+            (_, Some(origin)) => (self.files(&list.paths, origin)?, false),
+            (_, None) => return Ok(None),
+        };
+        Ok(Some(NodeConfig {
+            is_previous,
+            profile: self.profile.or(files.profile).unwrap_or(Profile::Lan),
+            key: self.key_name(&files),
+            files,
+        }))
+    }
+
+    /// Names the key of some files. A keyring file is assumed to have the first key.
+    fn key_name(&mut self, files: &AgentConfig) -> String {
+        let hash = files.key_hash.filter(|_| self.edition.obeys_agent_config);
+        if let Some(hash) = hash
+            && !self.keys.contains(&hash)
+        {
+            self.keys.push(hash);
+        }
+        match self.keys.iter().position(|&it| Some(it) == hash) {
+            None | Some(0) => FIRST_KEY.to_owned(),
+            Some(index) => format!("encrypt_key {}", index + 1),
+        }
+    }
+}
 
 /// Returns the cluster's profile and the configurations. `set` has the settings of the command line.
-pub(super) fn read(
-    root: &Table<'_>,
-    cluster: &Table<'_>,
+pub(super) fn read<'a>(
+    root: &Table<'a>,
+    cluster: &Table<'a>,
     set: &Table<'_>,
     names: &Names,
     edition: &Edition,
 ) -> Parsed<(Profile, Configs)> {
-    let profiles = [
-        ("lan", Profile::Lan),
-        ("wan", Profile::Wan),
-        ("local", Profile::Local),
-    ];
-    let own = cluster.word("profile", &profiles)?;
-    let mut known = BTreeMap::<Vec<PathBuf>, Arc<AgentConfig>>::new();
-    // Appends the paths in `value` to a list, and returns the configuration of that list.
-    let mut add = |list: &mut Vec<PathBuf>, value: &Value<'_>, profile| {
-        list.extend(value.texts(|text, item| path(root, text, item))?);
-        if !known.contains_key(list) {
-            let config = AgentConfig::read(list, profile, edition)
-                .map_err(|problem| value.error(format!("agent_config: {problem}")))?;
-            known.insert(list.clone(), Arc::new(config));
-        }
-        Ok(Arc::clone(&known[list]))
+    let own = cluster.word("profile", &PROFILES)?;
+    let mut reader = Reader {
+        edition,
+        profile: own,
+        known: BTreeMap::new(),
+        keys: Vec::new(),
     };
-    let mut paths = Vec::new();
-    let common = cluster.read("agent_config", |value| add(&mut paths, &value, own))?;
-    let deployed = common.as_ref().and_then(|config| config.profile);
-    let profile = own.or(deployed).unwrap_or(Profile::Lan);
-    let (mut lists, mut configs) = (vec![paths; names.all.len()], vec![common; names.all.len()]);
-    for item in root.items("node")? {
-        let table = item.table()?.named("[[node]]");
-        let Some(value) = table.take("agent_config") else {
-            continue;
-        };
-        for host in names.list(&table.need("name")?, "[[node]]")? {
-            let config = add(&mut lists[host.index()], &value, Some(profile))?;
-            if let Some(other) = config
-                .profile
-                .filter(|&it| it != profile && Some(it) != deployed)
-                && set.take("profile").is_none()
-            {
-                return Err(value.error(format!(
-                    "agent_config: the profile is {other}, but the cluster's is {profile}; all nodes need the same one, so change this file or write profile = \"{other}\" in [cluster]"
-                )));
-            }
-            configs[host.index()] = Some(config);
+    let (common, lists) = lists(root, cluster, names)?;
+    let deployed = match &common.origin {
+        Some(origin) => reader.files(&common.paths, origin)?.profile,
+        None => None,
+    };
+    let configs = lists
+        .iter()
+        .map(|list| reader.node(list, root.source.previous));
+    let configs: Configs = configs.collect::<Parsed<_>>()?;
+
+    let mut profiles = configs.iter().map(|it| Some(it.as_ref()?.profile));
+    let first = profiles.next().flatten();
+    let shared = first.filter(|_| profiles.all(|it| it == first));
+    let profile = own.or(shared).or(deployed).unwrap_or(Profile::Lan);
+    if edition.obeys_agent_config || set.take("profile").is_some() {
+        return Ok((profile, configs));
+    }
+    for (list, config) in lists.iter().zip(&configs) {
+        if let (Some(origin), Some(config)) = (&list.origin, config)
+            && let Some(other) = config.files.profile
+            && other != profile
+            && Some(other) != deployed
+        {
+            return Err(origin.error(format!(
+                "agent_config: the profile is {other}, but the cluster's is {profile}; for different profiles, write edition = 2 in [run], and no profile in [cluster]"
+            )));
         }
     }
     Ok((profile, configs))
 }
 
+const EMPTY: &str = "agent_config is empty: name a file or a directory";
+
 fn path(root: &Table<'_>, text: &str, item: &Value<'_>) -> Parsed<PathBuf> {
     if text.is_empty() {
-        return Err(item.error("agent_config is empty: name a file or a directory"));
+        return Err(item.error(EMPTY));
     } else if root
         .source
         .readable

@@ -54,7 +54,19 @@ pub(super) fn copied(table: &Value<'_>, nodes: usize) -> Parsed<()> {
     spend(table, bytes / BYTES_PER_UNIT * nodes as u64)
 }
 
+/// Pays for copies of a whole value.
+pub(super) fn copies(value: &Value<'_>, count: usize) -> Parsed<()> {
+    spend(
+        value,
+        text_bytes(value.value) / BYTES_PER_UNIT * count as u64,
+    )
+}
+
 fn text_bytes(value: &DeValue<'_>) -> u64 {
+    // A payload can be given by its size.
+    if let Some(bytes) = value.get("bytes").and_then(|it| it.get_ref().as_integer()) {
+        return u32::from_str_radix(bytes.as_str(), bytes.radix()).map_or(0, u64::from);
+    }
     BYTES_PER_UNIT
         + match value {
             DeValue::String(text) => text.len() as u64,

@@ -3,26 +3,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use toml::de::DeTable;
 use villein_core::Time;
-use villein_core::config::{Profile, RetryJoin, SerfConfig, SnapshotConfig, SwimConfig, Wire};
+use villein_core::config::{Profile, SerfConfig, SnapshotConfig, SwimConfig, Wire};
 use villein_core::log::Level;
-use villein_core::types::Tags;
+use villein_core::types::{Tags, Versions};
 
+use super::agent_config::{FIRST_KEY, NodeConfig};
+use super::commands::payload;
+use super::joins::{self, retry_join};
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
 use super::{Names, agent_config, expand, expects, moves, pasted, steps, tunables};
 use crate::scenario::addresses::PORT;
+use crate::scenario::agent_config::{conflicts, ignored};
 use crate::scenario::link::links;
 use crate::scenario::{
-    AgentConfig, EDITIONS, Edition, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec,
-    Scenario, Selection, Start, Stateful, Steps, Warning, addr, host_at,
+    EDITIONS, Edition, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario,
+    Selection, Start, Stateful, Steps, Warning, addr, host_at,
 };
-use crate::units::{Delay, SECOND, time};
+use crate::units::{Delay, time};
 
 /// The gossip encodings by name.
 pub(super) const WIRES: [(&str, Wire); 3] = [
@@ -30,9 +34,6 @@ pub(super) const WIRES: [(&str, Wire); 3] = [
     ("native", Wire::Native),
     ("memberlist", Wire::Memberlist),
 ];
-
-/// The name, in scenarios, of the key that an encrypted cluster starts with.
-const FIRST_KEY: &str = "first";
 
 /// Maximum number of nodes.
 pub(super) const NODES_MAX: i64 = 20_000;
@@ -43,12 +44,14 @@ pub(crate) fn scenario(
     text: &str,
     settings: &[String],
     readable: Option<&[String]>,
+    previous: &[PathBuf],
 ) -> Parsed<Scenario> {
     // TOML's parser would keep the line endings in multi-line strings, and so change the run.
     let text = &text.replace("\r\n", "\n");
     let parse = |wire| {
         let mut source = Source::new(file, text);
         source.readable = readable;
+        source.previous = previous;
         with_table(settings, |set| with_wire(&source, set, wire))
     };
     // HashiCorp's agents cannot read the native encoding.
@@ -62,7 +65,7 @@ pub(crate) fn scenario(
     if let Err(error) = &mut parsed
         && error.line > 0
         && !settings.is_empty()
-        && scenario(file, text, &[], readable).is_ok()
+        && scenario(file, text, &[], readable, previous).is_ok()
     {
         error.settings = settings.into();
     }
@@ -75,8 +78,9 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
         let mut lines = text.trim_start_matches('\u{feff}').lines();
-        let pasted = lines.nth(source.line(&span) - 1).and_then(pasted::problem);
-        source.error(&span, pasted.as_deref().unwrap_or_else(|| error.message()))
+        let line = lines.nth(source.line(&span) - 1).unwrap_or_default();
+        let problem = pasted::problem(line).or_else(|| repeated_section(line));
+        source.error(&span, problem.as_deref().unwrap_or_else(|| error.message()))
     })?;
     let root = Table::new(source, "the scenario", root.span(), root.get_ref());
     let run = root.need("run")?.table()?.named("[run]").under(set);
@@ -101,6 +105,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         configs,
         &default_node(edition, profile, wire),
         preset,
+        edition,
     )?;
     let starts = [
         ("join", Start::Join),
@@ -110,7 +115,10 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     cluster.finish()?;
-    overrides(&root, &names, preset, &mut nodes)?;
+    overrides(&root, &names, preset, edition, &mut nodes)?;
+    if edition.obeys_agent_config {
+        joins::apply_agent_configs(&mut nodes);
+    }
     let retry = set.read("retry_join", |value| {
         retry_join(&value, &names, nodes.len())
     })?;
@@ -167,8 +175,26 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     scenario.doubts = doubtful_names(&scenario);
     scenario.doubts.extend(source.warnings());
     scenario.doubts.extend(set.source.warnings_without_lines());
+    if edition.obeys_agent_config {
+        let origin = cluster.take("agent_config").unwrap_or(section);
+        conflicts::check(&scenario)
+            .map_err(|problem| origin.error(format!("agent_config: {problem}")))?;
+    } else {
+        scenario.doubts.extend(ignored::warnings(&scenario));
+    }
     check(&cluster, &scenario)?;
     Ok(scenario)
+}
+
+/// Explains a syntax error in a line such as the second `[step]`.
+fn repeated_section(line: &str) -> Option<String> {
+    let header = line.split('#').next()?.trim();
+    let name = header
+        .strip_prefix('[')?
+        .strip_suffix(']')?
+        .trim_matches(['[', ']']);
+    let is_list = ["node", "link", "step", "expect"].contains(&name);
+    is_list.then(|| format!("to have several sections of this kind, begin each with [[{name}]]"))
 }
 
 fn edition(run: &Table<'_>) -> Parsed<&'static Edition> {
@@ -208,7 +234,7 @@ fn logs(value: &Value<'_>) -> Parsed<Option<Level>> {
 }
 
 /// Parses the names in `[cluster]`.
-fn cluster_names(cluster: &Table<'_>) -> Parsed<Names> {
+pub(super) fn cluster_names(cluster: &Table<'_>) -> Parsed<Names> {
     let names: Vec<String> = match (cluster.take("nodes"), cluster.take("count")) {
         (Some(list), None) => names(&list)?,
         (None, Some(count)) => (1..=count.number(1, NODES_MAX)?)
@@ -235,6 +261,13 @@ fn cluster_names(cluster: &Table<'_>) -> Parsed<Names> {
 fn default_node(edition: &Edition, profile: Profile, wire: Wire) -> NodeSpec {
     NodeSpec {
         agent_config: None,
+        has_previous_config: false,
+        profile,
+        versions: Versions::CURRENT,
+        join_targets: None,
+        has_own_retry_join: false,
+        start_join: Vec::new(),
+        leave_on_terminate: false,
         name: String::new(),
         like: Like::Villein,
         swim: SwimConfig::new(profile),
@@ -271,22 +304,27 @@ fn nodes(
     configs: agent_config::Configs,
     default: &NodeSpec,
     preset: Option<Preset>,
+    edition: &Edition,
 ) -> Parsed<Vec<NodeSpec>> {
-    let with = |config: Option<Arc<AgentConfig>>| {
+    let join_targets = joins::targets(cluster, names, configs.len(), edition)?;
+    let with = |config: Option<NodeConfig>| {
         let mut node = default.clone();
-        if let Some(config) = &config {
-            config.apply(&mut node);
+        let mut key = FIRST_KEY.to_owned();
+        if let Some(config) = config {
+            config.files.apply(&mut node, edition);
+            node.agent_config = Some(config.files);
+            node.has_previous_config = config.is_previous;
+            node.profile = config.profile;
+            key = config.key;
         }
         if let Some(preset) = preset {
             preset.apply(&mut node.swim);
         }
-        let has_key = config.as_ref().is_some_and(|it| it.is_encrypted);
-        node.agent_config = config;
+        let has_key = node.agent_config.as_ref().is_some_and(|it| it.is_encrypted);
+        node.join_targets.clone_from(&join_targets);
         node.compress = cluster.flag("compress", node.compress)?;
         settings(cluster, preset, &mut node)?;
-        node.key = cluster
-            .flag("encrypt", has_key)?
-            .then(|| FIRST_KEY.to_owned());
+        node.key = cluster.flag("encrypt", has_key)?.then_some(key);
         Ok(node)
     };
     let plain = with(None)?;
@@ -310,6 +348,11 @@ fn nodes(
 
 /// Parses the list `nodes`, and expands its ranges.
 fn names(list: &Value<'_>) -> Parsed<Vec<String>> {
+    if let Ok(count) = list.number(0, i64::MAX) {
+        return Err(list.error(format!(
+            "nodes must be a list of names; for {count} nodes, write count = {count}"
+        )));
+    }
     let mut names = Vec::new();
     for word in list.texts(|word, _| Ok(word))? {
         names.extend(expand(word).map_err(|problem| list.error(problem))?);
@@ -354,6 +397,7 @@ fn overrides(
     root: &Table<'_>,
     names: &Names,
     preset: Option<Preset>,
+    edition: &Edition,
     nodes: &mut [NodeSpec],
 ) -> Parsed<()> {
     for (gateway, item) in (0..).zip(root.items("node")?) {
@@ -364,7 +408,10 @@ fn overrides(
         let advertise = table.read("advertise", |value| advertised(&value, names))?;
         let nat = table.read("nat", |value| nat(&value, gateway))?;
         let balancer = table.read("balancer", |value| balancer(&value, nodes.len()))?;
-        table.take("agent_config"); // `nodes` has applied it.
+        let join_targets = joins::targets(&table, names, hosts.len(), edition)?;
+        // `nodes` has applied these two.
+        table.take("agent_config");
+        table.take("previous");
         let drift = table.number("drift_ppm", -100_000, 100_000)?;
         for host in hosts {
             let node = &mut nodes[host.index()];
@@ -372,6 +419,7 @@ fn overrides(
             if let Some(set) = &retry {
                 set(node);
             }
+            node.join_targets = join_targets.clone().or_else(|| node.join_targets.take());
             node.down = table.flag("down", node.down)?;
             node.advertise = advertise.or(node.advertise);
             node.balancer = balancer.or(node.balancer);
@@ -434,36 +482,6 @@ fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
     })
 }
 
-/// Parses a `retry_join`, of which this many `nodes` get a copy. Returns the function that gives a
-/// node its copy, with the defaults of its `agent_config`.
-fn retry_join(
-    value: &Value<'_>,
-    names: &Names,
-    nodes: usize,
-) -> Parsed<impl Fn(&mut NodeSpec) + use<>> {
-    if !value.is_table() {
-        return Err(value.error("retry_join must be a table, such as { targets = [\"a\"] }"));
-    }
-    value.whole(|table| {
-        let targets = names.targets(&table.need("targets")?)?;
-        super::budget::spend(value, targets.len() as u64 * nodes as u64)?;
-        let interval = table.duration("interval")?;
-        let max = table.number("max", 0, u32::MAX.into())?;
-        let replay = table.read("replay", |value| value.flag())?;
-        Ok(move |node: &mut NodeSpec| {
-            let config = node.agent_config.as_deref();
-            node.options.replay &= config.is_none() || replay != Some(false);
-            node.serf.retry_join = Some(RetryJoin {
-                targets: targets.clone(),
-                interval: interval
-                    .unwrap_or_else(|| config.map_or(30 * SECOND, |it| it.retry_interval)),
-                max: max.unwrap_or_else(|| config.map_or(0, |it| it.retry_max)),
-                replay: replay.unwrap_or(false),
-            });
-        })
-    })
-}
-
 /// Parses the settings for the agent's files.
 fn files(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
     let (serf, config) = (&mut node.serf, node.agent_config.as_ref());
@@ -497,7 +515,7 @@ fn answer(value: &Value<'_>) -> Parsed<HandlerAnswer> {
         let delay = |key| table.read(key, |value| value.parsed(Delay::read));
         Ok(HandlerAnswer {
             after: delay("after")?.unwrap_or(usual_delay),
-            payload: table.need("payload")?.text()?.to_owned(),
+            payload: payload(&table.need("payload")?)?,
             exit: table.number("exit", 0, 255)?.unwrap_or(0),
             restart: delay("restart")?,
         })

@@ -14,6 +14,24 @@ use crate::scenario::{HostId, Inquiry, KeyOperation, Verb};
 /// Maximum number of events per step.
 const COUNT_MAX: i64 = 100_000;
 
+/// Maximum size of a payload that is given by its size: twice the largest response.
+const PAYLOAD_BYTES_MAX: i64 = 2 << 20;
+
+/// Parses a payload: a string, or a table with its size.
+pub(super) fn payload(value: &Value<'_>) -> Parsed<String> {
+    if !value.is_table() {
+        return Ok(value.text()?.to_owned());
+    }
+    let bytes = value.whole(|table| table.need("bytes")?.number(0, PAYLOAD_BYTES_MAX))?;
+    Ok("x".repeat(bytes as usize))
+}
+
+fn optional_payload(table: &Table<'_>) -> Parsed<String> {
+    Ok(table
+        .read("payload", |value| payload(&value))?
+        .unwrap_or_default())
+}
+
 pub(super) fn join(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let targets = names.targets(&table.need("targets")?)?;
     let nodes = names.nodes(table)?;
@@ -36,7 +54,7 @@ pub(super) fn event(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     Ok(Verb::Event {
         nodes: names.nodes(table)?,
         name: table.need("name")?.text()?.to_owned(),
-        payload: table.text("payload")?.unwrap_or_default(),
+        payload: optional_payload(table)?,
         coalesce: table.flag("coalesce", false)?,
         numbers: 1..count + 1,
     })
@@ -60,7 +78,7 @@ pub(super) fn query(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let relay_factor = table.number("relay_factor", 0, 255)?.unwrap_or(0);
     let question = Question {
         name: table.need("name")?.text()?.as_bytes().into(),
-        payload: table.text("payload")?.unwrap_or_default().as_bytes().into(),
+        payload: optional_payload(table)?.as_bytes().into(),
         filters,
         ack: table.flag("ack", true)?,
         relay_factor,
@@ -79,7 +97,7 @@ pub(super) fn run(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
         }
     };
     let mut run = Run::new(table.need("name")?.text()?);
-    run.payload = table.text("payload")?.unwrap_or_default().as_bytes().into();
+    run.payload = optional_payload(table)?.as_bytes().into();
     run.nodes = members(table, "for", names)?;
     run.exclude = members(table, "exclude", names)?.unwrap_or_default();
     run.tags.extend(
@@ -135,6 +153,11 @@ pub(super) fn change_tags(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
 
 pub(super) fn key(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let nodes = names.nodes(table)?;
+    if let Some((_, value)) = table.entries().iter().find(|(key, _)| key == "rotate") {
+        return Err(
+            value.error("key has no rotate; write three steps, with install, use and remove")
+        );
+    }
     let mut operations = Vec::new();
     operations.extend(table.text("install")?.map(KeyOperation::Install));
     operations.extend(table.text("use")?.map(KeyOperation::Use));

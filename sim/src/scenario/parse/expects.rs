@@ -7,16 +7,17 @@ use std::ops::Range;
 use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::event::{MemberEventKind, Status};
+use villein_core::types::Tags;
 
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value, hint};
 use super::{Names, budget};
 use crate::scenario::{
-    Counted, Expect, Expectation, FORGED_NAME, HostId, Scenario, Standing, Step, Verb,
+    Counted, Expect, Expectation, FORGED_NAME, HostId, Scenario, Standing, Step, TrafficUnit, Verb,
 };
 use crate::units::{Seconds, TimeExt, duration};
 
-const KINDS: [&str; 15] = [
+const KINDS: [&str; 16] = [
     "sees",
     "addresses",
     "never",
@@ -32,6 +33,7 @@ const KINDS: [&str; 15] = [
     "answers",
     "delivered",
     "tags_agree",
+    "traffic",
 ];
 
 const STATUSES: [(&str, Standing); 7] = [
@@ -201,9 +203,7 @@ fn what(kind: &str, value: &Value<'_>, names: &Names) -> Parsed<Vec<Expectation>
             sees.retain(|(host, status)| alone.get(host).is_none_or(|alone| alone == status));
             Expectation::Sees(sees)
         }
-        "addresses" => Expectation::Addresses(by_member(value, names, |host| {
-            names.one(host.text()?, host, kind)
-        })?),
+        "addresses" => Expectation::Addresses(addresses(value, names)?),
         "never" => {
             let (sees, _) = value.whole(|table| sees(&table.need("sees")?, names))?;
             Expectation::NeverSees(sees)
@@ -235,7 +235,8 @@ fn what(kind: &str, value: &Value<'_>, names: &Names) -> Parsed<Vec<Expectation>
             let what = Counted::Answers(table.need("name")?.text()?.to_owned());
             Ok(Expectation::Count { what, min, max })
         })?,
-        "tags" => Expectation::Tags(by_member(value, names, tags)?),
+        "tags" => Expectation::Tags(tags_of_members(value, names)?),
+        "traffic" => return traffic(value),
         "keys" => Expectation::Keys(value.texts(|word, _| Ok(word.to_owned()))?),
         "shutdown" if value.is_list() && value.each(Ok)?.is_empty() => {
             Expectation::Shutdown(Vec::new())
@@ -245,15 +246,50 @@ fn what(kind: &str, value: &Value<'_>, names: &Names) -> Parsed<Vec<Expectation>
     }])
 }
 
-/// Parses a table with a value for each of some members.
-fn by_member<T>(
-    table: &Value<'_>,
-    names: &Names,
-    read: impl Fn(&Value<'_>) -> Parsed<T>,
-) -> Parsed<Vec<(HostId, T)>> {
-    let entry =
-        |(name, value): &(String, _)| Ok((names.one(name, value, &table.what)?, read(value)?));
-    some_entries(table)?.iter().map(entry).collect()
+/// Parses members, each with the host whose address it has.
+fn addresses(table: &Value<'_>, names: &Names) -> Parsed<Vec<(HostId, HostId)>> {
+    let mut members = Vec::new();
+    for (name, value) in some_entries(table)? {
+        let host = |name| names.one(name, &value, "addresses");
+        members.push((host(&name)?, host(value.text()?)?));
+    }
+    Ok(members)
+}
+
+/// Parses members with their tags. A single name overrides a group.
+fn tags_of_members(table: &Value<'_>, names: &Names) -> Parsed<Vec<(HostId, Tags)>> {
+    let entries = some_entries(table)?;
+    let alone = BTreeSet::from_iter(entries.iter().filter_map(|(name, _)| names.find(name)));
+    let mut members = Vec::new();
+    for (name, value) in &entries {
+        let mut hosts = names.some(name, value, "tags")?;
+        if names.find(name).is_none() {
+            hosts.retain(|host| !alone.contains(host));
+        }
+        budget::copies(value, hosts.len())?;
+        let tags = tags(value)?;
+        members.extend(hosts.into_iter().map(|host| (host, tags.clone())));
+    }
+    Ok(members)
+}
+
+/// Parses `traffic`, which has an expectation for each of its limits.
+fn traffic(value: &Value<'_>) -> Parsed<Vec<Expectation>> {
+    let table = value.table()?;
+    let mut limits = Vec::new();
+    for (key, unit) in [
+        ("max_packets", TrafficUnit::Packets),
+        ("max_connections", TrafficUnit::Connections),
+    ] {
+        if let Some(max) = table.number(key, 0, i64::MAX)? {
+            limits.push(Expectation::Traffic(unit, max));
+        }
+    }
+    table.finish()?;
+    if limits.is_empty() {
+        return Err(value.error("traffic needs max_packets or max_connections"));
+    }
+    Ok(limits)
 }
 
 /// Members with statuses.

@@ -15,6 +15,7 @@ mod budget;
 mod cluster;
 mod commands;
 mod expects;
+mod joins;
 mod moves;
 mod pasted;
 pub(super) mod read;
@@ -23,6 +24,7 @@ mod settings;
 mod steps;
 mod tunables;
 
+pub use agent_config::replaced_configs;
 pub(super) use cluster::scenario;
 pub use read::{Problem, ScenarioError};
 pub use settings::effective;

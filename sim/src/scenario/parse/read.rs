@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
@@ -90,6 +91,8 @@ pub(crate) struct Source<'a> {
     pub(crate) text: &'a str,
     /// The paths that `agent_config` may have. `None` allows all.
     pub(super) readable: Option<&'a [String]>,
+    /// The files of `--previous`.
+    pub(super) previous: &'a [PathBuf],
     /// The doubtful values so far, each with its line.
     doubts: RefCell<Vec<(usize, Doubt)>>,
     /// The offsets of the line breaks.
@@ -104,6 +107,7 @@ impl<'a> Source<'a> {
             file,
             text,
             readable: None,
+            previous: &[],
             doubts: RefCell::new(Vec::new()),
             breaks: text.match_indices('\n').map(|(offset, _)| offset).collect(),
             spent: Cell::new(0),
@@ -260,7 +264,11 @@ impl<'a> Table<'a> {
     pub(crate) fn need(&self, key: &'static str) -> Parsed<Value<'a>> {
         self.take(key).ok_or_else(|| {
             let mut entries = self.entries().into_iter();
-            match entries.find(|(name, _)| name.eq_ignore_ascii_case(key)) {
+            // Two short keys that differ in one letter can both be valid, like `at` and `as`.
+            let typos = usize::from(key.len() > 3);
+            let is_misspelt =
+                |name: &str| strsim::damerau_levenshtein(&name.to_lowercase(), key) <= typos;
+            match entries.find(|(name, _)| is_misspelt(name)) {
                 Some((name, value)) => value.error(Problem::UnknownKey {
                     key: name,
                     table: self.what.clone(),
@@ -419,6 +427,9 @@ impl<'a> Value<'a> {
         if self.is_text() {
             return Ok(vec![read(self.text()?, self)?]);
         }
+        if !self.is_list() {
+            return Err(self.wanted("a string or a list"));
+        }
         let texts = self.each(|item| Ok((item.text()?, item)))?;
         texts.iter().map(|(text, item)| read(text, item)).collect()
     }
@@ -436,19 +447,31 @@ fn kind(value: &DeValue<'_>) -> &'static str {
     }
 }
 
-/// Returns a hint for an error: the most similar valid word, if there is one, and all valid words.
+/// Maximum number of valid words in an error message.
+const LISTED_MAX: usize = 40;
+/// A shorter word is the beginning of too many others.
+const PREFIX_MIN: usize = 4;
+
+/// Returns a hint for an error: the most similar valid word, if there is one, and all valid words
+/// unless they are too many.
 pub(crate) fn hint<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let known = Vec::from_iter(known);
     let wrong = wrong.to_lowercase();
-    let near = known
+    let distances = known
         .iter()
-        .map(|word| (strsim::levenshtein(&wrong, &word.to_lowercase()), *word))
-        .min();
-    let list = known.join(", ");
-    match near {
-        Some((far, word)) if far <= 2 && far < word.len() => {
-            format!("; did you mean \"{word}\"? Expected: {list}")
-        }
-        _ => format!("; expected: {list}"),
+        .map(|word| (strsim::levenshtein(&wrong, &word.to_lowercase()), *word));
+    let misspelt = distances
+        .clone()
+        .min()
+        .filter(|&(far, word)| far <= 2 && far < word.len());
+    let prefix = wrong.replace('-', "_");
+    let longer =
+        distances.filter(|(_, word)| prefix.len() >= PREFIX_MIN && word.starts_with(&prefix));
+    let list = (known.len() <= LISTED_MAX).then(|| known.join(", "));
+    match (misspelt.or_else(|| longer.min()), list) {
+        (Some((_, word)), Some(list)) => format!("; did you mean \"{word}\"? Expected: {list}"),
+        (Some((_, word)), None) => format!("; did you mean \"{word}\"?"),
+        (None, Some(list)) => format!("; expected: {list}"),
+        (None, None) => "; see `sim help scenario`".to_owned(),
     }
 }

@@ -58,7 +58,7 @@ const VERBS: &[(&str, Form)] = &[
     ("restart", NodesOrKeys(restarts::restart)),
     ("rolling", NodesOrKeys(restarts::rolling)),
     ("move", NodesOrKeys(moves::step)),
-    ("pause", Nodes(Verb::Pause)),
+    ("pause", Any(pause)),
     ("resume", Nodes(Verb::Resume)),
     ("join", Keys(commands::join)),
     ("leave", NodesOrKeys(leave)),
@@ -195,7 +195,12 @@ fn groups(value: &Value<'_>, names: &Names, verb: &str) -> Parsed<Vec<Vec<HostId
         groups[rest] = others;
     }
     let mut seen = std::collections::BTreeSet::new();
-    if groups.len() < 2 || groups.iter().flatten().any(|host| !seen.insert(*host)) {
+    if groups.len() < 2 {
+        return Err(value.error(format!(
+            "{verb} needs at least two groups; add the group [\"*\"] for all other nodes"
+        )));
+    }
+    if groups.iter().flatten().any(|host| !seen.insert(*host)) {
         return Err(value.error(format!(
             "{verb} needs at least two groups, and no node may be in two of them"
         )));
@@ -229,6 +234,15 @@ fn heal(value: &Value<'_>, names: &Names) -> Parsed<Verb> {
             "invalid value of heal: expected \"all\" or groups such as [[\"a\"], [\"b\", \"c\"]]",
         )),
     }
+}
+
+fn pause(value: &Value<'_>, names: &Names) -> Parsed<Verb> {
+    if value.is_table() {
+        return Err(value.error(
+            "pause takes only nodes, as in pause = \"a\"; a later step with resume ends it",
+        ));
+    }
+    names.list(value, "pause").map(Verb::Pause)
 }
 
 fn crash(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<Verb> {

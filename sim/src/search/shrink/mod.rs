@@ -65,12 +65,13 @@ const SLACK: Duration = Duration::from_secs(60);
 
 /// Keys that say which nodes take part and how they find each other. They stay if the failure is an
 /// unmet expectation, because without one the scenario would describe another situation.
-const ROLES: [&str; 14] = [
+const ROLES: [&str; 15] = [
     "as",
     "down",
     "for",
     "from",
     "join",
+    "join_targets",
     "key",
     "label",
     "like",

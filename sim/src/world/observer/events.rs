@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use villein_core::Level;
 use villein_core::command::Reply;
-use villein_core::event::{Event, MemberEventKind, MemberInfo, ShutdownReason, UserEvent};
+use villein_core::event::{Event, MemberEventKind, MemberInfo, UserEvent};
 use villein_core::io::RequestId;
 use villein_core::log::Log;
 use villein_core::types::Name;
@@ -14,7 +14,7 @@ use villein_core::types::Name;
 use super::Observer;
 use crate::check::{Broken, INVARIANTS_HOLD};
 use crate::describe::reply::ReplyLine;
-use crate::describe::words;
+use crate::describe::words::{self, ExitReason};
 use crate::results::history::SpreadId;
 use crate::results::timeline::{Entry, Place};
 use crate::scenario::HostId;
@@ -94,7 +94,7 @@ impl Observer<'_> {
                 let checked = self.checkers.asked(host, query.key);
                 self.check(world.schedule, host, checked);
             }
-            Event::Shutdown(reason) => self.on_shutdown(world, host, *reason),
+            Event::Shutdown(reason) => self.on_shutdown(world, host, (*reason).into()),
         }
     }
 
@@ -256,8 +256,8 @@ impl Observer<'_> {
 
     /// Records that a node asks to be stopped. Expectations do not count it if an attacker can be
     /// the reason, but then the node must have been out of touch with most members.
-    fn on_shutdown(&mut self, world: WorldState<'_>, host: HostId, reason: ShutdownReason) {
-        if self.scenario.has_attacker() {
+    pub(crate) fn on_shutdown(&mut self, world: WorldState<'_>, host: HostId, reason: ExitReason) {
+        if self.scenario.has_attacker() && reason != ExitReason::StartJoinFailed {
             let checked = world.outvoted(host, self.joined.get(&host));
             self.check(world.schedule, host, checked);
         } else {

@@ -41,7 +41,7 @@ use crate::results::digest::RunHasher;
 use crate::results::history::History;
 use crate::results::recordings::{Given, Recordings};
 use crate::results::timeline::{EntrySink, Timeline};
-use crate::scenario::{Expectation, HostId, Scenario};
+use crate::scenario::{Expectation, HostId, Scenario, TrafficUnit};
 use crate::world::convergence::Agreement;
 use crate::world::deliveries::{Deliveries, Owed};
 use crate::world::handlers::Exit;
@@ -345,6 +345,7 @@ impl<'a> Observer<'a> {
         if let Some(meter) = &mut self.meter {
             meter.datagram(activity, bytes);
         }
+        self.on_traffic(schedule, host, TrafficUnit::Packets);
         let most = self.scenario.nodes[host.index()].swim.packet_bytes + CHECKSUM;
         let checked = self.checkers.datagram(bytes.len(), most);
         if checked.is_err() && !may_be_large() {
@@ -353,6 +354,11 @@ impl<'a> Observer<'a> {
         if let Some(history) = &mut self.history {
             history.packet_sent(schedule.scenario_time(), bytes.len());
         }
+    }
+
+    /// Counts a packet or a connection for the expectations.
+    pub(crate) fn on_traffic(&mut self, schedule: &Schedule, host: HostId, unit: TrafficUnit) {
+        self.judge.on_traffic(schedule.scenario_time(), host, unit);
     }
 
     /// Records a write to a stream. `is_open` is `false` if the stream has ended meanwhile.

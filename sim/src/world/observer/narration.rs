@@ -54,6 +54,11 @@ impl Observer<'_> {
 
     /// Adds a timeline entry other than a step.
     pub(super) fn record(&mut self, schedule: &Schedule, entry: Entry) {
+        self.record_as(schedule, entry, None);
+    }
+
+    /// Adds such an entry. In the story, `folded` takes the place of its text.
+    fn record_as(&mut self, schedule: &Schedule, entry: Entry, folded: Option<&str>) {
         let now = schedule.scenario_time();
         // A member that was forgotten can return with the same incarnation.
         if let Some(narration) = &mut self.narration
@@ -69,8 +74,11 @@ impl Observer<'_> {
         let is_shown =
             self.scenario.selection.has(now) && entry.is_shown(self.scenario, &self.guests);
         if self.narration.is_some()
-            && let Some((host, topic)) = Topic::of(&entry)
+            && let Some((host, mut topic)) = Topic::of(&entry)
         {
+            if let Some(text) = folded {
+                text.clone_into(&mut topic.text);
+            }
             self.add_to_stories(schedule, host, topic, is_shown);
         }
         if let Some(history) = &mut self.history {
@@ -110,11 +118,6 @@ impl Observer<'_> {
     pub(crate) fn on_step(&mut self, schedule: &Schedule, verb: &Verb, series: Option<Series>) {
         let now = schedule.scenario_time();
         let text = words::verb(self.scenario, verb);
-        // The unfolded timeline shows a command together with its reply.
-        let is_entry = !matches!(
-            verb,
-            Verb::Command { .. } | Verb::Leave { .. } | Verb::Key { .. }
-        );
         let is_shown = self.scenario.selection.has(now);
         let of_page = self.history.as_mut().map(|it| &mut it.story);
         let of_text = self
@@ -128,10 +131,10 @@ impl Observer<'_> {
                 None => story.add(now, verb.nodes()[0], Topic::new(Kind::Turn, &text)),
             }
         }
-        if is_entry && let Some(history) = &mut self.history {
+        if let Some(history) = &mut self.history {
             history.record(now, Entry::Step { text: text.clone() });
         }
-        if is_entry && is_shown {
+        if is_shown {
             if let Some(entries) = &mut self.entries {
                 let text = words::abbreviated_verb(self.scenario, verb);
                 entries(now, &Entry::Step { text });
@@ -153,8 +156,11 @@ impl Observer<'_> {
             };
             self.add_topic(schedule, host, stable);
         }
-        let text = line.text;
-        self.record(schedule, Entry::Reply { host, text });
+        let text = line.text.clone();
+        self.record_as(schedule, Entry::Reply { host, text }, Some(line.folded()));
+        if let Some(text) = line.remark {
+            self.record(schedule, Entry::Remark { host, text });
+        }
     }
 
     /// Keeps the start of a process with this name as evidence, or without one, the end.

@@ -142,11 +142,14 @@ impl Observer<'_> {
                 ExpectCheck::new(world, &self.judge, &self.deliveries, index).has_happened(only)
             }
         };
-        let reached = &mut self.judge.watches[index].reached;
-        if !holds {
-            *reached = None;
-        } else if reached.is_none() {
-            *reached = Some(world.schedule.scenario_time());
+        let (watch, now) = (
+            &mut self.judge.watches[index],
+            world.schedule.scenario_time(),
+        );
+        if holds {
+            watch.reached.get_or_insert(now);
+        } else if let Some(since) = watch.reached.take() {
+            watch.held = Some(since..now);
         }
     }
 }

@@ -1,0 +1,73 @@
+//! Compares two versions of a configuration, for `sim run --previous`.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+use villein_daemon::config::{Mark, Setting};
+
+use super::read::{Taken, load, plain};
+use crate::scenario::EDITIONS;
+
+/// A setting whose value differs.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Change {
+    /// Its key, such as `gossip.probe_interval`.
+    pub setting: String,
+    /// The old value and the new one, unless they may have a secret.
+    pub values: Option<[String; 2]>,
+    /// `false` if no scenario can notice that the new value is wrong.
+    pub is_testable: bool,
+}
+
+/// Returns the differences between two lists of files and directories.
+///
+/// # Errors
+/// A file is unreadable or invalid.
+pub fn changes(old: &[PathBuf], new: &[PathBuf]) -> Result<Vec<Change>, String> {
+    let (old, new) = (load(old)?.settings, load(new)?.settings);
+    let mut changes = Vec::new();
+    for ((setting, old), (_, new)) in old.values().zip(new.values()) {
+        if old == new {
+            continue;
+        }
+        let is_testable = is_testable(&setting, new.is_some());
+        let values = [old, new];
+        let is_secret = values
+            .iter()
+            .flatten()
+            .any(|it| may_be_secret(&setting, it));
+        let shown = |value: Option<Value>| value.as_ref().map_or_else(|| "unset".to_owned(), plain);
+        changes.push(Change {
+            setting: setting.path(),
+            values: (!is_secret).then(|| values.map(shown)),
+            is_testable,
+        });
+    }
+    Ok(changes)
+}
+
+fn is_testable(setting: &Setting, is_set: bool) -> bool {
+    let [.., newest] = &EDITIONS;
+    match (setting.key, Taken::of(setting, newest)) {
+        // These two are compared between the nodes.
+        ("encrypt_key" | "node_name", _) | (_, Taken::Value) => true,
+        // Whatever replaces a keyring is assumed to match it.
+        ("keyring_file", _) | (_, Taken::Nothing) => false,
+        (_, Taken::Presence) => !is_set,
+    }
+}
+
+fn may_be_secret(setting: &Setting, value: &Value) -> bool {
+    // Whatever is no plain address may be a command or a URL.
+    let is_address = |target: &Value| {
+        plain(target)
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || ".:-_+[]".contains(it))
+    };
+    match (setting.key, value) {
+        ("start_join" | "retry_join", Value::Array(targets)) => !targets.iter().all(is_address),
+        // A key or a token is easily written in the place of its file.
+        ("event_handlers" | "keyring_file" | "rpc_auth_file", _) => true,
+        _ => setting.is(Mark::Secret),
+    }
+}

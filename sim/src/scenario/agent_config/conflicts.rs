@@ -1,0 +1,163 @@
+//! Finds settings with which real agents could not form a cluster.
+//!
+//! Simulated nodes have the names of the scenario, and addresses and a port of the simulator's
+//! choosing. A run would therefore pass with a file that gives all hosts one name, so such files are
+//! refused before it.
+
+use std::collections::BTreeMap;
+
+use super::{AgentConfig, Target};
+use crate::scenario::{NodeSpec, Scenario, Start, host_at};
+
+const PER_HOST: &str =
+    "Remove it, or move it to a file that each host has for itself, and test only the shared files";
+
+/// The name and the address that some files give to an agent.
+#[derive(Debug)]
+pub(super) struct Identity {
+    /// Empty if it is the name of the host.
+    pub(super) name: String,
+    /// `None` if it depends on the host.
+    pub(super) address: Option<FixedAddress>,
+    pub(super) chooses_address: bool,
+    pub(super) bind_port: u16,
+    pub(super) advertised_port: u16,
+}
+
+#[derive(Debug)]
+pub(super) struct FixedAddress {
+    /// The setting that it comes from.
+    pub(super) key: &'static str,
+    pub(super) host: String,
+    pub(super) is_loopback: bool,
+}
+
+/// Returns the first problem, with its consequence and a remedy.
+pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
+    let mut used = Used::default();
+    // A fault of the previous configuration must not fail the edit that fixes it.
+    for node in scenario.nodes.iter().filter(|it| !it.has_previous_config) {
+        let Some(config) = &node.agent_config else {
+            continue;
+        };
+        let files = &config.files;
+        if let Some(refusal) = &config.refusal {
+            return Err(format!("no agent would start with {files}: {refusal}"));
+        }
+        if scenario.nodes.len() > 1 {
+            let in_files = |problem| format!("{files}: {problem}");
+            used.add(&node.name, &config.identity).map_err(in_files)?;
+            check_joins(scenario, node, config).map_err(in_files)?;
+        }
+    }
+    Ok(())
+}
+
+/// The names and addresses so far, each with its node.
+#[derive(Default)]
+struct Used<'a> {
+    names: BTreeMap<&'a str, &'a str>,
+    addresses: BTreeMap<(&'a str, u16), &'a str>,
+}
+
+impl<'a> Used<'a> {
+    fn add(&mut self, node: &'a str, identity: &'a Identity) -> Result<(), String> {
+        let name = &identity.name;
+        if !name.is_empty()
+            && let Some(other) = self.names.insert(name, node)
+        {
+            return Err(format!(
+                "node_name gives {other} and {node} the same name, {name:?}, so only one of them could be a member. {PER_HOST}"
+            ));
+        }
+        let Some(FixedAddress {
+            key,
+            host,
+            is_loopback,
+        }) = &identity.address
+        else {
+            return Ok(());
+        };
+        if *is_loopback {
+            return Err(format!(
+                "{key} is {host}, on the loopback interface, so no other host could reach the agent. Remove it to use the host's own address"
+            ));
+        }
+        match self
+            .addresses
+            .insert((host, identity.advertised_port), node)
+        {
+            Some(other) => Err(format!(
+                "{key} gives {other} and {node} the same address, {host}, so only one of them could be reached. {PER_HOST}"
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Checks that each way in which a node joins can reach one of the nodes that it is meant to.
+fn check_joins(scenario: &Scenario, node: &NodeSpec, config: &AgentConfig) -> Result<(), String> {
+    let retries = node.serf.retry_join.iter().flat_map(|it| &it.targets);
+    let mut seeds = Vec::new();
+    for target in retries.chain(&node.start_join) {
+        let addr = target.to_string().parse().ok();
+        let host = addr.and_then(|addr| host_at(addr, scenario.nodes.len()));
+        seeds.extend(host.map(|host| &scenario.nodes[host.index()]));
+    }
+    if scenario.start == Start::Join && !node.joins_by_itself() {
+        seeds.extend(scenario.nodes.iter().find(|it| it.label == node.label));
+    }
+    check_targets("start_join", &config.start_join, node, &seeds)?;
+    let of_file = check_targets("retry_join", &config.retry_join, node, &seeds);
+    // A join that the scenario supplies stands for a flag or a command, whose targets have no port.
+    if !config.joins() || (node.has_own_retry_join && of_file.is_err()) {
+        let own_port = [Target::Port(config.identity.bind_port)];
+        return check_targets("retry_join", &own_port, node, &seeds);
+    }
+    of_file
+}
+
+fn check_targets(
+    key: &str,
+    targets: &[Target],
+    node: &NodeSpec,
+    seeds: &[&NodeSpec],
+) -> Result<(), String> {
+    let mut ports = Vec::new();
+    for target in targets {
+        match target {
+            Target::AnyPort => return Ok(()),
+            Target::Port(port) => ports.push(*port),
+            Target::Useless(_) => {}
+        }
+    }
+    let Some(dialled) = ports.first() else {
+        return match targets.first() {
+            Some(Target::Useless(what)) => Err(format!(
+                "no target of {key} leads to another host, so a new host could not join. The first one is {what}"
+            )),
+            _ => Ok(()),
+        };
+    };
+    let mut first_miss = None;
+    for seed in seeds {
+        let Some(AgentConfig {
+            identity, files, ..
+        }) = seed.agent_config.as_deref()
+        else {
+            return Ok(());
+        };
+        if ports.contains(&identity.bind_port) || ports.contains(&identity.advertised_port) {
+            return Ok(());
+        }
+        first_miss.get_or_insert((&seed.name, identity.bind_port, files));
+    }
+    match first_miss {
+        Some((seed, port, files)) => Err(format!(
+            "{} would join at port {dialled}, but {seed} listens on port {port} (with {files}), so a new host could not join. \
+             A target without a port gets that of bind. Add a target with :{port} to {key}",
+            node.name
+        )),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,93 @@
+//! Decides how each node joins by itself: as the scenario's `retry_join` says, or as its
+//! `agent_config` does. The addresses in those files mean nothing here, so `join_targets` says which
+//! nodes they stand for.
+
+use std::collections::BTreeMap;
+
+use villein_core::JoinTarget;
+use villein_core::config::RetryJoin;
+
+use super::read::{Parsed, Table, Value};
+use super::{Names, budget};
+use crate::scenario::{Edition, HostId, NodeSpec, addr};
+use crate::units::SECOND;
+
+/// Parses a `retry_join`, of which this many `nodes` get a copy. Returns the function that gives a
+/// node its copy, with the defaults of its `agent_config`.
+pub(super) fn retry_join(
+    value: &Value<'_>,
+    names: &Names,
+    nodes: usize,
+) -> Parsed<impl Fn(&mut NodeSpec) + use<>> {
+    if !value.is_table() {
+        return Err(value.error("retry_join must be a table, such as { targets = [\"a\"] }"));
+    }
+    value.whole(|table| {
+        let targets = names.targets(&table.need("targets")?)?;
+        budget::spend(value, targets.len() as u64 * nodes as u64)?;
+        let interval = table.duration("interval")?;
+        let max = table.number("max", 0, u32::MAX.into())?;
+        let replay = table.read("replay", |value| value.flag())?;
+        Ok(move |node: &mut NodeSpec| {
+            let config = node.agent_config.as_deref();
+            node.options.replay &= config.is_none() || replay != Some(false);
+            node.has_own_retry_join = true;
+            node.serf.retry_join = Some(RetryJoin {
+                targets: targets.clone(),
+                interval: interval
+                    .unwrap_or_else(|| config.map_or(30 * SECOND, |it| it.retry_interval)),
+                max: max.unwrap_or_else(|| config.map_or(0, |it| it.retry_max)),
+                replay: replay.unwrap_or(false),
+            });
+        })
+    })
+}
+
+/// Parses `join_targets`, of which this many `nodes` get a copy.
+pub(super) fn targets(
+    table: &Table<'_>,
+    names: &Names,
+    nodes: usize,
+    edition: &Edition,
+) -> Parsed<Option<Vec<JoinTarget>>> {
+    table.read("join_targets", |value| {
+        if !edition.obeys_agent_config {
+            return Err(value.error("join_targets needs edition = 2 in [run]"));
+        }
+        let targets = names.targets(&value)?;
+        if targets.is_empty() {
+            return Err(value.error("join_targets needs at least one node"));
+        }
+        budget::spend(&value, targets.len() as u64 * nodes as u64)?;
+        Ok(targets)
+    })
+}
+
+/// Gives the nodes the joins of their files. Without `join_targets`, those lead to the targets of the
+/// scenario's `retry_join`, or else to the first node with the same label.
+pub(super) fn apply_agent_configs(nodes: &mut [NodeSpec]) {
+    let mut firsts = BTreeMap::new();
+    for (host, node) in (0..).map(HostId).zip(nodes) {
+        let first = *firsts.entry(node.label.clone()).or_insert(host);
+        let Some(config) = &node.agent_config else {
+            continue;
+        };
+        let targets = match (&node.join_targets, &node.serf.retry_join) {
+            (Some(targets), _) | (None, Some(RetryJoin { targets, .. })) => targets.clone(),
+            (None, None) => vec![addr(first).to_string().as_str().into()],
+        };
+        if !config.start_join.is_empty() {
+            node.start_join.clone_from(&targets);
+        }
+        // mDNS is modelled as a retry-join that never gives up.
+        let retries = !config.retry_join.is_empty();
+        if (retries || config.discovers) && !node.has_own_retry_join {
+            node.serf.retry_join = Some(RetryJoin {
+                targets,
+                interval: config.retry_interval,
+                max: if retries { config.retry_max } else { 0 },
+                replay: false,
+            });
+        }
+    }
+}
