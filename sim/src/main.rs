@@ -17,6 +17,7 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
+    Init(commands::init::Init),
     Run(commands::run::RunArgs),
     Serve(commands::serve::Serve),
     Sweep(commands::sweep::Sweep),
@@ -68,6 +69,7 @@ fn main() -> ExitCode {
     let args = Args::try_parse()
         .unwrap_or_else(|error| explain_single_dash(&error).unwrap_or(error).exit());
     let result = match args.command {
+        Command::Init(init) => init.execute(),
         Command::Run(run) => run.execute(),
         Command::Serve(serve) => serve.execute(),
         Command::Sweep(sweep) => sweep.execute(),

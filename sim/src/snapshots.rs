@@ -32,7 +32,12 @@ pub fn snapshot(path: impl AsRef<Path>) -> Result<String, SnapshotError> {
         report: error.to_string(),
         exit_code: 2,
     })?;
-    take(&scenario, scenario.seed, Plays::of(&scenario, 2), &|_| {}).map(|taken| taken.text)
+    take(&scenario, scenario.seed, Plays::of(&scenario, 2), &|_| {})
+        .map(|taken| taken.text)
+        .map_err(|failed| SnapshotError {
+            report: failed.report,
+            exit_code: failed.exit_code,
+        })
 }
 
 /// Why a scenario has no snapshot. Both `Display` and `Debug` print what `sim run` would, so that a
@@ -64,6 +69,19 @@ impl fmt::Debug for SnapshotError {
 
 impl std::error::Error for SnapshotError {}
 
+/// A run that has failed, and so has no snapshot.
+#[derive(Debug)]
+pub struct FailedRun {
+    /// Its seed.
+    pub seed: u64,
+    /// Its first failure, in one line.
+    pub summary: String,
+    /// What `sim run` prints for it.
+    pub report: String,
+    /// The code with which `sim run` exits.
+    pub exit_code: u8,
+}
+
 /// A snapshot, and the runs that have given it.
 #[derive(Debug)]
 pub struct Taken {
@@ -86,17 +104,21 @@ pub fn take(
     seed: u64,
     plays: Plays,
     progress: &dyn Fn(Time),
-) -> Result<Taken, SnapshotError> {
+) -> Result<Taken, FailedRun> {
     // Nothing of a failed play is used again.
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         play_collecting(scenario, seed, plays, Collectors::default(), progress)
     }));
-    let outcome = outcome.map_err(|_| SnapshotError {
-        report: report::panicked(scenario, seed),
+    let outcome = outcome.map_err(|_| FailedRun {
+        seed,
+        summary: "the core panicked".to_owned(),
+        report: report::panicked(scenario, seed) + "\n",
         exit_code: 101,
     })?;
     if outcome.verdict != Verdict::AsExpected {
-        return Err(SnapshotError {
+        return Err(FailedRun {
+            seed,
+            summary: report::summary(scenario, &outcome),
             report: report::text(scenario, &outcome),
             exit_code: outcome.verdict.exit_code(),
         });
@@ -155,7 +177,7 @@ pub fn take_all(
     threads: usize,
     stop: &AtomicBool,
     each: &(dyn Fn(u64) + Sync),
-) -> Result<Vec<Taken>, SnapshotError> {
+) -> Result<Vec<Taken>, FailedRun> {
     let mut results = BTreeMap::new();
     work(
         seeds,

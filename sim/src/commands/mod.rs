@@ -15,8 +15,12 @@ use villein_sim::scenario::Scenario;
 
 pub(crate) mod completion;
 pub(crate) mod experiment;
+mod file_result;
+pub(crate) mod init;
+mod junit;
 pub(crate) mod merge;
 mod notation;
+mod previous;
 mod progress;
 pub(crate) mod replay;
 pub(crate) mod run;
@@ -107,4 +111,8 @@ fn check_repeats(option: &str, settings: &[String]) -> Result<(), String> {
         )),
         None => Ok(()),
     }
+}
+
+fn unwritable(path: &Path, error: &std::io::Error) -> String {
+    format!("{}: the report cannot be written: {error}", path.display())
 }

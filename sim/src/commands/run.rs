@@ -7,19 +7,22 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use villein_core::Time;
 use villein_sim::play::{Collectors, Plays, panic_message, play_collecting};
 use villein_sim::report::html::{self, Ending};
-use villein_sim::report::{self, JsonReport};
+use villein_sim::report::{self, JsonReport, json_line};
 use villein_sim::results::history::{History, NODES_MAX};
 use villein_sim::scenario::{Flag, Scenario, effective};
 use villein_sim::search::trials::{self, trials};
-use villein_sim::{Seconds, escaped, snapshots};
+use villein_sim::{Seconds, snapshots};
 
+use super::file_result::{FileResult, Status};
+use super::junit::JunitFile;
 use super::progress::Progress;
 use super::turns::{self, Turn};
-use super::{snapshot, suggest, suite};
+use super::{previous, snapshot, suggest, suite, unwritable};
 
 /// The scenario that `--example` prints.
 const EXAMPLE: &str = include_str!("example.toml");
@@ -48,7 +51,8 @@ const AHEAD_BYTES_MAX: usize = 8 << 20;
   sim run incident.toml --node c --from 30s --to 35s --packets
   sim run power.toml --suggest >> power.toml
   sim run tests/gossip --seeds 0..100
-  sim run tests/gossip --snapshot=check")]
+  sim run tests/gossip --snapshot=check
+  sim run tests --seeds 0..5 --snapshot=check --previous old.json --junit sim.xml")]
 pub(crate) struct RunArgs {
     /// Scenario files, or directories to search for *.toml.
     #[arg(required_unless_present = "example")]
@@ -94,10 +98,16 @@ pub(crate) struct RunArgs {
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
     /// Compare the snapshot of each NAME.toml with NAME.snap, or write that file.
-    #[arg(long, value_enum, value_name = "MODE", conflicts_with = "format")]
+    #[arg(long, value_enum, value_name = "MODE")]
     snapshot: Option<snapshot::Mode>,
+    /// The deployed configuration, for the nodes with `previous = true`: a file or directory. Repeat it for several.
+    #[arg(long, value_name = "OLD.json")]
+    previous: Vec<PathBuf>,
+    /// Also write the results as JUnit XML, with a test case for each scenario.
+    #[arg(long, value_name = "OUT.xml")]
+    junit: Option<PathBuf>,
     /// Print expectations with deadlines to append to the scenario. Exits with 1 if a step comes too early.
-    #[arg(long, conflicts_with_all = ONE_SEED, conflicts_with_all = ["against", "snapshot", "format"])]
+    #[arg(long, conflicts_with_all = ONE_SEED, conflicts_with_all = ["against", "snapshot", "format", "junit"])]
     suggest: bool,
     /// Also write an HTML page with the member list of each node over time.
     #[arg(long, value_name = "OUT.html", value_parser = super::report_path())]
@@ -150,15 +160,19 @@ impl RunArgs {
         } else {
             Arc::default()
         };
+        let junit = self.junit.as_deref().map(JunitFile::create).transpose()?;
         if self.snapshot.is_some() {
             suite::warn_of_orphans(&self.files)?;
         }
-        let code = match &suite::files(&self.files)?[..] {
-            [file] => turns::run(1, 1, |turn| self.run_file(file, &stop, turn)).remove(0)?,
-            _ if self.suggest => return Err("--suggest takes one scenario".into()),
-            files => self.run_suite(files, &stop)?,
-        };
-        Ok(ExitCode::from(code))
+        let files = suite::files(&self.files)?;
+        self.check_file_count(files.len())?;
+        let changes = self.print_changes(&files);
+        let results = self.run_suite(&files, &stop);
+        if let Some(junit) = junit {
+            junit.write(&files, &results, &changes)?;
+        }
+        let codes = results.iter().map(|it| it.exit_code.unwrap_or(1));
+        Ok(ExitCode::from(codes.max().unwrap_or(0)))
     }
 
     const fn has_many_seeds(&self) -> bool {
@@ -171,6 +185,11 @@ impl RunArgs {
 
     /// Refuses the options that a snapshot would have to ignore.
     fn check_snapshot_options(&self) -> Result<(), String> {
+        if self.snapshot.is_some() && self.format == Format::Snapshot {
+            return Err(
+                "--snapshot cannot be used with --format=snapshot, which only prints one".into(),
+            );
+        }
         let mut options = Vec::from_iter(self.timeline_flags().iter().map(|it| it.option));
         options.extend(self.against.first().map(|_| "--against"));
         options.extend(self.report.as_ref().map(|_| "--report"));
@@ -220,52 +239,113 @@ impl RunArgs {
             .collect()
     }
 
-    /// Runs all files, even after a failure. Returns the highest exit code.
-    fn run_suite(&self, files: &[PathBuf], stop: &AtomicBool) -> Result<u8, String> {
-        if self.report.is_some() {
-            return Err(format!("--report takes one scenario, not {}", files.len()));
+    /// Refuses several files with an option that is about one.
+    fn check_file_count(&self, count: usize) -> Result<(), String> {
+        match count {
+            1 => Ok(()),
+            _ if self.suggest => Err("--suggest takes one scenario".into()),
+            _ if self.report.is_some() => Err(format!("--report takes one scenario, not {count}")),
+            _ if self.format == Format::Snapshot => Err(format!(
+                "--format=snapshot takes one scenario, not {count}; --snapshot=update writes a file for each"
+            )),
+            _ => Ok(()),
         }
-        if self.format == Format::Snapshot {
-            return Err(format!(
-                "--format=snapshot takes one scenario, not {}; --snapshot=update writes a file for each",
-                files.len()
-            ));
-        }
-        let print = |text: &str| {
-            if self.format == Format::Text {
-                super::print(text);
-            }
+    }
+
+    /// Prints the settings that differ from `--previous`, and returns them as text.
+    fn print_changes(&self, files: &[PathBuf]) -> String {
+        let Some(changes) = previous::compare(&self.previous, files, &self.set) else {
+            return String::new();
         };
+        let text = previous::text(&changes);
+        match self.format {
+            Format::Json => {
+                for change in &changes {
+                    super::print(&json_line(&previous::record(change)));
+                }
+            }
+            Format::Text if !self.suggest => super::print(&text),
+            // Standard output is meant for a file.
+            Format::Text | Format::Snapshot => eprint!("{text}"),
+        }
+        text
+    }
+
+    /// Runs all files, even after a failure, and prints their results.
+    fn run_suite(&self, files: &[PathBuf], stop: &AtomicBool) -> Vec<FileResult> {
+        let has_summary = files.len() > 1 && self.format == Format::Text;
         // Seeds use all cores by themselves.
         let threads = if self.has_many_seeds() {
             1
         } else {
             super::threads(self.jobs)
         };
-        let codes = turns::run(files.len(), threads, |turn| {
-            if stop.load(Ordering::SeqCst) {
-                return None;
-            }
-            let result = self.run_file(&files[turn.index], stop, turn);
+        let results = turns::run(files.len(), threads, |turn| {
+            let (file, began) = (&files[turn.index], Instant::now());
+            let mut result = if stop.load(Ordering::SeqCst) {
+                FileResult::default()
+            } else {
+                self.run_file(file, stop, turn)
+                    .unwrap_or_else(|error| self.invalid(file, error))
+            };
+            result.took = began.elapsed();
             turn.wait();
-            let code = result.unwrap_or_else(|error| {
-                eprintln!("{}", escaped(&error));
-                2
-            });
-            // A snapshot that passes takes only one line.
-            if self.snapshot.is_none() || code != 0 || turn.index + 1 == files.len() {
-                print("\n");
+            self.print_result(file, &result);
+            let ends_paragraph = match result.status() {
+                // A snapshot that passes takes only one line.
+                Status::Passed => self.snapshot.is_none() || turn.index + 1 == files.len(),
+                Status::Failed | Status::Invalid => true,
+                Status::NotRun => false,
+            };
+            if has_summary && ends_paragraph {
+                super::print("\n");
             }
-            Some(code)
+            // Reports can be large, and only JUnit needs those of failures again.
+            if self.junit.is_none() || result.status() == Status::Passed {
+                result.report = String::new();
+            }
+            result
         });
-        let codes = Vec::from_iter(codes.into_iter().flatten());
-        print(&suite::summary(files, &codes));
-        let is_incomplete = codes.len() < files.len();
-        Ok(codes.into_iter().fold(is_incomplete.into(), u8::max))
+        if has_summary {
+            super::print(&suite::summary(files, &results));
+        }
+        results
     }
 
-    /// Runs one file, and returns its exit code.
-    fn run_file(&self, path: &Path, stop: &AtomicBool, turn: &Turn<'_>) -> Result<u8, String> {
+    /// Returns the result of a file that could not be run.
+    fn invalid(&self, file: &Path, error: String) -> FileResult {
+        let (file, flags) = (file.to_string_lossy(), run_flags(&self.set, &self.previous));
+        let mut words = vec!["run", &file];
+        words.extend(flags.iter().flat_map(|flag| [flag.option, &flag.value]));
+        words.extend(self.snapshot.map(|_| "--snapshot=check"));
+        FileResult {
+            repeat: Some(report::command(words)),
+            ..FileResult::default().with_error(error)
+        }
+    }
+
+    fn print_result(&self, file: &Path, result: &FileResult) {
+        match self.format {
+            Format::Json => {
+                super::print(&json_line(&result.record(file)));
+                if let Some(last) = &result.last_record {
+                    super::print(&json_line(last));
+                }
+            }
+            // A printed snapshot is often redirected to a file, where an error would go unnoticed.
+            Format::Snapshot if result.status() != Status::Passed => eprint!("{}", result.report),
+            Format::Text | Format::Snapshot => super::print(&result.report),
+        }
+        eprint!("{}", result.errors);
+    }
+
+    /// Runs one file, in the mode that the options select.
+    fn run_file(
+        &self,
+        path: &Path,
+        stop: &AtomicBool,
+        turn: &Turn<'_>,
+    ) -> Result<FileResult, String> {
         let text = Scenario::read(path).map_err(|error| error.to_string())?;
         let load = |settings: &[String]| self.load(path, &text, &effective(settings));
         let mut scenarios = vec![load(&self.set)?];
@@ -277,7 +357,8 @@ impl RunArgs {
         }
         match (&self.seeds, &scenarios[..]) {
             (seeds, [scenario]) if self.suggest => {
-                suggest::print(scenario, seeds.clone(), super::threads(self.jobs))
+                let code = suggest::print(scenario, seeds.clone(), super::threads(self.jobs))?;
+                Ok(FileResult::new(code, ""))
             }
             (_, [scenario]) if self.takes_snapshots() => {
                 self.take_snapshot(path, scenario, stop, turn)
@@ -294,7 +375,8 @@ impl RunArgs {
             .iter()
             .map(|level| format!("logs={}", level.to_lowercase()));
         let all = Vec::from_iter(settings.iter().cloned().chain(level));
-        let parsed = Scenario::parse_with(&path.display().to_string(), text, &all);
+        let parsed =
+            Scenario::parse_rollout(&path.display().to_string(), text, &all, &self.previous);
         let mut scenario = parsed.map_err(|error| error.to_string())?;
         scenario.show_only(&self.nodes())?;
         let from = self.from.unwrap_or_default();
@@ -315,15 +397,9 @@ impl RunArgs {
         (selection.from, selection.to) = (from, self.to);
         selection.is_unfolded = self.timeline == Some(Timeline::Full);
         selection.has_packets = self.packets;
-        let set = |value: &String| Flag {
-            option: "--set",
-            value: value.clone(),
-        };
-        scenario.flags = settings
-            .iter()
-            .map(set)
-            .chain(self.timeline_flags())
-            .collect();
+        let is_rollout = scenario.nodes.iter().any(|it| it.has_previous_config);
+        scenario.flags = run_flags(settings, if is_rollout { &self.previous } else { &[] });
+        scenario.flags.extend(self.timeline_flags());
         Ok(scenario)
     }
 
@@ -334,7 +410,7 @@ impl RunArgs {
         scenario: &Scenario,
         stop: &AtomicBool,
         turn: &Turn<'_>,
-    ) -> Result<u8, String> {
+    ) -> Result<FileResult, String> {
         let taken = match self.seeds.clone() {
             Some(seeds) => {
                 let progress = Progress::new(seeds.end - seeds.start, "seeds");
@@ -353,22 +429,31 @@ impl RunArgs {
         turn.wait();
         if stop.load(Ordering::SeqCst) {
             eprintln!("interrupted: no snapshot was taken");
-            return Ok(1);
+            return Ok(FileResult::new(1, "interrupted"));
         }
-        let code = snapshot::conclude(self.snapshot, path, scenario, &taken)?;
+        let mut result = snapshot::conclude(self.snapshot, path, scenario, &taken)?;
         if let (Some(snapshot::Mode::Update), None, Ok(taken)) =
             (self.snapshot, &self.seeds, &taken)
         {
-            snapshot::warn_of_luck(scenario, &taken[0], super::threads(self.jobs));
+            result.errors.extend(snapshot::warning_of_luck(
+                scenario,
+                &taken[0],
+                super::threads(self.jobs),
+            ));
         }
-        Ok(code)
+        Ok(result)
     }
 
     fn plays(&self, scenario: &Scenario) -> Plays {
         Plays::of(scenario, super::threads(self.jobs))
     }
 
-    fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>, stop: &AtomicBool) -> u8 {
+    fn play_many(
+        &self,
+        scenarios: &[Scenario],
+        seeds: Range<u64>,
+        stop: &AtomicBool,
+    ) -> FileResult {
         let count = seeds.end - seeds.start;
         let progress = Progress::new(count, "seeds");
         let threads = super::threads(self.jobs);
@@ -376,22 +461,27 @@ impl RunArgs {
             progress.reach(done)
         });
         progress.finish();
-        super::print(&match self.format {
-            Format::Text | Format::Snapshot => trials::text(&results, &seeds),
-            Format::Json => trials::json(&results, &seeds)
-                .iter()
-                .map(|line| format!("{line}\n"))
-                .collect(),
-        });
-        let played = results[0].played;
-        let failed = &results[0].failed;
+        let (played, failed) = (results[0].played, results[0].failed.len());
+        let code = u8::from(failed > 0 || played < count);
+        let seed = trials::seed_to_inspect(&results[0]);
+        let mut result = FileResult {
+            report: trials::text(&results, &seeds),
+            repeat: seed.map(|seed| report::repeat(&scenarios[0], seed)),
+            ..FileResult::new(code, format!("{failed} of {played} seeds failed"))
+        };
         if played < count {
-            eprintln!("interrupted: these are the results of {played} of {count} seeds");
+            result.errors =
+                format!("interrupted: these are the results of {played} of {count} seeds\n");
         }
-        u8::from(!failed.is_empty() || played < count)
+        if self.format == Format::Json {
+            let mut records = trials::json(&results, &seeds);
+            result.last_record = records.pop();
+            super::print(&String::from_iter(records.iter().map(json_line)));
+        }
+        result
     }
 
-    fn play_one(&self, scenario: &Scenario, turn: &Turn<'_>) -> Result<u8, String> {
+    fn play_one(&self, scenario: &Scenario, turn: &Turn<'_>) -> Result<FileResult, String> {
         let seed = self.seed.unwrap_or(scenario.seed);
         let mut history = self.history(scenario)?;
         let stdout = || match turn.has_come() {
@@ -417,31 +507,36 @@ impl RunArgs {
             })
         }));
         turn.wait();
-        let code = match &played {
+        let mut result = match &played {
             Ok(outcome) => {
-                match json {
-                    Some(json) => json.end(outcome),
-                    None => super::print(&report::text(scenario, outcome)),
+                let code = outcome.verdict.exit_code();
+                let mut result = FileResult::new(code, report::summary(scenario, outcome));
+                if json.is_none() || code != 0 {
+                    result.report = report::text(scenario, outcome);
                 }
-                outcome.verdict.exit_code()
+                result.last_record = json.map(|json| json.end(outcome));
+                result
             }
-            Err(panic) => {
-                if let Some(json) = json {
-                    json.end_in_panic(seed, panic_message(panic.as_ref()));
-                }
-                eprintln!("{}", report::panicked(scenario, seed));
-                101
-            }
+            Err(panic) => FileResult {
+                last_record: json
+                    .map(|json| json.end_in_panic(seed, panic_message(panic.as_ref()))),
+                errors: report::panicked(scenario, seed) + "\n",
+                ..FileResult::new(101, "the core panicked")
+            },
         };
+        if result.status() == Status::Failed {
+            result.repeat = Some(report::repeat(scenario, seed));
+        }
         if let (Some(path), Some(history)) = (&self.report, &history) {
             let ending = match &played {
                 Ok(outcome) => Ending::Played(outcome),
                 Err(panic) => Ending::Panicked(panic_message(panic.as_ref())),
             };
-            std::fs::write(path, html::page(scenario, seed, history, ending))
-                .map_err(|error| unwritable(path, &error))?;
+            if let Err(error) = std::fs::write(path, html::page(scenario, seed, history, ending)) {
+                return Ok(result.with_error(unwritable(path, &error)));
+            }
         }
-        Ok(code)
+        Ok(result)
     }
 
     /// Creates the history for `--report`, if that is set. It also opens the file, so that a bad
@@ -474,8 +569,17 @@ impl RunArgs {
     }
 }
 
-fn unwritable(path: &Path, error: &std::io::Error) -> String {
-    format!("{}: the report cannot be written: {error}", path.display())
+/// Returns the options that change what happens in a scenario.
+fn run_flags(settings: &[String], previous: &[PathBuf]) -> Vec<Flag> {
+    let set = settings.iter().map(|setting| Flag {
+        option: "--set",
+        value: setting.clone(),
+    });
+    let previous = previous.iter().map(|path| Flag {
+        option: "--previous",
+        value: path.display().to_string(),
+    });
+    set.chain(previous).collect()
 }
 
 /// Shows the progress of `play`, unless an earlier scenario is still running.

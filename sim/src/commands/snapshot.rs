@@ -6,10 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use similar::TextDiff;
-use villein_sim::report::{repeat, run_command};
+use villein_sim::report::{agent_configs, repeat, run_command};
 use villein_sim::scenario::Scenario;
-use villein_sim::snapshots::{self, Taken};
-use villein_sim::{SnapshotError, escaped, escaped_lines};
+use villein_sim::snapshots::{self, FailedRun, Taken};
+use villein_sim::{escaped, escaped_lines};
+
+use super::file_result::FileResult;
 
 const FILE_BYTES_MAX: usize = 32 << 20;
 /// The shortest diff takes quadratic time. After this, a longer one will do.
@@ -23,47 +25,43 @@ pub(super) enum Mode {
     Update,
 }
 
-/// Checks or updates the file, or without a `mode`, prints the snapshot. Returns the exit code.
+/// Checks or updates the file. Without a `mode`, the snapshot is the report.
 pub(super) fn conclude(
     mode: Option<Mode>,
     path: &Path,
     scenario: &Scenario,
-    taken: &Result<Vec<Taken>, SnapshotError>,
-) -> Result<u8, String> {
-    // A printed snapshot is often redirected to a file, where an error would go unnoticed.
-    let report = |text: &str| match mode {
-        Some(_) => super::print(text),
-        None => eprint!("{text}"),
-    };
+    taken: &Result<Vec<Taken>, FailedRun>,
+) -> Result<FileResult, String> {
     let taken = match taken {
         Ok(taken) => taken,
-        Err(error) => {
-            report(&format!("{error}\n"));
-            return Ok(error.exit_code());
+        Err(failed) => {
+            return Ok(FileResult {
+                report: failed.report.clone(),
+                repeat: Some(repeat(scenario, failed.seed)),
+                ..FileResult::new(failed.exit_code, &failed.summary)
+            });
         }
     };
     for warning in &taken[0].warnings {
         eprintln!("{}", escaped(&format!("{}: {warning}", scenario.file)));
     }
-    if let Some(mode) = mode {
-        let comparison = compare(mode, path, scenario, taken)?;
-        report(&escaped_lines(comparison.lines));
-        return Ok(u8::from(!comparison.has_passed));
+    match mode {
+        Some(mode) => compare(mode, path, scenario, taken),
+        None => Ok(disagreement(scenario, taken).unwrap_or_else(|| FileResult {
+            report: taken[0].text.clone(),
+            ..FileResult::new(0, "the snapshot was printed")
+        })),
     }
-    if let Some(lines) = disagreement(scenario, taken) {
-        report(&escaped_lines(lines));
-        return Ok(1);
-    }
-    super::print(&taken[0].text);
-    Ok(0)
 }
 
-/// Warns if other seeds do not repeat a snapshot, which then records the luck of its own seed.
-pub(super) fn warn_of_luck(scenario: &Scenario, taken: &Taken, threads: usize) {
+/// Returns a warning if other seeds do not repeat a snapshot, which then records the luck of its own seed.
+pub(super) fn warning_of_luck(
+    scenario: &Scenario,
+    taken: &Taken,
+    threads: usize,
+) -> Option<String> {
     let snapshots::Repeats { seeds, others } = snapshots::repeat(scenario, taken, threads);
-    let Some((seed, other)) = others.first_key_value() else {
-        return;
-    };
+    let (seed, other) = others.first_key_value()?;
     let advice = match other.as_deref().map(|it| next_heading(&taken.text, it)) {
         None => format!("Seed {seed} fails an expectation or an invariant"),
         Some(Some(step)) => {
@@ -72,18 +70,15 @@ pub(super) fn warn_of_luck(scenario: &Scenario, taken: &Taken, threads: usize) {
         Some(None) => "Let the run last longer, or use expectations instead".to_owned(),
     };
     let range = format!("{}..{}", seeds.start, seeds.end);
-    eprint!(
-        "{}",
-        escaped_lines([
-            format!(
-                "{}: warning: the snapshot depends on chance: {} of {} other seeds have another result. {advice}. To compare them:",
-                scenario.file,
-                others.len(),
-                seeds.count()
-            ),
-            run_command(scenario, None, ["--snapshot=check", "--seeds", &range]),
-        ])
-    );
+    Some(escaped_lines([
+        format!(
+            "{}: warning: the snapshot depends on chance: {} of {} other seeds have another result. {advice}. To compare them:",
+            scenario.file,
+            others.len(),
+            seeds.count()
+        ),
+        run_command(scenario, None, ["--snapshot=check", "--seeds", &range]),
+    ]))
 }
 
 /// Returns the step that ends the first phase in which two snapshots differ, unless the run ends it.
@@ -106,19 +101,13 @@ pub(super) fn is_ours(file: &Path) -> bool {
     read.is_ok() && start.starts_with(b"at 0s: ")
 }
 
-/// What to print about a scenario's snapshot.
-struct Comparison {
-    lines: Vec<String>,
-    has_passed: bool,
-}
-
 /// Checks or updates the file of the scenario at `path`. `taken` has at least one snapshot.
 fn compare(
     mode: Mode,
     path: &Path,
     scenario: &Scenario,
     taken: &[Taken],
-) -> Result<Comparison, String> {
+) -> Result<FileResult, String> {
     let file = path.with_extension("snap");
     let name = file.display().to_string();
     if file == path {
@@ -126,16 +115,10 @@ fn compare(
             "{name}: the snapshot would replace the scenario: name it *.toml"
         ));
     }
-    let passed = |line| {
-        Ok(Comparison {
-            lines: vec![line],
-            has_passed: true,
-        })
-    };
-    let failed = |lines| {
-        Ok(Comparison {
-            lines,
-            has_passed: false,
+    let passed = |word: &str| {
+        Ok(FileResult {
+            report: escaped_lines([format!("{word:10}{name}")]),
+            ..FileResult::new(0, format!("{word} {name}"))
         })
     };
     let stored = match read(&file) {
@@ -144,12 +127,14 @@ fn compare(
         stored => stored?,
     };
     let Some(other) = taken.iter().find(|it| Some(&it.text) != stored.as_ref()) else {
-        return passed(format!("unchanged {name}"));
+        return passed("unchanged");
     };
+    if (mode == Mode::Update || stored.is_none())
+        && let Some(result) = disagreement(scenario, taken)
+    {
+        return Ok(result);
+    }
     if mode == Mode::Update {
-        if let Some(lines) = disagreement(scenario, taken) {
-            return failed(lines);
-        }
         if other.text.len() > FILE_BYTES_MAX {
             let most = FILE_BYTES_MAX >> 20;
             return Err(format!(
@@ -158,57 +143,76 @@ fn compare(
         }
         std::fs::write(&file, &other.text)
             .map_err(|error| format!("{name}: cannot be written: {error}"))?;
-        return passed(format!("wrote     {name}"));
+        return passed("wrote");
     }
-    let mut lines = diff(&name, stored.as_deref().unwrap_or_default(), other);
+    Ok(difference(scenario, &name, stored.as_deref(), taken, other))
+}
+
+/// Describes how `other`, which is one of the `taken` snapshots, differs from the file `name`.
+fn difference(
+    scenario: &Scenario,
+    name: &str,
+    stored: Option<&str>,
+    taken: &[Taken],
+    other: &Taken,
+) -> FileResult {
+    let diff = diff(name, stored.unwrap_or_default(), other);
+    let seed = Some(other.seeds[0]).filter(|_| !other.seeds.contains(&scenario.seed));
+    let mut lines = Vec::from_iter(agent_configs(scenario).map(|it| format!("config    {it}")));
+    lines.push("To see the timeline with times and causes, run:".to_owned());
+    lines.push(run_command(scenario, seed, []));
+    let message = match stored {
+        Some(_) => format!("{name} differs"),
+        None => format!("{name} is missing"),
+    };
     if taken.len() > 1 {
-        // An update cannot satisfy all of these seeds.
-        lines.extend(by_chance(scenario, taken, other));
+        let differing = count_seeds(taken.iter().filter(|it| Some(it.text.as_str()) != stored));
+        lines.push(format!(
+            "{message} for {differing} of {} seeds, and the outcome depends on chance. If these seeds have passed before, \
+             look for the cause in what has changed since.",
+            count_seeds(taken)
+        ));
         lines.push(format!(
             "FAILED    {} has no single snapshot",
             scenario.file
         ));
-        return failed(lines);
-    }
-    let problem = if stored.is_some() {
-        "differs"
     } else {
-        "is missing"
-    };
-    let seed = Some(other.seeds[0]).filter(|_| !other.seeds.contains(&scenario.seed));
-    lines.push("To see the timeline with times and causes, run:".to_owned());
-    lines.push(run_command(scenario, seed, []));
-    lines.push(format!(
-        "FAILED    {name} {problem}; if the new outcome is right, run:"
-    ));
-    lines.push(run_command(scenario, seed, ["--snapshot=update"]));
-    failed(lines)
+        lines.push(format!(
+            "FAILED    {message}; if the new outcome is right, run:"
+        ));
+        lines.push(run_command(scenario, seed, ["--snapshot=update"]));
+    }
+    FileResult {
+        report: diff.clone() + &escaped_lines(lines),
+        diff: Some(diff),
+        repeat: Some(run_command(scenario, seed, ["--snapshot=check"])),
+        ..FileResult::new(1, message)
+    }
 }
 
-/// Describes how the seeds differ, if they do.
-fn disagreement(scenario: &Scenario, taken: &[Taken]) -> Option<Vec<String>> {
+/// Describes how the seeds differ from each other, if they do.
+fn disagreement(scenario: &Scenario, taken: &[Taken]) -> Option<FileResult> {
     let [usual, other, ..] = taken else {
         return None;
     };
-    let mut lines = diff(&label(usual), &usual.text, other);
-    lines.extend(by_chance(scenario, taken, other));
-    lines.push(format!(
-        "FAILED    {} has no single snapshot",
-        scenario.file
-    ));
-    Some(lines)
+    let diff = diff(&label(usual), &usual.text, other);
+    let message = format!("{} has no single snapshot", scenario.file);
+    let command = repeat(scenario, other.seeds[0]);
+    let advice = format!(
+        "{} seeds give {} different snapshots. Leave more time between the steps, or use expectations instead. To inspect this one:",
+        count_seeds(taken),
+        taken.len()
+    );
+    Some(FileResult {
+        report: diff.clone() + &escaped_lines([&advice, &command, &format!("FAILED    {message}")]),
+        diff: Some(diff),
+        repeat: Some(command),
+        ..FileResult::new(1, message)
+    })
 }
 
-fn by_chance(scenario: &Scenario, taken: &[Taken], other: &Taken) -> [String; 2] {
-    let seeds: usize = taken.iter().map(|it| it.seeds.len()).sum();
-    let advice = "Leave more time between the steps, or use expectations instead";
-    [
-        format!(
-            "{seeds} seeds give {} different snapshots. {advice}. To inspect this one:",
-            taken.len()
-        ),
-        repeat(scenario, other.seeds[0]),
-    ]
+fn count_seeds<'a>(taken: impl IntoIterator<Item = &'a Taken>) -> usize {
+    taken.into_iter().map(|it| it.seeds.len()).sum()
 }
 
 /// Reads a snapshot without what editors and Git add to it. Returns `None` if the file is missing.
@@ -226,7 +230,7 @@ fn label(taken: &Taken) -> String {
     }
 }
 
-fn diff(name: &str, old: &str, new: &Taken) -> Vec<String> {
+fn diff(name: &str, old: &str, new: &Taken) -> String {
     let diff = TextDiff::configure()
         .timeout(DIFF_TIME_MAX)
         .diff_lines(old, &new.text);
@@ -235,5 +239,5 @@ fn diff(name: &str, old: &str, new: &Taken) -> Vec<String> {
         .context_radius(5)
         .header(name, &label(new))
         .to_string();
-    text.lines().map(str::to_owned).collect()
+    escaped_lines(text.lines())
 }

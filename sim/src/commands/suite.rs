@@ -5,6 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use villein_sim::escaped;
 
+use super::file_result::{FileResult, Status};
+
 /// Returns the files among `paths`, and the scenarios in the directories. A directory without any is
 /// an error, so that a wrong path cannot pass as a test.
 pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
@@ -91,18 +93,21 @@ fn files_in(directory: &Path, is_wanted: fn(&Path) -> bool) -> Result<Vec<PathBu
     Ok(files)
 }
 
-/// Formats a line for each file, given the exit codes of those that were run, and the total.
-pub(super) fn summary(files: &[PathBuf], codes: &[u8]) -> String {
+/// Formats a line for each file, and the total.
+pub(super) fn summary(files: &[PathBuf], results: &[FileResult]) -> String {
     let mut text = String::new();
-    for (place, file) in files.iter().enumerate() {
-        let result = match codes.get(place) {
-            None => "not run",
-            Some(0) => "ok",
-            Some(2) => "INVALID",
-            Some(_) => "FAILED",
+    for (file, result) in files.iter().zip(results) {
+        let status = match result.status() {
+            Status::NotRun => "not run",
+            Status::Passed => "ok",
+            Status::Invalid => "INVALID",
+            Status::Failed => "FAILED",
         };
-        text += &format!("{result:10}{}\n", escaped(&file.to_string_lossy()));
+        text += &format!("{status:10}{}\n", escaped(&file.to_string_lossy()));
     }
-    let passed = codes.iter().filter(|code| **code == 0).count();
+    let passed = results
+        .iter()
+        .filter(|it| it.status() == Status::Passed)
+        .count();
     text + &format!("{passed} of {} scenarios passed\n", files.len())
 }

@@ -73,8 +73,9 @@ impl<'a, W: Write> JsonReport<'a, W> {
         packets.for_each(|packet| self.line(&packet.json()));
     }
 
-    /// Writes the results of the run.
-    pub fn end(mut self, outcome: &Outcome) {
+    /// Writes the results of the run. Returns the verdict, which must be the last line.
+    #[must_use]
+    pub fn end(mut self, outcome: &Outcome) -> Value {
         let scenario = self.scenario;
         let end = scenario.until.as_nanos();
         self.merge(&outcome.packets.kept);
@@ -105,34 +106,44 @@ impl<'a, W: Write> JsonReport<'a, W> {
         let mut last = json!({
             "t_ns": end, "kind": "verdict", "as_expected": outcome.verdict == Verdict::AsExpected,
             "text": verdict(outcome), "expectations": outcome.met + outcome.unmet.len(), "inputs": outcome.inputs,
+            "scenario": scenario.file,
         });
         if outcome.verdict != Verdict::AsExpected {
             last["repeat"] = repeat(scenario, outcome.seed).into();
         }
-        self.line(&last);
+        last
     }
 
-    /// Writes the last line of a run in which the core has panicked.
-    pub fn end_in_panic(mut self, seed: u64, message: &str) {
+    /// Like [`Self::end`], for a run in which the core has panicked.
+    #[must_use]
+    pub fn end_in_panic(mut self, seed: u64, message: &str) -> Value {
         self.merge(&[]);
-        self.line(&json!({
+        json!({
             "t_ns": self.scenario.until.as_nanos(), "kind": "verdict", "as_expected": false,
             "text": format!("the core panicked: {message}"), "repeat": repeat(self.scenario, seed),
-        }));
+            "scenario": self.scenario.file,
+        })
     }
 
-    fn line(&mut self, line: &Value) {
-        // JSON allows some characters that command a terminal or hide text. They occur only in strings.
-        let mut text = String::new();
-        for character in line.to_string().chars() {
-            if is_hidden(character) {
-                text.push_str(&json_escaped(character));
-            } else {
-                text.push(character);
-            }
-        }
-        self.out.take_if(|out| writeln!(out, "{text}").is_err());
+    fn line(&mut self, record: &Value) {
+        let line = json_line(record);
+        self.out
+            .take_if(|out| out.write_all(line.as_bytes()).is_err());
     }
+}
+
+/// Returns a record as a line of output.
+pub fn json_line(record: &Value) -> String {
+    // JSON allows some characters that command a terminal or hide text. They occur only in strings.
+    let mut text = String::new();
+    for character in record.to_string().chars() {
+        if is_hidden(character) {
+            text.push_str(&json_escaped(character));
+        } else {
+            text.push(character);
+        }
+    }
+    text + "\n"
 }
 
 /// Returns a timeline entry as one object.

@@ -22,8 +22,8 @@ mod sending;
 mod story;
 mod unmet;
 
-pub use json::JsonReport;
 pub(crate) use json::entry_json;
+pub use json::{JsonReport, json_line};
 
 /// Maximum number of lines with final views in a folded timeline.
 const VIEWS_MAX: usize = 10;
@@ -130,6 +130,14 @@ pub fn snapshot(scenario: &Scenario, outcome: &Outcome) -> String {
     lines.push("ok: no expectation or invariant failed".to_owned());
     // Editors remove the spaces at the end of a line.
     escaped_lines(lines.iter().map(|line| line.trim_end()))
+}
+
+/// Returns the first failure of a run in one line, or else its verdict.
+pub fn summary(scenario: &Scenario, outcome: &Outcome) -> String {
+    let first = findings(scenario, outcome)
+        .into_iter()
+        .min_by_key(|it| it.divide);
+    first.map_or_else(|| reason(outcome), |it| it.text)
 }
 
 /// Returns the message about a run in which the core has panicked.

@@ -8,7 +8,7 @@ use villein_sim::scenario::Scenario;
 use villein_testing::KEY;
 
 use crate::incident::sim;
-use crate::write;
+use crate::{assert_output, expects, steps, write};
 
 /// Creates `deploy/agent.json`, and `tests/x.toml` with these further lines.
 fn repository(config: &str, more: &str) -> TempDir {
@@ -128,4 +128,140 @@ fn errors_quote_no_value_and_the_header_names_what_is_overridden() {
         .unwrap()
         .nodes[1];
     assert!(!node.options.replay && !node.serf.retry_join.as_ref().unwrap().replay);
+}
+
+/// Runs n1 with one configuration, and n2 and n3 with another. `more` continues the entry of n1.
+fn two_files(edition: u32, [one, other]: [&str; 2], more: &str) -> (i32, String) {
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "one.json", one);
+    write(&dir, "other.json", other);
+    let text = format!(
+        "run = {{ edition = {edition}, until = '90s' }}\ncluster = {{ count = 3, start = 'apart' }}\n\
+         [[node]]\nname = 'n2..n3'\nagent_config = 'other.json'\n\
+         [[node]]\nname = 'n1'\nagent_config = 'one.json'\n{more}"
+    );
+    write(&dir, "x.toml", &text);
+    sim(&dir, "run x.toml")
+}
+
+const ALL_ALIVE: &str = "[[expect]]\nsees = { '*' = 'alive' }\n";
+
+#[test]
+fn the_file_decides_whether_and_how_a_node_joins() {
+    let late_seed = format!(
+        "down = true\n{}{ALL_ALIVE}",
+        steps(&[("70s", "restart = 'n1'")])
+    );
+    for (config, more, code, wanted) in [
+        ("{}", ALL_ALIVE, 1, "n1 sees n2 none"),
+        (r#"{"start_join": ["a.example"]}"#, ALL_ALIVE, 0, "joined"),
+        (
+            r#"{"start_join": ["a.example"]}"#,
+            &late_seed,
+            1,
+            "n2,n3: shuts down (no target of start_join",
+        ),
+        (r#"{"retry_join": ["exec=list"]}"#, &late_seed, 0, "joined"),
+        (r#"{"discover": "web"}"#, &late_seed, 0, "joined"),
+        (
+            r#"{"retry_join": ["a.example"], "retry_max_attempts": 1}"#,
+            &late_seed,
+            1,
+            "ran out of join attempts",
+        ),
+    ] {
+        assert_output(&two_files(2, [config; 2], more), code, &[wanted]);
+    }
+}
+
+#[test]
+fn keys_and_profiles_belong_to_each_node() {
+    let joining =
+        format!(r#"{{"retry_join": ["a.example"], "encrypt_key": "{KEY}", "profile": "wan"}}"#);
+    let other_key = r#"{"encrypt_key": "AAAAAAAAAAAAAAAAAAAAAA==", "profile": "wan"}"#;
+    assert_output(
+        &two_files(2, [other_key, &joining], ALL_ALIVE),
+        1,
+        &["could decrypt"],
+    );
+    assert_output(
+        &two_files(2, [r#"{"keyring_file": "k"}"#, &joining], ALL_ALIVE),
+        0,
+        &["mixed profiles"],
+    );
+    let ignored = [
+        "wan profile",
+        "edition 1 ignores retry_join",
+        "values of encrypt_key",
+    ];
+    assert_output(&two_files(1, [other_key, &joining], ""), 0, &ignored);
+}
+
+#[test]
+fn sigterm_obeys_leave_on_terminate() {
+    let config =
+        r#"{"retry_join": ["a.example"], "leave_on_terminate": true, "snapshot_path": "s"}"#;
+    let more = "answers = { upgrade = { payload = '', restart = '20s' } }\n".to_owned()
+        + &steps(&[
+            ("5s", "stop = 'n3'"),
+            (
+                "15s",
+                "run = { nodes = 'n2', name = 'upgrade', for = 'n1' }",
+            ),
+        ])
+        + &expects(&[
+            "by = '30s'\nsees = { n1 = 'left', n3 = 'left' }",
+            "at = 'n1'\nsees = { n1 = 'alive' }",
+        ]);
+    let output = two_files(2, [config; 2], &more);
+    assert_output(&output, 0, &["n3: stop: has left"]);
+    assert!(!output.1.contains("warning"), "{}", output.1);
+    assert_output(
+        &two_files(1, [config; 2], &more),
+        1,
+        &["ignores leave_on_terminate"],
+    );
+}
+
+#[test]
+fn files_with_which_agents_cannot_work_are_refused() {
+    for (config, wanted) in [
+        (r#"{"node_name": "web"}"#, "n2 and n3 the same name"),
+        (r#"{"advertise": "10.1.2.3"}"#, "the same address"),
+        (r#"{"advertise": "0.0.0.0"}"#, "no agent would start"),
+        (r#"{"bind": "[::1]"}"#, "loopback"),
+        (
+            r#"{"bind": ":1", "retry_join": ["a.example"]}"#,
+            "join at port 1, but n1 listens on port 7946",
+        ),
+        (r#"{"retry_join": ["token=hush"]}"#, "malformed"),
+        (r#"{"start_join": ["exec=hush"]}"#, "cannot name a command"),
+        (
+            r#"{"role": "a", "tags_file": "t"}"#,
+            "Tags config not allowed",
+        ),
+        (r#"{"encrypt_key": "hush"}"#, "this key has 3 bytes"),
+        (
+            r#"{"encrypt_key": "hush", "keyring_file": "k"}"#,
+            "while using a keyring",
+        ),
+        (r#"{"event_handlers": ["x", "TOKEN=hush x"]}"#, "Entry 2"),
+        (
+            r#"{"snapshot_path": "/no/a", "tags_file": "/no/a"}"#,
+            "would both use",
+        ),
+        (r#"{"metrics_addr": ":7373"}"#, "use another port"),
+        (r#"{"log_level": "loud"}"#, "other.json:1"),
+    ] {
+        let output = two_files(2, ["{}", config], "");
+        assert_output(&output, 2, &[wanted]);
+        assert!(!output.1.contains("hush"), "{}", output.1);
+    }
+    let other_port = r#"{"bind": ":1", "interface": "eth9", "retry_join": ["a.example:7946"]}"#;
+    assert_output(&two_files(2, ["{}", other_port], ALL_ALIVE), 0, &[]);
+    assert_output(
+        &two_files(1, ["{}", r#"{"node_name": "web"}"#], ""),
+        0,
+        &["warning: agent_config"],
+    );
 }

@@ -19,7 +19,9 @@ mod expectations;
 mod experiment;
 mod faults;
 mod hashicorp;
+mod hints;
 mod incident;
+mod init;
 mod limits;
 mod manual;
 mod merge;
@@ -131,6 +133,15 @@ fn met(outcome: &Outcome) {
         outcome.unmet,
         outcome.broken
     );
+}
+
+/// Checks the exit code of a command, and that its output has some texts.
+#[track_caller]
+fn assert_output((code, output): &(i32, String), wanted_code: i32, texts: &[&str]) {
+    assert_eq!(*code, wanted_code, "{output}");
+    for text in texts {
+        assert!(output.contains(text), "{text}\nis not in:\n{output}");
+    }
 }
 
 /// Returns the texts of the warnings of a run.

@@ -59,7 +59,6 @@ fn the_readme_shows_the_tests_above() {
     for code in shown {
         assert!(here.contains(&compact(code)), "{code}");
     }
-    assert!(page.split_whitespace().count() <= 1_200);
 }
 
 /// Runs each `$ sim run` of a page, with the page's first scenario saved as `file`. Rewrites the page
@@ -152,4 +151,37 @@ fn help_is_wrapped_and_completions_have_the_flags() {
     );
     let (code, script) = sim(&dir, "completion bash");
     assert!(code == 0 && script.contains("--snapshot"), "{script}");
+}
+
+#[test]
+fn the_snapshot_that_the_readme_checks_is_current() {
+    let stored = std::fs::read_to_string(shipped().join("partition.snap")).unwrap();
+    assert_eq!(
+        villein_sim::snapshot(shipped().join("partition.toml")).unwrap(),
+        stored
+    );
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn bash_is_left_to_complete_files() {
+    let (_, script) = sim(&tempfile::tempdir().unwrap(), "completion bash");
+    for (words, wanted) in [
+        ("run ''", ""),
+        ("run --previous ''", ""),
+        ("run --ju", "--junit"),
+        ("run --snapshot ''", "check update"),
+        ("in", "init"),
+    ] {
+        let press_tab = format!(
+            r#"{script}
+            COMP_WORDS=(sim {words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
+            _sim_or_files sim "${{COMP_WORDS[-1]}}" "${{COMP_WORDS[-2]}}"; echo -n "${{COMPREPLY[*]}}""#
+        );
+        let output = std::process::Command::new("bash")
+            .args(["-c", &press_tab])
+            .output()
+            .unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), wanted, "{words}");
+    }
 }

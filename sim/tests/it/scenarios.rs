@@ -165,7 +165,8 @@ fn every_line_of_the_json_report_has_a_time_and_a_kind() {
         records,
         &|_| {},
     );
-    report.end(&outcome);
+    let verdict = report.end(&outcome);
+    text.extend(report::json_line(&verdict).bytes());
     let text = String::from_utf8(text).expect("UTF-8");
     let lines: Vec<serde_json::Value> = text
         .lines()

@@ -59,3 +59,51 @@ fn the_scenarios_in_the_manual_pass() {
         "{text}"
     );
 }
+
+#[test]
+fn each_file_has_a_result_in_json_and_junit() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "all/a.toml", &joined("a b", "2s", ""));
+    write(&dir, "all/b.toml", &joined("a b", "2s", ""));
+    assert_eq!(sim(&dir, "run all --snapshot=update").0, 0);
+    write(&dir, "all/b.toml", &joined("a <&>", "2s", ""));
+    write(
+        &dir,
+        "all/c.toml",
+        &joined("a b", "2s", "[[expect]]\nsees = { a = 'left' }"),
+    );
+    write(&dir, "all/d.toml", "?");
+    for (flag, changed) in [
+        ("--seed=1", "ok"),
+        ("--seeds=0..2", "ok"),
+        ("--snapshot=check", "failed"),
+    ] {
+        let (code, text) = sim(
+            &dir,
+            &format!("run all --format=json --junit out/sim.xml {flag}"),
+        );
+        let records = text
+            .lines()
+            .filter_map(|it| it.parse::<serde_json::Value>().ok());
+        let results = Vec::from_iter(records.filter(|it| it["kind"] == "result"));
+        let statuses = Vec::from_iter(results.iter().map(|it| &it["status"]));
+        assert_eq!(statuses, ["ok", changed, "failed", "invalid"], "{text}");
+        assert_eq!(results[1]["diff"].is_string(), changed == "failed");
+        assert!(code == 2 && results[2]["repeat"].is_string(), "{text}");
+    }
+    let xml = std::fs::read_to_string(dir.path().join("out/sim.xml")).unwrap();
+    for part in [
+        r#"tests="4" failures="2" errors="1""#,
+        "\n+    ",
+        "&lt;&amp;&gt;",
+        " --snapshot=check\n</failure>",
+    ] {
+        assert!(xml.contains(part), "{part}: {xml}");
+    }
+    assert_eq!(sim(&dir, "run --junit all/a.toml all/b.toml").0, 2);
+    let (_, text) = sim(&dir, "run all/a.toml --format=json");
+    assert!(
+        text.lines().last().unwrap().contains(r#""kind":"verdict""#),
+        "{text}"
+    );
+}

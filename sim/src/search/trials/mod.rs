@@ -16,7 +16,7 @@ use crate::play::{Outcome, play_timed};
 use crate::scenario::{Scenario, Warning, WarningGroup};
 use crate::workers::work;
 
-pub use table::{json, text};
+pub use table::{json, seed_to_inspect, text};
 
 /// A time, and the seed that had it. Samples sort by their times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -260,7 +260,7 @@ fn row(trial: &Trial<'_>, index: usize, zero: Time) -> String {
 }
 
 /// Returns a seed that fails: one that breaks a rule, or the worst of the expectation that fails most.
-fn seed_to_inspect(trial: &Trial<'_>) -> Option<u64> {
+pub fn seed_to_inspect(trial: &Trial<'_>) -> Option<u64> {
     let scores = trial.scores.iter().filter(|score| !score.failed.is_empty());
     let most = scores.rev().max_by_key(|score| score.failed.len());
     let broken = trial.broken.values().map(|seeds| seeds[0]).min();
@@ -285,7 +285,7 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
                 "true_median_ns": median(times).map(Time::as_nanos),
                 "true_worst_ns": times.last().map(|sample| sample.at.as_nanos()),
                 "never_true": never,
-                "seed": score.worst_seed(),
+                "seed": score.worst_seed(), "scenario": scenario.file,
             }));
         }
         let warnings = trial

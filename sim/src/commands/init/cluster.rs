@@ -1,0 +1,190 @@
+//! The cluster that `sim init` writes scenarios for, and the times that follow from its settings.
+//!
+//! Deadlines are computed rather than measured. A few seeds do not show the rare slow ones, and a deadline
+//! close to the slowest seed would fail for harmless tuning.
+
+use std::path::{MAIN_SEPARATOR, Path, PathBuf};
+use std::time::Duration;
+
+use toml_edit::Value;
+use villein_core::forget_after;
+use villein_core::scale::{push_pull_interval, suspicion_min};
+use villein_sim::scenario::{NodeSpec, Scenario, config_paths};
+
+pub(super) struct Cluster {
+    /// The paths for `agent_config`.
+    configs: Vec<PathBuf>,
+    pub(super) count: u32,
+    /// If not, the scenarios supply a retry-join.
+    pub(super) has_join_targets: bool,
+    /// The settings of each node.
+    pub(super) node: NodeSpec,
+}
+
+/// The seconds that the cluster gets to react. They include the coalescing of member events.
+pub(super) struct Deadlines {
+    /// Until all members have some news.
+    pub(super) spread: u64,
+    /// Until all members report a host without power.
+    pub(super) detect: u64,
+    /// Until each side of a partition reports all of the other.
+    pub(super) separate: u64,
+    /// Until hosts that can reach each other again form one cluster.
+    pub(super) merge: u64,
+}
+
+impl Cluster {
+    /// Reads a configuration. Fails if this many hosts cannot share it.
+    pub(super) fn read(configs: &[PathBuf], count: u32) -> Result<Self, String> {
+        let config = agent_config(configs);
+        let node_with = |join: &str| {
+            let text = format!(
+                "[run]\nedition = 2\nuntil = '1s'\n[cluster]\ncount = {count}\n{config}{join}"
+            );
+            match Scenario::parse("init.toml", &text) {
+                Ok(mut scenario) => Ok(scenario.nodes.swap_remove(0)),
+                Err(error) => Err(villein_sim::escaped(&error.message())),
+            }
+        };
+        let mut node = node_with("")?;
+        let has_join_targets = node.joins_by_itself();
+        if !has_join_targets {
+            node = node_with("retry_join = { targets = 'n1' }")?;
+        }
+        Ok(Self {
+            configs: configs.to_vec(),
+            count,
+            has_join_targets,
+            node,
+        })
+    }
+
+    /// Makes the paths work in a scenario at this place, in any checkout.
+    pub(super) fn locate(&mut self, scenario: &Path) {
+        for path in &mut self.configs {
+            if let Some(relative) = config_paths::relative_to(path, Some(scenario)) {
+                *path = relative;
+            }
+        }
+    }
+
+    /// Returns the sections `[run]` and `[cluster]`.
+    pub(super) fn head(&self, title: &str, start: &str, until: u64) -> String {
+        let (count, config, seeds) = (self.count, agent_config(&self.configs), self.seeds());
+        let join = if self.has_join_targets {
+            format!(
+                "# The nodes that the join targets in the configuration stand for.\njoin_targets = \"{seeds}\""
+            )
+        } else {
+            format!(
+                "# The configuration has no join targets, so the scenario supplies the join.\n\
+                 # Once it has some, replace this by join_targets = \"{seeds}\".\n\
+                 retry_join = {{ targets = \"{seeds}\" }}"
+            )
+        };
+        format!(
+            r#"[run]
+edition = 2
+title = "{title}"
+until = "{until}s"
+
+[cluster]
+count = {count}
+start = "{start}"
+{config}{join}"#
+        )
+    }
+
+    fn seed_count(&self) -> u32 {
+        (self.count / 3).min(3)
+    }
+
+    /// Returns the nodes that the others join.
+    pub(super) fn seeds(&self) -> String {
+        nodes(1, self.seed_count())
+    }
+
+    pub(super) fn all_but_seeds(&self) -> String {
+        nodes(self.seed_count() + 1, self.count)
+    }
+
+    /// Returns two halves. The first has the seeds.
+    pub(super) fn halves(&self) -> [String; 2] {
+        let middle = self.count.div_ceil(2);
+        [nodes(1, middle), nodes(middle + 1, self.count)]
+    }
+
+    /// Returns the shortest time for which a member is suspected before it is reported.
+    pub(super) fn suspicion(&self) -> Duration {
+        let swim = &self.node.swim;
+        suspicion_min(swim.suspicion_mult, self.count.into(), swim.probe_interval)
+    }
+
+    pub(super) fn push_pull_interval(&self) -> Duration {
+        push_pull_interval(self.node.swim.push_pull_interval, self.count.into())
+    }
+
+    /// Returns the seconds for which a member that has failed or left stays listed.
+    pub(super) fn memory(&self) -> u64 {
+        let tag = self
+            .node
+            .tags
+            .get(forget_after::TAG)
+            .and_then(|it| forget_after::parse(it));
+        let usual = self
+            .node
+            .serf
+            .reconnect_timeout
+            .min(self.node.serf.tombstone_timeout);
+        tag.unwrap_or(usual).min(usual).as_secs()
+    }
+
+    /// Returns this percentage of the usual deadlines.
+    pub(super) fn deadlines(&self, percent: u32) -> Deadlines {
+        let (probe, gossip) = (
+            self.node.swim.probe_interval,
+            self.node.swim.gossip_interval,
+        );
+        let coalescing = self
+            .node
+            .serf
+            .coalesce
+            .map(|it| it.period)
+            .unwrap_or_default();
+        let seconds = |time: Duration| {
+            ((time + coalescing) * percent / 100)
+                .as_secs()
+                .max(1)
+                .next_multiple_of(5)
+        };
+        let spread = gossip * 25 + probe * 2;
+        // A member that gossip has missed learns of a join only from its next push/pull.
+        let repair = self.push_pull_interval().clamp(probe * 30, probe * 150);
+        Deadlines {
+            spread: seconds(spread),
+            detect: seconds(probe * 10 + self.suspicion() * 2 + spread),
+            separate: seconds(probe * 60 + self.suspicion() * 12),
+            merge: seconds(probe * 20 + repair + spread),
+        }
+    }
+}
+
+/// Returns the nodes with these numbers, as a scenario selects them.
+pub(super) fn nodes(first: u32, last: u32) -> String {
+    if first == last {
+        format!("n{first}")
+    } else {
+        format!("n{first}..n{last}")
+    }
+}
+
+/// Returns the line with this key, or nothing without any path.
+fn agent_config(paths: &[PathBuf]) -> String {
+    let portable = |path: &PathBuf| path.to_string_lossy().replace(MAIN_SEPARATOR, "/");
+    let value = match paths {
+        [] => return String::new(),
+        [only] => Value::from(portable(only)),
+        _ => paths.iter().map(portable).collect(),
+    };
+    format!("agent_config = {value}\n")
+}

@@ -1,0 +1,175 @@
+//! `sim init`, and the edits that its scenarios catch.
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use villein_testing::KEY;
+
+use crate::incident::sim;
+use crate::{assert_output, write};
+
+const CHECK: &str = "run tests --seeds 0..2 --snapshot=check";
+
+fn deployed() -> Value {
+    json!({
+        "retry_join": ["exec=list --token hush"], "encrypt_key": KEY, "event_handlers": ["hush"],
+        "snapshot_path": "/no/snapshot", "leave_on_terminate": true, "rejoin_after_leave": true,
+        "tags": { "team.name": "\"c++\"", "version": "v1.2" },
+    })
+}
+
+fn initialised() -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for file in ["conf/agent.json", "old.json"] {
+        write(&dir, file, &deployed().to_string());
+    }
+    assert_output(
+        &sim(&dir, "init conf --nodes 4"),
+        0,
+        &["run tests --seeds 0..5 --snapshot=check"],
+    );
+    dir
+}
+
+fn edit(dir: &TempDir, changes: Value) {
+    let mut config = deployed();
+    for (key, value) in changes.as_object().unwrap() {
+        config[key] = value.clone();
+    }
+    write(dir, "conf/agent.json", &config.to_string());
+}
+
+#[test]
+fn each_scenario_fails_an_expectation_for_some_edit() {
+    let dir = initialised();
+    for (scenario, changes, wanted) in [
+        (
+            "failures",
+            json!({ "gossip": { "probe_interval": "20s" } }),
+            "to see n4 failed",
+        ),
+        (
+            "partition",
+            json!({ "reconnect_timeout": "30s", "reconnect_interval": "24h", "retry_join": [] }),
+            "none",
+        ),
+        (
+            "late-seeds",
+            json!({ "retry_max_attempts": 3 }),
+            "ran out of join attempts",
+        ),
+        (
+            "cold-start",
+            json!({ "rejoin_after_leave": false }),
+            "sees n4 left",
+        ),
+        (
+            "messages",
+            json!({ "query_size_limit": 500 }),
+            "exceeds limit",
+        ),
+        (
+            "messages",
+            json!({ "tags": { "version": "v1.2" } }),
+            "filters exclude",
+        ),
+        (
+            "idle",
+            json!({ "gossip": { "push_pull_interval": "1s" } }),
+            "TCP connections",
+        ),
+        (
+            "idle",
+            json!({ "gossip": { "probe_interval": "100ms", "probe_timeout": "80ms" } }),
+            "UDP packets",
+        ),
+        (
+            "rollout",
+            json!({ "label": "blue" }),
+            "label: unset -> blue",
+        ),
+        (
+            "rollout",
+            json!({ "encrypt_key": "AAAAAAAAAAAAAAAAAAAAAA==" }),
+            "Omit --previous",
+        ),
+    ] {
+        edit(&dir, changes);
+        let output = sim(
+            &dir,
+            &format!("run tests/{scenario}.toml --snapshot=update --previous old.json"),
+        );
+        assert_output(&output, 1, &[wanted, "not met"]);
+        assert!(
+            !output.1.contains(KEY) && !output.1.contains("hush"),
+            "{}",
+            output.1
+        );
+    }
+    assert_output(&sim(&dir, CHECK), 0, &["7 of 7"]);
+}
+
+#[test]
+fn harmless_edits_pass_and_no_secret_is_shown() {
+    let dir = initialised();
+    let changes = json!({
+        "tags": { "team.name": "\"c++\"", "version": "v2", "new": "x" }, "gossip": { "suspicion_mult": 5 },
+        "retry_join": ["a.example"], "event_handlers": ["hush more"], "rpc_auth": "hush",
+    });
+    edit(&dir, changes);
+    let output = sim(&dir, &format!("{CHECK} --previous old.json"));
+    assert_output(
+        &output,
+        0,
+        &[
+            "rpc_auth: changed",
+            "yourself: retry_join, rpc_auth, event_handlers\n",
+        ],
+    );
+    let mut all = output.1 + &sim(&dir, &format!("{CHECK} --previous old.json --format=json")).1;
+    assert!(
+        all.starts_with("Changed settings:") && all.contains(r#""kind":"change""#),
+        "{all}"
+    );
+    for file in dir.path().join("tests").read_dir().unwrap() {
+        all += &std::fs::read_to_string(file.unwrap().path()).unwrap();
+    }
+    assert!(
+        !all.contains(KEY) && !all.contains("hush") && !all.contains("warning"),
+        "{all}"
+    );
+}
+
+#[test]
+fn an_omitted_scenario_can_be_added_later_and_nothing_is_overwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_output(
+        &sim(&dir, "init --nodes 3"),
+        0,
+        &["supply a retry-join", "Set snapshot_path"],
+    );
+    assert_output(&sim(&dir, CHECK), 0, &["6 of 6"]);
+    write(&dir, "tests/idle.toml", "mine");
+    write(&dir, "a.json", r#"{"snapshot_path": "s"}"#);
+    assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["kept"]);
+    assert_output(
+        &sim(&dir, "run tests/cold-start.toml --snapshot=check"),
+        0,
+        &[],
+    );
+    assert_eq!(
+        std::fs::read(dir.path().join("tests/idle.toml")).unwrap(),
+        b"mine"
+    );
+}
+
+#[test]
+fn a_file_for_one_host_gets_advice() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "a.json", r#"{"bind": "10.1.2.3"}"#);
+    assert_output(
+        &sim(&dir, "init a.json"),
+        2,
+        &["test only the shared files"],
+    );
+    assert!(!dir.path().join("tests").exists());
+}
