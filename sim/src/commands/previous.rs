@@ -5,8 +5,24 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use villein_sim::escaped_lines;
-use villein_sim::scenario::{Change, Scenario, changes, replaced_configs};
+use villein_sim::scenario::{Change, Scenario, changes, check_deployable, replaced_configs};
+use villein_sim::{escaped, escaped_lines};
+
+use super::file_result::{FileResult, Status};
+
+/// Refuses files that cannot be the deployed ones. The rollout would otherwise blame the edit for them.
+pub(super) fn check(previous: &[PathBuf]) -> Result<(), String> {
+    if previous.is_empty() {
+        return Ok(());
+    }
+    check_deployable(previous).map_err(|problem| {
+        format!(
+            "--previous: {}\nName a regular file or a directory with the configuration that your agents run with. \
+             Omit --previous if this edit adds or repairs that configuration.",
+            escaped(&problem)
+        )
+    })
+}
 
 /// Compares `previous` with each configuration that it replaces in the scenarios. Returns `None` if
 /// there is none, or if one is invalid, which the run of its scenario reports.
@@ -64,6 +80,18 @@ pub(super) fn text(changes: &[Change]) -> String {
         ));
     }
     escaped_lines(lines) + "\n"
+}
+
+/// Repeats the first failure of each scenario, because people read a long CI log from its end.
+pub(super) fn conclusion(results: &[FileResult]) -> String {
+    let failed = results.iter().filter(|it| it.status() == Status::Failed);
+    let failures = escaped_lines(failed.map(|it| format!("  {}", it.message)));
+    if failures.is_empty() {
+        return failures;
+    }
+    format!(
+        "What has failed:\n{failures}If you intend this behaviour, edit the scenario, or delete it and its snapshot and run sim init again.\n\n"
+    )
 }
 
 pub(super) fn record(change: &Change) -> Value {

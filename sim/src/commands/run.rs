@@ -161,11 +161,16 @@ impl RunArgs {
             Arc::default()
         };
         let junit = self.junit.as_deref().map(JunitFile::create).transpose()?;
-        if self.snapshot.is_some() {
-            suite::warn_of_orphans(&self.files)?;
-        }
-        let files = suite::files(&self.files)?;
-        self.check_file_count(files.len())?;
+        let files = match self.find_files() {
+            Ok(files) => files,
+            Err(error) => {
+                if let Some(junit) = junit {
+                    let result = FileResult::default().with_error(error.clone());
+                    junit.write(&self.files[..1], &[result], "")?;
+                }
+                return Err(error);
+            }
+        };
         let changes = self.print_changes(&files);
         let results = self.run_suite(&files, &stop);
         if let Some(junit) = junit {
@@ -239,6 +244,17 @@ impl RunArgs {
             .collect()
     }
 
+    /// Returns the scenarios, if they fit the other options.
+    fn find_files(&self) -> Result<Vec<PathBuf>, String> {
+        if self.snapshot.is_some() {
+            suite::warn_of_orphans(&self.files)?;
+        }
+        let files = suite::files(&self.files)?;
+        self.check_file_count(files.len())?;
+        previous::check(&self.previous)?;
+        Ok(files)
+    }
+
     /// Refuses several files with an option that is about one.
     fn check_file_count(&self, count: usize) -> Result<(), String> {
         match count {
@@ -307,6 +323,9 @@ impl RunArgs {
             result
         });
         if has_summary {
+            if !self.previous.is_empty() {
+                super::print(&previous::conclusion(&results));
+            }
             super::print(&suite::summary(files, &results));
         }
         results
@@ -467,7 +486,10 @@ impl RunArgs {
         let mut result = FileResult {
             report: trials::text(&results, &seeds),
             repeat: seed.map(|seed| report::repeat(&scenarios[0], seed)),
-            ..FileResult::new(code, format!("{failed} of {played} seeds failed"))
+            ..FileResult::new(
+                code,
+                format!("{}: {failed} of {played} seeds failed", scenarios[0].file),
+            )
         };
         if played < count {
             result.errors =

@@ -286,8 +286,7 @@ fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<Finding> {
             text += &format!("; met late, at {}", Seconds::at(late));
         } else if let Some(held) = unmet.held.as_ref().filter(|it| it.start > Time::ZERO) {
             let [from, to] = [held.start, held.end].map(Seconds::at);
-            text +=
-                &format!("; it held from {from} to {to}, but is checked only at the time \"by\"");
+            text += &format!("; it held from {from} to {to}");
         }
         findings.push(Finding {
             at: unmet.at,

@@ -32,7 +32,7 @@ pub(crate) mod writer;
 pub(crate) use addresses::{Address, addr, host_at, mapped, mapped_host};
 use agent_config::AgentConfig;
 #[cfg(feature = "cli")]
-pub use agent_config::changes::{Change, changes};
+pub use agent_config::changes::{Change, changes, check_deployable};
 pub use edition::Concurrency;
 pub(crate) use edition::{EDITIONS, Edition, ShutdownLimits};
 pub use expect::{Counted, Expect, Expectation, Standing, TrafficUnit};

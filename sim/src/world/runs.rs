@@ -237,7 +237,7 @@ impl<'a> Runs<'a> {
         step: Option<Series>,
         hosts: &Hosts<'_>,
         now: Time,
-    ) -> Result<Inbound, ReplyLine> {
+    ) -> Result<Inbound, Box<ReplyLine>> {
         let node = hosts[host]
             .core()
             .ok_or_else(|| reply(run, "no Villein process runs"))?;

@@ -164,7 +164,7 @@ impl World<'_> {
                 for &host in nodes {
                     match self.runs.start(host, run, step, &self.hosts, now) {
                         Ok(request) => self.arrive(host, request),
-                        Err(text) => self.observer.on_reply_line(&self.schedule, host, text),
+                        Err(line) => self.observer.on_reply_line(&self.schedule, host, *line),
                     }
                 }
             }

@@ -230,9 +230,10 @@ fn files_with_which_agents_cannot_work_are_refused() {
         (r#"{"advertise": "10.1.2.3"}"#, "the same address"),
         (r#"{"advertise": "0.0.0.0"}"#, "no agent would start"),
         (r#"{"bind": "[::1]"}"#, "loopback"),
+        (r#"{"retry_join": ["0.0.0.0", "exec="]}"#, "own host"),
         (
             r#"{"bind": ":1", "retry_join": ["a.example"]}"#,
-            "join at port 1, but n1 listens on port 7946",
+            "at port 1, but n1 listens on port 7946",
         ),
         (r#"{"retry_join": ["token=hush"]}"#, "malformed"),
         (r#"{"start_join": ["exec=hush"]}"#, "cannot name a command"),

@@ -150,7 +150,11 @@ fn an_omitted_scenario_can_be_added_later_and_nothing_is_overwritten() {
     assert_output(&sim(&dir, CHECK), 0, &["6 of 6"]);
     write(&dir, "tests/idle.toml", "mine");
     write(&dir, "a.json", r#"{"snapshot_path": "s"}"#);
-    assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["kept"]);
+    assert_output(
+        &sim(&dir, "init a.json --nodes 3"),
+        0,
+        &["kept", "does not test this configuration"],
+    );
     assert_output(
         &sim(&dir, "run tests/cold-start.toml --snapshot=check"),
         0,
@@ -172,4 +176,43 @@ fn a_file_for_one_host_gets_advice() {
         &["test only the shared files"],
     );
     assert!(!dir.path().join("tests").exists());
+}
+
+#[test]
+fn a_supplied_join_hides_no_broken_target() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "a.json", r#"{"retry_join": ["lb.example:17946"]}"#);
+    assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["load balancer"]);
+    assert_output(&sim(&dir, CHECK), 0, &["at port 17946"]);
+    write(&dir, "a.json", r#"{"retry_join": ["127.0.0.1"]}"#);
+    assert_output(&sim(&dir, CHECK), 2, &["own host"]);
+}
+
+#[test]
+fn many_tags_and_a_leave_without_rejoin_omit_no_scenario() {
+    let dir = tempfile::tempdir().unwrap();
+    let tags = Value::from_iter((0..50).map(|number| (format!("t{number}"), "web")));
+    let config = json!({ "tags": tags, "snapshot_path": "s", "leave_on_terminate": true });
+    write(&dir, "a.json", &config.to_string());
+    assert_output(
+        &sim(&dir, "init a.json --nodes 3"),
+        0,
+        &["Set rejoin_after_leave"],
+    );
+    assert_output(&sim(&dir, CHECK), 0, &["7 of 7"]);
+}
+
+#[test]
+fn a_fault_of_the_previous_file_is_not_blamed_on_the_edit() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "old.json", r#"{"bind": "a:b:c"}"#);
+    for file in ["old.json", "missing.json"] {
+        let output = sim(&dir, &format!("run x.toml --previous {file} --junit x.xml"));
+        assert_output(&output, 2, &[file, "Omit --previous"]);
+        assert!(
+            std::fs::read_to_string(dir.path().join("x.xml"))
+                .unwrap()
+                .contains("<error")
+        );
+    }
 }

@@ -15,10 +15,17 @@ pub(super) struct Cluster {
     /// The paths for `agent_config`.
     configs: Vec<PathBuf>,
     pub(super) count: u32,
-    /// If not, the scenarios supply a retry-join.
-    pub(super) has_join_targets: bool,
+    pub(super) join: Join,
     /// The settings of each node.
     pub(super) node: NodeSpec,
+}
+
+/// The join targets of the configuration. Unless they are usable, the scenarios supply a retry-join.
+pub(super) enum Join {
+    Configured,
+    Missing,
+    /// No agent listens on their port, as this message says.
+    OtherPort(String),
 }
 
 /// The seconds that the cluster gets to react. They include the coalescing of member events.
@@ -46,17 +53,27 @@ impl Cluster {
                 Err(error) => Err(villein_sim::escaped(&error.message())),
             }
         };
-        let mut node = node_with("")?;
-        let has_join_targets = node.joins_by_itself();
-        if !has_join_targets {
-            node = node_with("retry_join = { targets = 'n1' }")?;
-        }
+        let supplied = || node_with("retry_join = { targets = 'n1' }");
+        let (node, join) = match node_with("") {
+            Ok(node) if node.joins_by_itself() => (node, Join::Configured),
+            Ok(_) => (supplied()?, Join::Missing),
+            // Any problem but a wrong port remains with the supplied join.
+            Err(problem) => (supplied()?, Join::OtherPort(problem)),
+        };
         Ok(Self {
             configs: configs.to_vec(),
             count,
-            has_join_targets,
+            join,
             node,
         })
+    }
+
+    /// Returns `true` if the text of a scenario names all paths of this configuration.
+    pub(super) fn is_used_in(&self, scenario: &str) -> bool {
+        let named = config_paths::list(scenario);
+        self.configs
+            .iter()
+            .all(|path| named.iter().any(|it| Path::new(it) == path))
     }
 
     /// Makes the paths work in a scenario at this place, in any checkout.
@@ -71,16 +88,18 @@ impl Cluster {
     /// Returns the sections `[run]` and `[cluster]`.
     pub(super) fn head(&self, title: &str, start: &str, until: u64) -> String {
         let (count, config, seeds) = (self.count, agent_config(&self.configs), self.seeds());
-        let join = if self.has_join_targets {
-            format!(
+        let supplied = format!("retry_join = {{ targets = \"{seeds}\" }}");
+        let join = match self.join {
+            Join::Configured => format!(
                 "# The nodes that the join targets in the configuration stand for.\njoin_targets = \"{seeds}\""
-            )
-        } else {
-            format!(
+            ),
+            Join::Missing => format!(
                 "# The configuration has no join targets, so the scenario supplies the join.\n\
-                 # Once it has some, replace this by join_targets = \"{seeds}\".\n\
-                 retry_join = {{ targets = \"{seeds}\" }}"
-            )
+                 # Once it has some, replace this by join_targets = \"{seeds}\".\n{supplied}"
+            ),
+            Join::OtherPort(_) => format!(
+                "# The scenario supplies the join, because the configured targets have another port.\n{supplied}"
+            ),
         };
         format!(
             r#"[run]
@@ -112,6 +131,12 @@ start = "{start}"
     pub(super) fn halves(&self) -> [String; 2] {
         let middle = self.count.div_ceil(2);
         [nodes(1, middle), nodes(middle + 1, self.count)]
+    }
+
+    /// Returns `true` if SIGTERM makes an agent forget the members in its snapshot.
+    pub(super) fn forgets_on_sigterm(&self) -> bool {
+        let snapshot = self.node.serf.snapshot.as_ref();
+        self.node.leave_on_terminate && snapshot.is_some_and(|it| !it.rejoin_after_leave)
     }
 
     /// Returns the shortest time for which a member is suspected before it is reported.

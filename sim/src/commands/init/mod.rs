@@ -22,7 +22,7 @@ use villein_sim::report::{command, quoted};
 use villein_sim::scenario::Scenario;
 use villein_sim::{escaped_lines, snapshots};
 
-use self::cluster::Cluster;
+use self::cluster::{Cluster, Join};
 use self::scenarios::{ROLLOUT, TEMPLATES, Template};
 use super::progress::Progress;
 
@@ -74,9 +74,7 @@ impl Init {
             TEMPLATES.len(),
             self.nodes
         )]);
-        if !cluster.has_join_targets {
-            print(["The configuration has no join targets, so the scenarios supply a retry-join."]);
-        }
+        print_assumptions(&cluster);
         for template in &TEMPLATES {
             self.add(template, &cluster)?;
         }
@@ -100,6 +98,11 @@ impl Init {
             print([format!(
                 "kept      {existing} exists; to renew it, delete {name}.toml and {name}.snap"
             )]);
+            if Scenario::read(&path).is_ok_and(|text| !cluster.is_used_in(&text)) {
+                print([
+                    "          warning: it does not test this configuration; change its agent_config",
+                ]);
+            }
             return Ok(());
         }
         let name = path.display().to_string();
@@ -159,7 +162,8 @@ impl Init {
                 Err(failed) => &failed.summary,
             };
             Err(format!(
-                "{problem}\nMove the timings and limits closer to their defaults, and run sim init again."
+                "{problem}\nTry the defaults of the settings for {}.",
+                scenario.title
             ))
         };
         let result = take(percent, CHECKED_SEEDS).and_then(|test| {
@@ -193,6 +197,26 @@ impl Init {
             }
             _ => print(["add --previous with the deployed version of each file or directory."]),
         }
+    }
+}
+
+/// Says where the scenarios have to test less than usual.
+fn print_assumptions(cluster: &Cluster) {
+    match &cluster.join {
+        Join::Configured => {}
+        Join::Missing => {
+            print(["The configuration has no join targets, so the scenarios supply a retry-join."])
+        }
+        Join::OtherPort(problem) => print([
+            &format!("warning: {problem}"),
+            "The scenarios assume that a load balancer translates that port, and supply a retry-join.",
+        ]),
+    }
+    if cluster.forgets_on_sigterm() {
+        print([
+            "After SIGTERM, an agent can only come back while a join target is up, so the cold",
+            "start does not test that. Set rejoin_after_leave to let it use its snapshot.",
+        ]);
     }
 }
 

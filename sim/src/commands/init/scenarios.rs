@@ -69,6 +69,9 @@ const TRAFFIC_FACTOR: u128 = 3;
 /// Room for the name and the other fields of a message, which count towards its size limit.
 const HEADER_BYTES: usize = 160;
 
+/// The bytes that a filter takes besides its tag and its pattern.
+const FILTER_BYTES: usize = 20;
+
 fn failures(cluster: &Cluster, time: &Deadlines) -> String {
     let (last, others) = (format!("n{}", cluster.count), nodes(1, cluster.count - 1));
     let stall = Duration::from_millis(cluster.suspicion().as_millis() as u64 * 6 / 1000 * 100);
@@ -236,14 +239,14 @@ fn cold_start(cluster: &Cluster, time: &Deadlines) -> String {
     let (others, last) = (cluster.all_but_seeds(), format!("n{}", cluster.count));
     let formed = 15 + time.merge;
     let restart = formed + time.detect;
-    let can_rejoin = !cluster.node.leave_on_terminate || cluster.node.serf.rejoins_after_leave();
+    let can_rejoin = !cluster.forgets_on_sigterm();
     let end = if can_rejoin {
         restart + time.merge
     } else {
         formed
     };
     let head = cluster.head(
-        "no join target is up: snapshot_path, rejoin_after_leave, reconnect_interval",
+        "a cold start: snapshot_path, rejoin_after_leave, reconnect_interval",
         "joined",
         end,
     );
@@ -324,7 +327,7 @@ fn messages(cluster: &Cluster, time: &Deadlines) -> String {
             "A query reaches all hosts. Keep the tags by which your tools select them.",
             format!(
                 r#"query = {{ nodes = "n1", name = "status", tags = {} }}"#,
-                tag_filter(cluster)
+                tag_filter(cluster, query)
             ),
             format!("at = \"n1\"\nanswers = {{ name = \"status\", count = {count} }}"),
         ),
@@ -351,7 +354,7 @@ fn messages(cluster: &Cluster, time: &Deadlines) -> String {
     let handler_time = Seconds(node.swim.gossip_interval * 3).exact();
     // A query that waits for its timeout must end within the run.
     let head = cluster.head(
-        "events, queries and runs: size limits, tags, gossip_interval",
+        "events, queries and runs: size limits, tags, protocol, gossip_interval",
         "joined",
         at + time.detect,
     );
@@ -368,35 +371,26 @@ large = {{ payload = {{ bytes = {response} }} }}
     )
 }
 
-/// Returns a filter that selects today's tags. A number or a version is expected to change, so such a
-/// tag only has to exist.
-fn tag_filter(cluster: &Cluster) -> InlineTable {
+/// Returns a filter for as many of today's tags as fit into `room` bytes. Words such as a role must stay
+/// as they are. A version, a hash or a token is expected to change, and is not copied.
+fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
     let mut filter = InlineTable::new();
     for (key, value) in &cluster.node.tags {
         let value = String::from_utf8_lossy(value);
-        let is_number = value
-            .trim_start_matches('v')
-            .starts_with(|it: char| it.is_ascii_digit());
-        let pattern = if is_number {
-            ".".to_owned()
+        let is_words = value
+            .chars()
+            .all(|it| it.is_alphabetic() || "-_, ".contains(it));
+        let pattern = if is_words {
+            format!("^{value}$")
         } else {
-            exact_pattern(&value)
+            ".".to_owned()
         };
-        filter.insert(String::from_utf8_lossy(key), pattern.into());
+        if let Some(rest) = room.checked_sub(key.len() + pattern.len() + FILTER_BYTES) {
+            room = rest;
+            filter.insert(String::from_utf8_lossy(key), pattern.into());
+        }
     }
     filter
-}
-
-/// Returns the regular expression that matches only this text.
-fn exact_pattern(text: &str) -> String {
-    let mut pattern = String::from("^");
-    for character in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(character) {
-            pattern.push('\\');
-        }
-        pattern.push(character);
-    }
-    pattern + "$"
 }
 
 fn idle(cluster: &Cluster, time: &Deadlines) -> String {

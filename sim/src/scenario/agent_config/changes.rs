@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
-use villein_daemon::config::{Mark, Setting};
+use villein_core::settings;
+use villein_daemon::config::{Mark, Setting, Settings, Slot};
 
-use super::read::{Taken, load, plain};
+use super::read::{Taken, load, plain, sentences};
 use crate::scenario::EDITIONS;
+use crate::units::duration;
 
 /// A setting whose value differs.
 #[derive(Debug, PartialEq, Eq)]
@@ -17,6 +19,16 @@ pub struct Change {
     pub values: Option<[String; 2]>,
     /// `false` if no scenario can notice that the new value is wrong.
     pub is_testable: bool,
+}
+
+/// Checks that agents can be running with some files and directories.
+///
+/// # Errors
+/// Returns why none would start.
+pub fn check_deployable(paths: &[PathBuf]) -> Result<(), String> {
+    load(paths)?
+        .check_elsewhere()
+        .map_err(|error| sentences(&error))
 }
 
 /// Returns the differences between two lists of files and directories.
@@ -36,14 +48,22 @@ pub fn changes(old: &[PathBuf], new: &[PathBuf]) -> Result<Vec<Change>, String> 
             .iter()
             .flatten()
             .any(|it| may_be_secret(&setting, it));
-        let shown = |value: Option<Value>| value.as_ref().map_or_else(|| "unset".to_owned(), plain);
         changes.push(Change {
             setting: setting.path(),
-            values: (!is_secret).then(|| values.map(shown)),
+            values: (!is_secret).then(|| values.map(|it| shown(&setting, it.as_ref()))),
             is_testable,
         });
     }
     Ok(changes)
+}
+
+fn shown(setting: &Setting, value: Option<&Value>) -> String {
+    let text = value.map_or_else(|| "unset".to_owned(), plain);
+    match (Settings::default().slot(setting), duration(&text)) {
+        // `72h` rather than `259200s`.
+        (Slot::Duration(_), Ok(time)) => settings::Value::Time(time).to_string(),
+        _ => text,
+    }
 }
 
 fn is_testable(setting: &Setting, is_set: bool) -> bool {

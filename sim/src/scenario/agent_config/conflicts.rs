@@ -32,9 +32,11 @@ pub(super) struct FixedAddress {
     pub(super) is_loopback: bool,
 }
 
-/// Returns the first problem, with its consequence and a remedy.
-pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
+/// Fails with the first problem, its consequence and a remedy. Otherwise returns a doubt about ports,
+/// if only the scenario's own `retry_join` lets a node join.
+pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<Option<String>, String> {
     let mut used = Used::default();
+    let mut first_doubt = None;
     // A fault of the previous configuration must not fail the edit that fixes it.
     for node in scenario.nodes.iter().filter(|it| !it.has_previous_config) {
         let Some(config) = &node.agent_config else {
@@ -47,10 +49,11 @@ pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
         if scenario.nodes.len() > 1 {
             let in_files = |problem| format!("{files}: {problem}");
             used.add(&node.name, &config.identity).map_err(in_files)?;
-            check_joins(scenario, node, config).map_err(in_files)?;
+            let doubt = check_joins(scenario, node, config).map_err(in_files)?;
+            first_doubt = first_doubt.or_else(|| doubt.map(in_files));
         }
     }
-    Ok(())
+    Ok(first_doubt)
 }
 
 /// The names and addresses so far, each with its node.
@@ -96,7 +99,31 @@ impl<'a> Used<'a> {
 }
 
 /// Checks that each way in which a node joins can reach one of the nodes that it is meant to.
-fn check_joins(scenario: &Scenario, node: &NodeSpec, config: &AgentConfig) -> Result<(), String> {
+fn check_joins(
+    scenario: &Scenario,
+    node: &NodeSpec,
+    config: &AgentConfig,
+) -> Result<Option<String>, String> {
+    check_usable("start_join", &config.start_join)?;
+    check_usable("retry_join", &config.retry_join)?;
+    let seeds = seeds(scenario, node);
+    // A join that the scenario supplies stands for a flag or a command, whose targets have no port.
+    let supplied = || check_ports(&[Target::Port(config.identity.bind_port)], &seeds);
+    if !config.joins() {
+        supplied()?;
+    }
+    match check_ports(&config.start_join, &seeds)
+        .and_then(|()| check_ports(&config.retry_join, &seeds))
+    {
+        Ok(()) => Ok(None),
+        // A load balancer may translate the port.
+        Err(problem) if node.has_own_retry_join => supplied().map(|()| Some(problem)),
+        Err(problem) => Err(problem),
+    }
+}
+
+/// Returns the nodes that a node joins at its start.
+fn seeds<'a>(scenario: &'a Scenario, node: &NodeSpec) -> Vec<&'a NodeSpec> {
     let retries = node.serf.retry_join.iter().flat_map(|it| &it.targets);
     let mut seeds = Vec::new();
     for target in retries.chain(&node.start_join) {
@@ -107,22 +134,23 @@ fn check_joins(scenario: &Scenario, node: &NodeSpec, config: &AgentConfig) -> Re
     if scenario.start == Start::Join && !node.joins_by_itself() {
         seeds.extend(scenario.nodes.iter().find(|it| it.label == node.label));
     }
-    check_targets("start_join", &config.start_join, node, &seeds)?;
-    let of_file = check_targets("retry_join", &config.retry_join, node, &seeds);
-    // A join that the scenario supplies stands for a flag or a command, whose targets have no port.
-    if !config.joins() || (node.has_own_retry_join && of_file.is_err()) {
-        let own_port = [Target::Port(config.identity.bind_port)];
-        return check_targets("retry_join", &own_port, node, &seeds);
-    }
-    of_file
+    seeds
 }
 
-fn check_targets(
-    key: &str,
-    targets: &[Target],
-    node: &NodeSpec,
-    seeds: &[&NodeSpec],
-) -> Result<(), String> {
+fn check_usable(key: &str, targets: &[Target]) -> Result<(), String> {
+    match targets {
+        [Target::Useless(what), rest @ ..]
+            if rest.iter().all(|it| matches!(it, Target::Useless(_))) =>
+        {
+            Err(format!(
+                "no target of {key} leads to another host, so a new host could not join. The first one is {what}"
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_ports(targets: &[Target], seeds: &[&NodeSpec]) -> Result<(), String> {
     let mut ports = Vec::new();
     for target in targets {
         match target {
@@ -131,14 +159,6 @@ fn check_targets(
             Target::Useless(_) => {}
         }
     }
-    let Some(dialled) = ports.first() else {
-        return match targets.first() {
-            Some(Target::Useless(what)) => Err(format!(
-                "no target of {key} leads to another host, so a new host could not join. The first one is {what}"
-            )),
-            _ => Ok(()),
-        };
-    };
     let mut first_miss = None;
     for seed in seeds {
         let Some(AgentConfig {
@@ -147,17 +167,20 @@ fn check_targets(
         else {
             return Ok(());
         };
-        if ports.contains(&identity.bind_port) || ports.contains(&identity.advertised_port) {
+        let is_dialled = |port| port != 0 && ports.contains(&port);
+        if is_dialled(identity.bind_port) || is_dialled(identity.advertised_port) {
             return Ok(());
         }
         first_miss.get_or_insert((&seed.name, identity.bind_port, files));
     }
-    match first_miss {
-        Some((seed, port, files)) => Err(format!(
-            "{} would join at port {dialled}, but {seed} listens on port {port} (with {files}), so a new host could not join. \
-             A target without a port gets that of bind. Add a target with :{port} to {key}",
-            node.name
+    match (ports.first(), first_miss) {
+        (None, _) | (_, None) => Ok(()),
+        (_, Some((seed, 0, _))) => Err(format!(
+            "bind gives {seed} a random port, so a new host could not join it. Use a fixed port"
         )),
-        None => Ok(()),
+        (Some(dialled), Some((seed, port, files))) => Err(format!(
+            "agents would dial their join targets at port {dialled}, but {seed} listens on port {port} (bind in {files}), \
+             so a new host could not join. Add a target with :{port}"
+        )),
     }
 }

@@ -84,7 +84,7 @@ impl AgentConfig {
                 .collect()
         };
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
-        let files = file_names(paths);
+        let files = join(paths.iter().map(|path| path.display()), " + ");
         Ok(Self {
             profile: agent.origins.contains_key("profile").then_some(set.profile),
             options: set.node_options(),
@@ -111,16 +111,14 @@ impl AgentConfig {
 }
 
 pub(super) fn load(paths: &[PathBuf]) -> Result<Loaded, String> {
-    Loaded::load_elsewhere(paths).map_err(|error| join(error.to_string().split_whitespace(), " "))
-}
-
-pub(super) fn file_names(paths: &[PathBuf]) -> String {
-    join(paths.iter().map(|path| path.display()), " + ")
+    Loaded::load_elsewhere(paths).map_err(|error| sentences(&error))
 }
 
 /// Puts a problem and its remedy on one line.
-fn sentences(refusal: &Refusal) -> String {
-    join(refusal.to_string().lines().map(str::trim), ". ")
+pub(super) fn sentences(refusal: &Refusal) -> String {
+    let text = refusal.to_string();
+    let lines = text.lines().map(str::trim).filter(|it| !it.is_empty());
+    join(lines, ". ").replace(":. ", ": ").replace("?. ", "? ")
 }
 
 /// Returns a string without its quotes, and any other value as JSON.
@@ -166,7 +164,7 @@ fn identity(settings: &Settings) -> Identity {
             host: settings.interface.clone(),
             is_loopback: true,
         })
-    } else if host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+    } else if is_unspecified(&host) {
         None
     } else {
         Some(FixedAddress {
@@ -184,6 +182,10 @@ fn identity(settings: &Settings) -> Identity {
     }
 }
 
+fn is_unspecified(host: &str) -> bool {
+    host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+}
+
 fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost")
         || host
@@ -193,14 +195,18 @@ fn is_loopback(host: &str) -> bool {
 
 /// Classifies a join target. One without a port has the agent's own.
 fn target(text: &str, own_port: u16) -> Target {
-    if JoinTarget::command(text).is_some() {
-        return Target::AnyPort;
+    match JoinTarget::command(text).map(str::trim) {
+        Some("") => return Target::Useless("an empty command"),
+        Some(_) => return Target::AnyPort,
+        None => {}
     }
     // The problem itself is not shown, because it quotes the target, which may have a secret.
     let parsed = JoinTarget::from(text).host_and_port(own_port).ok();
     match parsed.filter(|_| target_problem(text).is_none()) {
         None => Target::Useless("malformed; `serf agent -check` explains why"),
-        Some((host, _)) if is_loopback(&host) => Target::Useless("a loopback address"),
+        Some((host, _)) if is_loopback(&host) || is_unspecified(&host) => {
+            Target::Useless("the agent's own host")
+        }
         Some((host, _)) if JoinTarget::service(&host).is_some() => Target::AnyPort,
         Some((_, port)) => Target::Port(port),
     }

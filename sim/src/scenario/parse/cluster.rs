@@ -177,8 +177,9 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     scenario.doubts.extend(set.source.warnings_without_lines());
     if edition.obeys_agent_config {
         let origin = cluster.take("agent_config").unwrap_or(section);
-        conflicts::check(&scenario)
+        let doubt = conflicts::check(&scenario)
             .map_err(|problem| origin.error(format!("agent_config: {problem}")))?;
+        scenario.doubts.extend(doubt.map(Warning::UnusableConfig));
     } else {
         scenario.doubts.extend(ignored::warnings(&scenario));
     }
