@@ -2,7 +2,6 @@
 //! exit code all come from it, so that none of them can miss a failure.
 
 use std::path::Path;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -31,7 +30,6 @@ pub(super) struct FileResult {
     pub(super) repeat: Option<String>,
     /// The JSON record that ends the file's output, because scripts read it with `tail -1`.
     pub(super) last_record: Option<Value>,
-    pub(super) took: Duration,
 }
 
 impl FileResult {

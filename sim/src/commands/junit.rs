@@ -92,13 +92,7 @@ fn write_case(
     changes: &str,
 ) -> io::Result<()> {
     let name = valid(&escaped(&file.to_string_lossy()));
-    let seconds = format!("{:.3}", result.took.as_secs_f64());
-    let attributes = [
-        ("classname", "sim"),
-        ("name", &name),
-        ("file", &name),
-        ("time", &seconds),
-    ];
+    let attributes = [("classname", "sim"), ("name", &name), ("file", &name)];
     let case = xml.create_element("testcase").with_attributes(attributes);
     let element = match result.status() {
         Status::Passed => return case.write_empty().map(drop),

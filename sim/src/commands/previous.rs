@@ -90,7 +90,9 @@ pub(super) fn conclusion(results: &[FileResult]) -> String {
         return failures;
     }
     format!(
-        "What has failed:\n{failures}If you intend this behaviour, edit the scenario, or delete it and its snapshot and run sim init again.\n\n"
+        "What has failed:\n{failures}\
+         If you intend this, update a snapshot that differs, and edit an expectation that is not met.\n\
+         If all hosts switch at once, omit --previous.\n\n"
     )
 }
 

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use villein_core::Time;
 use villein_sim::play::{Collectors, Plays, panic_message, play_collecting};
@@ -151,9 +150,6 @@ impl RunArgs {
             super::print(EXAMPLE);
             return Ok(ExitCode::SUCCESS);
         }
-        super::check_repeats("--set", &self.set)?;
-        super::check_repeats("--against", &self.against)?;
-        self.check_snapshot_options()?;
         // A single seed has no partial results, so Ctrl-C ends the process as usual.
         let stop = if self.has_many_seeds() && !self.suggest {
             super::interrupted()
@@ -164,8 +160,11 @@ impl RunArgs {
         let files = match self.find_files() {
             Ok(files) => files,
             Err(error) => {
+                let result = FileResult::default().with_error(error.clone());
+                if self.format == Format::Json {
+                    super::print(&json_line(&result.record(&self.files[0])));
+                }
                 if let Some(junit) = junit {
-                    let result = FileResult::default().with_error(error.clone());
                     junit.write(&self.files[..1], &[result], "")?;
                 }
                 return Err(error);
@@ -244,8 +243,11 @@ impl RunArgs {
             .collect()
     }
 
-    /// Returns the scenarios, if they fit the other options.
+    /// Returns the scenarios, if they and all options fit together.
     fn find_files(&self) -> Result<Vec<PathBuf>, String> {
+        super::check_repeats("--set", &self.set)?;
+        super::check_repeats("--against", &self.against)?;
+        self.check_snapshot_options()?;
         if self.snapshot.is_some() {
             suite::warn_of_orphans(&self.files)?;
         }
@@ -297,14 +299,13 @@ impl RunArgs {
             super::threads(self.jobs)
         };
         let results = turns::run(files.len(), threads, |turn| {
-            let (file, began) = (&files[turn.index], Instant::now());
+            let file = &files[turn.index];
             let mut result = if stop.load(Ordering::SeqCst) {
                 FileResult::default()
             } else {
                 self.run_file(file, stop, turn)
                     .unwrap_or_else(|error| self.invalid(file, error))
             };
-            result.took = began.elapsed();
             turn.wait();
             self.print_result(file, &result);
             let ends_paragraph = match result.status() {

@@ -161,6 +161,8 @@ pub struct Scenario {
     pub profile: Profile,
     /// The way in which the cluster forms.
     pub start: Start,
+    /// The port at which a load balancer accepts the joins of `agent_config`.
+    join_port: Option<u16>,
     /// `true` if a process gets the files of the last one with its name, whichever host that ran on.
     pub disk_follows_name: bool,
     /// The nodes.

@@ -153,7 +153,7 @@ fn an_omitted_scenario_can_be_added_later_and_nothing_is_overwritten() {
     assert_output(
         &sim(&dir, "init a.json --nodes 3"),
         0,
-        &["kept", "does not test this configuration"],
+        &["kept", "names other files"],
     );
     assert_output(
         &sim(&dir, "run tests/cold-start.toml --snapshot=check"),
@@ -179,11 +179,19 @@ fn a_file_for_one_host_gets_advice() {
 }
 
 #[test]
-fn a_supplied_join_hides_no_broken_target() {
+fn a_translated_port_hides_no_broken_join() {
     let dir = tempfile::tempdir().unwrap();
     write(&dir, "a.json", r#"{"retry_join": ["lb.example:17946"]}"#);
     assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["load balancer"]);
-    assert_output(&sim(&dir, CHECK), 0, &["at port 17946"]);
+    assert_output(&sim(&dir, CHECK), 0, &[]);
+    write(&dir, "a.json", "{}");
+    assert_output(&sim(&dir, CHECK), 1, &["no effect without retry_join"]);
+    write(&dir, "a.json", r#"{"retry_join": ["lb.example:1"]}"#);
+    assert_output(
+        &sim(&dir, &format!("{CHECK} --set retry_join={{targets='n1'}}")),
+        2,
+        &["at port 1,"],
+    );
     write(&dir, "a.json", r#"{"retry_join": ["127.0.0.1"]}"#);
     assert_output(&sim(&dir, CHECK), 2, &["own host"]);
 }

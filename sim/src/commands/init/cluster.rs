@@ -15,17 +15,10 @@ pub(super) struct Cluster {
     /// The paths for `agent_config`.
     configs: Vec<PathBuf>,
     pub(super) count: u32,
-    pub(super) join: Join,
+    /// If not, the scenarios supply a retry-join.
+    pub(super) has_join_targets: bool,
     /// The settings of each node.
     pub(super) node: NodeSpec,
-}
-
-/// The join targets of the configuration. Unless they are usable, the scenarios supply a retry-join.
-pub(super) enum Join {
-    Configured,
-    Missing,
-    /// No agent listens on their port, as this message says.
-    OtherPort(String),
 }
 
 /// The seconds that the cluster gets to react. They include the coalescing of member events.
@@ -43,37 +36,31 @@ pub(super) struct Deadlines {
 impl Cluster {
     /// Reads a configuration. Fails if this many hosts cannot share it.
     pub(super) fn read(configs: &[PathBuf], count: u32) -> Result<Self, String> {
+        let node_of = |text: String| match Scenario::parse("init.toml", &text) {
+            Ok(mut scenario) => Ok(scenario.nodes.swap_remove(0)),
+            Err(error) => Err(villein_sim::escaped(&error.message())),
+        };
         let config = agent_config(configs);
-        let node_with = |join: &str| {
-            let text = format!(
-                "[run]\nedition = 2\nuntil = '1s'\n[cluster]\ncount = {count}\n{config}{join}"
-            );
-            match Scenario::parse("init.toml", &text) {
-                Ok(mut scenario) => Ok(scenario.nodes.swap_remove(0)),
-                Err(error) => Err(villein_sim::escaped(&error.message())),
-            }
-        };
-        let supplied = || node_with("retry_join = { targets = 'n1' }");
-        let (node, join) = match node_with("") {
-            Ok(node) if node.joins_by_itself() => (node, Join::Configured),
-            Ok(_) => (supplied()?, Join::Missing),
-            // Any problem but a wrong port remains with the supplied join.
-            Err(problem) => (supplied()?, Join::OtherPort(problem)),
-        };
-        Ok(Self {
+        let alone = node_of(format!(
+            "[run]\nedition = 2\nuntil = '1s'\n[cluster]\ncount = 1\n{config}"
+        ))?;
+        let mut cluster = Self {
             configs: configs.to_vec(),
             count,
-            join,
-            node,
-        })
+            has_join_targets: alone.joins_by_itself(),
+            node: alone,
+        };
+        // Only several nodes can conflict, and only they get a supplied join.
+        cluster.node = node_of(cluster.head("", "apart", 1))?;
+        Ok(cluster)
     }
 
-    /// Returns `true` if the text of a scenario names all paths of this configuration.
+    /// Returns `true` if the text of a scenario names exactly the paths of this configuration.
     pub(super) fn is_used_in(&self, scenario: &str) -> bool {
-        let named = config_paths::list(scenario);
-        self.configs
+        config_paths::list(scenario)
             .iter()
-            .all(|path| named.iter().any(|it| Path::new(it) == path))
+            .map(Path::new)
+            .eq(&self.configs)
     }
 
     /// Makes the paths work in a scenario at this place, in any checkout.
@@ -88,19 +75,22 @@ impl Cluster {
     /// Returns the sections `[run]` and `[cluster]`.
     pub(super) fn head(&self, title: &str, start: &str, until: u64) -> String {
         let (count, config, seeds) = (self.count, agent_config(&self.configs), self.seeds());
-        let supplied = format!("retry_join = {{ targets = \"{seeds}\" }}");
-        let join = match self.join {
-            Join::Configured => format!(
+        let mut join = if self.has_join_targets {
+            format!(
                 "# The nodes that the join targets in the configuration stand for.\njoin_targets = \"{seeds}\""
-            ),
-            Join::Missing => format!(
+            )
+        } else {
+            format!(
                 "# The configuration has no join targets, so the scenario supplies the join.\n\
-                 # Once it has some, replace this by join_targets = \"{seeds}\".\n{supplied}"
-            ),
-            Join::OtherPort(_) => format!(
-                "# The scenario supplies the join, because the configured targets have another port.\n{supplied}"
-            ),
+                 # Once it has some, replace this by join_targets = \"{seeds}\".\n\
+                 retry_join = {{ targets = \"{seeds}\" }}"
+            )
         };
+        if let Some(port) = self.node.foreign_join_port() {
+            join += &format!(
+                "\n# A load balancer is assumed to translate their port.\njoin_port = {port}"
+            );
+        }
         format!(
             r#"[run]
 edition = 2

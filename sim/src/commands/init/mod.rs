@@ -22,7 +22,7 @@ use villein_sim::report::{command, quoted};
 use villein_sim::scenario::Scenario;
 use villein_sim::{escaped_lines, snapshots};
 
-use self::cluster::{Cluster, Join};
+use self::cluster::Cluster;
 use self::scenarios::{ROLLOUT, TEMPLATES, Template};
 use super::progress::Progress;
 
@@ -99,9 +99,7 @@ impl Init {
                 "kept      {existing} exists; to renew it, delete {name}.toml and {name}.snap"
             )]);
             if Scenario::read(&path).is_ok_and(|text| !cluster.is_used_in(&text)) {
-                print([
-                    "          warning: it does not test this configuration; change its agent_config",
-                ]);
+                print(["          warning: its agent_config names other files than this command"]);
             }
             return Ok(());
         }
@@ -202,20 +200,21 @@ impl Init {
 
 /// Says where the scenarios have to test less than usual.
 fn print_assumptions(cluster: &Cluster) {
-    match &cluster.join {
-        Join::Configured => {}
-        Join::Missing => {
-            print(["The configuration has no join targets, so the scenarios supply a retry-join."])
-        }
-        Join::OtherPort(problem) => print([
-            &format!("warning: {problem}"),
-            "The scenarios assume that a load balancer translates that port, and supply a retry-join.",
-        ]),
+    if !cluster.has_join_targets {
+        print(["The configuration has no join targets, so the scenarios supply a retry-join."]);
+    }
+    if let Some(port) = cluster.node.foreign_join_port() {
+        print([
+            &format!(
+                "warning: the join targets have port {port}, on which no agent listens. The scenarios"
+            ),
+            "assume that a load balancer translates it. Without one, a new host cannot join.",
+        ]);
     }
     if cluster.forgets_on_sigterm() {
         print([
             "After SIGTERM, an agent can only come back while a join target is up, so the cold",
-            "start does not test that. Set rejoin_after_leave to let it use its snapshot.",
+            "start does not test that. Set rejoin_after_leave, and then renew cold-start.toml.",
         ]);
     }
 }

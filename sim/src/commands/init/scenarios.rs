@@ -371,26 +371,40 @@ large = {{ payload = {{ bytes = {response} }} }}
     )
 }
 
-/// Returns a filter for as many of today's tags as fit into `room` bytes. Words such as a role must stay
-/// as they are. A version, a hash or a token is expected to change, and is not copied.
+/// Returns a filter for as many of today's tags as fit into `room` bytes, beginning with the role.
 fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
+    let mut tags = Vec::from_iter(&cluster.node.tags);
+    tags.sort_by_key(|(key, _)| *key != b"role");
     let mut filter = InlineTable::new();
-    for (key, value) in &cluster.node.tags {
-        let value = String::from_utf8_lossy(value);
-        let is_words = value
-            .chars()
-            .all(|it| it.is_alphabetic() || "-_, ".contains(it));
-        let pattern = if is_words {
-            format!("^{value}$")
-        } else {
-            ".".to_owned()
-        };
+    for (key, value) in tags {
+        let pattern = tag_pattern(&String::from_utf8_lossy(value));
         if let Some(rest) = room.checked_sub(key.len() + pattern.len() + FILTER_BYTES) {
             room = rest;
             filter.insert(String::from_utf8_lossy(key), pattern.into());
         }
     }
     filter
+}
+
+/// Returns a regular expression for the value of a tag. A name such as `us-east-1` must stay as it is.
+/// A number, a version or a hash is expected to change, so any value matches.
+fn tag_pattern(value: &str) -> String {
+    const HASH_BYTES_MIN: usize = 6;
+    let is_number = value.trim_start_matches('v').starts_with(char::is_numeric);
+    let mut words = value.split(|it: char| !it.is_alphanumeric());
+    if is_number
+        || words.any(|word| word.len() >= HASH_BYTES_MIN && word.contains(char::is_numeric))
+    {
+        return ".".to_owned();
+    }
+    let mut pattern = String::from("^");
+    for character in value.chars() {
+        if r"\.+*?()|[]{}^$".contains(character) {
+            pattern.push('\\');
+        }
+        pattern.push(character);
+    }
+    pattern + "$"
 }
 
 fn idle(cluster: &Cluster, time: &Deadlines) -> String {

@@ -32,11 +32,9 @@ pub(super) struct FixedAddress {
     pub(super) is_loopback: bool,
 }
 
-/// Fails with the first problem, its consequence and a remedy. Otherwise returns a doubt about ports,
-/// if only the scenario's own `retry_join` lets a node join.
-pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<Option<String>, String> {
+/// Returns the first problem, with its consequence and a remedy.
+pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
     let mut used = Used::default();
-    let mut first_doubt = None;
     // A fault of the previous configuration must not fail the edit that fixes it.
     for node in scenario.nodes.iter().filter(|it| !it.has_previous_config) {
         let Some(config) = &node.agent_config else {
@@ -49,11 +47,23 @@ pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<Option<String>, 
         if scenario.nodes.len() > 1 {
             let in_files = |problem| format!("{files}: {problem}");
             used.add(&node.name, &config.identity).map_err(in_files)?;
-            let doubt = check_joins(scenario, node, config).map_err(in_files)?;
-            first_doubt = first_doubt.or_else(|| doubt.map(in_files));
+            check_joins(scenario, node, config).map_err(in_files)?;
         }
     }
-    Ok(first_doubt)
+    Ok(())
+}
+
+impl NodeSpec {
+    /// Returns the port of its files' join targets, if an agent with those files does not listen there.
+    pub fn foreign_join_port(&self) -> Option<u16> {
+        let config = self.agent_config.as_ref()?;
+        let mut lists = [&config.start_join, &config.retry_join].into_iter();
+        let targets = lists.find(|it| check_ports(it, None, &[self]).is_err())?;
+        targets.iter().find_map(|target| match target {
+            Target::Port(port @ 1..) => Some(*port),
+            _ => None,
+        })
+    }
 }
 
 /// The names and addresses so far, each with its node.
@@ -99,27 +109,18 @@ impl<'a> Used<'a> {
 }
 
 /// Checks that each way in which a node joins can reach one of the nodes that it is meant to.
-fn check_joins(
-    scenario: &Scenario,
-    node: &NodeSpec,
-    config: &AgentConfig,
-) -> Result<Option<String>, String> {
+fn check_joins(scenario: &Scenario, node: &NodeSpec, config: &AgentConfig) -> Result<(), String> {
     check_usable("start_join", &config.start_join)?;
     check_usable("retry_join", &config.retry_join)?;
     let seeds = seeds(scenario, node);
+    let check = |targets| check_ports(targets, scenario.join_port, &seeds);
     // A join that the scenario supplies stands for a flag or a command, whose targets have no port.
-    let supplied = || check_ports(&[Target::Port(config.identity.bind_port)], &seeds);
+    let supplied = [Target::Port(config.identity.bind_port)];
     if !config.joins() {
-        supplied()?;
+        check(&supplied)?;
     }
-    match check_ports(&config.start_join, &seeds)
-        .and_then(|()| check_ports(&config.retry_join, &seeds))
-    {
-        Ok(()) => Ok(None),
-        // A load balancer may translate the port.
-        Err(problem) if node.has_own_retry_join => supplied().map(|()| Some(problem)),
-        Err(problem) => Err(problem),
-    }
+    check(&config.start_join)?;
+    check(&config.retry_join)
 }
 
 /// Returns the nodes that a node joins at its start.
@@ -150,11 +151,16 @@ fn check_usable(key: &str, targets: &[Target]) -> Result<(), String> {
     }
 }
 
-fn check_ports(targets: &[Target], seeds: &[&NodeSpec]) -> Result<(), String> {
+fn check_ports(
+    targets: &[Target],
+    join_port: Option<u16>,
+    seeds: &[&NodeSpec],
+) -> Result<(), String> {
     let mut ports = Vec::new();
     for target in targets {
         match target {
             Target::AnyPort => return Ok(()),
+            Target::Port(port) if Some(*port) == join_port => return Ok(()),
             Target::Port(port) => ports.push(*port),
             Target::Useless(_) => {}
         }
@@ -180,7 +186,8 @@ fn check_ports(targets: &[Target], seeds: &[&NodeSpec]) -> Result<(), String> {
         )),
         (Some(dialled), Some((seed, port, files))) => Err(format!(
             "agents would dial their join targets at port {dialled}, but {seed} listens on port {port} (bind in {files}), \
-             so a new host could not join. Add a target with :{port}"
+             so a new host could not join. Add a target with :{port}, or if a load balancer translates the port, \
+             write join_port = {dialled} in [cluster]"
         )),
     }
 }

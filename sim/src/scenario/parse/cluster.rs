@@ -114,6 +114,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     ];
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
+    let join_port = cluster.number("join_port", 1, u16::MAX.into())?;
     cluster.finish()?;
     overrides(&root, &names, preset, edition, &mut nodes)?;
     if edition.obeys_agent_config {
@@ -158,6 +159,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         flags: Vec::new(),
         profile,
         start,
+        join_port,
         disk_follows_name: follows.unwrap_or(false),
         nodes,
         link,
@@ -177,9 +179,8 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     scenario.doubts.extend(set.source.warnings_without_lines());
     if edition.obeys_agent_config {
         let origin = cluster.take("agent_config").unwrap_or(section);
-        let doubt = conflicts::check(&scenario)
+        conflicts::check(&scenario)
             .map_err(|problem| origin.error(format!("agent_config: {problem}")))?;
-        scenario.doubts.extend(doubt.map(Warning::UnusableConfig));
     } else {
         scenario.doubts.extend(ignored::warnings(&scenario));
     }
