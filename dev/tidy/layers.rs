@@ -47,6 +47,8 @@ fn imports_inside_the_failure_detector_only_point_down() {
 #[test]
 fn imports_inside_the_serf_layer_only_point_down() {
     check_inside_the_core("serf", &["Serf", "reply"]);
+    check_inside_the_core("serf/membership", &[]);
+    check_inside_the_core("serf/transport", &[]);
 }
 
 /// Checks that each module of a folder uses only those that follow it in the folder's `mod.rs`. Of
@@ -65,7 +67,7 @@ fn check_inside_the_core(name: &str, shared: &[&str]) {
         // Treat the folder as the root of a package, and all other layers as another package.
         let text = read(&file)
             .replace("crate::", "other::")
-            .replace(&format!("other::{name}::"), "crate::");
+            .replace(&format!("other::{}::", name.replace('/', "::")), "crate::");
         for used in used_modules(&text, path.len()) {
             if !layers[place..].contains(&used) && !shared.contains(&used.as_str()) {
                 upward.push(format!(

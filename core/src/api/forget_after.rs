@@ -4,7 +4,7 @@
 //! A lower `reconnect_timeout` would also forget the permanent hosts, so each member brings its own
 //! limit (U-145). It travels as a tag, because HashiCorp's agents pass nothing else on.
 //!
-//! Every node applies the limit by itself: `serf/reap.rs` forgets the member, and
+//! Every node applies the limit by itself: `serf/membership/reap.rs` forgets the member, and
 //! `serf/contacts/former.rs` stops looking for it later.
 
 use core::fmt;

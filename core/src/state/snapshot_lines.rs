@@ -1,4 +1,4 @@
-//! Lines for the snapshot file. All parts of the node add to them, and `serf/snapshot.rs` writes
+//! Lines for the snapshot file. All parts of the node add to them, and `serf/persistence/snapshot.rs` writes
 //! them at the end of the input.
 
 use alloc::vec::Vec;

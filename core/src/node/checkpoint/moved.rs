@@ -78,11 +78,11 @@ impl Node {
         // Queued gossip is dropped, but the ids of the writes must stay unique.
         node.queues.persists = queues.persists;
         node.evidence.clone_from(evidence);
-        crate::serf::stable::take_over(&mut node.serf, &node.table, serf, table);
+        crate::serf::persistence::stable::take_over(&mut node.serf, &node.table, serf, table);
         node.step(at, out, |node, out| {
             node.with(out, |ctx, swim, serf| {
                 swim.inherit(ctx, old_swim, self.config.advertise);
-                crate::serf::stable::announce_move(serf, ctx, swim)
+                crate::serf::persistence::stable::announce_move(serf, ctx, swim)
             });
         });
         Ok(node)

@@ -31,11 +31,11 @@ pub(super) fn save(node: &Node) -> (StableState, impl Serialize) {
         has_left: node.phase != Phase::Alive,
         member_clock: node.clock.time(),
         members: members.map(|(_, member)| save_member(member)).collect(),
-        serf: crate::serf::stable::save(&node.serf),
+        serf: crate::serf::persistence::stable::save(&node.serf),
     };
-    let delivery = crate::serf::stable::save_delivery(&node.serf);
-    let joins = crate::serf::stable::save_joins(&node.serf);
-    let expiries = crate::serf::stable::save_expiries(&node.serf);
+    let delivery = crate::serf::persistence::stable::save_delivery(&node.serf);
+    let joins = crate::serf::persistence::stable::save_joins(&node.serf);
+    let expiries = crate::serf::persistence::stable::save_expiries(&node.serf);
     (state, (delivery, joins, save_past(&node.table), expiries))
 }
 
@@ -126,7 +126,7 @@ pub(super) fn load(
         if has_started {
             swim.resume(ctx);
         }
-        crate::serf::stable::load(serf, ctx, swim, state.serf, expiries, has_contact);
+        crate::serf::persistence::stable::load(serf, ctx, swim, state.serf, expiries, has_contact);
     });
     Ok(node)
 }

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
 use crate::base::types::Slot;
-use crate::serf::control::Control;
 use crate::serf::events::log::EventLog;
+use crate::serf::transport::control::Control;
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 

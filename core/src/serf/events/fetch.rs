@@ -38,8 +38,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
-use crate::serf::control::{FetchRequest, Page};
 use crate::serf::events::log::{Arrival, EventLog, Logged, cost};
+use crate::serf::transport::control::{FetchRequest, Page};
 use crate::state::ctx::Ctx;
 
 /// The bytes charged for a request. Each logged event adds one, for the work of comparing digests.

@@ -38,7 +38,7 @@ use crate::base::rng::Purpose;
 use crate::base::text::prefix;
 use crate::base::time::Time;
 use crate::base::types::Name;
-use crate::serf::control::Control;
+use crate::serf::transport::control::Control;
 use crate::state::ctx::Ctx;
 
 /// The runs that were offered to this node, oldest first.

@@ -1,4 +1,4 @@
-//! The messages of a run. They travel in carriers (`serf/carrier.rs`).
+//! The messages of a run. They travel in carriers (`serf/transport/carrier.rs`).
 
 use alloc::boxed::Box;
 use alloc::string::String;

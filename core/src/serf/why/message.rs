@@ -20,7 +20,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
 use crate::diagnosis::survey::{Link, Mark, Own};
-use crate::serf::carrier::carrier;
+use crate::serf::transport::carrier::carrier;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::{Restarts, UnreadableHost};
 use crate::wire::{Message, Query, Received, SerfMessage, memberlist};

@@ -1,4 +1,4 @@
-//! What the table keeps for agents that start (`serf/inherit.rs`): which members were removed, and
+//! What the table keeps for agents that start (`serf/membership/inherit.rs`): which members were removed, and
 //! which failures this process has not seen itself.
 
 use alloc::collections::BTreeMap;

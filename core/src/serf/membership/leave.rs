@@ -25,6 +25,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::status::leaving_timeout;
 use crate::api::command::{CommandError, Reply};
 use crate::api::event::Status;
 use crate::api::io::RequestId;
@@ -34,7 +35,6 @@ use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::serf::contacts::Contacts;
 use crate::serf::intent::announce_join;
-use crate::serf::status::leaving_timeout;
 use crate::serf::{Serf, reply};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Phase};
@@ -48,7 +48,7 @@ const CONFIRM_MAX: Duration = Duration::from_secs(30);
 
 /// A graceful leave in progress.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Leave {
+pub(in crate::serf) struct Leave {
     step: Step,
     /// The command to answer at the end.
     request: RequestId,
@@ -74,7 +74,12 @@ enum Step {
 
 impl Serf {
     /// Starts a graceful leave. A node that has already left replies at once.
-    pub(super) fn begin_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
+    pub(in crate::serf) fn begin_leave(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        id: RequestId,
+    ) {
         match *ctx.phase {
             Phase::Left if self.leave.is_none() => {
                 reply(ctx, id, Reply::Left);
@@ -135,7 +140,7 @@ impl Serf {
     }
 
     /// Skips to the step `Dead`, so that handlers for this node's leave can start.
-    pub(super) fn hurry_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    pub(in crate::serf) fn hurry_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let Some(leave) = &mut self.leave else { return };
         leave.is_hurried = true;
         if matches!(leave.step, Step::Intent | Step::Confirm) {
@@ -145,7 +150,7 @@ impl Serf {
     }
 
     /// Emits this node's own leave event without waiting for the coalescing window.
-    pub(super) fn report_hurried_leave(&mut self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn report_hurried_leave(&mut self, ctx: &mut Ctx<'_>) {
         if self.leave.as_ref().is_some_and(|leave| leave.is_hurried) {
             self.coalescer.flush(ctx);
         }
@@ -170,7 +175,7 @@ impl Serf {
     }
 
     /// Starts the next step of the leave after a broadcast has been sent often enough.
-    pub(super) fn on_leave_broadcast_end(
+    pub(in crate::serf) fn on_leave_broadcast_end(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -187,7 +192,11 @@ impl Serf {
     /// Stops waiting for the leave's current broadcast if no other member is live. When all members
     /// leave together, the last one has nobody to send to, and would otherwise wait for the whole
     /// `broadcast_timeout`.
-    pub(super) fn skip_leave_broadcast_if_alone(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    pub(in crate::serf) fn skip_leave_broadcast_if_alone(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+    ) {
         match self.leave_step() {
             Some(Step::Intent) if !ctx.table.has_live_others() => self.broadcast_dead(ctx, swim),
             Some(Step::Dead) if !ctx.table.has_live_others() => self.linger(ctx),
@@ -196,7 +205,7 @@ impl Serf {
     }
 
     /// Starts the next step of the leave after the current one has timed out.
-    pub(super) fn on_leave_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    pub(in crate::serf) fn on_leave_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         match self.leave_step() {
             Some(Step::Intent) => self.end_intent(ctx, swim),
             Some(Step::Confirm) => {
@@ -222,7 +231,7 @@ impl Serf {
 
     /// Counts a user event command. Returns `false` if the event must be refused, because the leave
     /// has reached its limit of events or the node is draining its queue.
-    pub(super) const fn admit_event(&mut self) -> bool {
+    pub(in crate::serf) const fn admit_event(&mut self) -> bool {
         if let Some(leave) = &mut self.leave {
             leave.events = leave.events.saturating_add(1);
             if leave.events > limits::EVENTS_DURING_LEAVE_MAX {
@@ -233,7 +242,7 @@ impl Serf {
     }
 
     /// Ends the step `Confirm` early if no user events are outstanding.
-    pub(super) fn resume_leave(&self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn resume_leave(&self, ctx: &mut Ctx<'_>) {
         // The next step broadcasts the `dead` message, which causes SWIM events. This function runs
         // at the end of an input, after SWIM's events have been handled. So let the timer start that
         // step in a new input.
@@ -252,7 +261,7 @@ impl Serf {
 
     /// Answers the leave command once the node has left and no snapshot record of the leave is
     /// pending.
-    pub(super) fn end_leave(&mut self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn end_leave(&mut self, ctx: &mut Ctx<'_>) {
         if *ctx.phase == Phase::Left
             && !self.snapshot.awaits_leave()
             && let Some(leave) = self.leave.take()
@@ -265,7 +274,7 @@ impl Serf {
 
     /// Broadcasts a leave intent on behalf of another member. With `prune`, the member is also
     /// forgotten. The reply is sent when the broadcast ends, or at once if no other member is live.
-    pub(super) fn force_leave(
+    pub(in crate::serf) fn force_leave(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: RequestId,
@@ -310,7 +319,7 @@ impl Serf {
     }
 
     /// Makes this node a member again after its leave has ended (U-15).
-    pub(super) fn rejoin(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
+    pub(in crate::serf) fn rejoin(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
         // Refuse also if the leave is still waiting for its snapshot record to be written.
         if *ctx.phase != Phase::Left || self.leave.is_some() {
             reply(ctx, id, Reply::Failed(CommandError::NotLeft));

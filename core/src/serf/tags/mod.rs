@@ -28,7 +28,7 @@ use crate::api::io::{Persist, PersistError, PersistId, RequestId};
 use crate::base::limits;
 use crate::base::types::{Meta, Tags};
 use crate::serf::reply;
-use crate::serf::waits::Waits;
+use crate::serf::transport::waits::Waits;
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;

@@ -24,7 +24,7 @@ use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::serf::contacts::Contacts;
-use crate::serf::control::{Control, FailureNotice, MemberControl};
+use crate::serf::transport::control::{Control, FailureNotice, MemberControl};
 use crate::state::ctx::Ctx;
 
 /// Expected number of members that send a notice. More would only add to the load after an outage.
@@ -37,7 +37,7 @@ const AFTERMATH_INTERVALS: u32 = 10;
 const STRAGGLER_INTERVALS: u32 = 3;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Declared {
+pub(in crate::serf) struct Declared {
     reported_at: Option<Time>,
     /// When a `dead` message about this node arrived, unless it was reported then.
     accused_at: Option<Time>,
@@ -45,7 +45,12 @@ pub(super) struct Declared {
 
 /// Sends a notice to a failed member that returns, if it is this node's turn. `clock` is the time of
 /// the query clock.
-pub(super) fn notify(ctx: &mut Ctx<'_>, contacts: &Contacts, slot: Slot, clock: LamportTime) {
+pub(in crate::serf) fn notify(
+    ctx: &mut Ctx<'_>,
+    contacts: &Contacts,
+    slot: Slot,
+    clock: LamportTime,
+) {
     let Some(member) = ctx.table.entry(slot) else {
         return;
     };
@@ -66,7 +71,7 @@ pub(super) fn notify(ctx: &mut Ctx<'_>, contacts: &Contacts, slot: Slot, clock: 
 }
 
 impl Declared {
-    pub(super) fn on_notice(
+    pub(in crate::serf) fn on_notice(
         &mut self,
         ctx: &mut Ctx<'_>,
         contacts: &Contacts,
@@ -82,7 +87,7 @@ impl Declared {
     }
 
     /// Handles a peer's statement that this node is dead.
-    pub(super) fn on_accused(&mut self, ctx: &mut Ctx<'_>, contacts: &Contacts) {
+    pub(in crate::serf) fn on_accused(&mut self, ctx: &mut Ctx<'_>, contacts: &Contacts) {
         let aftermath = ctx.config.swim.probe_interval * AFTERMATH_INTERVALS;
         let recently = ctx.now.earlier(aftermath);
         if contacts.was_cut_off_since(recently) {
@@ -94,7 +99,7 @@ impl Declared {
 
     /// Reports an accusation that arrived during the silence that has now cut this node off. After a
     /// stall, the driver passes in the waiting packets before the node can notice the stall.
-    pub(super) fn end_input(
+    pub(in crate::serf) fn end_input(
         &mut self,
         ctx: &mut Ctx<'_>,
         contact: Contact,

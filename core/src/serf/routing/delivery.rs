@@ -35,15 +35,15 @@ use crate::api::io::{RequestId, StreamId};
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, JoinTarget, Name};
 use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
-use crate::serf::control::{Control, MemberControl};
-use crate::serf::direct::Direct;
+use crate::serf::events::history::{Found, History, Past, Peer};
 use crate::serf::events::{Merge, UserEvents};
-use crate::serf::history::{Found, History, Past, Peer};
-use crate::serf::inherit::Inheritance;
+use crate::serf::membership::inherit::Inheritance;
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
 use crate::serf::run::{ProcessAnswer, Runs, Transport};
-use crate::serf::transfers::{Job, Need, Transfer, Transfers};
+use crate::serf::transport::control::{Control, MemberControl};
+use crate::serf::transport::direct::Direct;
+use crate::serf::transport::transfers::{Job, Need, Transfer, Transfers};
 use crate::state::ctx::{Channel, Ctx};
 use crate::swim::{ExchangeKind, Swim};
 use crate::wire::{Clocks, EventsAt, SerfState};
@@ -71,18 +71,18 @@ pub(crate) struct PendingMerge {
 
 /// The parts of the Serf layer that deliver user events and queries.
 pub(crate) struct Delivery<'a> {
-    pub(super) history: &'a mut History,
-    pub(super) direct: &'a mut Direct,
-    pub(super) contacts: &'a mut Contacts,
-    pub(super) events: &'a mut UserEvents,
-    pub(super) queries: &'a mut Queries,
-    pub(super) runs: &'a mut Runs,
-    pub(super) inheritance: &'a mut Inheritance,
+    pub(in crate::serf) history: &'a mut History,
+    pub(in crate::serf) direct: &'a mut Direct,
+    pub(in crate::serf) contacts: &'a mut Contacts,
+    pub(in crate::serf) events: &'a mut UserEvents,
+    pub(in crate::serf) queries: &'a mut Queries,
+    pub(in crate::serf) runs: &'a mut Runs,
+    pub(in crate::serf) inheritance: &'a mut Inheritance,
 }
 
 impl Delivery<'_> {
     /// Calls `act` with the runs and their transport, and then advances the runs.
-    pub(super) fn with_runs<T>(
+    pub(in crate::serf) fn with_runs<T>(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -95,7 +95,7 @@ impl Delivery<'_> {
     }
 
     /// Sends what the parts have queued.
-    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    pub(in crate::serf) fn advance(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         // Each step can unblock another: starting a transfer makes room for a queued event, and
         // sending an event makes room for a waiting command.
         loop {
@@ -177,7 +177,7 @@ impl Delivery<'_> {
     }
 
     /// Pauses or resumes the query or the run with this id.
-    pub(super) fn set_paused(
+    pub(in crate::serf) fn set_paused(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -193,7 +193,7 @@ impl Delivery<'_> {
     }
 
     /// Responds to a query, or to a run that was presented to the driver as a query.
-    pub(super) fn respond(
+    pub(in crate::serf) fn respond(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -217,7 +217,7 @@ impl Delivery<'_> {
 
     /// Queues a join. `replay` is the flag of an operator's join. It is `None` for an automatic
     /// join, which follows the node's setting.
-    pub(super) fn join(
+    pub(in crate::serf) fn join(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -400,7 +400,7 @@ impl Delivery<'_> {
     }
 
     /// Ends a round of event repair.
-    pub(super) fn on_round(&mut self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn on_round(&mut self, ctx: &mut Ctx<'_>) {
         let transfers = for_fetches(self.history, self.direct);
         self.events
             .on_round(ctx, self.queries.seen().time(), transfers);
@@ -408,7 +408,7 @@ impl Delivery<'_> {
 
     /// Handles a control message about events or queries. `from` and `origin` are the name and the
     /// address that its sender states. Returns the encoded answer for a stream.
-    pub(super) fn on_control(
+    pub(in crate::serf) fn on_control(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,

@@ -15,6 +15,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::carrier::carrier;
 use crate::api::event::QueryKey;
 use crate::api::io::Activity;
 use crate::api::run::InheritedRun;
@@ -23,7 +24,6 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{Name, SeqNo, Slot};
 use crate::formats::snapshot::Removal;
-use crate::serf::carrier::carrier;
 use crate::state::ctx::Ctx;
 use crate::wire::native::fields;
 use crate::wire::{Alive, Message, Query, SerfMessage, memberlist};
@@ -92,12 +92,12 @@ pub(crate) enum Control {
 
 impl Control {
     /// Returns the carrier as a Serf message. `clock` is the time of this node's query clock.
-    pub(super) fn message(&self, ctx: &Ctx<'_>, clock: LamportTime) -> SerfMessage {
+    pub(in crate::serf) fn message(&self, ctx: &Ctx<'_>, clock: LamportTime) -> SerfMessage {
         SerfMessage::Query(Box::new(self.query(ctx, clock)))
     }
 
     /// Sends this message to a member in a datagram.
-    pub(super) fn send(&self, ctx: &mut Ctx<'_>, slot: Slot, clock: LamportTime) {
+    pub(in crate::serf) fn send(&self, ctx: &mut Ctx<'_>, slot: Slot, clock: LamportTime) {
         if let Some(to) = ctx.to_slot(slot) {
             let message = Message::Serf(self.message(ctx, clock));
             ctx.send(Activity::Serf, to, &[message]);
@@ -105,12 +105,12 @@ impl Control {
     }
 
     /// Returns the carrier, whose payload is this node's name followed by this message.
-    pub(super) fn query(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
+    pub(in crate::serf) fn query(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
         carrier(ctx, clock, NAME, &(&ctx.config.name, self))
     }
 
     /// Returns the carrier for a stream, which always uses memberlist's encoding.
-    pub(super) fn encoded(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Box<[u8]> {
+    pub(in crate::serf) fn encoded(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Box<[u8]> {
         memberlist::query(&self.query(ctx, clock)).into()
     }
 
@@ -146,38 +146,38 @@ pub(crate) struct Summary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FetchRequest {
     /// The start of the first range.
-    pub(super) since: LamportTime,
-    pub(super) ranges: Vec<RangeDigest>,
+    pub(in crate::serf) since: LamportTime,
+    pub(in crate::serf) ranges: Vec<RangeDigest>,
     /// The time since the requester's first contact, if that was a blank contact.
-    pub(super) contact_age: Option<Duration>,
+    pub(in crate::serf) contact_age: Option<Duration>,
 }
 
 /// The digest of a range of Lamport times that starts where the previous range ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RangeDigest {
-    pub(super) end: LamportTime,
-    pub(super) digest: u64,
+    pub(in crate::serf) end: LamportTime,
+    pub(in crate::serf) digest: u64,
 }
 
 /// The events that the requester may lack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Page {
     /// The server has forgotten the events below this time, so the requester gives up on them.
-    pub(super) forgotten: LamportTime,
+    pub(in crate::serf) forgotten: LamportTime,
     /// The event clock at the requester's blank contact, or 0 if unknown or not requested.
-    pub(super) contact_clock: LamportTime,
+    pub(in crate::serf) contact_clock: LamportTime,
     /// The server's current event clock.
-    pub(super) clock: LamportTime,
+    pub(in crate::serf) clock: LamportTime,
     /// The start of the next page, or `None` if this page is the last.
-    pub(super) next: Option<LamportTime>,
+    pub(in crate::serf) next: Option<LamportTime>,
     /// The encoded events. They are decoded one at a time, which bounds the memory.
     #[serde(with = "fields::bytes")]
-    pub(super) events: Box<[u8]>,
+    pub(in crate::serf) events: Box<[u8]>,
     /// A lower bound for the age of each event in milliseconds, encoded in the same way.
     /// Releases before 0.2.3 neither send nor read this field.
     #[serde(serialize_with = "fields::bytes::serialize")]
     #[serde(deserialize_with = "trailing_bytes")]
-    pub(super) ages: Box<[u8]>,
+    pub(in crate::serf) ages: Box<[u8]>,
 }
 
 /// Reads a last field that a message may lack.
@@ -204,10 +204,10 @@ pub(crate) enum MemberControl {
 /// A part of an informant's answer, in name order (`inherit.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GonePage {
-    pub(super) records: Vec<Departure>,
-    pub(super) has_more: bool,
+    pub(in crate::serf) records: Vec<Departure>,
+    pub(in crate::serf) has_more: bool,
     /// Whether the informant may itself still lack failed members.
-    pub(super) is_searching: bool,
+    pub(in crate::serf) is_searching: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -218,22 +218,22 @@ pub(crate) enum Departure {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FailedMember {
-    pub(super) alive: Alive,
+    pub(in crate::serf) alive: Alive,
     /// The Lamport time of the member's last intent.
-    pub(super) ltime: LamportTime,
-    pub(super) age: Duration,
-    pub(super) reason: Option<Reason>,
+    pub(in crate::serf) ltime: LamportTime,
+    pub(in crate::serf) age: Duration,
+    pub(in crate::serf) reason: Option<Reason>,
 }
 
 impl Departure {
-    pub(super) const fn name(&self) -> &Name {
+    pub(in crate::serf) const fn name(&self) -> &Name {
         match self {
             Self::Failed(failed) => &failed.alive.node,
             Self::Removed(name, _) => name,
         }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::serf) fn bytes(&self) -> usize {
         let tags = match self {
             Self::Failed(failed) => failed.alive.meta.as_bytes().len(),
             Self::Removed(..) => 0,
@@ -245,17 +245,17 @@ impl Departure {
 /// Says that the sender listed the receiver as failed until now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FailureNotice {
-    pub(super) failed_for: Duration,
+    pub(in crate::serf) failed_for: Duration,
     /// Whether the sender was cut off in that time.
-    pub(super) was_cut_off: bool,
+    pub(in crate::serf) was_cut_off: bool,
 }
 
 /// A member's release and uptime (`releases.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReleaseAnswer {
-    pub(super) seq: SeqNo,
-    pub(super) version: String,
-    pub(super) uptime: Duration,
+    pub(in crate::serf) seq: SeqNo,
+    pub(in crate::serf) version: String,
+    pub(in crate::serf) uptime: Duration,
 }
 
 #[cfg(test)]

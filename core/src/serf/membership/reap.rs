@@ -33,14 +33,14 @@ use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::contacts::former::Peer;
 use crate::serf::intent::BufferedIntent;
-use crate::serf::removals::record_removal_of;
+use crate::serf::intent::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
 
 /// Why a member is forgotten.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Erasure {
+pub(in crate::serf) enum Erasure {
     Expired,
     Pruned,
     /// It was inherited as failed from a member that had missed its leave (`inherit.rs`).
@@ -55,7 +55,7 @@ struct Expiry {
 
 impl Serf {
     /// Arms the reap timer for `reap_interval` from now, unless it is due sooner.
-    pub(super) fn arm_reap(&self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn arm_reap(&self, ctx: &mut Ctx<'_>) {
         arm_by(ctx, ctx.now + ctx.config.serf.reap_interval);
     }
 
@@ -74,7 +74,7 @@ impl Serf {
         Some(members.chain(intents).chain(others).min()?.next())
     }
 
-    pub(super) fn on_reap(&mut self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn on_reap(&mut self, ctx: &mut Ctx<'_>) {
         let now = ctx.now;
         let serf = &ctx.config.serf;
         // This node keeps its own entry after a leave, because it may rejoin.
@@ -94,7 +94,7 @@ impl Serf {
     }
 
     /// Forgets a member and emits a reap event.
-    pub(super) fn erase(&mut self, ctx: &mut Ctx<'_>, slot: Slot, erasure: Erasure) {
+    pub(in crate::serf) fn erase(&mut self, ctx: &mut Ctx<'_>, slot: Slot, erasure: Erasure) {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
@@ -169,7 +169,7 @@ impl Serf {
 }
 
 /// Arms the reap timer for `latest`, unless it is due sooner.
-pub(super) fn arm_by(ctx: &mut Ctx<'_>, latest: Time) {
+pub(in crate::serf) fn arm_by(ctx: &mut Ctx<'_>, latest: Time) {
     if ctx
         .timers
         .deadline(Timer::Reap)
@@ -193,7 +193,7 @@ fn member_expiries(table: &Table, config: &Config) -> impl Iterator<Item = Expir
 }
 
 /// Returns a configured timeout for a member with this tag.
-pub(super) fn shortened(timeout: Duration, forget_after: Option<Duration>) -> Duration {
+pub(in crate::serf) fn shortened(timeout: Duration, forget_after: Option<Duration>) -> Duration {
     forget_after.map_or(timeout, |limit| limit.min(timeout))
 }
 

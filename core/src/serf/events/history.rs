@@ -75,7 +75,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(super) const fn answerer(self) -> Answerer {
+    pub(in crate::serf) const fn answerer(self) -> Answerer {
         if !self.is_member {
             Answerer::ThisNode
         } else if self.may_be_self {
@@ -86,20 +86,20 @@ impl Peer {
     }
 
     /// Returns `true` if this node has started the push/pull in order to join the peer.
-    pub(super) fn is_join_target(self) -> bool {
+    pub(in crate::serf) fn is_join_target(self) -> bool {
         self.kind.is_some_and(ExchangeKind::is_join)
     }
 
     /// Returns `true` if an earlier process of this node may have been in the peer's cluster. That
     /// is assumed if this node has started the push/pull, or if the peer knows this node's name.
-    pub(super) const fn is_our_cluster(self) -> bool {
+    pub(in crate::serf) const fn is_our_cluster(self) -> bool {
         self.kind.is_some() || self.lists_us
     }
 }
 
 /// How a push/pull treats the user events below the peer's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Past {
+pub(in crate::serf) enum Past {
     /// Deliver the events that this node lacks.
     Deliver,
     /// Deliver the events that this node lacks, even after a [`Past::SkipForNow`].
@@ -113,7 +113,7 @@ pub(super) enum Past {
 }
 
 /// What a further dial of a retry-join has found, as far as past events are concerned.
-pub(super) enum Found {
+pub(in crate::serf) enum Found {
     Nothing,
     /// A new member that can tell the ages of its events.
     Informant(Name),
@@ -138,7 +138,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(super) const fn new(replay: bool, has_snapshot: bool) -> Self {
+    pub(in crate::serf) const fn new(replay: bool, has_snapshot: bool) -> Self {
         Self {
             replay,
             has_replayed: false,
@@ -156,12 +156,12 @@ impl History {
     }
 
     /// Returns the setting `replay`.
-    pub(super) const fn replays(&self) -> bool {
+    pub(in crate::serf) const fn replays(&self) -> bool {
         self.replay
     }
 
     /// Returns `true` if the settings and the pending joins call for skipping past events.
-    pub(super) fn wants_skip(&self, config: &Config, contacts: &Contacts) -> bool {
+    pub(in crate::serf) fn wants_skip(&self, config: &Config, contacts: &Contacts) -> bool {
         if self.replay {
             return false;
         }
@@ -183,7 +183,7 @@ impl History {
 
     /// Decides how a push/pull treats the events below the peer's clock. `is_blank` describes this
     /// node before the push/pull.
-    pub(super) fn decide(
+    pub(in crate::serf) fn decide(
         &self,
         ctx: &Ctx<'_>,
         contacts: &Contacts,
@@ -224,7 +224,7 @@ impl History {
 
     /// Returns `true` if a push/pull counts as the first contact. `is_blank` describes this node
     /// before the push/pull.
-    pub(super) fn is_first(
+    pub(in crate::serf) fn is_first(
         &self,
         now: Time,
         contacts: &Contacts,
@@ -243,18 +243,18 @@ impl History {
     }
 
     /// Returns `true` if a snapshot tells which events this process has missed.
-    pub(super) const fn has_snapshot(&self) -> bool {
+    pub(in crate::serf) const fn has_snapshot(&self) -> bool {
         self.has_snapshot
     }
 
     /// Returns the age above which a fetched event is skipped, while there is such a limit.
-    pub(super) fn age_max(&self, ctx: &Ctx<'_>) -> Option<Duration> {
+    pub(in crate::serf) fn age_max(&self, ctx: &Ctx<'_>) -> Option<Duration> {
         let until = self.skips_by_age_since? + limits::EVENTS_SKIPPED_BY_AGE_FOR;
         (ctx.now < until).then(|| ctx.now.since(ctx.evidence.started()))
     }
 
     /// Begins to skip by age, unless this process handles past events. Called at the first contact.
-    pub(super) fn begin_skipping_by_age(&mut self, ctx: &Ctx<'_>, contacts: &Contacts) {
+    pub(in crate::serf) fn begin_skipping_by_age(&mut self, ctx: &Ctx<'_>, contacts: &Contacts) {
         if !self.has_snapshot && self.wants_skip(ctx.config, contacts) {
             self.skip_by_age(ctx);
         }
@@ -280,7 +280,7 @@ impl History {
 
     /// Handles a push/pull of retry-join after the first contact. `is_blank` describes this node
     /// before the push/pull.
-    pub(super) fn on_further_dial(
+    pub(in crate::serf) fn on_further_dial(
         &mut self,
         ctx: &Ctx<'_>,
         contacts: &Contacts,
@@ -336,18 +336,18 @@ impl History {
     }
 
     /// Records that a join has reached another member.
-    pub(super) const fn on_joined(&mut self, now: Time) {
+    pub(in crate::serf) const fn on_joined(&mut self, now: Time) {
         self.joined_at = now;
     }
 
     /// Stops skipping, because an operator has asked for the past events.
-    pub(super) const fn on_replay(&mut self) {
+    pub(in crate::serf) const fn on_replay(&mut self) {
         self.has_replayed = true;
         self.skips_by_age_since = None;
     }
 
     /// Records the first contact.
-    pub(super) const fn make_contact(&mut self, now: Time) {
+    pub(in crate::serf) const fn make_contact(&mut self, now: Time) {
         self.contact_at = now;
         self.joined_at = now;
         self.has_contact = true;

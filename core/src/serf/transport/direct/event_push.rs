@@ -26,7 +26,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
-use crate::serf::transfers::SLOW;
+use crate::serf::transport::transfers::SLOW;
 use crate::state::ctx::Ctx;
 use crate::swim::{Streams, Swim};
 

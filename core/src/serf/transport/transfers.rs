@@ -43,7 +43,7 @@ use crate::state::ctx::Ctx;
 use crate::swim::Streams;
 
 /// A transfer that takes this long is slow. The value allows for a lost TCP segment.
-pub(super) const SLOW: Duration = Duration::from_millis(1_500);
+pub(in crate::serf) const SLOW: Duration = Duration::from_millis(1_500);
 
 /// Maximum streams to one member, and to all slow members together.
 const SHARE: usize = limits::TRANSFERS_MAX / 3;
@@ -54,7 +54,7 @@ const FEW: usize = 4;
 
 /// The purpose of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Job {
+pub(in crate::serf) enum Job {
     /// Sends this node's user event with this Lamport time.
     Event(LamportTime),
     /// Fetches user events that this node has missed.
@@ -78,9 +78,9 @@ impl Job {
 
 /// A stream that an owner needs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Transfer {
-    pub(super) job: Job,
-    pub(super) member: Name,
+pub(in crate::serf) struct Transfer {
+    pub(in crate::serf) job: Job,
+    pub(in crate::serf) member: Name,
     /// The expected size of the answer.
     bytes: usize,
     /// When the stream was opened. Zero while the transfer waits.
@@ -97,7 +97,7 @@ struct Open {
 
 /// Whether an owner still needs one of its transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(in crate::serf) enum Need {
     Now,
     /// The reader of the results is behind. Open streams continue, but no others start.
     Later,
@@ -106,7 +106,7 @@ pub(super) enum Need {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Transfers {
+pub(in crate::serf) struct Transfers {
     /// The waiting transfers of each owner. No queue is empty, and the first has the next turn.
     queues: VecDeque<VecDeque<Transfer>>,
     open: Vec<Open>,
@@ -115,13 +115,13 @@ pub(super) struct Transfers {
 }
 
 impl Transfers {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::serf) fn is_empty(&self) -> bool {
         self.queues.is_empty() && self.open.is_empty()
     }
 
     /// Queues a transfer. `bytes` is the expected size of the answer. The queue has no limit of its
     /// own, so each owner has to bound its transfers.
-    pub(super) fn add(&mut self, job: Job, member: Name, bytes: usize) {
+    pub(in crate::serf) fn add(&mut self, job: Job, member: Name, bytes: usize) {
         let transfer = Transfer {
             job,
             member,
@@ -142,7 +142,7 @@ impl Transfers {
     }
 
     /// Returns the members for which a job has no stream yet.
-    pub(super) fn waiting(&self, job: Job) -> impl Iterator<Item = &Name> {
+    pub(in crate::serf) fn waiting(&self, job: Job) -> impl Iterator<Item = &Name> {
         let queue = self.queue_of(job).and_then(|at| self.queues.get(at));
         let transfers = queue.into_iter().flatten().filter(move |it| it.job == job);
         transfers.map(|it| &it.member)
@@ -150,7 +150,7 @@ impl Transfers {
 
     /// Counts the members that wait for a stream for `event`. Leaves out slow members, and members
     /// whose open transfer of an event has already taken [`SLOW`].
-    pub(super) fn count_responsive(&self, now: Time, event: Job) -> usize {
+    pub(in crate::serf) fn count_responsive(&self, now: Time, event: Job) -> usize {
         let is_stalled =
             |it: &Transfer| it.job.has_same_owner(event) && now.since(it.opened) >= SLOW;
         let stalled = Vec::from_iter(
@@ -163,14 +163,14 @@ impl Transfers {
     }
 
     /// Returns `true` if a job has a waiting or open transfer to this member.
-    pub(super) fn has(&self, job: Job, member: &Name) -> bool {
+    pub(in crate::serf) fn has(&self, job: Job, member: &Name) -> bool {
         let mut open = self.open_transfers();
         open.any(|it| it.job == job && it.member == *member)
             || self.waiting(job).any(|name| name == member)
     }
 
     /// Returns the number of waiting and open transfers of user events.
-    pub(super) fn count_events(&self) -> usize {
+    pub(in crate::serf) fn count_events(&self) -> usize {
         let open = self.open_transfers();
         let all = open.chain(self.queues.iter().flatten());
         all.filter(|it| matches!(it.job, Job::Event(_))).count()
@@ -178,7 +178,7 @@ impl Transfers {
 
     /// Drops the oldest waiting transfers of the owner of `job`, so that at most `keep` remain.
     /// Returns how many were dropped.
-    pub(super) fn shorten(&mut self, job: Job, keep: usize) -> usize {
+    pub(in crate::serf) fn shorten(&mut self, job: Job, keep: usize) -> usize {
         let Some(queue) = self.queue_of(job).and_then(|at| self.queues.get_mut(at)) else {
             return 0;
         };
@@ -187,13 +187,13 @@ impl Transfers {
     }
 
     /// Returns the transfer on a stream.
-    pub(super) fn on_stream(&self, stream: StreamId) -> Option<&Transfer> {
+    pub(in crate::serf) fn on_stream(&self, stream: StreamId) -> Option<&Transfer> {
         let open = self.open.iter().find(|it| it.stream == stream)?;
         Some(&open.transfer)
     }
 
     /// Removes the transfers whose stream has ended or is no longer needed, and returns them.
-    pub(super) fn take_ended(
+    pub(in crate::serf) fn take_ended(
         &mut self,
         ctx: &mut Ctx<'_>,
         streams: &mut Streams,
@@ -224,7 +224,7 @@ impl Transfers {
 
     /// Opens streams while there is room. Returns the transfers that were dropped instead, because
     /// they are no longer needed or their member is not live.
-    pub(super) fn start(
+    pub(in crate::serf) fn start(
         &mut self,
         ctx: &mut Ctx<'_>,
         streams: &mut Streams,

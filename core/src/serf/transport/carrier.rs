@@ -20,7 +20,7 @@ use crate::state::ctx::Ctx;
 use crate::wire::{Filter, Query};
 
 /// Returns a query that carries `payload`. `clock` is the time of this node's query clock.
-pub(super) fn carrier(
+pub(in crate::serf) fn carrier(
     ctx: &Ctx<'_>,
     clock: LamportTime,
     name: &[u8],

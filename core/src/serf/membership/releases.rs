@@ -37,7 +37,7 @@ use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Incarnation, Name, SeqNo};
-use crate::serf::control::{Control, MemberControl, ReleaseAnswer};
+use crate::serf::transport::control::{Control, MemberControl, ReleaseAnswer};
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Evidence;
 use crate::state::members::{Member, Table};
@@ -96,7 +96,7 @@ fn refresh_interval(table: &Table) -> Duration {
 }
 
 impl Releases {
-    pub(super) const fn new() -> Self {
+    pub(in crate::serf) const fn new() -> Self {
         Self {
             members: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -105,7 +105,7 @@ impl Releases {
         }
     }
 
-    pub(super) const fn on_first_contact(&mut self, now: Time) {
+    pub(in crate::serf) const fn on_first_contact(&mut self, now: Time) {
         self.first_contact = Some(now);
     }
 
@@ -124,7 +124,7 @@ impl Releases {
     }
 
     /// Sends the attempts that are due. `clock` is the time of the query clock.
-    pub(super) fn ask(
+    pub(in crate::serf) fn ask(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -159,7 +159,7 @@ impl Releases {
     }
 
     /// Answers a request from `source`.
-    pub(super) fn answer(
+    pub(in crate::serf) fn answer(
         &mut self,
         ctx: &mut Ctx<'_>,
         clock: LamportTime,
@@ -180,7 +180,7 @@ impl Releases {
         ctx.send(Activity::Serf, to, &[message]);
     }
 
-    pub(super) fn on_answer(&mut self, now: Time, table: &Table, answer: ReleaseAnswer) {
+    pub(in crate::serf) fn on_answer(&mut self, now: Time, table: &Table, answer: ReleaseAnswer) {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-".contains(&byte);
         if answer.version.len() <= limits::VERSION_BYTES_MAX
             && answer.version.bytes().all(is_plain)

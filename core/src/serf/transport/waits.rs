@@ -17,7 +17,7 @@ use crate::state::timers::Timers;
 
 /// The commands that wait, by the number of their broadcast.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Waits {
+pub(in crate::serf) struct Waits {
     commands: BTreeMap<u64, Wait>,
     last_number: u64,
 }
@@ -32,7 +32,7 @@ struct Wait {
 impl Waits {
     /// Registers a command that waits for up to `broadcast_timeout`. Returns the number for the
     /// broadcast's `Waiter::Command`, or `None` if too many commands are waiting.
-    pub(super) fn begin(
+    pub(in crate::serf) fn begin(
         &mut self,
         ctx: &mut Ctx<'_>,
         request: RequestId,
@@ -60,14 +60,14 @@ impl Waits {
     }
 
     /// Answers a command whose broadcast has ended.
-    pub(super) fn complete(&mut self, ctx: &mut Ctx<'_>, number: u64) {
+    pub(in crate::serf) fn complete(&mut self, ctx: &mut Ctx<'_>, number: u64) {
         if let Some(wait) = self.remove(ctx.timers, number) {
             reply(ctx, wait.request, wait.on_complete);
         }
     }
 
     /// Answers a command whose broadcast takes too long. The broadcast itself continues.
-    pub(super) fn time_out(&mut self, ctx: &mut Ctx<'_>, number: u64) {
+    pub(in crate::serf) fn time_out(&mut self, ctx: &mut Ctx<'_>, number: u64) {
         if let Some(wait) = self.remove(ctx.timers, number) {
             reply(ctx, wait.request, wait.on_timeout);
         }

@@ -8,14 +8,14 @@ use crate::formats::snapshot::{Line, Removal};
 use crate::state::ctx::Ctx;
 
 /// Remembers a removal, also across restarts.
-pub(super) fn record_removal(ctx: &mut Ctx<'_>, name: &Name, removal: Removal) {
+pub(in crate::serf) fn record_removal(ctx: &mut Ctx<'_>, name: &Name, removal: Removal) {
     if ctx.table.past.removals.insert(name, removal) {
         ctx.append_to_snapshot(&Line::Removed(name.clone(), removal));
     }
 }
 
 /// Remembers that a listed member has left or is being pruned.
-pub(super) fn record_removal_of(ctx: &mut Ctx<'_>, slot: Slot, is_prune: bool) {
+pub(in crate::serf) fn record_removal_of(ctx: &mut Ctx<'_>, slot: Slot, is_prune: bool) {
     let Some(member) = ctx.table.entry(slot).filter(|_| slot != ctx.table.me()) else {
         return;
     };

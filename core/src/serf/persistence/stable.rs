@@ -3,12 +3,12 @@
 //! Another release can read only the stable part of a checkpoint (`state/stable.rs`). Indexes and
 //! timers are rebuilt from that part, and everything else starts as in a new node.
 
+use super::snapshot::{SnapshotFile, record_clock};
 use crate::api::event::Status;
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::contacts::Contacts;
 use crate::serf::contacts::former::FormerMembers;
-use crate::serf::snapshot::{SnapshotFile, record_clock};
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::stable::{StableDelivery, StableExpiries, StableJoins, StableSerf};

@@ -30,6 +30,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::declared;
 use crate::api::event::{Event, MemberEventKind, Status};
 use crate::api::forget_after;
 use crate::api::log::Log;
@@ -39,8 +40,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::formats::snapshot::Line;
-use crate::serf::removals::record_removal_of;
-use crate::serf::{Serf, declared};
+use crate::serf::Serf;
+use crate::serf::intent::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::timer::Timer;
@@ -52,7 +53,12 @@ const FLAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Serf {
     /// Handles a member that SWIM has seen for the first time, or that has come back.
-    pub(super) fn on_member_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, slot: Slot) {
+    pub(in crate::serf) fn on_member_join(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        slot: Slot,
+    ) {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
@@ -111,7 +117,7 @@ impl Serf {
     }
 
     /// Handles a member whose metadata has changed.
-    pub(super) fn on_member_update(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+    pub(in crate::serf) fn on_member_update(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         if let Some(member) = ctx.table.find(slot)
             && member.status != Status::None
         {
@@ -123,7 +129,7 @@ impl Serf {
     }
 
     /// Handles a member that SWIM has declared dead, and decides whether it left or failed.
-    pub(super) fn on_member_gone(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+    pub(in crate::serf) fn on_member_gone(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
@@ -166,7 +172,7 @@ impl Serf {
     }
 
     /// Sets the status of a member and updates the lists of failed, left and leaving members.
-    pub(super) fn set_status(&mut self, ctx: &mut Ctx<'_>, slot: Slot, status: Status) {
+    pub(in crate::serf) fn set_status(&mut self, ctx: &mut Ctx<'_>, slot: Slot, status: Status) {
         let since = ctx
             .table
             .find(slot)
@@ -193,7 +199,7 @@ impl Serf {
 
     /// Emits a member event, through the coalescer if it is enabled. Emits nothing about a member
     /// that this process has never seen alive (`inherit.rs`).
-    pub(super) fn emit(&mut self, ctx: &mut Ctx<'_>, slot: Slot, kind: MemberEventKind) {
+    pub(in crate::serf) fn emit(&mut self, ctx: &mut Ctx<'_>, slot: Slot, kind: MemberEventKind) {
         let Some(info) = ctx.table.entry(slot).map(Member::info) else {
             return;
         };
@@ -216,7 +222,7 @@ impl Serf {
     }
 
     /// Arms the timer for the member that has been leaving the longest.
-    pub(super) fn arm_leaving_check(&self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn arm_leaving_check(&self, ctx: &mut Ctx<'_>) {
         match self.leaving.first() {
             Some(&(since, _)) => ctx.arm(Timer::LeavingCheck, since + leaving_timeout(ctx)),
             None => ctx.timers.disarm(Timer::LeavingCheck),
@@ -224,7 +230,7 @@ impl Serf {
     }
 
     /// Reverts members to `Alive` if they still respond after [`leaving_timeout`] (U-20).
-    pub(super) fn on_leaving_check(&mut self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn on_leaving_check(&mut self, ctx: &mut Ctx<'_>) {
         let timeout = leaving_timeout(ctx);
         // The list is sorted by time, so only the members that are due are visited.
         let due: Vec<(Time, Slot)> = self
@@ -263,7 +269,7 @@ fn check_own_tags(ctx: &mut Ctx<'_>, slot: Slot) {
 
 /// Returns how long a member may be `Leaving`: the time to announce a leave, plus the longest
 /// suspicion (U-20).
-pub(super) fn leaving_timeout(ctx: &Ctx<'_>) -> Duration {
+pub(in crate::serf) fn leaving_timeout(ctx: &Ctx<'_>) -> Duration {
     let serf = &ctx.config.serf;
     let (_, longest) = ctx.config.swim.suspicion_times(ctx.cluster_size());
     serf.broadcast_timeout

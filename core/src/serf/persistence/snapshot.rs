@@ -44,7 +44,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The snapshot file. Its next lines are in [`Ctx::snapshot`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct SnapshotFile {
+pub(in crate::serf) struct SnapshotFile {
     /// Set if appending is unsafe, because the file ends in the middle of a line or its content is
     /// unknown.
     stale: bool,
@@ -66,7 +66,7 @@ pub(super) struct SnapshotFile {
 
 impl SnapshotFile {
     /// Continues the file of an earlier process, which is `file_bytes` long.
-    pub(super) fn new(parsed: &Parsed, file_bytes: usize) -> Self {
+    pub(in crate::serf) fn new(parsed: &Parsed, file_bytes: usize) -> Self {
         Self {
             stale: parsed.torn,
             file_bytes: file_bytes as u64,
@@ -76,7 +76,7 @@ impl SnapshotFile {
 
     /// Continues a file whose content is unknown.
     #[cfg(feature = "record")]
-    pub(super) fn stale() -> Self {
+    pub(in crate::serf) fn stale() -> Self {
         Self {
             stale: true,
             has_expiries: true,
@@ -85,7 +85,7 @@ impl SnapshotFile {
     }
 
     /// Returns `true` while the record of our leave is not durable.
-    pub(super) const fn awaits_leave(&self) -> bool {
+    pub(in crate::serf) const fn awaits_leave(&self) -> bool {
         self.leave.is_some()
     }
 
@@ -96,7 +96,7 @@ impl SnapshotFile {
 
     /// Follows the line about a member with its expiry, if it has the tag `forget_after`. Live members
     /// need that too, because they may vanish while this agent is down.
-    pub(super) fn record_expiry(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+    pub(in crate::serf) fn record_expiry(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         if ctx.config.serf.snapshot.is_some()
             && let Some(line) = ctx.table.find(slot).and_then(|it| expiry(ctx.config, it))
         {
@@ -106,7 +106,7 @@ impl SnapshotFile {
     }
 
     /// Records a live member again, because it may have set or deleted that tag.
-    pub(super) fn record_tags(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+    pub(in crate::serf) fn record_tags(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         if self.has_expiries
             && let Some(member) = ctx.table.find(slot).filter(|it| it.is_live())
         {
@@ -116,7 +116,7 @@ impl SnapshotFile {
     }
 
     /// Writes the pending lines. Called at the end of every input.
-    pub(super) fn write(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) {
+    pub(in crate::serf) fn write(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) {
         if ctx.config.serf.snapshot.is_none() {
             return;
         }
@@ -174,7 +174,7 @@ impl SnapshotFile {
     }
 
     /// Records our leave. The leave does not end until the record is written, or has failed.
-    pub(super) fn record_leave(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) {
+    pub(in crate::serf) fn record_leave(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) {
         if ctx.config.serf.snapshot.is_none() {
             return;
         }
@@ -188,7 +188,7 @@ impl SnapshotFile {
 
     /// Handles the result of a write. Returns `true` if our leave was waiting for this write, and
     /// need not wait any longer.
-    pub(super) fn on_persisted(
+    pub(in crate::serf) fn on_persisted(
         &mut self,
         ctx: &mut Ctx<'_>,
         former: &FormerMembers,
@@ -246,7 +246,7 @@ impl SnapshotFile {
     }
 
     /// Rewrites the file after a write error.
-    pub(super) fn on_retry(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) {
+    pub(in crate::serf) fn on_retry(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) {
         if self.failed {
             self.retry(ctx, former);
         }
@@ -259,7 +259,7 @@ impl SnapshotFile {
 }
 
 /// Adds the member clock to the file if it has advanced.
-pub(super) fn record_clock(ctx: &mut Ctx<'_>) {
+pub(in crate::serf) fn record_clock(ctx: &mut Ctx<'_>) {
     ctx.append_to_snapshot(&Line::Clock(last_time(ctx.clock)));
 }
 

@@ -1,7 +1,7 @@
 //! Names the messages that travel in carriers (`carrier.rs`), for the simulator's packet trace and checks.
 
 use crate::api::io::Activity;
-use crate::serf::control::{Control, MemberControl};
+use crate::serf::transport::control::{Control, MemberControl};
 use crate::serf::{run, why};
 use crate::wire::{Message, Query, Received};
 

@@ -30,6 +30,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::reap;
 use crate::api::config::Wire;
 use crate::api::event::Status;
 use crate::api::forget_after;
@@ -41,10 +42,10 @@ use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::{Line, Removal};
-use crate::serf::control::{Departure, FailedMember, GonePage};
-use crate::serf::removals::record_removal;
-use crate::serf::transfers::{Job, Transfers};
-use crate::serf::{Serf, reap};
+use crate::serf::Serf;
+use crate::serf::intent::removals::record_removal;
+use crate::serf::transport::control::{Departure, FailedMember, GonePage};
+use crate::serf::transport::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::digest;
 use crate::state::members::{Inherited, Member};
@@ -62,7 +63,7 @@ const HINTS_PER_REQUEST_MAX: u32 = 32;
 
 /// Both sides of the exchange.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Inheritance {
+pub(in crate::serf) struct Inheritance {
     /// The informants that are being asked, each with the last name that it has sent.
     asked: BTreeMap<Name, Option<Name>>,
     search: Option<Search>,
@@ -81,7 +82,7 @@ struct Search {
 }
 
 impl Inheritance {
-    pub(super) const fn new() -> Self {
+    pub(in crate::serf) const fn new() -> Self {
         Self {
             asked: BTreeMap::new(),
             search: None,
@@ -92,7 +93,7 @@ impl Inheritance {
     }
 
     /// Begins the search, after the first push/pull.
-    pub(super) fn begin_search(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
+    pub(in crate::serf) fn begin_search(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
         self.search = Some(Search {
             ends_at: ctx.now + ctx.config.swim.probe_interval * SEARCH_INTERVALS,
             tried: BTreeSet::new(),
@@ -102,7 +103,11 @@ impl Inheritance {
 
     /// Asks members that the search has not tried. Called when there may be new ones, or room for
     /// more.
-    pub(super) fn continue_search(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
+    pub(in crate::serf) fn continue_search(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        transfers: &mut Transfers,
+    ) {
         self.search.take_if(|search| ctx.now >= search.ends_at);
         let Some(search) = &mut self.search else {
             return;
@@ -126,7 +131,7 @@ impl Inheritance {
     }
 
     /// Asks one more informant, because `peer` has named an unknown member.
-    pub(super) fn ask_again(
+    pub(in crate::serf) fn ask_again(
         &mut self,
         ctx: &mut Ctx<'_>,
         transfers: &mut Transfers,
@@ -151,12 +156,12 @@ impl Inheritance {
     }
 
     /// Returns the name after which an informant's next page begins.
-    pub(super) fn cursor(&self, informant: &Name) -> Option<Name> {
+    pub(in crate::serf) fn cursor(&self, informant: &Name) -> Option<Name> {
         self.asked.get(informant)?.clone()
     }
 
     /// Stops asking an informant whose stream has ended, unless its next page is queued.
-    pub(super) fn on_transfer_end(
+    pub(in crate::serf) fn on_transfer_end(
         &mut self,
         ctx: &mut Ctx<'_>,
         transfers: &mut Transfers,
@@ -169,7 +174,11 @@ impl Inheritance {
     }
 
     /// Returns this node's records after the name `after`, or `None` if it has sent too many.
-    pub(super) fn serve(&mut self, ctx: &mut Ctx<'_>, after: Option<&Name>) -> Option<GonePage> {
+    pub(in crate::serf) fn serve(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        after: Option<&Name>,
+    ) -> Option<GonePage> {
         if !ctx.take_one(&mut self.pages, "requests for failed members") {
             return None;
         }
@@ -247,7 +256,12 @@ impl Serf {
     }
 
     /// Applies a page of an informant, and asks for the next one.
-    pub(super) fn on_gone_page(&mut self, ctx: &mut Ctx<'_>, informant: &Name, page: GonePage) {
+    pub(in crate::serf) fn on_gone_page(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        informant: &Name,
+        page: GonePage,
+    ) {
         let Some(cursor) = self.inheritance.asked.get_mut(informant) else {
             return;
         };
@@ -276,7 +290,12 @@ impl Serf {
 
     /// Returns `true` if a member that this node has no entry for may be failed, given that a peer
     /// lists it with the Lamport time `ltime`.
-    pub(super) fn may_be_failed(&self, ctx: &Ctx<'_>, name: &Name, ltime: LamportTime) -> bool {
+    pub(in crate::serf) fn may_be_failed(
+        &self,
+        ctx: &Ctx<'_>,
+        name: &Name,
+        ltime: LamportTime,
+    ) -> bool {
         // A buffered intent may be a leave that the peer has missed, or the member's return.
         let removed = ctx.table.past.removals.get(name).map(|it| it.ltime);
         let intent = self.intents.get(name).map(|it| it.ltime);

@@ -10,12 +10,12 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::reap::Erasure;
 use crate::api::event::Status;
 use crate::api::log::Log;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::serf::Serf;
-use crate::serf::reap::Erasure;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
 use crate::wire::SwimState;
@@ -23,7 +23,7 @@ use crate::wire::SwimState;
 /// The time of the next check for each member with a pending prune. Both fields hold the same
 /// entries.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Prunes {
+pub(in crate::serf) struct Prunes {
     times: BTreeMap<Slot, Time>,
     order: BTreeSet<(Time, Slot)>,
 }
@@ -37,7 +37,7 @@ impl Prunes {
         at
     }
 
-    pub(super) fn remove(&mut self, slot: Slot) {
+    pub(in crate::serf) fn remove(&mut self, slot: Slot) {
         if let Some(at) = self.times.remove(&slot) {
             self.order.remove(&(at, slot));
         }
@@ -63,7 +63,7 @@ impl Prunes {
 
 impl Serf {
     /// Forgets a member that has failed or left, or schedules the check of a `Leaving` member.
-    pub(super) fn prune(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+    pub(in crate::serf) fn prune(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         let Some(status) = ctx.table.entry(slot).map(|member| member.status) else {
             return;
         };
@@ -86,7 +86,7 @@ impl Serf {
 
     /// Checks the members that are due. Forgets those that are gone and keeps those that still
     /// respond. Suspected members are checked again later.
-    pub(super) fn on_prune(&mut self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn on_prune(&mut self, ctx: &mut Ctx<'_>) {
         // Collect first, because the loop schedules new checks.
         let due: Vec<Slot> = core::iter::from_fn(|| self.prunes.pop_due(ctx.now)).collect();
         for slot in due {

@@ -25,7 +25,7 @@ use crate::state::timer::Timer;
 
 /// The events of the open window.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Coalescer {
+pub(in crate::serf) struct Coalescer {
     pending: BTreeMap<Name, Pending>,
 }
 
@@ -95,13 +95,18 @@ const fn is_present(last: Option<MemberEventKind>) -> bool {
 }
 
 impl Coalescer {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::serf) fn len(&self) -> usize {
         self.pending.len()
     }
 
     /// Adds a member event. The first event opens the window, and each event restarts the quiet
     /// period.
-    pub(super) fn add(&mut self, ctx: &mut Ctx<'_>, kind: MemberEventKind, info: MemberInfo) {
+    pub(in crate::serf) fn add(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        kind: MemberEventKind,
+        info: MemberInfo,
+    ) {
         let Some(windows) = ctx.config.serf.coalesce else {
             return;
         };
@@ -134,7 +139,7 @@ impl Coalescer {
 
     /// Closes the window and emits one event per kind, in a fixed order, with members sorted by
     /// name (D-04).
-    pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
+    pub(in crate::serf) fn flush(&mut self, ctx: &mut Ctx<'_>) {
         ctx.timers.disarm(Timer::CoalescePeriod);
         ctx.timers.disarm(Timer::CoalesceQuiet);
         let mut kinds: BTreeMap<MemberEventKind, Vec<MemberInfo>> = BTreeMap::new();
@@ -183,13 +188,17 @@ impl Coalescer {
 #[cfg(feature = "record")]
 impl Coalescer {
     /// Returns the latest event of each member in the open window.
-    pub(super) fn save(&self) -> Vec<(MemberEventKind, MemberInfo)> {
+    pub(in crate::serf) fn save(&self) -> Vec<(MemberEventKind, MemberInfo)> {
         let pending = self.pending.values();
         pending.map(|held| (held.kind, held.info.clone())).collect()
     }
 
     /// Opens a window with these events.
-    pub(super) fn load(&mut self, ctx: &mut Ctx<'_>, held: Vec<(MemberEventKind, MemberInfo)>) {
+    pub(in crate::serf) fn load(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        held: Vec<(MemberEventKind, MemberInfo)>,
+    ) {
         for (kind, info) in held {
             // `save` keeps only each member's latest event, so a join that preceded an update is
             // lost. Add a join before every update. `flush` drops that join if handlers already

@@ -18,6 +18,8 @@
 //! of its previous leave. Within one process, the leave always has a later time than the join. So
 //! if the two times are equal, the leave came from an earlier process, and the join should win.
 
+pub(super) mod removals;
+
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::{MemberEventKind, Status};
@@ -28,7 +30,7 @@ use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
-use crate::serf::removals::record_removal_of;
+use crate::serf::intent::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::wire::{Intent, SerfMessage};

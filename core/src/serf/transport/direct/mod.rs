@@ -37,20 +37,20 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::transfers::{Job, Transfers};
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, SeqNo, Slot};
-use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::wire::{Encoding, Message, SerfMessage, UserEvent};
 
 use event_push::EventPush;
-pub(super) use event_push::EventWindow;
+pub(in crate::serf) use event_push::EventWindow;
 use lane::{Lane, Round};
-pub(super) use pace::Pace;
+pub(in crate::serf) use pace::Pace;
 use pace::STEP;
 use unproven::{Audience, Unproven};
 
@@ -59,7 +59,7 @@ use unproven::{Audience, Unproven};
 /// nack of an unknown probe, and ignore it.
 pub(crate) const DIRECT_MARK: Message = Message::Nack(SeqNo(0));
 /// A gossip queue counts as long if it has at least this many messages.
-pub(super) const GOSSIP_QUEUE_LONG: usize = 48;
+pub(in crate::serf) const GOSSIP_QUEUE_LONG: usize = 48;
 /// The shortest and the longest pause between two rounds of events.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -77,11 +77,11 @@ pub(crate) struct Direct {
     /// The time of the last [`Self::hurry`].
     hurried: Option<Time>,
     /// Set while this node accepts no new events, and waits for the queued events to be sent.
-    pub(super) is_draining: bool,
+    pub(in crate::serf) is_draining: bool,
     large: Option<LargeEvent>,
     unproven: Unproven,
     push: EventPush,
-    pub(super) transfers: Transfers,
+    pub(in crate::serf) transfers: Transfers,
 }
 
 /// The minimum time from the start of one round of events to the start of the next.
@@ -120,17 +120,17 @@ struct LargeEvent {
 }
 
 /// Returns the time that a round to this many members takes.
-pub(super) fn round_time(members: usize) -> Duration {
+pub(in crate::serf) fn round_time(members: usize) -> Duration {
     STEP.saturating_mul(u32::try_from(members / limits::DIRECT_PER_STEP).unwrap_or(u32::MAX))
 }
 
 /// Returns `true` if a message of this length in memberlist's encoding fits into a datagram.
-pub(super) fn fits_datagram(ctx: &Ctx<'_>, length: usize) -> bool {
+pub(in crate::serf) fn fits_datagram(ctx: &Ctx<'_>, length: usize) -> bool {
     length <= ctx.packet_room(Encoding::Memberlist)
 }
 
 impl Direct {
-    pub(super) fn new(is_enabled: bool) -> Self {
+    pub(in crate::serf) fn new(is_enabled: bool) -> Self {
         Self {
             is_enabled,
             ..Self::default()
@@ -138,12 +138,12 @@ impl Direct {
     }
 
     /// Returns `false` if events and queries are only gossiped.
-    pub(super) const fn is_enabled(&self) -> bool {
+    pub(in crate::serf) const fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
     /// Returns `true` if nothing waits or is being transferred.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(in crate::serf) fn is_idle(&self) -> bool {
         self.events.messages == 0
             && self.queries.messages == 0
             && self.polls.messages == 0
@@ -152,29 +152,29 @@ impl Direct {
     }
 
     /// Returns `true` until all accepted events have been sent.
-    pub(super) fn has_events(&self) -> bool {
+    pub(in crate::serf) fn has_events(&self) -> bool {
         self.has_events_except_transfers() || self.transfers.count_events() > 0
     }
 
     /// Like [`Self::has_events`], but ignores transfers. Those go only to Villein agents, which can
     /// fetch a missed event from another member.
-    pub(super) fn has_events_except_transfers(&self) -> bool {
+    pub(in crate::serf) fn has_events_except_transfers(&self) -> bool {
         self.events.messages > 0 || !self.push.is_empty()
     }
 
     /// Returns the number of events whose round has not ended.
-    pub(super) const fn queued_events(&self) -> usize {
+    pub(in crate::serf) const fn queued_events(&self) -> usize {
         self.events.messages
     }
 
     /// Returns `true` if another user event can be accepted.
-    pub(super) const fn has_room(&self) -> bool {
+    pub(in crate::serf) const fn has_room(&self) -> bool {
         self.events.messages < limits::DIRECT_EVENTS_MAX
             && self.events.bytes < limits::DIRECT_WAITING_BYTES_MAX
     }
 
     /// Queues a user event for all members, and afterwards for gossip.
-    pub(super) fn add_event(&mut self, ctx: &mut Ctx<'_>, event: UserEvent) {
+    pub(in crate::serf) fn add_event(&mut self, ctx: &mut Ctx<'_>, event: UserEvent) {
         if !self.is_enabled {
             ctx.broadcast_unique(SerfMessage::Event(event), &[], IfTooLong::Log);
             return;
@@ -191,7 +191,7 @@ impl Direct {
 
     /// Queues a query for `targets`, or with `None` for all members. A large query becomes one
     /// transfer of `job` per member. Returns `false` if the lane has no room for the query.
-    pub(super) fn add_query(
+    pub(in crate::serf) fn add_query(
         &mut self,
         ctx: &Ctx<'_>,
         job: Job,
@@ -222,7 +222,7 @@ impl Direct {
     }
 
     /// Queues a poll. A full lane drops the poll, which is harmless because polls are repeated.
-    pub(super) fn add_poll(&mut self, message: SerfMessage, targets: Vec<Slot>) {
+    pub(in crate::serf) fn add_poll(&mut self, message: SerfMessage, targets: Vec<Slot>) {
         if !targets.is_empty() {
             self.polls.push_if_room(encode(message), Some(targets));
         }
@@ -230,12 +230,17 @@ impl Direct {
 
     /// Returns `true` if the waiting queries or polls need at least a whole [`STEP`], so that more
     /// polls would only add delay.
-    pub(super) fn is_backed_up(&self) -> bool {
+    pub(in crate::serf) fn is_backed_up(&self) -> bool {
         self.polls.messages.max(self.queries.messages) >= limits::DIRECT_PER_STEP
     }
 
     /// Sends a small message to one member, bypassing the lanes.
-    pub(super) fn send_now(&mut self, ctx: &mut Ctx<'_>, slot: Slot, message: SerfMessage) {
+    pub(in crate::serf) fn send_now(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        slot: Slot,
+        message: SerfMessage,
+    ) {
         // If the member is not live, a round would skip it. Send the message anyway, within the
         // budget for unproven members, because a broken link can work again long before the member
         // counts as live again.
@@ -252,14 +257,14 @@ impl Direct {
 
     /// Allows the waiting events to be sent in one burst, because this node is leaving or stopping.
     /// A driver that is stopping might never send what a later input produces.
-    pub(super) fn hurry(&mut self, now: Time) {
+    pub(in crate::serf) fn hurry(&mut self, now: Time) {
         self.hurried = Some(now);
         self.push.hurry();
         self.events.pace = Pace::with_burst(now, limits::DIRECT_AT_STOP_MAX);
     }
 
     /// Sends the next datagrams of each lane, and arms the timer for the rest.
-    pub(super) fn advance(
+    pub(in crate::serf) fn advance(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -397,7 +402,7 @@ fn encode(message: SerfMessage) -> Vec<u8> {
 /// Gossips an event that members also get in another way, unless the gossip queue is long. That
 /// leaves the small capacity of gossip to senders that only gossip. `original` holds the received
 /// bytes of a forwarded event, and is otherwise empty.
-pub(super) fn gossip_if_idle(ctx: &mut Ctx<'_>, event: UserEvent, original: &[u8]) {
+pub(in crate::serf) fn gossip_if_idle(ctx: &mut Ctx<'_>, event: UserEvent, original: &[u8]) {
     if ctx.queues.events.len() < GOSSIP_QUEUE_LONG {
         ctx.broadcast_unique(SerfMessage::Event(event), original, IfTooLong::Ignore);
     }
