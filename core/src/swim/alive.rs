@@ -49,7 +49,7 @@ pub(super) enum NewAddress {
     Accept,
     /// Disregard the address, and let [`judge_incarnation`] decide.
     CompareIncarnations,
-    /// The name may still be in use: pass the message to `claim.rs`.
+    /// The name may still be in use: pass the message to `claim/`.
     Claim,
 }
 

@@ -56,7 +56,7 @@ pub(super) fn on_ping(
     }
     let ack = ack(ctx.coordinate());
     let sender_addr = GossipAddr::from(to.addr);
-    // An agent with the same name would take a bare ack as a reason to shut down (`claim.rs`).
+    // An agent with the same name would take a bare ack as a reason to shut down (`claim/`).
     // Gossip does not reliably tell it of this leave, because nobody lists its address yet.
     if !ctx.is_member() && rules.claims().is_rival(sender_addr) {
         let leave = Message::Dead(ctx.table.own().accused_by(&ctx.config.name));
@@ -108,7 +108,7 @@ fn learn_from_sender(
             return;
         }
         // If a recent alive message has claimed a member's name for the sender's address, leave the
-        // sender to `claim.rs`.
+        // sender to `claim/`.
         if rules.claims().is_claimant(from) {
             return;
         }

@@ -24,7 +24,7 @@
 //! | Rejecting implausible incarnations          | `trust`                                        |
 //! | Deciding when a suspect is dead             | `verdict`, `suspicion`, `suspect_ping`         |
 //! | Telling others why a member is gone         | `stopping`, `reason`                           |
-//! | Conflicts of names and addresses            | `claim`, `claim_state`, `same_address`         |
+//! | Conflicts of names and addresses            | `claim`, `same_address`                        |
 //! | Restarts at each other's addresses          | `predecessors`                                 |
 //! | Spreading changes                           | `gossip`, `push_pull`, `schedule`              |
 //! | TCP connections (*streams*)                 | `stream`, `connection`, `eviction`, `exchange` |
@@ -90,8 +90,6 @@ mod suspicion;
 mod reason;
 
 mod claim;
-
-mod claim_state;
 
 mod own;
 

@@ -63,7 +63,7 @@ impl Own {
         self.persist(ctx);
     }
 
-    /// Announces this node after it has taken its name over from another address (`claim.rs`). The
+    /// Announces this node after it has taken its name over from another address (`claim/`). The
     /// new incarnation normally exceeds both this node's own and `old`, the last one at the other
     /// address. [`incarnation_above`] has the exceptions.
     pub(super) fn take_over(&mut self, ctx: &mut Ctx<'_>, old: Incarnation) {

@@ -23,7 +23,7 @@
 //! # Differences from memberlist
 //!
 //! - A verdict may be checked with pings before it counts (`verdict.rs`). So may a new address, and
-//!   a leave that arrives meanwhile (`claim.rs`). The setting `ask_first` controls both.
+//!   a leave that arrives meanwhile (`claim/`). The setting `ask_first` controls both.
 //! - An accusation raises the stored incarnation even if it changes no state (U-03).
 //! - A stale alive message is answered, so that a restarted member learns what to refute (U-04).
 //! - Implausible incarnations are ignored (U-13, `trust.rs`).
@@ -615,7 +615,7 @@ impl Rules {
         }
     }
 
-    /// Runs the next step of the claim to a member's name, and applies its ruling (`claim.rs`).
+    /// Runs the next step of the claim to a member's name, and applies its ruling (`claim/`).
     pub(super) fn advance_claim(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         match self.claims.advance(ctx, shared, slot) {
             // The announcement of a takeover would undo this node's leave.

@@ -3,7 +3,7 @@
 //! Dozens of places depend on the node's address, and whatever is in flight names the old one. So the
 //! address of a node never changes. Instead a new node starts from the stable part of the old one's
 //! checkpoint, as after an upgrade. To other members that is a restart at a new address
-//! (`swim/claim.rs`).
+//! (`swim/claim/`).
 //!
 //! Unlike after an upgrade, the driver goes on, with events and runs in its queue and writes on their
 //! way to the disk. So the new node also takes over the records of those, which have no address in them.
