@@ -2,7 +2,7 @@
 //!
 //! Direct sends and gossip have no acks, so packet loss or a partition leaves members without some
 //! events. Serf repairs that only at the next push/pull, and only within the window. Villein
-//! repairs the whole log, within seconds (U-135, U-139). `log.rs` defines *window*, *floor* and
+//! repairs the whole log, within seconds (U-135, U-139). `log/` defines *window*, *floor* and
 //! *hole*.
 //!
 //! # Rounds

@@ -21,7 +21,7 @@
 //!   if no range differs, and an attacker can replay a request.
 //!
 //! A new member normally learns at its first contact which events predate it. It cannot learn that
-//! from a peer that knows no events (a *blank contact*, see `log.rs`). In that case its requests
+//! from a peer that knows no events (a *blank contact*, see `log/`). In that case its requests
 //! say how long ago the contact was, and the server estimates what the event clock was then.
 //!
 //! A page also has the age of each event, by which a process that has just started recognises the

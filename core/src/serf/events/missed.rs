@@ -1,6 +1,6 @@
 //! Reports the user events that this node has missed. Serf loses events silently (U-139).
 //!
-//! `log.rs` decides which holes are losses. Such a hole is reported when the floor passes it. In a
+//! `log/` decides which holes are losses. Such a hole is reported when the floor passes it. In a
 //! quiet cluster that may never happen, so it is also reported once it has stayed open for
 //! [`limits::EVENTS_KEPT_FOR`]. Events that the driver drops from its own queues are reported in the
 //! same way.

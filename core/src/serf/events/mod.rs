@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! command --> outbox.rs --+
-//! datagram ---------------+--> log.rs --> hold.rs, pace.rs --> coalesce.rs --> driver
+//! datagram ---------------+---> log/ ---> hold.rs, pace.rs --> coalesce.rs --> driver
 //! push/pull, fetch -------+                                                     |
 //!                                                  snapshot <-- handled.rs <----+
 //! ```
@@ -20,9 +20,8 @@
 //! - Waiting events are served like any others. The snapshot records an event only once it has been
 //!   handled. If the process stops before that, the next process accepts the event again.
 //! - Skipping past events on purpose is not a loss. Whenever else the floor passes a hole that is a
-//!   loss (`log.rs`), the hole is reported.
+//!   loss (`log/`), the hole is reported.
 
-mod blocks;
 mod catch_up;
 mod check;
 mod coalesce;
