@@ -4,10 +4,10 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::keys::KeyTask;
 use super::{Origin, Queries};
 use crate::api::command::Question;
 use crate::api::log::Log;
+use crate::serf::keys::responder::KeyTask;
 use crate::state::ctx::Ctx;
 use crate::wire::Filter;
 

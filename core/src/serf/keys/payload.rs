@@ -40,7 +40,7 @@ pub(super) struct KeyAnswer {
 }
 
 /// Encodes the payload of a key query. A list query has an empty key.
-pub(super) fn write_request(key: &[u8]) -> Box<[u8]> {
+pub(in crate::serf) fn write_request(key: &[u8]) -> Box<[u8]> {
     let mut writer = Writer::append_to(Dialect::Gossip, [REQUEST].into());
     writer.structure().field(b"Key", key);
     writer.finish().into()
@@ -110,7 +110,7 @@ fn read_lossy_text(reader: &mut Reader<'_>) -> Result<String, ReadError> {
 }
 
 /// Reads a map. `each` gets the name of every entry, and must read or skip its value.
-pub(super) fn read_map<'a>(
+pub(in crate::serf) fn read_map<'a>(
     reader: &mut Reader<'a>,
     mut each: impl FnMut(&'a [u8], &mut Reader<'a>) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
