@@ -10,6 +10,11 @@ mod commands;
 /// Simulate clusters of Villein agents.
 #[derive(Parser)]
 #[command(name = "sim", version, max_term_width = 100)]
+#[command(after_help = "Examples:
+  sim init agent.json --nodes 20 --out tests
+  sim run tests --seeds 0..5 --snapshot=check
+  sim run scenarios/partition.toml
+  sim serve scenarios/partition.toml")]
 struct Args {
     #[command(subcommand)]
     command: Command,
@@ -20,17 +25,18 @@ enum Command {
     Init(commands::init::Init),
     Run(commands::run::RunArgs),
     Serve(commands::serve::Serve),
-    Sweep(commands::sweep::Sweep),
-    Merge(commands::merge::Merge),
     Shrink(commands::shrink::Shrink),
     Replay(commands::replay::Replay),
     Tune(commands::tune::Tune),
-    Experiment(commands::experiment::Experiment),
-    Speed(commands::speed::Speed),
     Completion(commands::completion::Completion),
     /// Print the reference of scenario files.
     #[command(override_help = commands::scenario::REFERENCE)]
     Scenario,
+    // The remaining commands are for work on Villein itself.
+    Sweep(commands::sweep::Sweep),
+    Merge(commands::merge::Merge),
+    Experiment(commands::experiment::Experiment),
+    Speed(commands::speed::Speed),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

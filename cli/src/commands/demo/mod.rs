@@ -90,7 +90,7 @@ fn run_steps(keep: bool) -> Result<(), Stop> {
     cluster.step("n3 is killed (kill -9), like a program that crashes.");
     cluster.kill(N3)?;
     cluster.until(&[sees(N1, N3, Failed), sees(N2, N3, Failed)])?;
-    cluster.step("`serf run hello` starts a handler on every member, and accounts for each:");
+    cluster.step("`serf run hello` starts a handler on each member, and reports:");
     cluster.run("hello")?;
     cluster.step("n3 starts again.");
     cluster.start(N3)?;
@@ -101,17 +101,14 @@ fn run_steps(keep: bool) -> Result<(), Stop> {
         sees(N3, N2, Join),
     ])?;
     if keep {
-        cluster
-            .step("The agents keep running until you press Ctrl-C. Commands for another terminal:");
+        cluster.step("The agents run until you press Ctrl-C. Commands for another terminal:");
         ui::print(commands(&cluster.rpc_addr(N1)));
         return cluster.watch();
     }
     cluster.step("n3 leaves (serf leave). The others do not report that as a failure.");
     cluster.leave(N3)?;
     cluster.until(&[sees(N1, N3, Leave), sees(N2, N3, Leave)])?;
-    cluster.step(
-        "The demo stops n1 and n2. With -keep, all three keep running for your own commands.",
-    );
+    cluster.step("The demo stops n1 and n2. With -keep, all three keep running.");
     Ok(())
 }
 

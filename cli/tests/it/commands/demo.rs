@@ -50,6 +50,7 @@ fn the_demo_shows_a_failure_a_return_and_a_leave() {
     demo.output.wait_for("n3 is killed");
     let agents = children(&demo);
     let text = demo.end_with(0);
+    assert!(text.lines().all(|line| line.len() <= 80), "{text}");
     let mut rest = &text[..];
     for wanted in [
         "n2 sees n3 join",
