@@ -252,6 +252,11 @@ fn in_go_words(error: &clap::Error) -> FlagError {
     ))
 }
 
+/// Returns `true` if a word begins with a hyphen.
+pub(crate) fn is_flag(word: &OsString) -> bool {
+    word.as_encoded_bytes().starts_with(b"-")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,12 +4,14 @@
 //! and the commands that Serf has print its texts and exit with its codes. What we have to add goes
 //! to standard error.
 //!
+//! The modules are layers: each imports only from those that follow it, which a test checks.
+//!
 //! | Module | Job |
 //! |---|---|
+//! | `pages.rs` | Manual pages, shell completions and the reference of commands |
 //! | `commands/` | One module for each command. Its header says how to write one |
 //! | `client/` | What commands share: their trait, errors and the selection of members |
-//! | `pages.rs` | Manual pages, shell completions and the reference of commands |
-//! | `help.rs` | Usage and help texts, from the clap definitions |
+//! | `help.rs` | The help text of a command, from its clap definition |
 //! | `mistakes/` | Warnings and hints about a command line |
 //! | `args.rs` | Parses a command line as Go does |
 //! | `rpc/` | The connection to an agent |
@@ -19,22 +21,34 @@
 //!
 //! The agent itself is in the crate `villein-daemon`.
 
-mod args;
-mod client;
-mod commands;
-mod error;
-mod help;
-mod mistakes;
-mod output;
 mod pages;
+
+mod commands;
+
+mod client;
+
+mod help;
+
+mod mistakes;
+
+mod args;
+
 mod rpc;
+
+mod error;
+
+mod output;
+
 mod table;
+
 mod ui;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::commands::{ENTRIES, find_entry};
+use crate::args::is_flag;
+use crate::commands::find_entry;
+use crate::commands::help::{NO_SUCH_COMMAND, complain_with_usage};
 #[doc(hidden)]
 pub use crate::pages::Page;
 
@@ -96,21 +110,6 @@ fn asks_for_version(words: &[OsString]) -> bool {
         .is_some_and(|word| word == "run" || word == "watch" || word == "check");
     !is_exempt && words.iter().any(|word| word == "-v" || word == "--version")
 }
-
-fn is_flag(word: &OsString) -> bool {
-    word.as_encoded_bytes().starts_with(b"-")
-}
-
-/// Prints the list of commands on stderr, and the one that `words` may have meant.
-fn complain_with_usage(words: &[OsString]) {
-    ui::complain(help::usage(&ENTRIES));
-    if let Some(hint) = mistakes::for_command(words, &ENTRIES.map(|entry| entry.name)) {
-        ui::hint(hint);
-    }
-}
-
-/// Exit code for an unknown command, as in a shell.
-const NO_SUCH_COMMAND: u8 = 127;
 
 const MISPLACED_FLAGS: &str = "Invalid flags before the subcommand. If these flags are for
 the subcommand, please put them after the subcommand.

@@ -8,6 +8,7 @@ use villein_daemon::config::{Mark, Setting, Settings};
 
 use crate::commands::ENTRIES;
 use crate::commands::completion::Shell;
+use crate::commands::help::usage;
 use crate::help;
 
 /// A file of a package.
@@ -25,11 +26,7 @@ pub(crate) fn all() -> Vec<Page> {
         path: path.to_owned(),
         content,
     };
-    let overview = manual(
-        "serf",
-        "cluster membership by gossip",
-        &help::usage(&ENTRIES),
-    );
+    let overview = manual("serf", "cluster membership by gossip", &usage());
     let mut pages = vec![
         page("man/man1/serf.1", overview),
         page("man/man5/serf.json.5", settings_manual()),

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The packages with layers.
-const PACKAGES: [&str; 4] = ["core", "sim", "runtime-mio", "runtime-mio/daemon"];
+const PACKAGES: [&str; 5] = ["cli", "core", "sim", "runtime-mio", "runtime-mio/daemon"];
 
 #[test]
 fn imports_only_point_down() {

@@ -8,7 +8,7 @@
 //! 2. An implementation of [`ClientCommand`]. It gets the parsed flags and the operands, calls the
 //!    agent through an `rpc::Client`, and prints the result, usually with `output::show`. A
 //!    `Failure` decides what else is printed, and the exit code. `tags.rs` is a short example.
-//! 3. A row in [`ENTRIES`], and its name in a group of `help.rs` in the crate's root.
+//! 3. A row in [`ENTRIES`], and its name in a group of `help.rs`.
 //!
 //! A `ClientCommand` prints its errors on stdout, as Serf does. Commands with other rules for errors
 //! or exit codes, such as `health` and `run`, have a function `run` that parses the words itself.
@@ -20,7 +20,7 @@ mod demo;
 mod event;
 mod force_leave;
 mod health;
-mod help;
+pub(crate) mod help;
 mod info;
 mod join;
 mod keygen;

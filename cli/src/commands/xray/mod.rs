@@ -140,7 +140,7 @@ fn with_watch_interval(words: &[OsString]) -> Vec<OsString> {
 
 impl ClientCommand for Xray {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
-        if operands.is_empty() || operands.iter().any(crate::is_flag) {
+        if operands.is_empty() || operands.iter().any(crate::args::is_flag) {
             return Err(Failure::BadOperands(
                 "At least one address is needed, and flags must come before it.",
             ));
