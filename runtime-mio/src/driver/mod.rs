@@ -12,7 +12,7 @@
 //! | `stall.rs` | Keeps the inputs in order after the process was stopped |
 //! | `parts.rs`, `context.rs` | How the loop calls its parts, and what they may use |
 //! | `controls.rs`, `program.rs` | Serve an `Agent` without I/O, for this driver and the simulated one |
-//! | `own_address.rs`, `moving.rs` | Watch the advertised address, and follow it |
+//! | `own_address/`, `moving.rs` | Watch the advertised address, and follow it |
 //! | `stage.rs`, `shutdown.rs` | The stages of an agent's life, and its end |
 //!
 //! # The loop never waits

@@ -9,7 +9,7 @@
 //! 3. the bridge.
 //!
 //! The last two are *provisional*: the network of the cluster may not be up yet, or the name server
-//! may not have answered. `driver/own_address.rs` corrects them.
+//! may not have answered. `driver/own_address/` corrects them.
 
 use std::cmp::Reverse;
 use std::iter;
@@ -43,16 +43,16 @@ pub struct DefaultAddress {
     pub(crate) standing: Standing,
 }
 
-/// For what a chosen address is given up while the host still has it.
+/// How certain the choice of an address is, and so when the agent replaces it although the host still has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// For nothing.
+    /// The agent keeps this address.
     Final,
-    /// For an address that leads to a join target.
+    /// The agent has guessed, and moves to an address that leads to a join target.
     Guess,
-    /// For what the start would have chosen, had it waited for the name server.
+    /// The name server had not answered yet. The agent moves to the address that its answer leads to.
     Early,
-    /// For any other choice, because it is that of a container bridge.
+    /// The address belongs to a container bridge, so the agent moves to any other choice.
     LastChoice,
 }
 

@@ -82,7 +82,7 @@ impl Concurrency {
     pub(crate) const ONE_AT_A_TIME: Self = Self { events: 1, runs: 0 };
 }
 
-/// The times between two scans of `runtime-mio/src/driver/own_address.rs`.
+/// The times between two scans of `runtime-mio/src/driver/own_address/`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AddressScans {
     pub(crate) interval: Duration,

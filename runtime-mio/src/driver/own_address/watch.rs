@@ -1,13 +1,12 @@
-//! Notices when the host loses the address that the agent has chosen and announces, or gets a
-//! better one.
+//! Decides from the scans whether the agent moves, and what it logs. This file does no I/O.
 //!
-//! An agent chooses its address at its start, when the host may not have its usual one yet. So it
-//! scans the interfaces from time to time. An agent that *follows* its address moves (`moving.rs`):
+//! An agent that *follows* its address moves:
 //!
 //! - to a new address on the same interface, once the old one is gone, and
 //! - from a provisional address to a better one ([`Standing`]), unless a live member is in its network.
-//!   That member, such as a container on the bridge, may not reach the better one. A choice that was
-//!   only too early for the name server is corrected anyway, or such hosts would hold each other back.
+//!   That member, such as a container on the bridge, may not reach the better one. If the agent chose
+//!   its address before the name server had answered, it moves despite such members. Otherwise several
+//!   hosts that started too early would keep each other at their wrong addresses.
 //!
 //! Two scans in a row must agree, because a network that is being set up passes through many states.
 //! Any other address might be on a network that the cluster does not reach, so the agent only logs
@@ -15,62 +14,17 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::mem;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
-use std::time::Duration;
+use std::net::IpAddr;
+use std::{fmt, mem};
 
-use mio::Waker;
-use villein_core::{Node, Status, Time};
-
-use crate::log::Logger;
+use super::scan::{Scan, are_resolved};
 use crate::os::address::is_link_local;
-use crate::os::background::Background;
-use crate::os::default_address::{
-    DefaultAddress, Hints, Standing, default_address, is_private, preferred_to,
-};
-use crate::os::interfaces::{self, Interface};
-use crate::os::reachability::Listed;
-use crate::os::{paths, resolve};
-
-/// Time between two scans of the host's addresses.
-const SCAN_INTERVAL: Duration = Duration::from_secs(15);
-/// The same while a move may be near, and so also the time between the two scans that decide it.
-const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The addresses of each join target. One that has not resolved has none.
-type Targets = Vec<Vec<IpAddr>>;
-
-/// Runs the scans.
-pub(super) struct OwnAddress {
-    watch: Watch,
-    hints: Hints,
-    next_scan_at: Time,
-    /// Scans run in a thread, because the kernel may make the caller wait.
-    scanner: Background<Scan>,
-    /// Lookups run in another one, so that a silent name server delays no scan.
-    resolver: Background<Targets>,
-    /// The addresses of the join targets, once they have been looked up.
-    targets: Option<Targets>,
-    /// What the joins have found. `None` after the warning that is based on it, or if none can be due.
-    listed: Option<Listed>,
-}
-
-#[derive(Default)]
-struct Scan {
-    interfaces: Vec<Interface>,
-    short_lived: Vec<IpAddr>,
-    /// What a new start without join targets would choose.
-    default: Option<DefaultAddress>,
-    /// The choice for which a provisional address is given up. It may be that same address.
-    preferred: Option<DefaultAddress>,
-    /// What `preferred` is based on, or `None` if the first lookups had not ended.
-    targets: Option<Targets>,
-}
+use crate::os::default_address::{DefaultAddress, Standing, is_private};
+use crate::os::interfaces::Interface;
 
 /// Where the announced address comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(in crate::driver) enum Origin {
     /// The agent has chosen it.
     Chosen(Standing),
     /// The configuration names its interface.
@@ -80,7 +34,7 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    pub(super) fn named(name: &str) -> Self {
+    pub(in crate::driver) fn named(name: &str) -> Self {
         if name.contains(':') {
             Self::Label
         } else {
@@ -88,24 +42,31 @@ impl Origin {
         }
     }
 
-    pub(super) const fn is_configured(self) -> bool {
-        matches!(self, Self::Interface | Self::Label)
+    pub(in crate::driver) const fn is_configured(self) -> bool {
+        self.standing().is_none()
+    }
+
+    pub(super) const fn standing(self) -> Option<Standing> {
+        match self {
+            Self::Chosen(standing) => Some(standing),
+            Self::Interface | Self::Label => None,
+        }
     }
 }
 
 /// The address to which the agent should move.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Move {
-    pub(super) ip: IpAddr,
-    pub(super) origin: Origin,
+pub(in crate::driver) struct Move {
+    pub(in crate::driver) ip: IpAddr,
+    pub(in crate::driver) origin: Origin,
     /// Its interface, and why it was chosen.
-    pub(super) reason: String,
+    pub(in crate::driver) reason: String,
 }
 
 /// The announced address, and what the scans have shown about it.
-pub(super) struct Watch {
-    ip: IpAddr,
-    origin: Origin,
+pub(in crate::driver) struct Watch {
+    pub(super) ip: IpAddr,
+    pub(super) origin: Origin,
     follows: bool,
     /// The announced address, from the last scan that has found it.
     last_seen: Option<Interface>,
@@ -121,115 +82,8 @@ pub(super) struct Watch {
     proposed: Option<Move>,
 }
 
-impl OwnAddress {
-    pub(super) fn new(watch: Watch, hints: Hints, now: Time, waker: Arc<Waker>) -> Self {
-        Self {
-            listed: (!watch.origin.is_configured()).then(|| Listed::new(&hints.targets)),
-            watch,
-            hints,
-            next_scan_at: now,
-            scanner: Background::new("addresses", Arc::clone(&waker)),
-            resolver: Background::new("names", waker),
-            targets: None,
-        }
-    }
-
-    /// Returns the time of the next scan.
-    pub(super) const fn deadline(&self) -> Time {
-        self.next_scan_at
-    }
-
-    /// Brings the next scan forward, because no member answers.
-    pub(super) fn on_cut_off(&mut self, now: Time) {
-        if self.watch.follows && self.watch.proposed.is_none() {
-            self.next_scan_at = now;
-        }
-    }
-
-    /// Handles the end of a join's lookup. `addrs` is empty if it has failed.
-    pub(super) fn on_lookup(&mut self, now: Time, host: &str, addrs: &[SocketAddr]) {
-        let may_warn = self
-            .listed
-            .as_mut()
-            .is_some_and(|listed| listed.on_lookup(host, addrs));
-        // A warning should appear next to the join. But an early scan must not hasten a move.
-        if may_warn && !self.watch.is_provisional() && !self.watch.expects_move() {
-            self.next_scan_at = now;
-        }
-    }
-
-    /// Starts a scan if one is due, and logs what the last one has found. Returns the move that is
-    /// due. It is returned again after each scan until [`Self::on_moved`].
-    pub(super) fn poll(&mut self, now: Time, node: &Node, logger: &mut Logger) -> Option<Move> {
-        if let Ok(targets) = self.resolver.take() {
-            let is_first_answer = self
-                .targets
-                .as_ref()
-                .is_none_or(|old| !are_resolved(old) && are_resolved(&targets));
-            if is_first_answer {
-                self.next_scan_at = self.next_scan_at.min(now + CONFIRM_INTERVAL);
-            }
-            self.targets = Some(targets);
-        }
-        if self.next_scan_at <= now {
-            self.next_scan_at = now + SCAN_INTERVAL;
-            self.start_scan();
-        }
-        let scan = self.scanner.take().ok()?;
-        let due = self.watch.decide(&scan, || live_ips(node));
-        self.warn_if_unlisted(&scan, node, logger);
-        self.watch.log_changes(scan, logger);
-        if self.watch.expects_move() {
-            self.next_scan_at = now + CONFIRM_INTERVAL;
-        }
-        due
-    }
-
-    /// Logs the warning of `os/reachability.rs` once, unless a move or another warning is on its way.
-    fn warn_if_unlisted(&mut self, scan: &Scan, node: &Node, logger: &mut Logger) {
-        let awaits_targets = self.watch.is_provisional() && scan.targets.is_none();
-        let is_lost = scan.find(self.watch.ip).is_none();
-        if awaits_targets || is_lost || self.watch.better(scan).is_some() {
-            return;
-        }
-        let chosen = node.config().advertise.socket_addr();
-        if let Some(listed) = &self.listed
-            && let Some(warning) = listed.warning(chosen, &scan.interfaces)
-        {
-            logger.warn(format_args!("agent: {warning}"));
-            self.listed = None;
-        }
-    }
-
-    /// Starts a scan, and the lookups for the next one. If no thread starts, that one tries again.
-    fn start_scan(&mut self) {
-        let origin = self.watch.origin;
-        if !self.scanner.is_busy() {
-            let (targets, has_key) = (self.targets.clone(), self.hints.has_key);
-            let _ = self
-                .scanner
-                .start(move || Scan::run(origin, targets, has_key));
-        }
-        if self.watch.is_provisional() && !self.resolver.is_busy() {
-            let targets = self.hints.targets.clone();
-            let _ = self.resolver.start(move || {
-                paths::resolve_within(&targets, resolve::PATIENT)
-                    .map(Option::unwrap_or_default)
-                    .collect()
-            });
-        }
-    }
-
-    /// Watches the new address from now on.
-    #[cfg(feature = "record")]
-    pub(super) fn on_moved(&mut self, now: Time, to: &Move) {
-        self.watch = Watch::new(to.ip, to.origin, true);
-        self.next_scan_at = now;
-    }
-}
-
 impl Watch {
-    pub(super) const fn new(ip: IpAddr, origin: Origin, follows: bool) -> Self {
+    pub(in crate::driver) const fn new(ip: IpAddr, origin: Origin, follows: bool) -> Self {
         Self {
             ip,
             origin,
@@ -243,13 +97,34 @@ impl Watch {
         }
     }
 
-    fn expects_move(&self) -> bool {
+    /// Returns `true` if the agent follows its address, and no scan has proposed a move yet.
+    pub(super) const fn may_propose_move(&self) -> bool {
+        self.follows && self.proposed.is_none()
+    }
+
+    /// Handles a scan. Returns the move that is due, and what to log. `members` returns the addresses of
+    /// the live members.
+    pub(super) fn on_scan<'a>(
+        &mut self,
+        scan: &'a Scan,
+        members: impl FnOnce() -> Vec<IpAddr>,
+    ) -> (Option<Move>, Vec<Notice<'a>>) {
+        let due = self.decide(scan, members);
+        // A move is logged when it happens, and needs no restart.
+        if self.proposed.is_some() {
+            return (due, Vec::new());
+        }
+        let was_lost = mem::replace(&mut self.is_lost, scan.find(self.ip).is_none());
+        (due, self.notices(scan, was_lost))
+    }
+
+    /// Returns `true` if a move is likely enough to scan more often.
+    pub(super) fn expects_move(&self) -> bool {
         let is_on_bridge = self.origin == Origin::Chosen(Standing::LastChoice);
         self.follows && (self.is_lost || self.proposed.is_some() || is_on_bridge)
     }
 
-    /// Returns the move that this scan and the one before it propose. `members` returns the addresses
-    /// of the live members.
+    /// Returns the move that this scan and the one before it propose.
     fn decide(&mut self, scan: &Scan, members: impl FnOnce() -> Vec<IpAddr>) -> Option<Move> {
         self.remember(scan);
         let own = scan.find(self.ip);
@@ -274,14 +149,18 @@ impl Watch {
             }),
         };
         let before = mem::replace(&mut self.proposed, proposed.clone());
-        proposed.filter(|to| before.is_some_and(|it| it.ip == to.ip))
+        match (before, proposed) {
+            (Some(before), Some(now)) if before.ip == now.ip => Some(now),
+            _ => None,
+        }
     }
 
     /// Records since when each address is there, and whether a guess has turned out right.
     fn remember(&mut self, scan: &Scan) {
         if let Some(own) = scan.find(self.ip) {
             self.last_seen = Some(own.clone());
-            // Only now, or the addresses of an interface that was down for a while would look new.
+            // Missing addresses are forgotten only while the announced one is present. Otherwise all
+            // addresses of an interface that was down for a while would look new when it comes back.
             self.since.retain(|&ip, _| scan.find(ip).is_some());
         }
         if self.last_seen.is_some() {
@@ -304,7 +183,7 @@ impl Watch {
         }
     }
 
-    fn is_provisional(&self) -> bool {
+    pub(super) fn is_provisional(&self) -> bool {
         matches!(self.origin, Origin::Chosen(standing) if standing != Standing::Final)
     }
 
@@ -312,7 +191,8 @@ impl Watch {
         self.origin == Origin::Chosen(Standing::Early)
     }
 
-    fn better<'a>(&self, scan: &'a Scan) -> Option<&'a DefaultAddress> {
+    /// Returns the address that the agent would rather have, if that is another one.
+    pub(super) fn better<'a>(&self, scan: &'a Scan) -> Option<&'a DefaultAddress> {
         scan.preferred
             .as_ref()
             .filter(|it| !scan.is_same_choice(self.ip, it.ip))
@@ -348,90 +228,62 @@ impl Watch {
         })
     }
 
-    fn log_changes(&mut self, scan: Scan, logger: &mut Logger) {
-        // The move will be logged, and no restart is needed.
-        if self.proposed.is_some() {
-            return;
-        }
+    /// Returns the changes that have not been logged yet.
+    fn notices<'a>(&mut self, scan: &'a Scan, was_lost: bool) -> Vec<Notice<'a>> {
         let ip = self.ip;
-        let is_lost = scan.find(ip).is_none();
-        let was_lost = mem::replace(&mut self.is_lost, is_lost);
-        if was_lost && !is_lost {
-            logger.info(format_args!(
-                "agent: This host has the announced address {ip} again"
-            ));
-        }
         let routed = scan
             .default
             .as_ref()
             .filter(|it| it.has_route && !scan.is_same_choice(ip, it.ip));
-        let better = self.better(&scan).or(routed);
-        let is_new_suggestion =
-            better.is_some_and(|it| self.suggested.replace(it.ip) != Some(it.ip));
-        let is_newly_lost = is_lost && !was_lost;
-        if !is_newly_lost && !is_new_suggestion {
-            return;
+        let better = self.better(scan).or(routed);
+        let new_suggestion = better.filter(|it| self.suggested != Some(it.ip));
+        if let Some(better) = new_suggestion {
+            self.suggested = Some(better.ip);
         }
-        let problem = match better {
-            Some(better) if is_lost => format!(
+
+        let mut notices = Vec::new();
+        if !self.is_lost {
+            if was_lost {
+                notices.push(Notice::Back(ip));
+            }
+            if let Some(better) = new_suggestion {
+                notices.push(Notice::Outdated(ip, better));
+            }
+        } else if !was_lost || new_suggestion.is_some() {
+            notices.push(Notice::Lost(ip, better));
+        }
+        notices
+    }
+}
+
+/// A change of the announced address that does not lead to a move. It may name the address that a
+/// restart would choose.
+pub(super) enum Notice<'a> {
+    Lost(IpAddr, Option<&'a DefaultAddress>),
+    Back(IpAddr),
+    Outdated(IpAddr, &'a DefaultAddress),
+}
+
+impl fmt::Display for Notice<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lost(ip, Some(better)) => write!(
+                f,
                 "This host no longer has the announced address {ip}. Restart the agent to announce {} ({})",
                 better.ip, better.reason
             ),
-            Some(better) => format!(
+            Self::Lost(ip, None) => write!(
+                f,
+                "This host no longer has the announced address {ip}. No other host reaches the agent until it is back"
+            ),
+            Self::Back(ip) => write!(f, "This host has the announced address {ip} again"),
+            Self::Outdated(ip, better) => write!(
+                f,
                 "This agent announces {ip}, but a new start would announce {} ({}). Restart it if other hosts do not reach it",
                 better.ip, better.reason
             ),
-            None => format!(
-                "This host no longer has the announced address {ip}. No other host reaches the agent until it is back"
-            ),
-        };
-        logger.warn(format_args!("agent: {problem}"));
-    }
-}
-
-impl Scan {
-    fn run(origin: Origin, targets: Option<Targets>, has_key: bool) -> Self {
-        let mut scan = Self::default();
-        if let Origin::Chosen(standing) = origin {
-            scan.preferred = targets
-                .as_ref()
-                .and_then(|it| preferred_to(standing, it.concat(), has_key));
-            scan.targets = targets;
-            scan.default = default_address(&Hints::default());
         }
-        scan.interfaces = interfaces::all();
-        scan.short_lived = interfaces::short_lived();
-        scan
     }
-
-    fn find(&self, ip: IpAddr) -> Option<&Interface> {
-        self.interfaces.iter().find(|found| found.ip == ip)
-    }
-
-    /// Returns a lasting address in the network of a short-lived `ip` if there is one, or else `ip`.
-    fn lasting(&self, ip: IpAddr) -> IpAddr {
-        let Some(own) = self.find(ip).filter(|_| self.short_lived.contains(&ip)) else {
-            return ip;
-        };
-        let lasts = |it: &&Interface| {
-            it.name == own.name && own.is_in_network(it.ip) && !self.short_lived.contains(&it.ip)
-        };
-        self.interfaces.iter().find(lasts).map_or(ip, |it| it.ip)
-    }
-
-    fn is_same_choice(&self, announced: IpAddr, chosen: IpAddr) -> bool {
-        announced == chosen || announced == self.lasting(chosen)
-    }
-}
-
-fn are_resolved(targets: &Targets) -> bool {
-    !targets.iter().any(Vec::is_empty)
-}
-
-fn live_ips(node: &Node) -> Vec<IpAddr> {
-    let members = node.members().into_iter().map(|it| it.info);
-    let live = members.filter(|it| matches!(it.status, Status::Alive | Status::Leaving));
-    live.map(|it| it.addr.ip()).collect()
 }
 
 #[cfg(test)]
