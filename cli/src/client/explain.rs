@@ -42,14 +42,9 @@ pub(crate) fn contact(stats: &Stats) -> Option<Contact> {
     all.find(|contact| contact.name().as_bytes() == name)
 }
 
-/// Warns on stderr if the agent's member list cannot be trusted. If the agent refuses to send its
-/// statistics, that is ignored here: the command's own request follows and reports the error.
+/// Warns on stderr if the agent's member list cannot be trusted.
 pub(crate) fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
-    let contact = match client.try_stats() {
-        Err(RpcError::Refused(_)) => None,
-        stats => contact(&stats?),
-    };
-    warn_about_contact(contact);
+    warn_about_contact(client.stats_if_allowed()?.and_then(|stats| contact(&stats)));
     Ok(())
 }
 

@@ -189,6 +189,15 @@ impl Client {
         Ok(stats)
     }
 
+    /// Returns `None` if the agent refuses to send its statistics. This is for a check before a
+    /// command's own request, which then reports the reason.
+    pub(crate) fn stats_if_allowed(&mut self) -> Result<Option<Stats>, RpcError> {
+        match self.try_stats() {
+            Err(RpcError::Refused(_)) => Ok(None),
+            stats => stats.map(Some),
+        }
+    }
+
     /// Returns who has answered a posted ping, or `None` if there is no reply within `wait`.
     pub(crate) fn ping_reply(&mut self, wait: Duration) -> Result<Option<Vec<Vec<u8>>>, RpcError> {
         match self.incoming_within(wait)? {

@@ -63,7 +63,7 @@ use crate::base::types::{Incarnation, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
-use crate::swim::pings::{Outcome, nack_delay, ping, relay_request, source};
+use crate::swim::pings::{Outcome, nack_delay, ping, relay_request};
 use crate::swim::relays::{RelayCache, RelayPool};
 use crate::swim::rules::Rules;
 use crate::swim::shared::Shared;
@@ -485,11 +485,8 @@ impl Probe {
             }
             ctx.trace(|| Log::HelperAsked(to.addr, name.clone()));
             let request = Message::IndirectPing(IndirectPing {
-                seq: self.seq,
-                node: name.clone(),
-                target: self.identity.addr,
                 nack: supports_nacks,
-                source: source(ctx.config),
+                ..relay_request(ctx.config, self.seq, name, self.identity.addr)
             });
             ctx.send_packet(Activity::Probe, to, &[request], Piggyback::Counted);
         }

@@ -5,7 +5,7 @@
 //! handlers continue. An agent that is frozen, leaving or stopping stays behind until that is over.
 //!
 //! If the edition has scans, the agent follows only once two of them in a row have found the new
-//! address, as in `runtime-mio/src/driver/own_address.rs`.
+//! address, as in `runtime-mio/src/driver/own_address/`.
 
 use std::time::Duration;
 

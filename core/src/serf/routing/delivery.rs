@@ -281,14 +281,8 @@ impl Delivery<'_> {
     /// An empty log can also mean that new events are being fetched. So this is not assumed where a
     /// snapshot or the events' ages tell which ones are past.
     fn has_only_a_clock(&self, ctx: &Ctx<'_>) -> bool {
-        let lacks_ages = || {
-            ctx.config.wire == Wire::Memberlist
-                || ctx
-                    .table
-                    .live_others()
-                    .any(|member| !member.supports_native())
-        };
-        !self.history.has_snapshot() && self.events.log().is_untouched() && lacks_ages()
+        let lacks_ages = ctx.config.wire == Wire::Memberlist || ctx.table.without_native() > 0;
+        !self.history.has_snapshot() && self.events.log().is_untouched() && lacks_ages
     }
 
     /// Begins to merge a push/pull: advances our clocks to the peer's, and decides which past

@@ -63,6 +63,11 @@ pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
     Ok(Found { files, warning })
 }
 
+/// Returns the files that an agent would read for a path. An unreadable path has none.
+pub fn files_of(path: &Path) -> Vec<PathBuf> {
+    find(path).map(|found| found.files).unwrap_or_default()
+}
+
 /// Returns a warning about skipped files that were probably meant as configuration: `a.JSON`, or
 /// any file except documentation and hidden files if the directory has no `.json` file at all.
 fn unread(directory: &Path, is_nothing_read: bool, mut others: Vec<String>) -> Option<String> {

@@ -52,7 +52,7 @@ pub(crate) fn extract(targets: &mut [String]) -> Vec<(String, String)> {
     for target in targets {
         if let Some(line) = JoinTarget::command(target) {
             let line = line.trim_start().to_owned();
-            let program = program_path(&line).and_then(|path| path.rsplit('/').next());
+            let program = program_path(&line).map(secrets::file_name);
             let number = commands.len() + 1;
             *target = format!("exec={}#{number}", program.unwrap_or("command"));
             commands.push((target.clone(), line));

@@ -164,7 +164,7 @@ fn is_path(text: &str) -> bool {
         .all(|char| char.is_ascii_alphanumeric() || "._-/".contains(char))
 }
 
-fn file_name(path: &str) -> &str {
+pub(super) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 

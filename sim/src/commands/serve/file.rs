@@ -56,15 +56,10 @@ impl File {
         let mut versions = Vec::new();
         for path in self.config_paths() {
             let path = self.path.with_file_name(path);
-            let entries = path.read_dir().into_iter().flatten().flatten();
-            let files = entries
-                .map(|it| it.path())
-                .filter(|it| it.extension() == Some("json".as_ref()));
-            versions.extend(
-                files
-                    .chain([path])
-                    .map(|it| it.metadata().map(|it| (it.len(), it.modified()))),
-            );
+            for file in villein_daemon::config::config_file::files_of(&path) {
+                let version = file.metadata().map(|it| (it.len(), it.modified()));
+                versions.push((file, version));
+            }
         }
         format!("{versions:?}")
     }

@@ -54,17 +54,6 @@ const EVENTS: [(&str, MemberEventKind); 5] = [
     ("member-reap", MemberEventKind::Reap),
 ];
 
-/// Expectations about one moment. All others are about a window.
-const AT_ONCE: [&str; 7] = [
-    "tags_agree",
-    "sees",
-    "addresses",
-    "tags",
-    "keys",
-    "converged",
-    "delivered",
-];
-
 pub(super) fn expects(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Parsed<Vec<Expect>> {
     let until = scenario.until;
     let mut expects = Vec::new();
@@ -97,12 +86,14 @@ pub(super) fn expects(root: &Table<'_>, names: &Names, scenario: &Scenario) -> P
             return Err(other.error("[[expect]] has two expectations; use one [[expect]] for each"));
         }
         let kind = value.what.as_str();
-        if AT_ONCE.contains(&kind) && begin.is_some() {
+        let conditions = what(kind, &value, names)?;
+        let has_window = conditions.iter().any(Expectation::has_window);
+        if !has_window && begin.is_some() {
             return Err(value.error(format!(
                 "{kind} is checked only once, at \"by\"; remove \"from\""
             )));
         }
-        if !AT_ONCE.contains(&kind) && from == by {
+        if has_window && from == by {
             let at = Seconds::at(by);
             return Err(value.error(format!("the window from {at} to {at} is empty")));
         }
@@ -110,7 +101,7 @@ pub(super) fn expects(root: &Table<'_>, names: &Names, scenario: &Scenario) -> P
             return Err(value.error(format!("{kind} applies to all nodes; remove \"at\"")));
         }
         let line = value.source.line(&value.span);
-        for what in what(kind, &value, names)? {
+        for what in conditions {
             if let Expectation::Count { what, max: 0, .. } = &what
                 && let Counted::Received { query, name, .. } = what
                 && let Some(name) = name
