@@ -36,7 +36,7 @@ fn every_file_runs_and_the_worst_result_is_the_exit_code() {
 #[test]
 fn the_scenarios_in_the_manual_pass() {
     let dir = tempfile::tempdir().expect("a directory");
-    for page in ["README", "snapshot-tests"] {
+    for page in ["README", "recipes", "snapshot-tests"] {
         let path = shipped().join(format!("../docs/simulator/{page}.md"));
         let text = std::fs::read_to_string(path).expect("the page");
         let blocks = text.split("```").filter_map(|it| it.strip_prefix("toml"));
@@ -45,8 +45,6 @@ fn the_scenarios_in_the_manual_pass() {
             // `manual.rs` runs the one with a configuration.
             if block.contains("[run]") && !block.contains("agent_config") {
                 scenarios.push(block.to_owned());
-            } else if block.contains("[[expect]]") {
-                scenarios[0] += block;
             }
         }
         for (number, scenario) in scenarios.iter().enumerate() {
@@ -55,7 +53,7 @@ fn the_scenarios_in_the_manual_pass() {
     }
     let (code, text) = sim(&dir, "run . --seeds 0..10");
     assert!(
-        code == 0 && text.contains("4 of 4 scenarios passed"),
+        code == 0 && text.contains("9 of 9 scenarios passed"),
         "{text}"
     );
 }

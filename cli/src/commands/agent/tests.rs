@@ -11,8 +11,8 @@ const HEAD: &str = "\
 # Profiles and settings of the protocol
 
 `-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
-All agents of a cluster should have the same profile. To override one value, set its key in a configuration file. Keys that
-start with `disable_` are inverted: `true` turns the feature off. The simulator takes the same keys, and those at the end of `sim help scenario`.
+All agents of a cluster should have the same profile. To override one value, set its key in a configuration file.
+The simulator takes the same keys, and those at the end of `sim help scenario`.
 
 `probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10. A time of zero is shown as
 `off`. In an agent's files, 0 keeps the default, and a negative time sets zero (1 s for `reconnect_interval` and `broadcast_timeout`).
@@ -52,6 +52,14 @@ fn reference() -> String {
         let Some(setting) = Setting::all().find(sets_it) else {
             continue;
         };
+        // A key such as `disable_coordinates` has the opposite value of its tunable.
+        if setting.key.starts_with("disable_") {
+            page.push_str(&row(
+                &format!("{} | `{}` | ", setting.help(), setting.key),
+                |_| "false".to_owned(),
+            ));
+            continue;
+        }
         let help = tunable.help.trim_end_matches('.');
         let head = format!("{help} | `{}` | {}", setting.path(), tunable.range);
         page.push_str(&row(&head, |profile| tunable.default(profile).to_string()));

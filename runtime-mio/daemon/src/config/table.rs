@@ -82,11 +82,11 @@ settings! {
     /// mDNS cluster name; agents with the same name join each other
     discover: Text, "-discover=name";
     /// Network interface for mDNS (default that of -iface)
-    mdns_interface: Text, "-mdns-iface=name";
+    mdns_interface: Text, "-mdns-iface=name" [Own];
     /// Disable mDNS over IPv4
-    mdns_disable_ipv4: Switch, "-mdns-disable-ipv4";
+    mdns_disable_ipv4: Switch, "-mdns-disable-ipv4" [Own];
     /// Disable mDNS over IPv6
-    mdns_disable_ipv6: Switch, "-mdns-disable-ipv6";
+    mdns_disable_ipv6: Switch, "-mdns-disable-ipv6" [Own];
     /// File that keeps the known members, to rejoin them after a restart
     snapshot_path: File, "-snapshot=path";
     /// Rejoin the members in the snapshot even after a leave
@@ -196,7 +196,7 @@ pub enum Mark {
     Reloaded,
     /// Its value must not be shown.
     Secret,
-    /// It is Villein's own: HashiCorp's Serf 0.9.4 refuses files with this key.
+    /// HashiCorp's Serf 0.9.4 refuses files with this key. Most such keys are Villein's own.
     Own,
     /// It has no effect in HashiCorp's Serf (U-75), so a replaced agent may behave differently.
     IgnoredBySerf,
