@@ -156,19 +156,11 @@ impl RunArgs {
         } else {
             Arc::default()
         };
-        let junit = self.junit.as_deref().map(JunitFile::create).transpose()?;
+        let junit = self.junit.as_deref().map(JunitFile::create).transpose();
+        let junit = junit.map_err(|error| self.refuse(error, None))?;
         let files = match self.find_files() {
             Ok(files) => files,
-            Err(error) => {
-                let result = FileResult::default().with_error(error.clone());
-                if self.format == Format::Json {
-                    super::print(&json_line(&result.record(&self.files[0])));
-                }
-                if let Some(junit) = junit {
-                    junit.write(&self.files[..1], &[result], "")?;
-                }
-                return Err(error);
-            }
+            Err(error) => return Err(self.refuse(error, junit)),
         };
         let changes = self.print_changes(&files);
         let results = self.run_suite(&files, &stop);
@@ -177,6 +169,18 @@ impl RunArgs {
         }
         let codes = results.iter().map(|it| it.exit_code.unwrap_or(1));
         Ok(ExitCode::from(codes.max().unwrap_or(0)))
+    }
+
+    /// Reports an error of the whole command as the result of its first path, and returns it.
+    fn refuse(&self, error: String, junit: Option<JunitFile<'_>>) -> String {
+        let result = FileResult::default().with_error(error.clone());
+        if self.format == Format::Json {
+            super::print(&json_line(&result.record(&self.files[0])));
+        }
+        match junit.map(|file| file.write(&self.files[..1], &[result], "")) {
+            Some(Err(unwritten)) => format!("{error}\n{unwritten}"),
+            _ => error,
+        }
     }
 
     const fn has_many_seeds(&self) -> bool {

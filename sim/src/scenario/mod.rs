@@ -135,6 +135,9 @@ impl Selection {
     }
 }
 
+/// Ports of the join targets in `agent_config`, each with the port that a load balancer forwards it to.
+pub type JoinPorts = BTreeMap<u16, u16>;
+
 /// A checked scenario.
 #[derive(Clone, Debug)]
 pub struct Scenario {
@@ -161,8 +164,7 @@ pub struct Scenario {
     pub profile: Profile,
     /// The way in which the cluster forms.
     pub start: Start,
-    /// The port at which a load balancer accepts the joins of `agent_config`.
-    join_port: Option<u16>,
+    join_ports: JoinPorts,
     /// `true` if a process gets the files of the last one with its name, whichever host that ran on.
     pub disk_follows_name: bool,
     /// The nodes.

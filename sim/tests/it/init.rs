@@ -181,9 +181,20 @@ fn a_file_for_one_host_gets_advice() {
 #[test]
 fn a_translated_port_hides_no_broken_join() {
     let dir = tempfile::tempdir().unwrap();
-    write(&dir, "a.json", r#"{"retry_join": ["lb.example:17946"]}"#);
+    write(
+        &dir,
+        "a.json",
+        r#"{"retry_join": ["lb.example:17946", "lb.example:27946"]}"#,
+    );
     assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["load balancer"]);
+    write(&dir, "a.json", r#"{"retry_join": ["lb.example:27946"]}"#);
     assert_output(&sim(&dir, CHECK), 0, &[]);
+    write(
+        &dir,
+        "a.json",
+        r#"{"retry_join": ["lb.example:27946"], "bind": ":8000"}"#,
+    );
+    assert_output(&sim(&dir, CHECK), 2, &["listens on port 8000"]);
     write(&dir, "a.json", "{}");
     assert_output(&sim(&dir, CHECK), 1, &["no effect without retry_join"]);
     write(&dir, "a.json", r#"{"retry_join": ["lb.example:1"]}"#);

@@ -86,9 +86,15 @@ impl Cluster {
                  retry_join = {{ targets = \"{seeds}\" }}"
             )
         };
-        if let Some(port) = self.node.foreign_join_port() {
+        let ports = self.node.needed_join_ports();
+        if !ports.is_empty() {
+            let ports = Value::from_iter(
+                ports
+                    .iter()
+                    .map(|(from, &to)| (from.to_string(), i64::from(to))),
+            );
             join += &format!(
-                "\n# A load balancer is assumed to translate their port.\njoin_port = {port}"
+                "\n# A load balancer is assumed to translate their ports.\njoin_ports = {ports}"
             );
         }
         format!(

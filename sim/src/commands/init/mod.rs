@@ -203,7 +203,7 @@ fn print_assumptions(cluster: &Cluster) {
     if !cluster.has_join_targets {
         print(["The configuration has no join targets, so the scenarios supply a retry-join."]);
     }
-    if let Some(port) = cluster.node.foreign_join_port() {
+    for port in cluster.node.needed_join_ports().keys() {
         print([
             &format!(
                 "warning: the join targets have port {port}, on which no agent listens. The scenarios"

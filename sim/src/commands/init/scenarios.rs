@@ -377,7 +377,12 @@ fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
     tags.sort_by_key(|(key, _)| *key != b"role");
     let mut filter = InlineTable::new();
     for (key, value) in tags {
-        let pattern = tag_pattern(&String::from_utf8_lossy(value));
+        let value = String::from_utf8_lossy(value);
+        let pattern = if is_volatile(&value) {
+            ".".to_owned()
+        } else {
+            exact_pattern(&value)
+        };
         if let Some(rest) = room.checked_sub(key.len() + pattern.len() + FILTER_BYTES) {
             room = rest;
             filter.insert(String::from_utf8_lossy(key), pattern.into());
@@ -386,17 +391,22 @@ fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
     filter
 }
 
-/// Returns a regular expression for the value of a tag. A name such as `us-east-1` must stay as it is.
-/// A number, a version or a hash is expected to change, so any value matches.
-fn tag_pattern(value: &str) -> String {
-    const HASH_BYTES_MIN: usize = 6;
+/// Returns `true` for a value that is expected to change: a number, a version or a hash. A name such
+/// as `us-east-1` or `postgres16` is none of these.
+fn is_volatile(value: &str) -> bool {
+    const HASH_DIGITS_MIN: usize = 6;
     let is_number = value.trim_start_matches('v').starts_with(char::is_numeric);
-    let mut words = value.split(|it: char| !it.is_alphanumeric());
-    if is_number
-        || words.any(|word| word.len() >= HASH_BYTES_MIN && word.contains(char::is_numeric))
-    {
-        return ".".to_owned();
-    }
+    let has_version = value
+        .as_bytes()
+        .windows(3)
+        .any(|it| matches!(it, [b'0'..=b'9', b'.', b'0'..=b'9']));
+    let is_hash =
+        |word: &str| word.len() >= HASH_DIGITS_MIN && word.chars().all(|it| it.is_ascii_hexdigit());
+    is_number || has_version || value.split(|it: char| !it.is_alphanumeric()).any(is_hash)
+}
+
+/// Returns the regular expression that matches only this value.
+fn exact_pattern(value: &str) -> String {
     let mut pattern = String::from("^");
     for character in value.chars() {
         if r"\.+*?()|[]{}^$".contains(character) {
@@ -493,4 +503,19 @@ event = {{ nodes = "n{count}", name = "from-new" }}
 events = {{ kind = "user", count = 2 }}
 "#
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_volatile;
+
+    #[test]
+    fn versions_and_hashes_may_change_but_names_may_not() {
+        for value in ["41", "v2", "release-1.2.3", "abc123", "main-deadbeef"] {
+            assert!(is_volatile(value), "{value}");
+        }
+        for value in ["web", "us-east-1", "postgres16", "rack12", "web/api", ""] {
+            assert!(!is_volatile(value), "{value}");
+        }
+    }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{AgentConfig, Target};
-use crate::scenario::{NodeSpec, Scenario, Start, host_at};
+use crate::scenario::{JoinPorts, NodeSpec, Scenario, Start, host_at};
 
 const PER_HOST: &str =
     "Remove it, or move it to a file that each host has for itself, and test only the shared files";
@@ -54,15 +54,24 @@ pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
 }
 
 impl NodeSpec {
-    /// Returns the port of its files' join targets, if an agent with those files does not listen there.
-    pub fn foreign_join_port(&self) -> Option<u16> {
-        let config = self.agent_config.as_ref()?;
-        let mut lists = [&config.start_join, &config.retry_join].into_iter();
-        let targets = lists.find(|it| check_ports(it, None, &[self]).is_err())?;
-        targets.iter().find_map(|target| match target {
-            Target::Port(port @ 1..) => Some(*port),
-            _ => None,
-        })
+    /// Returns the `join_ports` without which agents that all have its files could not join each other.
+    pub fn needed_join_ports(&self) -> JoinPorts {
+        let mut needed = JoinPorts::new();
+        let Some(config) = &self.agent_config else {
+            return needed;
+        };
+        let own_port = config.identity.bind_port;
+        for targets in [&config.start_join, &config.retry_join] {
+            if own_port == 0 || check_ports(targets, &JoinPorts::new(), &[self]).is_ok() {
+                continue;
+            }
+            for target in targets {
+                if let Target::Port(port @ 1..) = target {
+                    needed.insert(*port, own_port);
+                }
+            }
+        }
+        needed
     }
 }
 
@@ -113,7 +122,7 @@ fn check_joins(scenario: &Scenario, node: &NodeSpec, config: &AgentConfig) -> Re
     check_usable("start_join", &config.start_join)?;
     check_usable("retry_join", &config.retry_join)?;
     let seeds = seeds(scenario, node);
-    let check = |targets| check_ports(targets, scenario.join_port, &seeds);
+    let check = |targets| check_ports(targets, &scenario.join_ports, &seeds);
     // A join that the scenario supplies stands for a flag or a command, whose targets have no port.
     let supplied = [Target::Port(config.identity.bind_port)];
     if !config.joins() {
@@ -153,14 +162,13 @@ fn check_usable(key: &str, targets: &[Target]) -> Result<(), String> {
 
 fn check_ports(
     targets: &[Target],
-    join_port: Option<u16>,
+    join_ports: &JoinPorts,
     seeds: &[&NodeSpec],
 ) -> Result<(), String> {
     let mut ports = Vec::new();
     for target in targets {
         match target {
             Target::AnyPort => return Ok(()),
-            Target::Port(port) if Some(*port) == join_port => return Ok(()),
             Target::Port(port) => ports.push(*port),
             Target::Useless(_) => {}
         }
@@ -173,7 +181,12 @@ fn check_ports(
         else {
             return Ok(());
         };
-        let is_dialled = |port| port != 0 && ports.contains(&port);
+        let is_dialled = |port| {
+            port != 0
+                && ports
+                    .iter()
+                    .any(|it| *join_ports.get(it).unwrap_or(it) == port)
+        };
         if is_dialled(identity.bind_port) || is_dialled(identity.advertised_port) {
             return Ok(());
         }
@@ -187,7 +200,7 @@ fn check_ports(
         (Some(dialled), Some((seed, port, files))) => Err(format!(
             "agents would dial their join targets at port {dialled}, but {seed} listens on port {port} (bind in {files}), \
              so a new host could not join. Add a target with :{port}, or if a load balancer translates the port, \
-             write join_port = {dialled} in [cluster]"
+             write join_ports = {{ {dialled} = {port} }} in [cluster]"
         )),
     }
 }

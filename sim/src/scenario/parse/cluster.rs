@@ -114,7 +114,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     ];
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
-    let join_port = cluster.number("join_port", 1, u16::MAX.into())?;
+    let join_ports = cluster.read("join_ports", |value| joins::ports(&value))?;
     cluster.finish()?;
     overrides(&root, &names, preset, edition, &mut nodes)?;
     if edition.obeys_agent_config {
@@ -159,7 +159,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         flags: Vec::new(),
         profile,
         start,
-        join_port,
+        join_ports: join_ports.unwrap_or_default(),
         disk_follows_name: follows.unwrap_or(false),
         nodes,
         link,

@@ -9,7 +9,7 @@ use villein_core::config::RetryJoin;
 
 use super::read::{Parsed, Table, Value};
 use super::{Names, budget};
-use crate::scenario::{Edition, HostId, NodeSpec, addr};
+use crate::scenario::{Edition, HostId, JoinPorts, NodeSpec, addr};
 use crate::units::SECOND;
 
 /// Parses a `retry_join`, of which this many `nodes` get a copy. Returns the function that gives a
@@ -61,6 +61,18 @@ pub(super) fn targets(
         budget::spend(&value, targets.len() as u64 * nodes as u64)?;
         Ok(targets)
     })
+}
+
+/// Parses `join_ports`.
+pub(super) fn ports(value: &Value<'_>) -> Parsed<JoinPorts> {
+    let mut ports = JoinPorts::new();
+    for (dialled, forwarded) in value.table()?.entries() {
+        let dialled = dialled.parse().map_err(|_| {
+            value.error("join_ports must map ports to ports, as in { 17946 = 7946 }")
+        })?;
+        ports.insert(dialled, forwarded.number(1, u16::MAX.into())? as u16);
+    }
+    Ok(ports)
 }
 
 /// Gives the nodes the joins of their files. Without `join_targets`, those lead to the targets of the
