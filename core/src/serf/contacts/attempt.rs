@@ -25,7 +25,7 @@
 //! | The join completes as drawn above, and reaching oneself never ends it early | [`Attempt::advance`] |
 //! | After five exchanges, the addresses of live members are skipped | [`Attempt::is_needless`] |
 //! | Silent addresses and late names still get a *late dial* after the join | [`Attempt::advance`] |
-//! | A late dial skips old events and handles new ones, as far as they can be told apart | `history.rs` |
+//! | A late dial skips old events and handles new ones, as far as they can be told apart | `events/history.rs` |
 //! | Of a name with both IP versions, only this node's version counts | [`Seed::is_second_version`] |
 //! | An operator's join does not wait for an attempt | `join.rs` has its own queue |
 

@@ -1,20 +1,20 @@
 //! Connects the parts that deliver user events, queries and runs.
 //!
 //! The parts own their state, but share the direct queue, the streams for transfers and the first
-//! contact (`history.rs`). [`Delivery`] borrows all of them, and routes carrier messages and
+//! contact (`events/history.rs`). [`Delivery`] borrows all of them, and routes carrier messages and
 //! transfers to the right part.
 //!
 //! A user event can travel in four ways, and each has one job:
 //!
 //! | Mechanism | Job |
 //! |---|---|
-//! | Direct send (`direct/`) | Carries the load, in batches. Commands wait while its queue is full, or most members are behind (`events/flow.rs`) |
+//! | Direct send (`transport/direct/`) | Carries the load, in batches. Commands wait while its queue is full, or most members are behind (`events/flow.rs`) |
 //! | Gossip | Covers a sender that dies half way, and senders that only gossip. A long queue takes no events that were sent directly |
 //! | Summary and fetch (`events/catch_up.rs`) | Finds differences, and fetches those ranges, oldest first |
 //! | Push/pull | The first contact, and older agents. It carries 512 Lamport times |
 //!
 //! Lost responses to a query are polled for (`query/retry.rs`). Messages that are too large for a
-//! datagram take a stream (`transfers.rs`), except that large events reach HashiCorp's agents in
+//! datagram take a stream (`transport/transfers.rs`), except that large events reach HashiCorp's agents in
 //! push/pulls (`direct/event_push.rs`). docs/operators/events-and-queries.md has the guarantees.
 //!
 //! A push/pull is merged in three steps:
@@ -318,7 +318,7 @@ impl Delivery<'_> {
             let has_snapshot = self.history.has_snapshot();
             self.events.log_mut().begin(ctx.now, has_snapshot);
         }
-        // Past events may have been deferred until a join has a result (`history.rs`). If this
+        // Past events may have been deferred until a join has a result (`events/history.rs`). If this
         // push/pull calls for replay, deliver them. If it is a join without replay that has reached
         // another member, skip them.
         if past == Past::Replay {

@@ -1,4 +1,4 @@
-//! Names the messages that travel in carriers (`carrier.rs`), for the simulator's packet trace and checks.
+//! Names the messages that travel in carriers (`transport/carrier.rs`), for the simulator's packet trace and checks.
 
 use crate::api::io::Activity;
 use crate::serf::transport::control::{Control, MemberControl};

@@ -226,7 +226,7 @@ impl CatchUp {
     }
 
     /// Sends a summary, fetches if there is a hole, and schedules the end of the next round.
-    /// `query_clock` is needed only because a summary travels inside a query (`carrier.rs`).
+    /// `query_clock` is needed only because a summary travels inside a query (`transport/carrier.rs`).
     pub(super) fn end_round(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -1,7 +1,7 @@
 //! Join and leave intents (protocol.md 2.2): gossiped statements that a member means to stay or go.
 //!
 //! Gossip reorders and repeats messages, so each intent has a Lamport time, and each member has the
-//! time of its last applied intent (`status_ltime`). `status.rs` shows the resulting transitions.
+//! time of its last applied intent (`status_ltime`). `membership/status.rs` shows the resulting transitions.
 //!
 //! Rules:
 //! - An intent is *new* if it is later than `status_ltime`. Only new intents are applied and
@@ -9,7 +9,7 @@
 //! - A *tie* is an intent whose time equals `status_ltime`. If another member is `Leaving`, a
 //!   gossiped join counts as new even in a tie.
 //! - An intent can overtake the member's `alive` message. For a name that is not listed, the newest
-//!   intent waits in a bounded buffer, until `reap.rs` expires it.
+//!   intent waits in a bounded buffer, until `membership/reap.rs` expires it.
 //! - While this node means to stay, it never applies a leave about itself. If such a leave is new
 //!   or a tie, the node refutes it with a later join.
 //! - An intent with an implausible time is dropped before the clock witnesses it (U-59).
@@ -36,7 +36,7 @@ use crate::state::members::{Member, Table};
 use crate::wire::{Intent, SerfMessage};
 
 /// An intent that has not been applied. Either its member is not listed, or it is a leave that a
-/// push/pull has reported for a member that this node sees as `Alive` (`merge.rs`).
+/// push/pull has reported for a member that this node sees as `Alive` (`membership/merge.rs`).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct BufferedIntent {
     pub(super) is_leave: bool,
@@ -93,7 +93,7 @@ impl Serf {
     /// Applies a leave intent. Returns `true` if it is new.
     ///
     /// `intent.ltime` decides whether the leave is new, and `stored` becomes the member's Lamport
-    /// time. The two differ only in `merge.rs` (U-22).
+    /// time. The two differ only in `membership/merge.rs` (U-22).
     pub(super) fn on_leave_intent(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -1,7 +1,7 @@
 //! Records *removals*: members that have left, were forced to leave or were pruned.
 //!
 //! Another member may have missed that, and still list the member as failed. The record lets this
-//! node reject such a failure, and tell agents that start (`inherit.rs`).
+//! node reject such a failure, and tell agents that start (`membership/inherit.rs`).
 
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::{Line, Removal};

@@ -1,7 +1,7 @@
 //! The status of each member, and the member events that report it (protocol.md 2.2).
 //!
 //! Applications need to know whether a member is gone on purpose. The status therefore combines
-//! SWIM's events, which this file applies, with join and leave intents (`intent.rs`).
+//! SWIM's events, which this file applies, with join and leave intents (`intent/`).
 //!
 //! ```text
 //!       SWIM join            leave intent

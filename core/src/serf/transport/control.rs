@@ -2,7 +2,7 @@
 //!
 //! Several parts of the layer send these messages, and all share one carrier (`carrier.rs`). So the
 //! messages are plain data that depends on none of those parts. Each part fills and reads its own,
-//! and `delivery.rs` routes the ones that arrive.
+//! and `dispatch/delivery.rs` routes the ones that arrive.
 //!
 //! These types are the wire format: postcard encodes variants and fields in the order of their
 //! declaration.
@@ -188,20 +188,20 @@ fn trailing_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<[u8]
 /// A message about members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MemberControl {
-    /// Requests the failed and removed members after this name (`inherit.rs`). Only valid on a
+    /// Requests the failed and removed members after this name (`membership/inherit.rs`). Only valid on a
     /// stream.
     AskGone { after: Option<Name> },
     /// Answers `AskGone`.
     Gone(GonePage),
-    /// Tells a member that returns that it was listed as failed (`declared.rs`).
+    /// Tells a member that returns that it was listed as failed (`membership/declared.rs`).
     WasFailed(FailureNotice),
-    /// Asks a member for its release (`releases.rs`). The answer repeats the number.
+    /// Asks a member for its release (`membership/releases.rs`). The answer repeats the number.
     AskRelease(SeqNo),
     /// Answers `AskRelease`.
     Release(ReleaseAnswer),
 }
 
-/// A part of an informant's answer, in name order (`inherit.rs`).
+/// A part of an informant's answer, in name order (`membership/inherit.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GonePage {
     pub(in crate::serf) records: Vec<Departure>,
@@ -250,7 +250,7 @@ pub(crate) struct FailureNotice {
     pub(in crate::serf) was_cut_off: bool,
 }
 
-/// A member's release and uptime (`releases.rs`).
+/// A member's release and uptime (`membership/releases.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReleaseAnswer {
     pub(in crate::serf) seq: SeqNo,

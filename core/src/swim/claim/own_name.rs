@@ -9,6 +9,8 @@
 //!           +-- the holder is silent, or is this node -----------------> TakenOver
 //! ```
 //!
+//! A second silent address leads to `Conflict` too, and a leave leads from there back to `Pinging`.
+//!
 //! After a conflict, this node asks the members for a vote (`serf/query/conflict.rs`). If it loses, it
 //! pings the holder once more ([`OwnName::recheck_rival`]), and exits only if the holder still answers
 //! and is not leaving.
