@@ -76,7 +76,7 @@ fn settings_manual() -> String {
             notes += " SIGHUP applies it.";
         }
         if setting.is(Mark::Own) {
-            notes += " HashiCorp's Serf refuses this key.";
+            notes += " HashiCorp's Serf 0.9.4 refuses this key.";
         }
         page.push_str(&format!(
             ".TP\n\\fB{}\\fR (\\fI{form}\\fR)\n{}.{notes}\n",
