@@ -15,7 +15,7 @@ pub(super) struct Cluster {
     /// The paths for `agent_config`.
     configs: Vec<PathBuf>,
     pub(super) count: u32,
-    /// If not, the scenarios supply a retry-join.
+    /// Whether the configuration has any. Otherwise the scenarios supply a retry-join.
     pub(super) has_join_targets: bool,
     /// The settings of each node.
     pub(super) node: NodeSpec,

@@ -35,7 +35,7 @@ pub(super) struct FixedAddress {
 /// Returns the first problem, with its consequence and a remedy.
 pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
     let mut used = Used::default();
-    // A fault of the previous configuration must not fail the edit that fixes it.
+    // A conflict in the previous configuration must not fail the edit that resolves it.
     for node in scenario.nodes.iter().filter(|it| !it.has_previous_config) {
         let Some(config) = &node.agent_config else {
             continue;
