@@ -272,7 +272,8 @@ impl Config {
 impl SwimConfig {
     /// Returns the minimum and the maximum time that a suspicion lasts in a cluster of `members`:
     /// [`suspicion_min`], and `suspicion_max_mult` times that.
-    pub(crate) fn suspicion_times(&self, members: u64) -> (Duration, Duration) {
+    #[doc(hidden)]
+    pub fn suspicion_times(&self, members: u64) -> (Duration, Duration) {
         let min = suspicion_min(self.suspicion_mult, members, self.probe_interval);
         (min, min.saturating_mul(self.suspicion_max_mult))
     }

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use villein_core::command::Reply;
 use villein_core::io::{Activity, RequestId, StreamAction};
-use villein_core::keyring::Keyring;
-use villein_core::wire::{Budget, Envelope, Incoming};
+use villein_core::wire::{Budget, Incoming};
 use villein_core::{
     KeyOutcome, Log, MemberView, Name, Output, Request, Status, Stimulus, may_exceed_packet,
     may_fill_lone_packet,
@@ -17,7 +16,7 @@ use crate::scenario::{HostId, KeyOperation, Scenario, Step, TrafficUnit, Verb, k
 use crate::world::World;
 use crate::world::effects::is_refusal;
 use crate::world::hosts::{Agent, Host, Inbound};
-use crate::world::network::CHECKSUM;
+use crate::world::network::{CHECKSUM, Reader};
 use crate::world::pending_commands::{AfterReply, Answered};
 use crate::world::schedule::ProcessEvent;
 
@@ -170,12 +169,9 @@ fn is_large_by_design(
         return false;
     };
     let config = sender.config();
-    let envelope = Envelope {
-        keyring: &Keyring::new(host.sending_keys().cloned().collect()),
-        label: &config.label,
-    };
     let mut incoming = Incoming::default();
-    _ = incoming.open(datagram, envelope, &mut Budget::datagram(datagram.len()));
+    let mut budget = Budget::datagram(datagram.len());
+    _ = Reader::Sender(host).decode(|envelope| incoming.open(datagram, envelope, &mut budget));
     let messages = &incoming.messages;
     if (may_fill_lone_packet(activity, messages) || matches!(sender, Agent::Serf(_)))
         && datagram.len() <= config.swim.lone_packet_bytes() + CHECKSUM

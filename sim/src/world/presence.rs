@@ -13,7 +13,7 @@ use villein_core::{Status, Time};
 use crate::check::{Broken, PRESENT_PROBES};
 use crate::scenario::{HostId, NodeSpec, Scenario};
 use crate::units::TimeExt;
-use crate::world::reach::{ALL_PASSES, longest_suspicion};
+use crate::world::reach::ALL_PASSES;
 use crate::world::state::WorldState;
 
 /// Largest cluster in which all member lists are searched for missing members each second. In a
@@ -109,7 +109,7 @@ impl WorldState<'_> {
     /// Returns how long a node may list a reachable member as not alive. Leaving members are
     /// checked late (U-20), because a leave takes time.
     fn may_be_missing(&self, host: HostId, other: HostId) -> Duration {
-        let spec @ NodeSpec { swim, serf, .. } = &self.scenario.nodes[host.index()];
+        let NodeSpec { swim, serf, .. } = &self.scenario.nodes[host.index()];
         let mut allowed = present_within(self.scenario, host);
         // Members share the work of contacting one that has failed, and one that reaches few others
         // probes slowly.
@@ -120,9 +120,9 @@ impl WorldState<'_> {
         if let Some(node) = self.hosts[host].core()
             && node.status(self.hosts[other].name()) == Status::Leaving
         {
-            let suspicion = longest_suspicion(spec, node.entries());
+            let (_, longest_suspicion) = swim.suspicion_times(node.entries() as u64);
             let leave = serf.broadcast_timeout + serf.leave_propagate_delay;
-            allowed = allowed.max(leave + suspicion + swim.probe_interval);
+            allowed = allowed.max(leave + longest_suspicion + swim.probe_interval);
         }
         allowed
     }

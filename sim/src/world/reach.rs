@@ -15,7 +15,6 @@ use villein_core::command::Command;
 use villein_core::config::Wire;
 use villein_core::event::{MemberInfo, Status};
 use villein_core::limits::LAST_PING_RELAYS_MAX;
-use villein_core::scale::suspicion_min;
 use villein_core::types::Name;
 
 use crate::check::{Broken, Reach, UNDISTURBED_PROBES};
@@ -254,15 +253,10 @@ fn verdict_delay(scenario: &Scenario) -> Duration {
             .swim
             .probe_interval
             .saturating_mul(node.swim.lifeguard.awareness_max.into());
-        probe.saturating_add(longest_suspicion(node, scenario.nodes.len()))
+        let (_, longest_suspicion) = node.swim.suspicion_times(scenario.nodes.len() as u64);
+        probe.saturating_add(longest_suspicion)
     });
     delays.max().unwrap_or_default()
-}
-
-/// Returns how long a suspicion lasts that nobody confirms.
-pub(super) fn longest_suspicion(NodeSpec { swim, .. }: &NodeSpec, members: usize) -> Duration {
-    suspicion_min(swim.suspicion_mult, members as u64, swim.probe_interval)
-        .saturating_mul(swim.suspicion_max_mult)
 }
 
 /// Returns the time for which a node holds events back to coalesce them.

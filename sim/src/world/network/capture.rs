@@ -369,7 +369,7 @@ fn readable(decoded: Decoded) -> Vec<String> {
 
 /// The side whose keys and label open a packet.
 #[derive(Clone, Copy)]
-pub(super) enum Reader<'a> {
+pub(crate) enum Reader<'a> {
     Sender(&'a Host),
     Receiver(Option<&'a Agent>),
 }
@@ -382,7 +382,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn decode(self, decode: impl FnOnce(Envelope<'_>) -> Decoded) -> Decoded {
+    /// Calls `decode` with this side's keys and label.
+    pub(crate) fn decode<T>(self, decode: impl FnOnce(Envelope<'_>) -> T) -> T {
         let keyring = &Keyring::new(match self {
             Self::Sender(host) => host.sending_keys().cloned().collect(),
             Self::Receiver(node) => node.into_iter().flat_map(Agent::keys).cloned().collect(),

@@ -34,6 +34,7 @@ use crate::scenario::{Address, Answer, HostId, Link, LinkProperty, Route, Scenar
 use crate::world::hosts::{Hosts, Inbound};
 use crate::world::schedule::{Schedule, WorldEvent};
 
+pub(crate) use self::capture::Reader;
 pub(crate) use self::links::Links;
 pub(crate) use self::streams::{ConnectionId, Endpoint};
 
