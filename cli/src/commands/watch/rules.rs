@@ -127,14 +127,23 @@ impl Rules<'_> {
 /// Returns a function that counts a name or address in a text: `web1` in `web1.dc`, but not in `web10`.
 fn mentions(text: &[u8]) -> impl Fn(&[u8]) -> usize {
     const NAME_BYTES_MAX: usize = 512;
-    let starts = (0..text.len()).filter(|&at| at == 0 || !text[at - 1].is_ascii_alphanumeric());
-    let mut tails = Vec::from_iter(starts.map(|at| &text[at..text.len().min(at + NAME_BYTES_MAX)]));
-    tails.sort_unstable();
-    move |word| {
-        let first = tails.partition_point(|it| *it < word);
-        let rests = tails[first..].iter().map_while(|it| it.strip_prefix(word));
-        let is_end = |rest: &&[u8]| !rest.first().is_some_and(u8::is_ascii_alphanumeric);
-        rests.filter(is_end).count()
+    // Searching the whole text for each member would take quadratic time. So sort the suffixes that
+    // begin with a word: those that begin with the same name are then adjacent.
+    let mut suffixes = Vec::new();
+    for start in 0..text.len() {
+        if start == 0 || !text[start - 1].is_ascii_alphanumeric() {
+            let end = text.len().min(start + NAME_BYTES_MAX);
+            suffixes.push(&text[start..end]);
+        }
+    }
+    suffixes.sort_unstable();
+    move |name| {
+        let first = suffixes.partition_point(|suffix| *suffix < name);
+        suffixes[first..]
+            .iter()
+            .map_while(|suffix| suffix.strip_prefix(name))
+            .filter(|rest| !rest.first().is_some_and(u8::is_ascii_alphanumeric))
+            .count()
     }
 }
 

@@ -158,31 +158,44 @@ impl Renderer {
         let new_words = words(&new.output.clone().map_err(RenderError::into_message)?);
         let old_words = words(installed.output.as_deref().unwrap_or_default());
         for member in list.iter().filter(|it| !missing.contains(&it.name)) {
-            let (name, ip) = (lossy(&member.name), member.addr.ip().to_string());
+            let name = lossy(&member.name);
             if let Some((_, why, _)) = new.left_out.iter().find(|it| it.2 == member.name) {
                 return Err(format!("it would leave out {name}: {why}"));
             }
-            // A typo in `selectattr` or in a value is no error, but the member is not printed. Words
-            // are counted, because a total such as `members | length` changes with any member.
-            let prints = |renderer: &Self, list: &[Member], with: &[String]| {
-                with.binary_search(&name).is_ok() || with.binary_search(&ip).is_ok() || {
-                    let others = list.iter().filter(|it| it.name != member.name).cloned();
-                    let without = renderer
-                        .render(&Vec::from_iter(others), selected, &[])
-                        .output;
-                    let naming =
-                        |all: &[String]| all.iter().filter(|it| it.contains(&name)).count();
-                    let without = without.map(|it| words(&it));
-                    !without.is_ok_and(|it| it.len() >= with.len() && naming(&it) == naming(with))
-                }
-            };
-            if !prints(self, list, &new_words) && prints(old, &installed.members, &old_words) {
+            // A typo in `selectattr` or in a value is no error, but the member is not printed.
+            if !self.prints(member, list, selected, &new_words)
+                && old.prints(member, &installed.members, selected, &old_words)
+            {
                 return Err(format!(
                     "it would not print {name}. Restart if that is right"
                 ));
             }
         }
         Ok(new)
+    }
+
+    /// Returns `true` if the output for `list`, whose [`words`] are `printed`, shows `member`.
+    fn prints(
+        &self,
+        member: &Member,
+        list: &[Member],
+        selected: &[Member],
+        printed: &[String],
+    ) -> bool {
+        let name = lossy(&member.name);
+        let ip = member.addr.ip().to_string();
+        if printed.binary_search(&name).is_ok() || printed.binary_search(&ip).is_ok() {
+            return true;
+        }
+        // The template may print only a tag, so find out what it prints without the member.
+        let others = Vec::from_iter(list.iter().filter(|it| it.name != member.name).cloned());
+        let Ok(output) = self.render(&others, selected, &[]).output else {
+            return true;
+        };
+        // Count the words, because a total such as `members | length` changes with any member.
+        let remaining = words(&output);
+        let with_name = |all: &[String]| all.iter().filter(|word| word.contains(&name)).count();
+        remaining.len() < printed.len() || with_name(&remaining) != with_name(printed)
     }
 
     /// Returns a notice for each tag of the member that the template does not find in `tags`.
@@ -194,6 +207,7 @@ impl Renderer {
     }
 }
 
+/// Returns the words of an output, sorted. A host name or an IPv4 address is one word.
 fn words(output: &[u8]) -> Vec<String> {
     let words = output.split(|byte| !byte.is_ascii_alphanumeric() && !b"._-".contains(byte));
     let mut words = Vec::from_iter(words.filter(|it| !it.is_empty()).map(lossy));
