@@ -56,6 +56,20 @@ fn a_change_of_keys_on_a_lone_agent_does_not_reach_its_later_cluster() {
 }
 
 #[test]
+fn a_change_of_keys_does_not_outlast_the_last_other_member() {
+    let script = steps(&[
+        ("1s", "join = { nodes = 'b', targets = ['a'] }"),
+        ("1s", "join = { nodes = 'd', targets = ['c'] }"),
+        ("5s", "leave = 'd'"),
+        ("5600ms", "key = { nodes = 'c', install = 'second' }"),
+        ("20s", "key = { nodes = 'a', remove = 'second' }"),
+        ("50s", "join = { nodes = 'a', targets = ['c'] }"),
+    ]) + &expects(&["at = ['a', 'b']\nkeys = ['first']", "converged = true"]);
+    let scenario = joined("a b c d", "60s", &format!("encrypt = true\n{script}"));
+    met(&play(&scenario.replace("joined", "apart")));
+}
+
+#[test]
 fn a_large_query_need_not_pass_where_streams_do_not() {
     let query = format!(
         "query = {{ nodes = 'a', name = 'q', payload = '{}' }}",

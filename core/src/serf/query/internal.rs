@@ -9,7 +9,7 @@ use crate::api::command::Question;
 use crate::api::log::Log;
 use crate::serf::keys::responder::KeyTask;
 use crate::state::ctx::Ctx;
-use crate::wire::Filter;
+use crate::wire::{Filter, Message, SerfMessage};
 
 /// Prefix of the names of all internal queries.
 pub(super) const PREFIX: &[u8] = b"_serf_";
@@ -28,7 +28,23 @@ pub(super) const LIST_KEYS: &[u8] = b"_serf_list-keys";
 /// Returns `false` for a change of keys that no member would get now. It would wait in the gossip
 /// queue until this node finds a cluster, and could then undo a later change there.
 pub(super) fn may_queue(ctx: &Ctx<'_>, name: &[u8]) -> bool {
-    ctx.table.has_live_others() || ![INSTALL_KEY, USE_KEY, REMOVE_KEY].contains(&name)
+    ctx.table.has_live_others() || !changes_keys(name)
+}
+
+/// Drops the key changes that still wait for gossip when the last live member has gone, for the same
+/// reason as in [`may_queue`].
+pub(in crate::serf) fn drop_queued_key_changes(ctx: &mut Ctx<'_>) {
+    let encoding = ctx.queues.encoding;
+    ctx.queues
+        .queries
+        .invalidate_if(|bytes| match encoding.decode(bytes) {
+            Ok(Message::Serf(SerfMessage::Query(query))) => changes_keys(&query.name),
+            _ => false,
+        });
+}
+
+fn changes_keys(name: &[u8]) -> bool {
+    [INSTALL_KEY, USE_KEY, REMOVE_KEY].contains(&name)
 }
 
 impl Queries {
