@@ -62,7 +62,7 @@ mod tests {
 `serf agent` takes its settings from flags and from JSON files (`-config-file`, also a directory of `.json` files). Files override the defaults in
 their order, and flags override files. Lists and tags of all sources are combined. `false`, `0` and an empty string do not replace a value of an earlier file.
 A join target without a port is tried at the port that this agent advertises, and then at the one that it binds. docs/reference/profiles.md has the defaults
-of the profiles, and the ranges.
+of the profiles, and the ranges. docs/operators/tags.md shows the format of the tags file, and docs/operators/key-rotation.md that of the keyring file.
 
 ```json
 {
