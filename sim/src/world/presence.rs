@@ -53,7 +53,10 @@ impl WorldState<'_> {
         }
         let mut found = None;
         evicted.retain(|&(host, other), since| {
-            if !self.is_evicted(host, other) || self.is_impersonated(host, other) {
+            if !self.is_evicted(host, other)
+                || self.is_impersonated(host, other)
+                || self.keeps_other_address(host, other)
+            {
                 return false;
             }
             let Some(undisturbed) = self.undisturbed(host, other, ALL_PASSES) else {
@@ -142,6 +145,16 @@ impl WorldState<'_> {
             && !self.lists(host, other)
             && self.lists(other, host)
             && namesakes.count() == 1
+    }
+
+    /// Returns `true` if a node without `ask_first` lists the member's name at another address. Like
+    /// memberlist, it then refuses the member's address until it has forgotten that entry.
+    fn keeps_other_address(&self, host: HostId, other: HostId) -> bool {
+        let checks_claims = self.scenario.nodes[host.index()].swim.lifeguard.ask_first;
+        !checks_claims
+            && self
+                .entry(host, other)
+                .is_some_and(|member| member.addr.socket_addr() != self.hosts.addr(other))
     }
 
     /// Returns `true` if a node pings an attacker that responds in the member's name. The node

@@ -34,11 +34,29 @@ impl RandomScenario {
         writer.with(quiet, "event", [&hosts[0]], "name = \"calm\"");
         let events = "events = { kind = \"user\", name = \"calm\", count = 1 }";
         writer.expect_from(quiet, &format!("at = {hosts:?}\n{events}"));
-        for line in ["no acks received", "but other probes failed"] {
-            let logs = format!("logs = {{ contains = {line:?}, count = 0 }}");
-            writer.expect_from(quiet, &logs);
-        }
+        self.expect_answered_probes(quiet);
         quiet + profile.calm / 2
+    }
+
+    /// Expects that no probe of a real member fails `from` this time on.
+    fn expect_answered_probes(&mut self, from: u64) {
+        let mut lines = Vec::new();
+        if self.attacked && self.is_large() {
+            // If only one node lists a forged member as alive, two of its probe rounds can pass before
+            // it probes that member. In a large cluster, that is longer than the wait for the calm.
+            lines.extend(
+                self.names
+                    .iter()
+                    .map(|name| format!("Suspect {name} has failed")),
+            );
+        } else {
+            lines.push("no acks received".to_owned());
+        }
+        lines.push("but other probes failed".to_owned());
+        for line in lines {
+            let logs = format!("logs = {{ contains = {line:?}, count = 0 }}");
+            self.writer.expect_from(from, &logs);
+        }
     }
 
     /// Crashes one member in the calm phase. If it is back within 2 s, no member may report it as

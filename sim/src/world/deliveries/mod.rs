@@ -132,7 +132,7 @@ impl Deliveries {
         self.stream = None;
         self.queries.forget_asked(host);
         if let Some(receiver) = self.receivers.get_mut(&host) {
-            receiver.process.joins.clear();
+            receiver.before_move();
         }
     }
 

@@ -182,6 +182,13 @@ impl Receiver {
         }
     }
 
+    /// A move ends all joins. A first attempt that is still running has then reached no member, so a
+    /// process with a snapshot handles the events that it has missed.
+    pub(super) fn before_move(&mut self) {
+        self.process.joins.clear();
+        self.allow_missed();
+    }
+
     /// Lets a process with a snapshot handle the events that it missed before its start.
     const fn allow_missed(&mut self) {
         if self.process.has_history {
