@@ -194,7 +194,11 @@ fn a_translated_port_hides_no_broken_join() {
         "a.json",
         r#"{"retry_join": ["lb.example:27946"], "bind": ":8000"}"#,
     );
-    assert_output(&sim(&dir, CHECK), 2, &["listens on port 8000"]);
+    assert_output(
+        &sim(&dir, CHECK),
+        2,
+        &["forwards port 27946 to 7946, but n1 listens on port 8000"],
+    );
     write(&dir, "a.json", "{}");
     assert_output(&sim(&dir, CHECK), 1, &["no effect without retry_join"]);
     write(&dir, "a.json", r#"{"retry_join": ["lb.example:1"]}"#);

@@ -394,15 +394,25 @@ fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
 /// Returns `true` for a value that is expected to change: a number, a version or a hash. A name such
 /// as `us-east-1` or `postgres16` is none of these.
 fn is_volatile(value: &str) -> bool {
-    const HASH_DIGITS_MIN: usize = 6;
     let is_number = value.trim_start_matches('v').starts_with(char::is_numeric);
     let has_version = value
         .as_bytes()
         .windows(3)
         .any(|it| matches!(it, [b'0'..=b'9', b'.', b'0'..=b'9']));
-    let is_hash =
-        |word: &str| word.len() >= HASH_DIGITS_MIN && word.chars().all(|it| it.is_ascii_hexdigit());
-    is_number || has_version || value.split(|it: char| !it.is_alphanumeric()).any(is_hash)
+    is_number
+        || has_version
+        || value
+            .split(|it: char| !it.is_alphanumeric())
+            .any(is_build_id)
+}
+
+/// Returns `true` for a word such as `build4711` or `deadbeef`.
+fn is_build_id(word: &str) -> bool {
+    let digits = word.chars().filter(char::is_ascii_digit).count();
+    let is_numbered = word.len() >= 6 && digits >= 3;
+    // Git abbreviates a hash to seven characters. A shorter word, such as `facade`, may be a name.
+    let is_hash = word.len() >= 7 && word.chars().all(|it| it.is_ascii_hexdigit());
+    is_numbered || is_hash
 }
 
 /// Returns the regular expression that matches only this value.
@@ -511,10 +521,26 @@ mod tests {
 
     #[test]
     fn versions_and_hashes_may_change_but_names_may_not() {
-        for value in ["41", "v2", "release-1.2.3", "abc123", "main-deadbeef"] {
+        for value in [
+            "41",
+            "v2",
+            "release-1.2.3",
+            "abc123",
+            "main-deadbeef",
+            "g1a2b3c4",
+            "build4711",
+        ] {
             assert!(is_volatile(value), "{value}");
         }
-        for value in ["web", "us-east-1", "postgres16", "rack12", "web/api", ""] {
+        for value in [
+            "web",
+            "us-east-1",
+            "postgres16",
+            "rack12",
+            "web/api",
+            "api-facade",
+            "",
+        ] {
             assert!(!is_volatile(value), "{value}");
         }
     }

@@ -197,6 +197,13 @@ fn check_ports(
         (_, Some((seed, 0, _))) => Err(format!(
             "bind gives {seed} a random port, so a new host could not join it. Use a fixed port"
         )),
+        (Some(dialled), Some((seed, port, files))) if join_ports.contains_key(dialled) => {
+            Err(format!(
+                "join_ports forwards port {dialled} to {}, but {seed} listens on port {port} (bind in {files}), \
+             so a new host could not join. If the load balancer has changed too, change or remove that entry in [cluster]",
+                join_ports[dialled]
+            ))
+        }
         (Some(dialled), Some((seed, port, files))) => Err(format!(
             "agents would dial their join targets at port {dialled}, but {seed} listens on port {port} (bind in {files}), \
              so a new host could not join. Add a target with :{port}, or if a load balancer translates the port, \
