@@ -53,10 +53,7 @@ impl WorldState<'_> {
         }
         let mut found = None;
         evicted.retain(|&(host, other), since| {
-            if !self.is_evicted(host, other)
-                || self.is_impersonated(host, other)
-                || self.keeps_other_address(host, other)
-            {
+            if !self.is_evicted(host, other) || self.is_impersonated(host, other) {
                 return false;
             }
             let Some(undisturbed) = self.undisturbed(host, other, ALL_PASSES) else {
@@ -127,6 +124,10 @@ impl WorldState<'_> {
             let leave = serf.broadcast_timeout + serf.leave_propagate_delay;
             allowed = allowed.max(leave + longest_suspicion + swim.probe_interval);
         }
+        if self.keeps_other_address(host, other) {
+            let (_, longest_suspicion) = swim.suspicion_times(self.hosts.len() as u64);
+            allowed += longest_suspicion + swim.gossip_to_dead;
+        }
         allowed
     }
 
@@ -148,7 +149,7 @@ impl WorldState<'_> {
     }
 
     /// Returns `true` if a node without `ask_first` lists the member's name at another address. Like
-    /// memberlist, it then refuses the member's address until it has forgotten that entry.
+    /// memberlist, it then refuses the member's address until that entry has failed and is forgotten.
     fn keeps_other_address(&self, host: HostId, other: HostId) -> bool {
         let checks_claims = self.scenario.nodes[host.index()].swim.lifeguard.ask_first;
         !checks_claims
