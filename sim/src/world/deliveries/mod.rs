@@ -31,6 +31,7 @@ use crate::units::TimeExt;
 use crate::world::handlers::Exit;
 use crate::world::hosts::Agent;
 use crate::world::state::WorldState;
+use villein_core::config::Wire;
 
 /// A crash may repeat the events of this last stretch of time.
 const REPEATED_AFTER_CRASH: Duration = Duration::from_secs(1);
@@ -238,7 +239,8 @@ impl Deliveries {
         };
         let replay = world.scenario.nodes[host.index()].options.replay;
         let is_first_contact = node.has_contact() && !receiver.process.has_contact;
-        receiver.after_stream(world.schedule.now(), node, replay, direction);
+        let lacks_ages = || world.hosts.iter().any(|it| it.wire() == Wire::Memberlist);
+        receiver.after_stream(world.schedule.now(), node, replay, direction, lacks_ages);
         if is_first_contact && !receiver.process.has_history {
             receiver.cluster_clock = if self.accepted.has_jumps {
                 // A clock that jumps makes later events look older than this contact.

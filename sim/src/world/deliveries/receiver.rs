@@ -209,13 +209,14 @@ impl Receiver {
     }
 
     /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
-    /// `replay` is the agent's setting.
+    /// `replay` is the agent's setting. `lacks_ages` says whether any agent tells no ages of events.
     pub(super) fn after_stream(
         &mut self,
         now: Time,
         node: &Node,
         replay: bool,
         direction: Direction,
+        lacks_ages: impl FnOnce() -> bool,
     ) {
         let process = &mut self.process;
         let clock = node.event_time().0;
@@ -248,6 +249,17 @@ impl Receiver {
         }
         if skips_past && is_first_contact && !process.has_history {
             self.skips_before = Some(process.started_at);
+        }
+        // A further dial of the first join skips all events of a group that tells no ages. Only those
+        // from before the first contact are excused, so that the loss of a newer one is noticed.
+        let is_further_dial = process.is_in_first_join && is_outbound && !is_first_contact;
+        if skips_past
+            && is_further_dial
+            && !process.has_history
+            && clock > process.clock
+            && lacks_ages()
+        {
+            self.skips_before = self.joined_at;
         }
         if has_seen_nothing && !process.has_history {
             self.cluster_clock = self.cluster_clock.max(clock);
