@@ -378,7 +378,7 @@ fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
     let mut filter = InlineTable::new();
     for (key, value) in tags {
         let value = String::from_utf8_lossy(value);
-        let pattern = if is_volatile(&value) {
+        let pattern = if key != b"role" && is_volatile(&value) {
             ".".to_owned()
         } else {
             exact_pattern(&value)
