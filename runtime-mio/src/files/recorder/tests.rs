@@ -62,6 +62,11 @@ fn tick(recorder: &mut Recorder, node: &mut Node, second: u64) -> Option<Notice>
     notice
 }
 
+/// Ends the recording and waits for its files. A drop would give up on a slow disk.
+fn finish(mut recorder: Recorder) {
+    assert!(recorder.finish(PATIENCE));
+}
+
 fn files(directory: &Path) -> Vec<PathBuf> {
     segments(directory)
         .expect("the directory")
@@ -119,7 +124,7 @@ fn the_oldest_segments_go_and_the_rest_replays() {
         );
         assert_eq!(given, None);
     }
-    drop(recorder);
+    finish(recorder);
     let left = files(&path);
     assert!(
         left.len() > 3 && !left[0].ends_with(format!("00000000.{EXTENSION}")),
@@ -168,7 +173,7 @@ fn datagrams_that_cannot_be_read_do_not_push_the_rest_out() {
         assert_eq!(give(&mut recorder, &mut node, at, Stimulus::Tick), None);
     }
     assert_eq!(node.stats().rejected, 2_000);
-    drop(recorder);
+    finish(recorder);
     let left = files(directory.path());
     assert!(
         left[0].ends_with(format!("00000000.{EXTENSION}")),
@@ -270,7 +275,7 @@ fn a_recording_goes_on_when_it_can_be_written_again() {
     let resumed =
         (100..132).find(|&second| tick(&mut recorder, &mut node, second) == Some(Notice::Resumed));
     assert!(resumed.is_some(), "half a minute is enough");
-    drop(recorder);
+    finish(recorder);
     let left = files(&path);
     let heads: Vec<Head> = left.iter().map(|path| replay_file(path).0).collect();
     assert_eq!(heads.len(), 2, "attempts that failed leave nothing");
@@ -339,7 +344,7 @@ fn a_disk_that_hangs_stops_nobody_and_the_segment_ends_whole() {
     let (_, _, end, inputs) = replay(&reading.join().expect("no panic").expect("it is read"));
     assert!(matches!(end, Entry::End { .. }), "{end:?}");
     assert_eq!(inputs, fit);
-    drop(recorder);
+    finish(recorder);
     let (_, again, _, inputs) = replay_file(&files(directory.path())[1]);
     assert_eq!((again.checkpoint(), inputs), (node.checkpoint(), 2));
 }
