@@ -15,6 +15,7 @@ mod unsettled;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use villein_core::config::Wire;
 use villein_core::{
     Event, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Stimulus, StreamEvent, Time,
     UserEvent, snapshot,
@@ -31,7 +32,6 @@ use crate::units::TimeExt;
 use crate::world::handlers::Exit;
 use crate::world::hosts::Agent;
 use crate::world::state::WorldState;
-use villein_core::config::Wire;
 
 /// A crash may repeat the events of this last stretch of time.
 const REPEATED_AFTER_CRASH: Duration = Duration::from_secs(1);
@@ -186,6 +186,13 @@ impl Deliveries {
             }
             return;
         };
+        if receiver.process.has_contact
+            && outputs
+                .iter()
+                .any(|output| adds_member_without_ages(world, output))
+        {
+            receiver.process.has_new_member_without_ages = true;
+        }
         if let Some(direction) = self.stream {
             self.after_stream(world, host, node, direction);
         }
@@ -239,8 +246,7 @@ impl Deliveries {
         };
         let replay = world.scenario.nodes[host.index()].options.replay;
         let is_first_contact = node.has_contact() && !receiver.process.has_contact;
-        let lacks_ages = || world.hosts.iter().any(|it| it.wire() == Wire::Memberlist);
-        receiver.after_stream(world.schedule.now(), node, replay, direction, lacks_ages);
+        receiver.after_stream(world.schedule.now(), node, replay, direction);
         if is_first_contact && !receiver.process.has_history {
             receiver.cluster_clock = if self.accepted.has_jumps {
                 // A clock that jumps makes later events look older than this contact.
@@ -363,4 +369,23 @@ fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
     } else {
         world.schedule.now().earlier_by(REPEATED_AFTER_CRASH)
     }
+}
+
+/// Returns `true` for the join of a member that cannot tell the ages of events.
+fn adds_member_without_ages(world: WorldState<'_>, output: &Output) -> bool {
+    let Output::Event(event) = output else {
+        return false;
+    };
+    let Event::Members {
+        kind: MemberEventKind::Join,
+        members,
+    } = &**event
+    else {
+        return false;
+    };
+    let mut without_ages = world
+        .hosts
+        .iter()
+        .filter(|host| host.wire() == Wire::Memberlist);
+    without_ages.any(|host| members.iter().any(|member| member.name == *host.name()))
 }

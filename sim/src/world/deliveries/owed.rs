@@ -34,6 +34,8 @@ pub(super) enum Exemption {
     Past,
     /// The host joined while the sender was cut off or behind, so the event looks like a past one.
     JoinedMeanwhile,
+    /// It was sent before the host's first contact, and the host then found a group that tells no ages.
+    GroupWithoutAges,
     /// Only agents that have stopped held it.
     HoldersStopped,
     /// The members have forgotten it, and the host has reported that.
@@ -57,6 +59,7 @@ impl Exemption {
             Self::Coalesced => "coalesced",
             Self::Past => "past",
             Self::JoinedMeanwhile => "joined_meanwhile",
+            Self::GroupWithoutAges => "group_without_ages",
             Self::HoldersStopped => "holders_stopped",
             Self::ForgottenReported => "forgotten_reported",
             Self::ForgottenUnreported => "forgotten_unreported",
@@ -249,6 +252,7 @@ impl Deliveries {
         match receiver.skips(world, id.ltime, acceptance.at) {
             Some(Skipped::SentBefore) => return Some(Exemption::Past),
             Some(Skipped::LooksOlder) => return Some(Exemption::JoinedMeanwhile),
+            Some(Skipped::WithoutAge) => return Some(Exemption::GroupWithoutAges),
             None => {}
         }
         if !facts.members[host.index()] {

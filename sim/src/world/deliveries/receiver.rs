@@ -30,6 +30,8 @@ pub(super) struct Receiver {
     skip: Skip,
     /// It may skip the events that were sent before this time, whatever their Lamport time.
     skips_before: Option<Time>,
+    /// The same, because a further dial has found a group that tells no ages.
+    skips_group_before: Option<Time>,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
     pub(super) cluster_clock: u64,
@@ -60,6 +62,8 @@ pub(super) enum Skipped {
     SentBefore,
     /// It was sent later, by a member whose clock was behind.
     LooksOlder,
+    /// A further dial has found it in a group that tells no ages.
+    WithoutAge,
 }
 
 /// The current or last process of a host.
@@ -85,6 +89,10 @@ pub(super) struct Process {
     pub(super) joins: BTreeMap<RequestId, JoinKind>,
     /// Set during a join that began before the first contact.
     is_in_first_join: bool,
+    /// Set if its last attempt of retry-join began without contact, snapshot or replay.
+    last_attempt_skips: bool,
+    /// Set once a member that tells no ages of events has appeared after the first contact.
+    pub(super) has_new_member_without_ages: bool,
     /// The highest Lamport time that it has handled of each name.
     newest: BTreeMap<Box<[u8]>, u64>,
 }
@@ -141,6 +149,7 @@ impl Receiver {
             self.joined_clock = None;
             self.cluster_clock = 0;
             self.skips_before = None;
+            self.skips_group_before = None;
             self.skip = Skip {
                 below: process.clock,
                 at: now,
@@ -175,6 +184,11 @@ impl Receiver {
 
     pub(super) fn on_log(&mut self, log: &Log) {
         match log {
+            Log::RetryJoin(replay) => {
+                let process = &mut self.process;
+                process.last_attempt_skips =
+                    !replay && !process.has_contact && !process.has_history;
+            }
             Log::Joining(..) => self.process.is_in_first_join = !self.process.has_contact,
             Log::Joined(_) => self.end_join(false),
             Log::JoinFailed(_) => self.end_join(true),
@@ -209,14 +223,13 @@ impl Receiver {
     }
 
     /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
-    /// `replay` is the agent's setting. `lacks_ages` says whether any agent tells no ages of events.
+    /// `replay` is the agent's setting.
     pub(super) fn after_stream(
         &mut self,
         now: Time,
         node: &Node,
         replay: bool,
         direction: Direction,
-        lacks_ages: impl FnOnce() -> bool,
     ) {
         let process = &mut self.process;
         let clock = node.event_time().0;
@@ -250,16 +263,12 @@ impl Receiver {
         if skips_past && is_first_contact && !process.has_history {
             self.skips_before = Some(process.started_at);
         }
-        // A further dial of the first join skips all events of a group that tells no ages. Only those
-        // from before the first contact are excused, so that the loss of a newer one is noticed.
-        let is_further_dial = process.is_in_first_join && is_outbound && !is_first_contact;
-        if skips_past
-            && is_further_dial
-            && !process.has_history
-            && clock > process.clock
-            && lacks_ages()
-        {
-            self.skips_before = self.joined_at;
+        // A further dial of retry-join skips all events of a new group that tells no ages. The outputs do
+        // not tell that dial from the later streams of this host. So only the events from before the first
+        // contact are excused, and the loss of a newer one is noticed.
+        let may_be_further_dial = skips_past && process.last_attempt_skips && is_outbound;
+        if may_be_further_dial && process.has_new_member_without_ages && clock > process.clock {
+            self.skips_group_before = self.joined_at;
         }
         if has_seen_nothing && !process.has_history {
             self.cluster_clock = self.cluster_clock.max(clock);
@@ -371,6 +380,8 @@ impl Receiver {
             self.skip.at
         } else if ltime < self.replay_start() {
             self.joined_at?
+        } else if self.skips_group_before.is_some_and(|contact| at < contact) {
+            return Some(Skipped::WithoutAge);
         } else {
             return None;
         };
