@@ -179,6 +179,25 @@ fn a_file_for_one_host_gets_advice() {
 }
 
 #[test]
+fn only_the_tags_that_init_names_may_change_their_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let set_tags = |role: &str, build: &str| {
+        let config = json!({ "tags": { "role": role, "build": build, "zone": "west" } });
+        write(&dir, "a.json", &config.to_string());
+    };
+    set_tags("gpu-rtx4090", "build4711");
+    assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["for: build\n"]);
+    set_tags("gpu-rtx4090", "build4712");
+    assert_output(&sim(&dir, "run tests/messages.toml"), 0, &[]);
+    set_tags("gpu-rtx5090", "build4711");
+    assert_output(
+        &sim(&dir, "run tests/messages.toml"),
+        1,
+        &["filters exclude"],
+    );
+}
+
+#[test]
 fn a_translated_port_hides_no_broken_join() {
     let dir = tempfile::tempdir().unwrap();
     write(
@@ -192,7 +211,7 @@ fn a_translated_port_hides_no_broken_join() {
     write(
         &dir,
         "a.json",
-        r#"{"retry_join": ["lb.example:27946"], "bind": ":8000"}"#,
+        r#"{"retry_join": ["other.example:1", "lb.example:27946"], "bind": ":8000"}"#,
     );
     assert_output(
         &sim(&dir, CHECK),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use toml_edit::Value;
 use villein_core::forget_after;
-use villein_core::scale::{push_pull_interval, suspicion_min};
+use villein_core::scale::push_pull_interval;
 use villein_sim::scenario::{NodeSpec, Scenario, config_paths};
 
 pub(super) struct Cluster {
@@ -137,8 +137,8 @@ start = "{start}"
 
     /// Returns the shortest time for which a member is suspected before it is reported.
     pub(super) fn suspicion(&self) -> Duration {
-        let swim = &self.node.swim;
-        suspicion_min(swim.suspicion_mult, self.count.into(), swim.probe_interval)
+        let (shortest, _) = self.node.swim.suspicion_times(self.count.into());
+        shortest
     }
 
     pub(super) fn push_pull_interval(&self) -> Duration {

@@ -211,6 +211,21 @@ fn print_assumptions(cluster: &Cluster) {
             "assume that a load balancer translates it. Without one, a new host cannot join.",
         ]);
     }
+    let mut changeable = Vec::new();
+    for (key, value) in &cluster.node.tags {
+        if scenarios::may_change(key, &String::from_utf8_lossy(value)) {
+            changeable.push(String::from_utf8_lossy(key));
+        }
+    }
+    if !changeable.is_empty() {
+        print([
+            "The scenarios accept any value of tags that look like numbers, versions or hashes.",
+            &format!(
+                "To require a value, edit messages.toml for: {}",
+                changeable.join(", ")
+            ),
+        ]);
+    }
     if cluster.forgets_on_sigterm() {
         print([
             "After SIGTERM, an agent can only come back while a join target is up, so the cold",

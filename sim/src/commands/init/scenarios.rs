@@ -378,7 +378,7 @@ fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
     let mut filter = InlineTable::new();
     for (key, value) in tags {
         let value = String::from_utf8_lossy(value);
-        let pattern = if key != b"role" && is_volatile(&value) {
+        let pattern = if may_change(key, &value) {
             ".".to_owned()
         } else {
             exact_pattern(&value)
@@ -389,6 +389,11 @@ fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
         }
     }
     filter
+}
+
+/// Returns `true` if the scenarios accept any value of this tag.
+pub(super) fn may_change(key: &[u8], value: &str) -> bool {
+    key != b"role" && is_volatile(value)
 }
 
 /// Returns `true` for a value that is expected to change: a number, a version or a hash. A name such
