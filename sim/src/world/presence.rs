@@ -32,9 +32,18 @@ const FEW_NEIGHBOURS: u32 = 4;
 /// Factor of the time for a missing member after which a node must have had a direct answer from each member.
 const QUIET_FACTOR: u32 = 3;
 
-/// For a node and a process that lists it: the true time since which the node has not listed that
-/// process as alive.
-pub(super) type Evictions = BTreeMap<(HostId, HostId), Time>;
+/// The pairs of a node and a process that lists it, but that the node does not list as alive.
+pub(super) type Evictions = BTreeMap<(HostId, HostId), Eviction>;
+
+/// One uninterrupted absence from a node's list.
+#[derive(Clone, Copy)]
+pub(super) struct Eviction {
+    /// The true time of its start.
+    since: Time,
+    /// Set once the node has kept the name at another address. The time that this has cost stays
+    /// excused after the node has forgotten that entry.
+    has_kept_other_address: bool,
+}
 
 impl WorldState<'_> {
     /// Checks that a member that has long been reachable, and that lists the node, is listed as
@@ -47,24 +56,28 @@ impl WorldState<'_> {
         for host in self.scenario.hosts().filter(has_turn) {
             for other in self.scenario.hosts() {
                 if self.is_evicted(host, other) {
-                    evicted.entry((host, other)).or_insert(now);
+                    evicted.entry((host, other)).or_insert(Eviction {
+                        since: now,
+                        has_kept_other_address: false,
+                    });
                 }
             }
         }
         let mut found = None;
-        evicted.retain(|&(host, other), since| {
+        evicted.retain(|&(host, other), eviction| {
             if !self.is_evicted(host, other) || self.is_impersonated(host, other) {
                 return false;
             }
             let Some(undisturbed) = self.undisturbed(host, other, ALL_PASSES) else {
                 return false;
             };
-            let missing_for = undisturbed.min(now.since(*since));
+            eviction.has_kept_other_address |= self.keeps_other_address(host, other);
+            let missing_for = undisturbed.min(now.since(eviction.since));
             // The exact limit takes a look at all hosts.
             if found.is_some() || missing_for < present_within(self.scenario, host) {
                 return true;
             }
-            let allowed = self.may_be_missing(host, other);
+            let allowed = self.may_be_missing(host, other, *eviction);
             if missing_for >= allowed {
                 let name = self.hosts[other].name();
                 let rule = "a healthy, reachable member keeps its place";
@@ -108,7 +121,7 @@ impl WorldState<'_> {
 
     /// Returns how long a node may list a reachable member as not alive. Leaving members are
     /// checked late (U-20), because a leave takes time.
-    fn may_be_missing(&self, host: HostId, other: HostId) -> Duration {
+    fn may_be_missing(&self, host: HostId, other: HostId, eviction: Eviction) -> Duration {
         let NodeSpec { swim, serf, .. } = &self.scenario.nodes[host.index()];
         let mut allowed = present_within(self.scenario, host);
         // Members share the work of contacting one that has failed, and one that reaches few others
@@ -124,7 +137,7 @@ impl WorldState<'_> {
             let leave = serf.broadcast_timeout + serf.leave_propagate_delay;
             allowed = allowed.max(leave + longest_suspicion + swim.probe_interval);
         }
-        if self.keeps_other_address(host, other) {
+        if eviction.has_kept_other_address {
             let (_, longest_suspicion) = swim.suspicion_times(self.hosts.len() as u64);
             allowed += longest_suspicion + swim.gossip_to_dead;
         }

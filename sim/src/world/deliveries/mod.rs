@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use villein_core::config::Wire;
 use villein_core::{
-    Event, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Stimulus, StreamEvent, Time,
-    UserEvent, snapshot,
+    Event, Log, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Stimulus, StreamEvent,
+    Time, UserEvent, snapshot,
 };
 
 use self::accepted::{Accepted, EventId};
@@ -372,20 +372,17 @@ fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
 }
 
 /// Returns `true` for the join of a member that cannot tell the ages of events.
+///
+/// It reads the log, because coalescing delays the member event until after the dial.
 fn adds_member_without_ages(world: WorldState<'_>, output: &Output) -> bool {
-    let Output::Event(event) = output else {
+    let Output::Log(log) = output else {
         return false;
     };
-    let Event::Members {
-        kind: MemberEventKind::Join,
-        members,
-    } = &**event
-    else {
+    let Log::MemberJoin(name, _) = &**log else {
         return false;
     };
-    let mut without_ages = world
+    world
         .hosts
         .iter()
-        .filter(|host| host.wire() == Wire::Memberlist);
-    without_ages.any(|host| members.iter().any(|member| member.name == *host.name()))
+        .any(|host| host.wire() == Wire::Memberlist && host.name() == name)
 }
