@@ -186,7 +186,13 @@ fn only_the_tags_that_init_names_may_change_their_values() {
         write(&dir, "a.json", &config.to_string());
     };
     set_tags("gpu-rtx4090", "build4711");
-    assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["for: build\n"]);
+    assert_output(
+        &sim(&dir, "init a.json --nodes 3"),
+        0,
+        &["any value of these tags: build\n"],
+    );
+    let (_, again) = sim(&dir, "init a.json --nodes 3");
+    assert!(!again.contains("any value"), "a kept file may be edited");
     set_tags("gpu-rtx4090", "build4712");
     assert_output(&sim(&dir, "run tests/messages.toml"), 0, &[]);
     set_tags("gpu-rtx5090", "build4711");
@@ -239,7 +245,7 @@ fn many_tags_and_a_leave_without_rejoin_omit_no_scenario() {
     assert_output(
         &sim(&dir, "init a.json --nodes 3"),
         0,
-        &["Set rejoin_after_leave"],
+        &["Set rejoin_after_leave", "no room to check these tags: t3"],
     );
     assert_output(&sim(&dir, CHECK), 0, &["7 of 7"]);
 }

@@ -10,6 +10,7 @@
 
 mod cluster;
 mod scenarios;
+mod tags;
 
 use std::fs::File;
 use std::io::Write as _;
@@ -23,7 +24,7 @@ use villein_sim::scenario::Scenario;
 use villein_sim::{escaped_lines, snapshots};
 
 use self::cluster::Cluster;
-use self::scenarios::{ROLLOUT, TEMPLATES, Template};
+use self::scenarios::{MESSAGES, ROLLOUT, TEMPLATES, Template};
 use super::progress::Progress;
 
 /// The seeds of the printed command.
@@ -116,6 +117,9 @@ impl Init {
                 create(&path, &test.scenario)?;
                 create(&snapshot, &test.snapshot)?;
                 print([format!("wrote     {name}")]);
+                if template.name == MESSAGES.name {
+                    print_unchecked_tags(cluster);
+                }
             }
             Err(failure) => {
                 let advice = (template.advice)(cluster).map_or(failure, str::to_owned);
@@ -211,26 +215,29 @@ fn print_assumptions(cluster: &Cluster) {
             "assume that a load balancer translates it. Without one, a new host cannot join.",
         ]);
     }
-    let mut changeable = Vec::new();
-    for (key, value) in &cluster.node.tags {
-        if scenarios::may_change(key, &String::from_utf8_lossy(value)) {
-            changeable.push(String::from_utf8_lossy(key));
-        }
-    }
-    if !changeable.is_empty() {
-        print([
-            "The scenarios accept any value of tags that look like numbers, versions or hashes.",
-            &format!(
-                "To require a value, edit messages.toml for: {}",
-                changeable.join(", ")
-            ),
-        ]);
-    }
     if cluster.forgets_on_sigterm() {
         print([
             "After SIGTERM, an agent can only come back while a join target is up, so the cold",
             "start does not test that. Set rejoin_after_leave, and then renew cold-start.toml.",
         ]);
+    }
+}
+
+/// Names the tags whose change the scenario for messages would not notice.
+fn print_unchecked_tags(cluster: &Cluster) {
+    let filter = scenarios::tag_filter(cluster);
+    if !filter.any_value.is_empty() {
+        let names = filter.any_value.join(", ");
+        print([
+            &format!("          It accepts any value of these tags: {names}"),
+            r#"          To require one, replace its "." by "^VALUE$", and update the snapshot."#,
+        ]);
+    }
+    if !filter.omitted.is_empty() {
+        let names = filter.omitted.join(", ");
+        print([format!(
+            "          Its query has no room to check these tags: {names}"
+        )]);
     }
 }
 

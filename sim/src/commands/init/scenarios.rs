@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use toml_edit::InlineTable;
 use villein_sim::Seconds;
 
 use super::cluster::{Cluster, Deadlines, nodes};
+use super::tags::TagFilter;
 
 pub(super) struct Template {
     /// The name of its file, without the extension.
@@ -17,6 +17,12 @@ pub(super) struct Template {
     /// Explains why a configuration fails it, if that is known.
     pub(super) advice: fn(&Cluster) -> Option<&'static str>,
 }
+
+pub(super) const MESSAGES: Template = Template {
+    name: "messages",
+    write: messages,
+    advice: |_| None,
+};
 
 pub(super) const ROLLOUT: Template = Template {
     name: "rollout",
@@ -45,11 +51,7 @@ pub(super) const TEMPLATES: [Template; 7] = [
         write: cold_start,
         advice: cold_start_advice,
     },
-    Template {
-        name: "messages",
-        write: messages,
-        advice: |_| None,
-    },
+    MESSAGES,
     Template {
         name: "idle",
         write: idle,
@@ -68,9 +70,6 @@ const TRAFFIC_FACTOR: u128 = 3;
 
 /// Room for the name and the other fields of a message, which count towards its size limit.
 const HEADER_BYTES: usize = 160;
-
-/// The bytes that a filter takes besides its tag and its pattern.
-const FILTER_BYTES: usize = 20;
 
 fn failures(cluster: &Cluster, time: &Deadlines) -> String {
     let (last, others) = (format!("n{}", cluster.count), nodes(1, cluster.count - 1));
@@ -324,10 +323,11 @@ fn messages(cluster: &Cluster, time: &Deadlines) -> String {
             "at = \"n1\"\nanswers = { name = \"large\", count = 1 }".to_owned(),
         ),
         (
-            "A query reaches all hosts. Keep the tags by which your tools select them.",
+            "A query reaches all hosts. Keep the tags by which your tools select them.\n\
+             # The values are regular expressions: \".\" accepts any value, and \"^web$\" only web.",
             format!(
                 r#"query = {{ nodes = "n1", name = "status", tags = {} }}"#,
-                tag_filter(cluster, query)
+                tag_filter(cluster).patterns
             ),
             format!("at = \"n1\"\nanswers = {{ name = \"status\", count = {count} }}"),
         ),
@@ -371,65 +371,10 @@ large = {{ payload = {{ bytes = {response} }} }}
     )
 }
 
-/// Returns a filter for as many of today's tags as fit into `room` bytes, beginning with the role.
-fn tag_filter(cluster: &Cluster, mut room: usize) -> InlineTable {
-    let mut tags = Vec::from_iter(&cluster.node.tags);
-    tags.sort_by_key(|(key, _)| *key != b"role");
-    let mut filter = InlineTable::new();
-    for (key, value) in tags {
-        let value = String::from_utf8_lossy(value);
-        let pattern = if may_change(key, &value) {
-            ".".to_owned()
-        } else {
-            exact_pattern(&value)
-        };
-        if let Some(rest) = room.checked_sub(key.len() + pattern.len() + FILTER_BYTES) {
-            room = rest;
-            filter.insert(String::from_utf8_lossy(key), pattern.into());
-        }
-    }
-    filter
-}
-
-/// Returns `true` if the scenarios accept any value of this tag.
-pub(super) fn may_change(key: &[u8], value: &str) -> bool {
-    key != b"role" && is_volatile(value)
-}
-
-/// Returns `true` for a value that is expected to change: a number, a version or a hash. A name such
-/// as `us-east-1` or `postgres16` is none of these.
-fn is_volatile(value: &str) -> bool {
-    let is_number = value.trim_start_matches('v').starts_with(char::is_numeric);
-    let has_version = value
-        .as_bytes()
-        .windows(3)
-        .any(|it| matches!(it, [b'0'..=b'9', b'.', b'0'..=b'9']));
-    is_number
-        || has_version
-        || value
-            .split(|it: char| !it.is_alphanumeric())
-            .any(is_build_id)
-}
-
-/// Returns `true` for a word such as `build4711` or `deadbeef`.
-fn is_build_id(word: &str) -> bool {
-    let digits = word.chars().filter(char::is_ascii_digit).count();
-    let is_numbered = word.len() >= 6 && digits >= 3;
-    // Git abbreviates a hash to seven characters. A shorter word, such as `facade`, may be a name.
-    let is_hash = word.len() >= 7 && word.chars().all(|it| it.is_ascii_hexdigit());
-    is_numbered || is_hash
-}
-
-/// Returns the regular expression that matches only this value.
-fn exact_pattern(value: &str) -> String {
-    let mut pattern = String::from("^");
-    for character in value.chars() {
-        if r"\.+*?()|[]{}^$".contains(character) {
-            pattern.push('\\');
-        }
-        pattern.push(character);
-    }
-    pattern + "$"
+/// Returns the filter of the query that must reach all hosts.
+pub(super) fn tag_filter(cluster: &Cluster) -> TagFilter {
+    let room = cluster.node.serf.query_bytes.saturating_sub(HEADER_BYTES);
+    TagFilter::new(&cluster.node.tags, room)
 }
 
 fn idle(cluster: &Cluster, time: &Deadlines) -> String {
@@ -518,35 +463,4 @@ event = {{ nodes = "n{count}", name = "from-new" }}
 events = {{ kind = "user", count = 2 }}
 "#
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_volatile;
-
-    #[test]
-    fn versions_and_hashes_may_change_but_names_may_not() {
-        for value in [
-            "41",
-            "v2",
-            "release-1.2.3",
-            "abc123",
-            "main-deadbeef",
-            "g1a2b3c4",
-            "build4711",
-        ] {
-            assert!(is_volatile(value), "{value}");
-        }
-        for value in [
-            "web",
-            "us-east-1",
-            "postgres16",
-            "rack12",
-            "web/api",
-            "api-facade",
-            "",
-        ] {
-            assert!(!is_volatile(value), "{value}");
-        }
-    }
 }
