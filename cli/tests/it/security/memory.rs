@@ -98,3 +98,16 @@ fn only_what_is_kept_is_found(words: &[&str]) {
 fn a_key_that_is_removed_is_nowhere_in_memory_any_more() {
     side_by_side([&[][..], &["-wire=memberlist"]], only_what_is_kept_is_found);
 }
+
+#[test]
+fn a_lone_agent_wipes_a_removed_key_without_gossip() {
+    let net = net!();
+    let folder = Folder::new();
+    let path = folder.write("keys", &format!(r#"["{KEY}", "{OTHER_KEY}"]"#));
+    let agent = Agent::start(net, 11, "n1", &["-keyring-file", &path]);
+    wait_for_members(std::slice::from_ref(&agent), "n1 alive");
+    let ask = |agent: &Agent| found(agent, &[KEY, OTHER_KEY]);
+    assert!(ask(&agent).contains(&"2 raw".to_owned()));
+    agent.ask(&["keys", "-remove", OTHER_KEY]);
+    agent.wait_until("1 raw", ask, |seen| *seen == ["1 raw"]);
+}
