@@ -194,7 +194,7 @@ fn check_ports(
     }
     // An entry of `join_ports` is the likelier cause, so the message prefers a target that has one.
     let forwarded = ports.iter().find(|port| join_ports.contains_key(port));
-    match (forwarded.or(ports.first()), first_miss) {
+    match (forwarded.or_else(|| ports.first()), first_miss) {
         (None, _) | (_, None) => Ok(()),
         (_, Some((seed, 0, _))) => Err(format!(
             "bind gives {seed} a random port, so a new host could not join it. Use a fixed port"
