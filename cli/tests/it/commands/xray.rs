@@ -266,7 +266,10 @@ fn watching_reports_the_members_that_only_a_returning_outsider_does_not_list() {
     let [one, two, three] = three(net, &[&key]);
     let xray = Process::spawn(&mut command(&["xray", "-watch=100ms", &key, &one.ip]));
     xray.output.wait_for("all agree, 3 alive");
+    // Scans between the three ends would already report n2, and a finding is printed only once.
+    xray.signal(Signal::STOP);
     drop((one, two, three));
+    xray.signal(Signal::CONT);
     xray.output.wait_for("no member answers");
     let _rekeyed = Agent::start(net, 11, "n1", &["-encrypt", OTHER_KEY]);
     let _outsider = Agent::start(net, 13, "n3", &[&key]);

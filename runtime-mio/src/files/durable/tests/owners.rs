@@ -194,12 +194,18 @@ fn an_old_file_keeps_its_selinux_label() {
 
 #[test]
 fn a_copy_is_as_private_as_its_original() {
+    // The group bits may be the mask of an access list, which the portable code cannot copy.
+    let with_group = if cfg!(feature = "posix") {
+        0o600
+    } else {
+        0o640
+    };
     for (directory_mode, file_mode, wanted) in [
         (0o755, 0o600, 0o600),
         (0o755, 0o604, 0o604),
         (0o700, 0o644, 0o600),
-        (0o750, 0o644, 0o640),
-        (0o750, 0o640, 0o640),
+        (0o750, 0o644, with_group),
+        (0o750, 0o640, with_group),
         (0o750, 0o600, 0o600),
     ] {
         let directory = tempfile::tempdir_in("/tmp").expect("a directory");
