@@ -165,6 +165,9 @@ fn the_snapshot_that_the_readme_checks_is_current() {
 #[cfg(target_os = "linux")]
 #[test]
 fn bash_is_left_to_complete_files() {
+    let Some(bash) = villein_testing::installed("bash") else {
+        return;
+    };
     let (_, script) = sim(&tempfile::tempdir().unwrap(), "completion bash");
     for (words, wanted) in [
         ("run ''", ""),
@@ -178,7 +181,7 @@ fn bash_is_left_to_complete_files() {
             COMP_WORDS=(sim {words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
             _sim_or_files sim "${{COMP_WORDS[-1]}}" "${{COMP_WORDS[-2]}}"; echo -n "${{COMPREPLY[*]}}""#
         );
-        let output = std::process::Command::new("bash")
+        let output = std::process::Command::new(&bash)
             .args(["-c", &press_tab])
             .output()
             .unwrap();

@@ -262,12 +262,15 @@ fn a_reader_that_goes_away_ends_the_program_as_it_ends_a_filter() {
 #[cfg(target_os = "linux")]
 #[test]
 fn bash_offers_flags_only_after_a_hyphen() {
+    let Some(bash) = villein_testing::installed("bash") else {
+        return;
+    };
     let script = serf(&["completion", "bash"]).stdout;
     for (word, wanted) in [("", ""), ("-config-f", "-config-file")] {
         let press_tab = format!(
             "{script}\nCOMP_WORDS=(serf agent '{word}'); COMP_CWORD=2; _serf serf '{word}' agent; echo -n ${{COMPREPLY[*]}}"
         );
-        let output = std::process::Command::new("bash")
+        let output = std::process::Command::new(&bash)
             .args(["-c", &press_tab])
             .output()
             .unwrap();
