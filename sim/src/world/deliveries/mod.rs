@@ -186,12 +186,12 @@ impl Deliveries {
             }
             return;
         };
-        if receiver.process.has_contact
-            && outputs
-                .iter()
-                .any(|output| adds_member_without_ages(world, output))
+        let process = &mut receiver.process;
+        if process.has_contact && process.last_attempt_skips && !process.has_new_member_without_ages
         {
-            receiver.process.has_new_member_without_ages = true;
+            process.has_new_member_without_ages = outputs
+                .iter()
+                .any(|output| adds_member_without_ages(world, output));
         }
         if let Some(direction) = self.stream {
             self.after_stream(world, host, node, direction);

@@ -90,8 +90,9 @@ pub(super) struct Process {
     /// Set during a join that began before the first contact.
     is_in_first_join: bool,
     /// Set if its last attempt of retry-join began without contact, snapshot or replay.
-    last_attempt_skips: bool,
-    /// Set once a member that tells no ages of events has appeared after the first contact.
+    pub(super) last_attempt_skips: bool,
+    /// Set once a member that tells no ages of events has appeared after the first contact. It is
+    /// tracked only while `last_attempt_skips` is set.
     pub(super) has_new_member_without_ages: bool,
     /// The highest Lamport time that it has handled of each name.
     newest: BTreeMap<Box<[u8]>, u64>,
