@@ -499,8 +499,10 @@ fn a_flood_of_user_events_displaces_no_other_event(net: &Net) {
     let mut events = drain(&mut events);
     assert_eq!(stats.lost_events, 4);
     assert_eq!(stats.unread_events, events.len() - 1, "all but `Lost`");
-    // On a slow host, the flood can delay the acks of three probes.
-    events.retain(|it| !matches!(it, Event::Contact(Contact::CutOff | Contact::Connected)));
+    if matches!(net, Net::Real) {
+        // On a slow host, the flood can delay the acks of three probes.
+        events.retain(|it| !matches!(it, Event::Contact(Contact::CutOff | Contact::Connected)));
+    }
     let events = events.split_off(2 + 4_096);
     assert!(
         matches!(

@@ -105,7 +105,7 @@ fn a_lone_agent_wipes_a_removed_key_without_gossip() {
     let folder = Folder::new();
     let path = folder.write("keys", &format!(r#"["{KEY}", "{OTHER_KEY}"]"#));
     let agent = Agent::start(net, 11, "n1", &["-keyring-file", &path]);
-    wait_for_members(std::slice::from_ref(&agent), "n1 alive");
+    agent.wait_for_members("n1 alive");
     let ask = |agent: &Agent| found(agent, &[KEY, OTHER_KEY]);
     assert!(ask(&agent).contains(&"2 raw".to_owned()));
     agent.ask(&["keys", "-remove", OTHER_KEY]);

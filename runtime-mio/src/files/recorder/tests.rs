@@ -350,6 +350,27 @@ fn a_disk_that_hangs_stops_nobody_and_the_segment_ends_whole() {
 }
 
 #[test]
+fn dropping_a_recorder_ends_its_segment() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut node = node();
+    let mut recorder = begin(directory.path(), 1 << 20, &node);
+    let mut segment = std::fs::read(&files(directory.path())[0]).expect("a segment");
+    // Reading a pipe to its end waits for the writing thread, even if the drop has given up on it.
+    let (mut disk, pipe) = io::pipe().expect("a pipe");
+    write_to(
+        File::from(Owned::from(pipe)),
+        &mut recorder,
+        directory.path(),
+    );
+    assert_eq!(tick(&mut recorder, &mut node, 0), None);
+    drop(recorder);
+    disk.read_to_end(&mut segment).expect("it is read");
+    let (_, _, end, inputs) = replay(&segment);
+    assert!(matches!(end, Entry::End { .. }), "{end:?}");
+    assert_eq!(inputs, 1);
+}
+
+#[test]
 fn the_input_of_a_core_that_hangs_or_panics_is_there() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = node();

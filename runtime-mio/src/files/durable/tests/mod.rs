@@ -21,6 +21,14 @@ const TAGS: &str = "/d/tags.json";
 const KEYRING: &str = "/d/keyring.json";
 const SNAPSHOT: &str = "/d/snapshot";
 
+/// The mode that a new file inherits from one with mode 640. The group bits may be the mask of an
+/// access list, which the portable code cannot copy.
+const KEPT_OF_640: u32 = if cfg!(any(target_os = "freebsd", feature = "posix")) {
+    0o600
+} else {
+    0o640
+};
+
 /// Returns some records that depend on `draw`.
 fn lines(draw: u64) -> Vec<u8> {
     (0..=draw % 4)
@@ -260,10 +268,7 @@ fn a_new_file_gets_the_mode_asked_for_and_an_old_one_keeps_its_own() {
         (mode(&path), fs::read(&path).expect("there")),
         (0o600, b"one".to_vec())
     );
-    // The group bits may be the mask of an access list, which the portable code cannot copy.
-    let loses_group = cfg!(any(target_os = "freebsd", feature = "posix"));
-    let with_group = if loses_group { 0o600 } else { 0o640 };
-    for (old, kept) in [(0o640, with_group), (0o604, 0o604), (0o400, 0o400)] {
+    for (old, kept) in [(0o640, KEPT_OF_640), (0o604, 0o604), (0o400, 0o400)] {
         fs::set_permissions(&path, fs::Permissions::from_mode(old)).expect("set");
         replace(&mut RealDisk, &path, b"two", PRIVATE).expect("written");
         assert_eq!(

@@ -8,7 +8,7 @@ use rustix::fs::{Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
-use super::mode;
+use super::{KEPT_OF_640, mode};
 use crate::files::durable::{AppendFile, Disk, PRIVATE, RealDisk, SHARED, replace, write_like};
 
 /// Returns `true` for root. Otherwise the test is skipped, which is a failure in CI.
@@ -194,18 +194,12 @@ fn an_old_file_keeps_its_selinux_label() {
 
 #[test]
 fn a_copy_is_as_private_as_its_original() {
-    // The group bits may be the mask of an access list, which the portable code cannot copy.
-    let with_group = if cfg!(feature = "posix") {
-        0o600
-    } else {
-        0o640
-    };
     for (directory_mode, file_mode, wanted) in [
         (0o755, 0o600, 0o600),
         (0o755, 0o604, 0o604),
         (0o700, 0o644, 0o600),
-        (0o750, 0o644, with_group),
-        (0o750, 0o640, with_group),
+        (0o750, 0o644, KEPT_OF_640),
+        (0o750, 0o640, KEPT_OF_640),
         (0o750, 0o600, 0o600),
     ] {
         let directory = tempfile::tempdir_in("/tmp").expect("a directory");
