@@ -23,7 +23,7 @@ import time
 
 from flooding import datagrams, events, streams
 from flooding.cluster import OTHER_KEY, Cluster, member, record
-from flooding.senders import Senders
+from flooding.senders import CONTEXT, Senders
 from flooding.watch import ACKS_MIN, ANSWER_MS_MAX, BACKLOG_MAX, MEMORY_MAX, STREAMS_MAX, Watch
 from villein import script
 from villein.agent import GOSSIP_PORT, KEYS, RPC_PORT
@@ -34,6 +34,9 @@ PLAIN = ["random", "mutated", "replayed", "typed random", "accusations", "nested
          "acks for nobody", "indirect pings"]
 # These use up the rate of replies to unverified peers, and the script's own pings come from such a peer.
 WITH_PINGS = ["replayed", "pings", "indirect pings"]
+# Behind expensive packets, a ping waits until the agent has read a full socket buffer. That time depends on the host's speed and
+# buffer size. It must stay well below the probe timeout of 500 ms.
+FULL_BUFFER_ACK_MS_MAX: int = 300
 GOSSIP_START = b"\x0a\x01\x40\x00\x00\x01"  # The start of an encrypted message of 20 MiB.
 RPC_START = b"\x82\xa7Command\xdb\x00\x0f\x00\x00"  # The start of a text of 960 KiB.
 STREAMS = {
@@ -105,7 +108,8 @@ class Floods:
     def datagrams(self, kind, name):
         recorded, victim = self.recorded(kind, name), self.cluster(kind).victim
         watch = Watch(self.cluster(kind), 0 if name in WITH_PINGS else ACKS_MIN)
-        return self.finish(watch, [(datagrams.send, victim.ip, name, 1, recorded)] * self.arguments.senders, MEMORY_MAX)
+        ack_ms_max = FULL_BUFFER_ACK_MS_MAX if name == "nested compounds" else ANSWER_MS_MAX
+        return self.finish(watch, [(datagrams.send, victim.ip, name, 1, recorded)] * self.arguments.senders, MEMORY_MAX, ack_ms_max)
 
     def streams(self, port, start, memory_max, work):
         cluster = self.cluster("sealed")
@@ -122,13 +126,12 @@ class Floods:
         jobs = [(datagrams.send, victim.ip, name, 1, recorded)] * self.arguments.senders
         jobs += [(streams.loris, (victim.ip, port), 1_000, start) for port, start in ((GOSSIP_PORT, GOSSIP_START), (RPC_PORT, RPC_START))]
         jobs += [(streams.join, self.cluster(kind).agents[2].ip, victim.ip)]
-        # Acks may take longer, because pings wait in a full socket buffer.
-        return self.finish(watch, jobs, MEMORY_MAX, ack_ms_max=3 * ANSWER_MS_MAX)
+        return self.finish(watch, jobs, MEMORY_MAX, ack_ms_max=FULL_BUFFER_ACK_MS_MAX)
 
     def events(self):
         cluster, seconds = self.cluster("sealed"), self.arguments.seconds
         watch = Watch(cluster)
-        jobs = [(events.work, cluster.victim.ip, seconds, self.arguments.rate, events.barrier())] * events.PROCESSES
+        jobs = [(events.work, cluster.victim.ip, seconds, self.arguments.rate, events.barrier(), CONTEXT.Event())] * events.PROCESSES
         found, problems = self.finish(watch, jobs, BACKLOG_MAX)
         # The log counts the dropped events of one slow client per second.
         for _ in range(events.SLOW + 5):

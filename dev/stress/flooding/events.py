@@ -19,12 +19,15 @@ QUIET = 3
 DROPPED = re.compile(r"agent\.ipc: Dropping event to ipc\.client: ([0-9.:]+)(?: \(and (\d+) more like it\))?$", re.M)
 
 
-def work(number, until, victim, seconds, rate, barrier):
+def work(number, until, victim, seconds, rate, barrier, all_sent):
     """Sends events in the first process. The second one runs the slow clients, the others the fast clients."""
     if number == 0:
-        return send_events(victim, seconds, rate, barrier)
+        try:
+            return send_events(victim, seconds, rate, barrier)
+        finally:
+            all_sent.set()
     if number == 1:
-        return watch_slowly(victim, seconds, barrier)
+        return watch_slowly(victim, barrier, all_sent)
     return watch(victim, seconds, FAST // (PROCESSES - 2), barrier)
 
 
@@ -37,7 +40,8 @@ def send_events(victim, seconds, rate, barrier):
     rpc = Rpc((victim, RPC_PORT))
     barrier.wait()
     begin, sent = time.monotonic(), 0
-    while time.monotonic() < begin + seconds:
+    # A slow host takes longer, because fewer events would not overflow the queues of the slow clients.
+    while sent < seconds * rate:
         if sent < (time.monotonic() - begin) * rate:
             rpc.call("event", Name="flood", Payload=b"#%08d#" % sent + FILLER, Coalesce=False)
             sent += 1
@@ -102,10 +106,10 @@ def watch(victim, seconds, count, barrier):
             "closed": sum(watcher.closed for watcher in watchers)}
 
 
-def watch_slowly(victim, seconds, barrier):
+def watch_slowly(victim, barrier, all_sent):
     watchers = [Watcher(victim, "127.78.242.1", slow=True) for _ in range(SLOW)]
     barrier.wait()
-    time.sleep(seconds + 1)
+    all_sent.wait()
     read_until_quiet(watchers, time.monotonic())
     return {"slow": SLOW, "slow closed": sum(watcher.closed for watcher in watchers),
             **{"slow seen by " + watcher.name: watcher.seen for watcher in watchers}}
