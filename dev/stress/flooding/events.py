@@ -11,6 +11,8 @@ from villein.rpc import Rpc
 NUMBER = re.compile(rb"#(\d{8})#")
 # Together the slow clients must fall behind by more than the agent queues for all clients.
 FILLER = b"." * 420
+# So many events overflow that queue. A host that cannot keep up the rate goes on until it has sent them.
+EVENTS_MIN: int = 3_000
 FAST, SLOW, PROCESSES = 192, 64, 4
 # Bytes of a slow client's receive buffer and of its TCP segments. With small segments the agent's kernel buffers little, too.
 SLOW_BUFFER, SLOW_SEGMENT = 4096, 536
@@ -40,8 +42,7 @@ def send_events(victim, seconds, rate, barrier):
     rpc = Rpc((victim, RPC_PORT))
     barrier.wait()
     begin, sent = time.monotonic(), 0
-    # A slow host takes longer, because fewer events would not overflow the queues of the slow clients.
-    while sent < seconds * rate:
+    while time.monotonic() < begin + seconds or sent < min(seconds * rate, EVENTS_MIN):
         if sent < (time.monotonic() - begin) * rate:
             rpc.call("event", Name="flood", Payload=b"#%08d#" % sent + FILLER, Coalesce=False)
             sent += 1
