@@ -295,19 +295,21 @@ fn a_recording_goes_on_when_it_can_be_written_again() {
     );
 }
 
+/// Redirects the first segment to a pipe. Returns its bytes so far, and the reader for the rest.
+fn write_to_pipe(recorder: &mut Recorder, directory: &Path) -> (Vec<u8>, io::PipeReader) {
+    let written = std::fs::read(&files(directory)[0]).expect("a segment");
+    let (reader, writer) = io::pipe().expect("a pipe");
+    write_to(File::from(Owned::from(writer)), recorder, directory);
+    (written, reader)
+}
+
 #[test]
 fn a_disk_that_hangs_stops_nobody_and_the_segment_ends_whole() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = node();
     let mut recorder = begin(directory.path(), 1 << 30, &node);
-    let mut segment = std::fs::read(&files(directory.path())[0]).expect("a segment");
     // A pipe accepts only a few bytes until it is read.
-    let (mut disk, pipe) = io::pipe().expect("a pipe");
-    write_to(
-        File::from(Owned::from(pipe)),
-        &mut recorder,
-        directory.path(),
-    );
+    let (mut segment, mut disk) = write_to_pipe(&mut recorder, directory.path());
     let bytes = vec![0; 1 << 20];
     let megabyte = || Stimulus::Stream {
         id: StreamId(1),
@@ -354,14 +356,8 @@ fn dropping_a_recorder_ends_its_segment() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = node();
     let mut recorder = begin(directory.path(), 1 << 20, &node);
-    let mut segment = std::fs::read(&files(directory.path())[0]).expect("a segment");
     // Reading a pipe to its end waits for the writing thread, even if the drop has given up on it.
-    let (mut disk, pipe) = io::pipe().expect("a pipe");
-    write_to(
-        File::from(Owned::from(pipe)),
-        &mut recorder,
-        directory.path(),
-    );
+    let (mut segment, mut disk) = write_to_pipe(&mut recorder, directory.path());
     assert_eq!(tick(&mut recorder, &mut node, 0), None);
     drop(recorder);
     disk.read_to_end(&mut segment).expect("it is read");
