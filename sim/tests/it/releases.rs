@@ -14,17 +14,30 @@ fn a_stored_scenario_still_passes() {
     }
 }
 
-#[test]
-fn stored_snapshots_are_unchanged() {
-    let directories = releases().into_iter().map(|(_, it)| it.join("snapshots"));
-    // Releases before 0.2.3 have none.
+/// Runs the scenarios in this folder of each release that has it, and checks their snapshots.
+fn check_snapshots(folder: &str, flags: &[&str]) {
+    let directories = releases().into_iter().map(|(_, it)| it.join(folder));
     let directories = Vec::from_iter(directories.filter(|it| it.is_dir()));
     assert!(!directories.is_empty());
     let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
-    sim.args(["run", "--snapshot=check"]).args(directories);
-    let output = sim.output().expect("sim runs");
+    sim.args(["run", "--snapshot=check"]);
+    let output = sim
+        .args(flags)
+        .args(directories)
+        .output()
+        .expect("sim runs");
     let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success() && err.is_empty(), "{out}{err}");
+}
+
+#[test]
+fn stored_snapshots_are_unchanged() {
+    check_snapshots("snapshots", &[]);
+}
+
+#[test]
+fn the_tests_that_init_has_written_still_pass() {
+    check_snapshots("init/tests", &["--seeds=0..5"]);
 }
 
 #[test]
