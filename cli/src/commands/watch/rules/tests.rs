@@ -225,15 +225,14 @@ fn a_hidden_value_deselects_unless_the_entry_needs_its_tag() {
         "m.tags.port | int > 0 and m.tags.role == 'web'",
     ] {
         let line = |entry| format!("{{% if {condition} %}}{entry}{{% endif %}}");
-        for tags in ["role=/port=80", "role=db,cache/port=80"] {
-            assert!(
-                !stays_listed(&line(SERVER), OLD, tags),
-                "{condition}: {tags}"
-            );
-            assert!(
-                !stays_listed(&line(SERVER).repeat(2), OLD, tags),
-                "{condition}: {tags}"
-            );
+        let any_role_selects = condition == "m.tags.role";
+        for (tags, stays) in [
+            ("role=/port=80", false),
+            ("role=db,cache/port=80", any_role_selects),
+        ] {
+            for line in [line(SERVER), line(SERVER).repeat(2)] {
+                assert_eq!(stays_listed(&line, OLD, tags), stays, "{line}: {tags}");
+            }
             for entry in ["{{ m.tags.role }}", "{{ {'web': 1}[m.tags.role] }}"] {
                 assert!(
                     stays_listed(&line(entry), OLD, tags),
@@ -252,6 +251,40 @@ fn a_hidden_value_deselects_unless_the_entry_needs_its_tag() {
     }
     let line = "{{ m.name }}{{ ' backup' if m.tags.role == 'web' }}";
     assert!(stays_listed(line, OLD, "role=/port=80"));
+}
+
+#[test]
+fn a_hidden_value_that_still_selects_keeps_the_entry() {
+    const OLD: &str = "role=web/port=80";
+    for condition in [
+        "'web' in m.tags.role",
+        "'web' in m.tags.role | split(',')",
+        "m.tags.role is startingwith('web')",
+    ] {
+        let line = format!("{{% if {condition} %}}{{{{ m.tags.port | int }}}}{{% endif %}}");
+        for (tags, stays) in [
+            ("role=web,cache/port=80", true),
+            ("role=web,cache/port=", true),
+            ("role=web,cache", false),
+            ("role=db,cache/port=80", false),
+            ("role=/port=80", false),
+        ] {
+            assert_eq!(stays_listed(&line, OLD, tags), stays, "{condition}: {tags}");
+        }
+    }
+    let line = "{{ m.name if 'web' in m.tags.role and 'eu' in m.tags.dc }}";
+    assert!(stays_listed(line, "role=web/dc=eu", "role=web,db/dc=eu,us"));
+    assert!(!stays_listed(line, "role=web/dc=eu", "role=web,db/dc="));
+}
+
+#[test]
+fn a_hidden_value_that_still_selects_is_not_printed() {
+    let mut watcher = Watcher::new(
+        "{% set role = m.tags.role %}{% if 'web' in role %}{{ m.name }}{{ role[3:] }}{% endif %}",
+    );
+    let installed = watcher.want("a/role=web b/role=web c/role=lb").unwrap();
+    let selected = "a/role=web;evil b/role=web,cache c/role=lb";
+    assert_eq!(watcher.want(selected).unwrap_or(installed).trim(), "a b");
 }
 
 #[test]

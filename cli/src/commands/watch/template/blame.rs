@@ -8,8 +8,8 @@
 //! # Invariants
 //!
 //! - A member is left out only for a tag that it lacks and another selected member has.
-//! - A hidden value counts as lacking, unless the member is installed and the text of its entry needs
-//!   that tag (`selector.rs`).
+//! - A hidden value counts as lacking, unless the member is installed, and the text of its entry needs
+//!   that tag or the value still selects it (`selector.rs`).
 //! - If that tag only decides a condition, the member is left out only if it would print nothing
 //!   anyway. Otherwise `{% if m.tags.backup %}` would leave only the backup.
 
@@ -21,7 +21,7 @@ use minijinja::{Error, ErrorKind, Value};
 
 use super::RenderError;
 use super::jinja::{Template, is_about, is_in_print, is_wrong_call};
-use super::selector::only_selects;
+use super::selector::is_deselected;
 use super::values::{Anything, Lookups, Miss, Scope, View};
 use crate::client::stopwatch;
 use crate::commands::watch::member::Member;
@@ -123,7 +123,7 @@ impl Search<'_> {
         lookups.misses.iter().any(is_newly_hidden) || !is_about(error, &miss.key)
     }
 
-    /// Fails if `output` lacks an installed member because of a hidden value that its entry needs.
+    /// Fails if `output` lacks an installed member because of a hidden value that does not deselect it.
     fn check_hidden_values(
         &mut self,
         output: &[u8],
@@ -135,7 +135,7 @@ impl Search<'_> {
                 && let Some(old) = installed.iter().find(|it| it.name == new.name)
             {
                 self.blamed.remove(&index);
-                if !only_selects(self, &cause, old, output) {
+                if !is_deselected(self, &cause, old, output) {
                     return Err(RenderError::Unexplained(reason, None));
                 }
                 self.blamed.insert(index, (cause, reason));

@@ -3,6 +3,9 @@
 //! `role=` takes a server out of `for m in members if m.tags.role == "web"` on purpose. But `port=`
 //! is what an unset variable in a script produces, and must not remove a healthy server. The engine
 //! reports both alike. So the rendering is repeated with made-up values, as in `blame.rs`.
+//!
+//! `role=web,cache` is hidden too, but still meets `if "web" in m.tags.role`. So one trial has the real
+//! value. No trial's output or error leaves this module, because a hidden value must not reach the file.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +21,10 @@ use crate::output::lossy;
 /// Lookups of one member's tag that are examined. Nested loops repeat them for each other member.
 const LOOKUPS_MAX: usize = 16;
 
-/// Returns `true` if `tag` decides only whether its member is printed. `old` is the member's installed
-/// entry, and `without_member` the output if it is left out.
-pub(super) fn only_selects(
+/// Returns `true` if `tag` decides only whether its member is printed, and its hidden value does not
+/// select the member. `old` is the member's installed entry, and `without_member` the output if it
+/// is left out.
+pub(super) fn is_deselected(
     search: &Search<'_>,
     tag: &Miss,
     old: &Member,
@@ -43,6 +47,29 @@ pub(super) fn only_selects(
         && !is_printed(search, tag, &old_values)
         && !is_printed_unchanged(search, tag, &old_values)
         && !is_printed_number(search, tag, &old_values)
+        && !is_still_selected(search, tag, &old_values, without_member)
+}
+
+/// Returns `true` if the template would print the member if it could see the hidden values.
+fn is_still_selected(
+    search: &Search<'_>,
+    tag: &Miss,
+    old_values: &BTreeMap<Miss, Value>,
+    without_member: &[u8],
+) -> bool {
+    let member = &search.list[tag.member];
+    // A deleted tag gets no value, because a deletion always removes the member.
+    let real_value = |it: &Miss| Some((it.clone(), Scope::RawTags.tag(member, it.key.as_bytes())?));
+    let real_values = BTreeMap::from_iter(old_values.keys().filter_map(real_value));
+    let output = search.attempt(real_values.clone()).or_else(|_| {
+        // The error may be about another hidden value, such as `port=`, which removes no member.
+        let mut substitutes = real_values;
+        for (other, value) in substitutes.iter_mut().filter(|(it, _)| *it != tag) {
+            value.clone_from(&old_values[other]);
+        }
+        search.attempt(substitutes)
+    });
+    output.is_ok_and(|it| !prints_nothing(member, &it, without_member))
 }
 
 /// Returns `true` if the old value itself reaches the output, for example through a variable. It is
