@@ -75,19 +75,73 @@ fn a_late_dial_brings_the_new_events_of_the_joined_group() {
 }
 
 #[test]
-fn a_slow_name_is_dialed_after_the_join() {
-    let text = two_groups("villein", &["far.example", "near"])
-        + &steps(&[(
-            "0s",
-            "dns = { 'far.example' = { answer = ['far'], after = '30s' } }",
-        )])
-        + &expects(&[
-            "at = 'new'\nby = '21s'\nlogs = 'Join completed'",
-            "at = 'new'\nby = '50s'\nsees = { far = 'none' }",
-            "at = 'new'\nby = '51s'\nsees = { far = 'alive' }",
-            "at = 'new'\nlogs = { contains = 'Join completed', count = 1 }",
-        ]);
-    met(&play(&text));
+fn only_the_log_line_of_a_join_waits_for_a_slow_name() {
+    for (answer, exchanges) in [("['far']", 2), ("'i/o timeout'", 1), ("['10.9.0.1']", 1)] {
+        let dns = format!("dns = {{ 'far.example' = {{ answer = {answer}, after = '30s' }} }}");
+        let text = two_groups("villein", &["far.example", "near"])
+            + &steps(&[("0s", &dns)])
+            + &expects(&[
+                "at = 'new'\nby = '21s'\nsees = { near = 'alive' }",
+                "at = 'new'\nby = '50s'\nsees = { far = 'none' }",
+                &format!("at = 'new'\nfrom = '50s'\nby = '51s'\nlogs = 'Synced with {exchanges} '"),
+                "at = 'new'\nlogs = { contains = 'Join completed', count = 1 }",
+            ]);
+        met(&play(&text));
+    }
+}
+
+#[test]
+fn after_five_exchanges_only_a_name_gets_one_of_its_own() {
+    let addresses = "'m1', 'm2', 'm3', 'm4', 'm5', 'm6', 'm7', 'm8'";
+    let dns = format!(
+        "dns = {{ 'all.example' = [{addresses}], 'last.example' = ['m8'], 'own.example' = ['new'], \
+        'slow.example' = {{ answer = ['new', {addresses}], after = '2s' }} }}"
+    );
+    for (targets, exchanges) in [
+        (addresses.to_owned(), 5),
+        ("'all.example'".to_owned(), 5),
+        ("'all.example', 'own.example'".to_owned(), 5),
+        ("'all.example', 'last.example'".to_owned(), 6),
+        ("'all.example', 'slow.example'".to_owned(), 6),
+        (format!("{addresses}, 'slow.example'"), 6),
+    ] {
+        let text = format!(
+            "[run]\nedition = 2\nuntil = '30s'\n[[link]]\ndelay = '1ms'\n\
+            [[link]]\nto = 'm8'\ndelay = '50ms'\n\
+            [cluster]\nnodes = ['new', 'm1..m8']\nstart = 'joined'\n\
+            [[node]]\nname = 'new'\ndown = true\nretry_join = {{ targets = [{targets}] }}\n"
+        ) + &steps(&[
+            ("0s", &dns),
+            ("20s", "restart = { nodes = 'new', join = [] }"),
+        ]) + &expects(&[&format!("at = 'new'\nlogs = 'Synced with {exchanges} '")]);
+        met(&play(&text));
+    }
+}
+
+#[test]
+fn a_slow_name_replays_no_events_after_a_restart_from_a_snapshot() {
+    // The agent's own group has had an event, or none.
+    for (like, sender) in [("villein", "far"), ("villein", "near"), ("serf-0.9", "far")] {
+        let text = two_groups(like, &["near", "far.example"])
+            + "[[node]]\nname = 'new'\nsnapshot = true\n"
+            + &steps(&[
+                ("1s", "event = { nodes = 'far', name = 'old', count = 9 }"),
+                (
+                    "25s",
+                    &format!("event = {{ nodes = '{sender}', name = 'other' }}"),
+                ),
+                ("40s", "crash = 'new'"),
+                (
+                    "40s",
+                    "dns = { 'far.example' = { answer = ['far'], after = '2s' } }",
+                ),
+                ("41s", "restart = 'new'"),
+                ("42s", "event = { nodes = 'near', name = 'new' }"),
+                ("45s", "event = { nodes = 'far', name = 'new' }"),
+            ])
+            + &expects(&["converged = true", &handles("old", 0), &handles("new", 2)]);
+        met(&play(&text));
+    }
 }
 
 #[test]

@@ -93,7 +93,8 @@ fn a_slow_command_delays_neither_an_address_nor_an_operator() {
             .contains(&"exec=aws#1".into())
     );
     assert_eq!(serve(&mut single, &[1, 2, 3]), [2, 3].map(addr));
-    assert!(single.logs().contains(&Log::JoinCompleted(1)));
+    assert!(single.logs().contains(&Log::Joined(1)));
+    assert!(!single.logs().contains(&Log::JoinCompleted(1)));
 }
 
 #[test]

@@ -52,7 +52,7 @@ struct Discovery {
 /// Adds an obstacle. Returns the time by which the new agents must have joined.
 type Obstacle = fn(&mut Discovery) -> u64;
 
-const OBSTACLES: [(&str, Obstacle); 9] = [
+const OBSTACLES: [(&str, Obstacle); 10] = [
     ("dead seeds", Discovery::dead_seeds),
     ("dead seeds without UDP", Discovery::dead_seeds_without_udp),
     ("changing answers", Discovery::changing_answers),
@@ -65,6 +65,7 @@ const OBSTACLES: [(&str, Obstacle); 9] = [
     ("a seed and a balancer", Discovery::seed_and_balancer),
     ("a stranger at a dropped address", Discovery::stranger),
     ("a move during the join", Discovery::move_during_join),
+    ("a new site with a slow name", Discovery::new_site),
 ];
 
 /// Returns the text of the scenario for `seed`.
@@ -264,6 +265,36 @@ impl Discovery {
         let listed = starts + 20_000;
         self.publish(listed, self.old.clone());
         listed + 3_000 + DEAD_DIAL + JOINS
+    }
+
+    /// Many new agents first exchange their state with each other, and hear of the old members by
+    /// gossip before their own lookup ends. They still need the clocks of the old members, or one that
+    /// has joined after some events takes their events for past ones.
+    fn new_site(&mut self) -> u64 {
+        self.new = numbered("new", 6 + self.draw.below(5));
+        self.others.push("recent".to_owned());
+        self.writer
+            .with(1_000, "event", ["old1"], "name = \"before\", count = 20");
+        self.writer
+            .with(12_000, "join", ["recent"], "targets = [\"old1\"]");
+        self.publish(0, self.new.clone());
+        let lookup = 1_500 + self.draw.below(1_500);
+        for (name, after) in [("quick.example", 700), ("slow.example", lookup)] {
+            let answer = format!("answer = {:?}, after = \"{after}ms\"", self.old);
+            self.writer
+                .table(0, "dns", &format!("{name:?} = {{ {answer} }}"));
+        }
+        self.targets.push("slow.example".to_owned());
+        self.sections += &format!(
+            "\n[[node]]\nname = \"new1\"\nretry_join = {{ targets = [{:?}, \"quick.example\"] }}\n",
+            self.name
+        );
+        let joined_by = START + lookup + JOINS;
+        let sender = self.draw.one_of(&self.new[1..]);
+        self.send(joined_by - JOINS / 2, &sender, "booted", 1);
+        self.writer
+            .expect("at = \"recent\"\nevents = { kind = \"user\", name = \"booted\", count = 1 }");
+        joined_by
     }
 
     /// A new agent moves while it dials the dead addresses that come before the balancer.
