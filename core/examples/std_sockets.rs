@@ -15,16 +15,24 @@ use std::collections::BTreeMap;
 use std::env::args;
 use std::error::Error;
 use std::io::{self, Read, Write};
+use std::iter;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use villein_core::{
-    Command, Config, Event, Input, Node, Output, PersistError, Profile, Reply, RequestId,
+    Backlog, Command, Config, Event, Input, Node, Output, PersistError, Profile, Reply, RequestId,
     ResolveError, ResolveId, Saved, Seed, ShutdownReason, Stimulus, StreamAction, StreamError,
     StreamEvent, StreamId, Time,
 };
+
+/// The inputs after which the due timers fire, even if more are waiting.
+const INPUTS_PER_TURN: usize = 64;
+/// The time that the other threads get after a stall to pass on the next input from their sockets.
+const READER_WAIT: Duration = Duration::from_millis(5);
+/// This program has no need to match replies with their commands.
+const REQUEST: RequestId = RequestId(0);
 
 /// A message of a thread to the loop.
 enum Message {
@@ -38,6 +46,28 @@ enum Message {
     Command(Command),
 }
 
+impl Message {
+    fn stimulus(&self) -> Stimulus<'_> {
+        let stream = |id, event| Stimulus::Stream { id, event };
+        match *self {
+            Self::Datagram(from, ref bytes) => Stimulus::Datagram { from, bytes },
+            Self::Accepted(id, from, _) => stream(id, StreamEvent::Accepted { from }),
+            Self::Connected(id, _) => stream(id, StreamEvent::Connected),
+            Self::Bytes(id, ref bytes) => stream(id, StreamEvent::Bytes(bytes)),
+            Self::Closed(id) => stream(id, StreamEvent::Closed),
+            Self::Failed(id, error) => stream(id, StreamEvent::Failed(error)),
+            Self::Resolved(id, ref result) => Stimulus::Resolved {
+                id,
+                result: result.clone(),
+            },
+            Self::Command(ref command) => Stimulus::Command {
+                id: REQUEST,
+                command: command.clone(),
+            },
+        }
+    }
+}
+
 struct Driver {
     node: Node,
     begun: Instant,
@@ -45,7 +75,6 @@ struct Driver {
     /// The streams of the node. `None` while they connect.
     streams: BTreeMap<StreamId, Option<TcpStream>>,
     messages: SyncSender<Message>,
-    commands: u64,
     has_left: bool,
     /// Set once the node must not continue.
     shutdown: Option<ShutdownReason>,
@@ -96,16 +125,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         socket,
         streams,
         messages,
-        commands: 0,
         has_left: false,
         shutdown: None,
     };
     driver.feed(Stimulus::Tick); // 1
     driver.feed(Stimulus::Entropy { bytes: entropy }); // 9
-    driver.command(Command::Join {
+    driver.handle(Message::Command(Command::Join {
         targets: vec![member.as_str().into()],
         replay: false,
-    });
+    }));
     while !driver.has_left {
         if let Some(reason) = driver.shutdown {
             return Err(format!("the node must stop: {reason:?}").into());
@@ -182,24 +210,47 @@ impl Driver {
         let first = received.recv_timeout(deadline.since(self.now()));
         // Messages that arrived before the deadline are handled before it, even if this thread was
         // late (4).
-        for message in first.into_iter().chain(received.try_iter().take(63)) {
+        let waiting = first.into_iter().chain(received.try_iter());
+        for message in waiting.take(INPUTS_PER_TURN) {
+            if self.node.was_stalled(self.now()) {
+                return self.catch_up(Some(message), received);
+            }
             self.handle(message);
         }
-        if self
-            .node
-            .next_deadline()
-            .is_some_and(|deadline| deadline.at <= self.now())
-        {
+        if self.node.was_stalled(self.now()) {
+            self.catch_up(None, received);
+        } else {
             self.feed_at(self.now(), Stimulus::Tick);
+        }
+    }
+
+    /// Handles what has waited during a stall, partly before and partly after the due timers (4).
+    fn catch_up(&mut self, first: Option<Message>, received: &Receiver<Message>) {
+        let further = iter::from_fn(|| received.recv_timeout(READER_WAIT).ok());
+        let mut backlog = Backlog::default();
+        let mut later = Vec::new();
+        for message in first.into_iter().chain(further).take(INPUTS_PER_TURN) {
+            let Some(postponed) = backlog.postpone(&self.node, &message.stimulus()) else {
+                self.handle(message);
+                continue;
+            };
+            later.push(message);
+            if let Some(answers) = postponed.answers
+                && self.shutdown.is_none()
+            {
+                let at = self.node.before_timers(self.now());
+                let outputs = self.node.request(at, REQUEST, answers);
+                self.perform_all(outputs);
+            }
+        }
+        self.feed_at(self.now(), Stimulus::Tick);
+        for message in later {
+            self.handle(message);
         }
     }
 
     fn handle(&mut self, message: Message) {
         match message {
-            Message::Datagram(from, bytes) => self.feed(Stimulus::Datagram {
-                from,
-                bytes: &bytes,
-            }),
             Message::Accepted(id, from, stream) => {
                 self.streams.insert(id, Some(stream));
                 self.feed(Stimulus::Stream {
@@ -217,48 +268,27 @@ impl Driver {
                     });
                 }
             }
-            Message::Bytes(id, bytes) => self.feed(Stimulus::Stream {
-                id,
-                event: StreamEvent::Bytes(&bytes),
-            }),
-            Message::Closed(id) => self.feed(Stimulus::Stream {
-                id,
-                event: StreamEvent::Closed,
-            }),
-            Message::Failed(id, error) => {
+            Message::Failed(id, _) => {
                 self.streams.remove(&id);
-                self.feed(Stimulus::Stream {
-                    id,
-                    event: StreamEvent::Failed(error),
-                });
+                self.feed(message.stimulus());
             }
-            Message::Resolved(id, result) => self.feed(Stimulus::Resolved { id, result }),
-            Message::Command(command) => self.command(command),
+            _ => self.feed(message.stimulus()),
         }
-    }
-
-    fn command(&mut self, command: Command) {
-        self.commands += 1;
-        self.feed(Stimulus::Command {
-            id: RequestId(self.commands),
-            command,
-        });
     }
 
     /// Passes an input to the node, before a deadline that has passed meanwhile.
     fn feed(&mut self, stimulus: Stimulus<'_>) {
-        let at = self
-            .node
-            .next_deadline()
-            .map_or(Time::MAX, |deadline| deadline.at.previous());
-        self.feed_at(self.now().min(at), stimulus);
+        self.feed_at(self.node.before_timers(self.now()), stimulus);
     }
 
     fn feed_at(&mut self, at: Time, stimulus: Stimulus<'_>) {
-        if self.shutdown.is_some() {
-            return;
+        if self.shutdown.is_none() {
+            let outputs = self.node.handle(Input { at, stimulus });
+            self.perform_all(outputs);
         }
-        let outputs = self.node.handle(Input { at, stimulus });
+    }
+
+    fn perform_all(&mut self, outputs: Vec<Output>) {
         // Performing an output can feed the node again, which clears its notes.
         for note in self.node.notes() {
             eprintln!("[{}] {note}", note.level());

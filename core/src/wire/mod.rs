@@ -45,6 +45,7 @@ pub mod tags;
 
 pub use budget::Budget;
 pub use incoming::{Incoming, Received};
+pub(crate) use message::DIRECT_MARK_SEQ;
 pub use message::{
     Accused, Ack, Alive, Clocks, Digest, EventsAt, Filter, Fired, IndirectPing, Intent, Message,
     NodeState, Ping, PushPull, Query, QueryResponse, Relay, RelayedPing, ReplyTo, SerfMessage,

@@ -189,7 +189,7 @@ impl<P: Parts> Driver<P> {
         // Input that had arrived before this wake-up is handled before a deadline that has passed
         // meanwhile. Otherwise a stall of this process would look like a silent peer
         // (ARCHITECTURE.md: the contract, 2).
-        if self.was_stalled(now) {
+        if self.node.was_stalled(now) {
             self.catch_up(now);
         }
         self.take_network(now);
@@ -368,22 +368,13 @@ impl<P: Parts> Driver<P> {
                 .next_arrival(now, registry, &mut buffer, &spent);
             let Some(arrival) = arrival else { break };
             self.parts.measure_arrival(&arrival, now);
-            self.feed_before_timers(now, arrival.stimulus(&buffer));
+            // An ack that has been waiting in the socket counts before its probe times out.
+            self.feed(self.node.before_timers(now), arrival.stimulus(&buffer));
             let ended = self.now();
             spent.add(&arrival, ended.since(began));
             began = ended;
         }
         self.buffer = buffer;
-    }
-
-    /// Passes in an arrival with a time just before the core's next deadline. An ack that has been
-    /// waiting in the socket then counts before its probe times out.
-    fn feed_before_timers(&mut self, now: Time, stimulus: Stimulus<'_>) {
-        let at = match self.core_deadline() {
-            Some(deadline) => deadline.previous().min(now),
-            None => now,
-        };
-        self.feed(at, stimulus);
     }
 
     /// Passes one input to the core and performs all resulting outputs.

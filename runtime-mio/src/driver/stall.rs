@@ -9,7 +9,7 @@
 //! - After a stall, a turn knows the sockets that were ready at its time, even if its poll has
 //!   reported none of them. SIGCONT ends a poll in that way.
 //! - What starts a timeout of its own follows the timers, with the current time: a new connection, and
-//!   the datagrams that the core names, such as a query. Only answers overtake such a datagram.
+//!   the datagrams that the core's [`Backlog`] postpones, such as a query.
 //! - A command that reacts to an output has the time of that output, so it fires no timer between two
 //!   waiting packets.
 //! - If a running agent was stalled in the middle of a turn, waiting datagrams precede the next
@@ -20,7 +20,7 @@ use std::mem;
 use std::time::Duration;
 
 use mio::Events;
-use villein_core::{Stimulus, Time};
+use villein_core::{Backlog, RequestId, Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
@@ -29,11 +29,8 @@ use crate::gossip::{Arrival, Network};
 use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN};
 use crate::os::tokens::Source;
 
-/// The delay of a timer that counts as a stall. An ordinary wake-up is less late, and should cost no
-/// further system call.
-const STALL_MIN: Duration = Duration::from_millis(100);
-/// The time after which reading a backlog stops. It is below [`STALL_MIN`], so that a flood cannot
-/// turn one stall into the next.
+/// The time after which reading a backlog stops. It is too short to count as a stall, so that a flood
+/// cannot turn one stall into the next.
 const CATCH_UP_TIME: Duration = Duration::from_millis(50);
 /// The size of the postponed datagrams at which it stops too. The rest stays in the sockets.
 const POSTPONED_BYTES: usize = 1 << 20;
@@ -51,7 +48,7 @@ impl<P: Parts> Driver<P> {
         let mut is_complete = self.poll_sources(events, timeout)?;
         let now = self.now();
         // The stall may have begun between the poll and the reading of the clock.
-        is_complete &= !self.was_stalled(now);
+        is_complete &= !self.node.was_stalled(now);
         for _ in 0..EXTRA_POLLS {
             if is_complete {
                 break;
@@ -76,21 +73,23 @@ impl<P: Parts> Driver<P> {
     /// Passes in what has waited during a stall, and fires the due timers.
     pub(super) fn catch_up(&mut self, now: Time) {
         let mut buffer = mem::take(&mut self.buffer);
-        let (mut postponed, mut postponed_bytes) = (Vec::new(), 0);
+        let mut backlog = Backlog::default();
+        let (mut later, mut postponed_bytes) = (Vec::new(), 0);
         for next_arrival in [Network::next_datagram, Network::next_on_open_stream] {
             let mut count = 0;
             while let Some(arrival) = next_arrival(&mut self.network, &mut buffer) {
                 self.parts.measure_arrival(&arrival, now);
-                match arrival {
-                    Arrival::Datagram(from, len)
-                        if self
-                            .node
-                            .needs_current_time(&buffer[..len], !postponed.is_empty()) =>
-                    {
-                        postponed.push((from, buffer[..len].to_vec()));
-                        postponed_bytes += len;
+                let stimulus = arrival.stimulus(&buffer);
+                if let Arrival::Datagram(from, len) = arrival
+                    && let Some(postponed) = backlog.postpone(&self.node, &stimulus)
+                {
+                    later.push((from, buffer[..len].to_vec()));
+                    postponed_bytes += len;
+                    if let Some(answers) = postponed.answers {
+                        self.feed_request(self.node.before_timers(now), RequestId(0), answers);
                     }
-                    _ => self.feed_before_timers(now, arrival.stimulus(&buffer)),
+                } else {
+                    self.feed(self.node.before_timers(now), stimulus);
                 }
                 count += 1;
                 let has_read_enough =
@@ -102,7 +101,7 @@ impl<P: Parts> Driver<P> {
         }
         self.buffer = buffer;
         self.feed(now, Stimulus::Tick);
-        for (from, bytes) in postponed {
+        for (from, bytes) in later {
             let bytes = &bytes;
             self.feed(now, Stimulus::Datagram { from, bytes });
         }
@@ -114,16 +113,11 @@ impl<P: Parts> Driver<P> {
             return self.last_input_at;
         }
         let now = self.now();
-        if matches!(self.stage, Stage::Running) && self.was_stalled(now) {
+        if matches!(self.stage, Stage::Running) && self.node.was_stalled(now) {
             // A poll would also consume the wake-ups of parts that this turn has already served.
             self.network.on_ready(Source::Udp.token(), true, false);
             self.catch_up(now);
         }
         now
-    }
-
-    pub(super) fn was_stalled(&self, now: Time) -> bool {
-        self.core_deadline()
-            .is_some_and(|deadline| now.since(deadline) >= STALL_MIN)
     }
 }

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use villein_core::escape::{Breaks, LogText};
 use villein_core::log::WithReason;
 use villein_core::{
-    Command, Event, Input, Level, Log, Node, Note, Output, Persist, Reply, Request, RequestId,
-    Stimulus, Time,
+    Backlog, Command, Event, Input, Level, Log, Node, Note, Output, Persist, Reply, Request,
+    RequestId, Stimulus, Time,
 };
 
 use crate::agent::LogLevel;
@@ -40,6 +40,8 @@ pub(super) struct Env {
     /// The content of the snapshot files, by host and path. They outlive the processes.
     pub(super) snapshots: BTreeMap<(HostId, PathBuf), Vec<u8>>,
     pub(super) timeline: Timeline,
+    /// See [`Cluster::with_realistic_pauses`](super::Cluster::with_realistic_pauses).
+    pub(super) has_realistic_pauses: bool,
     /// Set when something was passed to the program, which may react to it.
     pub(super) has_program_output: bool,
     /// The same for log lines. They are kept apart, so that adding a log does not change a run.
@@ -60,7 +62,7 @@ pub(super) struct Process {
     pub(super) log: Option<Sender<LogLine>>,
     stage: Stage,
     /// Exists while the process is paused.
-    backlog: Option<Backlog>,
+    backlog: Option<Waiting>,
     /// The time of the node's last input.
     last_input_at: Time,
     /// When [`Self::poll`] is due.
@@ -78,7 +80,7 @@ enum Stage {
 }
 
 #[derive(Default)]
-struct Backlog {
+struct Waiting {
     arrivals: Vec<Arrival>,
     bytes: usize,
 }
@@ -114,17 +116,40 @@ impl Process {
 
     pub(super) fn resume(&mut self, env: &mut Env) {
         let arrivals = self.backlog.take().unwrap_or_default().arrivals;
-        for (index, arrival) in arrivals.iter().enumerate() {
-            // As in the real driver, the first inputs get a time just before the node's next
-            // deadline, so that waiting acks count before their probes time out.
-            let at = if index < INPUTS_PER_TURN {
-                self.node_deadline().previous().min(env.now)
-            } else {
-                env.now
-            };
-            self.feed(env, at, arrival.stimulus());
+        if env.has_realistic_pauses && self.node.was_stalled(env.now) {
+            self.catch_up(env, &arrivals);
+        } else {
+            // Waiting acks count before their probes time out.
+            let (first_turn, rest) = arrivals.split_at(arrivals.len().min(INPUTS_PER_TURN));
+            for arrival in first_turn {
+                self.feed(env, self.node.before_timers(env.now), arrival.stimulus());
+            }
+            for arrival in rest {
+                self.feed(env, env.now, arrival.stimulus());
+            }
         }
         while !self.has_ended() && self.take_control(env) {}
+    }
+
+    /// Passes in what has waited during a stall, and fires the due timers, as the real driver does.
+    fn catch_up(&mut self, env: &mut Env, arrivals: &[Arrival]) {
+        let mut backlog = Backlog::default();
+        let mut later = Vec::new();
+        for stimulus in arrivals.iter().map(Arrival::stimulus) {
+            let at = self.node.before_timers(env.now);
+            let Some(postponed) = backlog.postpone(&self.node, &stimulus) else {
+                self.feed(env, at, stimulus);
+                continue;
+            };
+            later.push(stimulus);
+            if let Some(answers) = postponed.answers {
+                self.request(env, at, OWN, answers);
+            }
+        }
+        self.feed(env, env.now, Stimulus::Tick);
+        for stimulus in later {
+            self.feed(env, env.now, stimulus);
+        }
     }
 
     pub(super) fn receive(&mut self, env: &mut Env, arrival: Arrival) {
@@ -197,7 +222,7 @@ impl Process {
         let host = env.network.hosts.name(self.host);
         match action {
             Action::Command(id, command) => self.command(env, id, *command),
-            Action::Request(id, request) => self.request(env, id, request),
+            Action::Request(id, request) => self.request(env, env.now, id, request),
             Action::Warn(warning) => self.log(env, Level::Warn, warning),
             Action::Leave => {
                 env.timeline.step(env.now, format!("leave {host}"));
@@ -215,9 +240,9 @@ impl Process {
         self.feed(env, env.now, Stimulus::Command { id, command });
     }
 
-    fn request(&mut self, env: &mut Env, id: RequestId, request: Request) {
-        self.last_input_at = env.now;
-        let outputs = self.node.request(env.now, id, request);
+    fn request(&mut self, env: &mut Env, at: Time, id: RequestId, request: Request) {
+        self.last_input_at = self.last_input_at.max(at);
+        let outputs = self.node.request(self.last_input_at, id, request);
         self.perform_all(env, outputs);
     }
 
@@ -328,7 +353,13 @@ impl Process {
             Note::DeclaredFailed => self.program.on_declared_failed(),
             Note::Run(id, update) => {
                 if let Some(request) = self.program.on_update(id, *update) {
-                    self.request(env, OWN, request);
+                    // The current time would fire the timers between two waiting packets.
+                    let at = if env.has_realistic_pauses {
+                        self.last_input_at
+                    } else {
+                        env.now
+                    };
+                    self.request(env, at, OWN, request);
                 }
             }
             _ => {}

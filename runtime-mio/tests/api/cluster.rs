@@ -150,6 +150,24 @@ fn a_paused_agent_can_be_read_and_catches_up() {
 }
 
 #[test]
+fn only_realistic_pauses_answer_a_query_that_has_waited() {
+    for is_realistic in [false, true] {
+        let (mut cluster, [a, b, _c]) = three(1);
+        if is_realistic {
+            cluster = cluster.with_realistic_pauses();
+        }
+        b.on_query("load", |_| "low").unwrap();
+        cluster.pause("b");
+        cluster.run_for(secs(3));
+        let question = Question::new("load").to(["b"]).timeout(secs(1));
+        let mut answers = a.query(question).wait().unwrap();
+        cluster.run_for(secs(1) / 2);
+        cluster.resume("b");
+        assert_eq!(answers.wait().is_some(), is_realistic);
+    }
+}
+
+#[test]
 fn a_crash_or_restart_ends_the_old_agent() {
     let (cluster, [a, b, c]) = three(1);
     let events = b.events();

@@ -59,7 +59,7 @@ use crate::results::recordings::Given;
 use crate::results::timeline::EntrySink;
 use crate::scenario::{HostId, Scenario, Verb, Warning};
 use crate::units::SECOND;
-use crate::world::hosts::{Host, Hosts, Inbound, Postponed};
+use crate::world::hosts::{Host, Hosts, Inbound, LaterInputs};
 use crate::world::inquiries::Inquiries;
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
@@ -467,7 +467,7 @@ impl<'a> World<'a> {
             && now.since(deadline.at) >= stall_min
             && state.runs()
         {
-            let mut postponed = Postponed::default();
+            let mut postponed = LaterInputs::default();
             while let Some((at, input)) = self.hosts[host].read_before_timers(now, &mut postponed) {
                 input.with(|given| self.input(host, at, given));
             }

@@ -340,6 +340,26 @@ fn a_query_from_the_end_of_a_pause_is_answered() {
 }
 
 #[test]
+fn a_pause_keeps_the_order_of_events() {
+    let text = joined("a b c", "15s", "")
+        + &steps(&[
+            ("5s", "pause = 'b'"),
+            ("5.1s", "query = { nodes = 'a', name = 'q' }"),
+            (
+                "5.2s",
+                "event = { nodes = 'a', name = 'stop', coalesce = false }",
+            ),
+            (
+                "5.21s",
+                "event = { nodes = 'a', name = 'start', coalesce = false }",
+            ),
+            ("7s", "resume = 'b'"),
+        ])
+        + &expects(&["in_order = true"]);
+    met(&play(&in_edition_2(&text)));
+}
+
+#[test]
 fn a_syn_is_repeated_after_seven_seconds() {
     let text = joined("a b", "15s", "").replace("joined", "apart")
         + &steps(&[

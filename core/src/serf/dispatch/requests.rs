@@ -28,6 +28,8 @@ impl Serf {
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
             Request::SendError(to, error) => ctx.evidence.explain_send_error(to.into(), error),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
+            // The node handles this one itself, like any datagram.
+            Request::TakeAnswers(..) => (),
 
             Request::PauseEvents => self.events.pause(ctx.now),
             Request::ResumeEvents => self.events.resume(),

@@ -1,5 +1,6 @@
 //! A node as a whole: its contract, checkpoints and recordings.
 
+mod backlog;
 mod cluster;
 mod contract;
 mod moves;

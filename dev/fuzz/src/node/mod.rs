@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use villein_core::wire::seal_stream;
 use villein_core::{
-    Activity, Command, Encoding, Name, PersistError, PersistId, ResolveError, ResolveId, Stimulus,
-    StreamError, StreamEvent, StreamId, WireError,
+    Activity, Backlog, Command, Encoding, Name, PersistError, PersistId, ResolveError, ResolveId,
+    Stimulus, StreamError, StreamEvent, StreamId, WireError,
 };
 
 use crate::pick::Pick;
@@ -166,6 +166,15 @@ fn deliver_forged(world: &mut World, to: usize, pick: &mut Pick<'_>) {
         let messages = pick.list(4, forge::message);
         let bytes = world.hosts[to]
             .with_envelope(|envelope| tamper::packet(&messages, encoding, envelope, pick));
+        // As after a stall, a packet with answers and other messages is passed in twice.
+        let stimulus = Stimulus::Datagram {
+            from,
+            bytes: &bytes,
+        };
+        let postponed = Backlog::default().postpone(&world.hosts[to].node, &stimulus);
+        if let Some(answers) = postponed.and_then(|it| it.answers) {
+            world.request(to, answers);
+        }
         Arrival::Datagram(from, bytes)
     };
     world.deliver(to, &arrival);

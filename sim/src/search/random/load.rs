@@ -62,6 +62,8 @@ struct Load {
     writer: ScenarioWriter,
     /// The name and the number of the events of each stream that is not coalesced.
     streams: Vec<(String, u64)>,
+    /// The delays of which the links get one.
+    delays: &'static [&'static str],
 }
 
 /// Returns the text of the scenario for `seed`.
@@ -73,13 +75,15 @@ pub(super) fn scenario(seed: u64) -> String {
         names: (1..=count).map(|number| format!("n{number}")).collect(),
         writer: ScenarioWriter::default(),
         streams: Vec::new(),
+        delays: &["0.2ms", "1ms..5ms", "5ms..50ms", "80ms"],
     };
-    let (title, has_loss, until) = match load.draw.below(20) {
+    let (title, has_loss, until) = match load.draw.below(24) {
         0..5 => ("load beside queries and runs", true, load.beside_others()),
         5..11 => ("a member is away under load", true, load.away()),
         11..14 => ("a partition under load", true, load.partition()),
         14..17 => ("a repair in order", false, load.in_order()),
         17..19 => ("a sender leaves under load", false, load.sender_leaves()),
+        19..23 => ("events during a pause", false, load.short_pauses()),
         _ => ("more load than members remember", false, load.overflow()),
     };
     let head = load.head(has_loss);
@@ -98,9 +102,7 @@ impl Load {
         let _ = writeln!(text, "encrypt = {}", self.draw.chance(30));
         text += "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
         text += "config = { user_event_bytes = 9216, coalesce = true }\n";
-        let delay = self
-            .draw
-            .one_of(&["0.2ms", "1ms..5ms", "5ms..50ms", "80ms"]);
+        let delay = self.draw.one_of(self.delays);
         let loss = if has_loss {
             self.draw.one_of(&[0, 1, 1, 5])
         } else {
@@ -242,6 +244,39 @@ impl Load {
         }
         self.expect_all(&names);
         heals + SETTLES
+    }
+
+    /// A member handles the events and queries that have waited during its pauses, and keeps the order
+    /// of the events.
+    fn short_pauses(&mut self) -> u64 {
+        // A varying delay would reorder the events by itself.
+        self.delays = &["0.2ms", "20ms", "80ms", "200ms"];
+        let (paused, others) = self.one();
+        let sender = &others[..1];
+        let mut at = BEGIN;
+        let mut events = 0;
+        for _ in 0..5 {
+            at += self.draw.below(1_000);
+            let resumes = at + 300 + self.draw.below(2_000);
+            self.writer.on(at, "pause", &paused);
+            self.writer.on(resumes, "resume", &paused);
+            // Messages from just before the pause can share a packet with the ack of a probe.
+            let mut sent = at - 200 + self.draw.below(400);
+            self.writer.with(sent, "query", sender, "name = \"load\"");
+            for _ in 0..2 + self.draw.below(10) {
+                let longest_gap = self.draw.one_of(&[5, 50, 300]);
+                sent += 2 + self.draw.below(longest_gap);
+                self.writer
+                    .with(sent, "event", sender, "name = \"step\", coalesce = false");
+                events += 1;
+            }
+            at = resumes + LASTS;
+        }
+        self.writer
+            .expect(&format!("at = {paused:?}\nin_order = true"));
+        self.streams.push(("step".to_owned(), events));
+        self.expect_all(&paused);
+        at + SETTLES
     }
 
     /// A member leaves right after a burst.

@@ -6,12 +6,11 @@
 //! A [`Gate`] stops one activity instead of the whole process, as a blocked goroutine would. It holds
 //! back the output of that activity. The gates of `Receiver` and `Stream` also hold back input.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use villein_core::io::{Activity, StreamEvent, StreamId};
-use villein_core::{Node, Output, Request, RequestId, Stimulus, Time};
+use villein_core::{Backlog, Node, Output, Postponed, Request, RequestId, Stimulus, Time};
 
 use super::{Host, Hosts};
 use crate::results::recordings::Given;
@@ -84,41 +83,35 @@ impl Inbound {
 
 /// The inputs that follow the due timers after a stall, as in `runtime-mio/src/driver/stall.rs`.
 #[derive(Default)]
-pub(crate) struct Postponed {
+pub(crate) struct LaterInputs {
     datagrams: Vec<Inbound>,
     others: Vec<Inbound>,
-    /// The streams that were accepted during the stall.
-    new_streams: BTreeSet<StreamId>,
+    backlog: Backlog,
 }
 
-impl Postponed {
-    /// Returns an input that precedes the timers, and keeps any other.
+impl LaterInputs {
+    /// Keeps an input that follows the timers. Returns what precedes them: the input or its answers.
     fn pass(&mut self, node: &Node, input: Inbound) -> Option<Inbound> {
-        let stream = match &input {
-            Inbound::Datagram(_, bytes) => {
-                if !node.needs_current_time(bytes, !self.datagrams.is_empty()) {
-                    return Some(input);
-                }
-                self.datagrams.push(input);
-                return None;
+        let postponed = match input {
+            Inbound::Datagram(from, ref bytes) => self
+                .backlog
+                .postpone(node, &Stimulus::Datagram { from, bytes }),
+            Inbound::Bytes(id, ref bytes) => {
+                let event = StreamEvent::Bytes(bytes);
+                self.backlog.postpone(node, &Stimulus::Stream { id, event })
             }
-            Inbound::Bytes(id, _) => Some(*id),
-            Inbound::Other(other) => match &**other {
-                Stimulus::Stream { id, event } => {
-                    if matches!(event, StreamEvent::Accepted { .. }) {
-                        self.new_streams.insert(*id);
-                    }
-                    Some(*id)
-                }
-                _ => None,
-            },
-            Inbound::Request(..) => None,
+            Inbound::Other(ref stimulus) => self.backlog.postpone(node, stimulus),
+            Inbound::Request(..) => Some(Postponed::default()),
         };
-        if stream.is_some_and(|id| !self.new_streams.contains(&id)) {
+        let Some(postponed) = postponed else {
             return Some(input);
+        };
+        if matches!(input, Inbound::Datagram(..)) {
+            self.datagrams.push(input);
+        } else {
+            self.others.push(input);
         }
-        self.others.push(input);
-        None
+        postponed.answers.map(Inbound::from_driver)
     }
 }
 
@@ -184,10 +177,7 @@ impl Host {
 
     /// Returns the latest time up to `now` at which an input fires no timer of Villein's core.
     pub(crate) fn before_timers(&self, now: Time) -> Time {
-        let at = match self.core().and_then(Node::next_deadline) {
-            Some(deadline) => now.min(deadline.at.previous()),
-            None => now,
-        };
+        let at = self.core().map_or(now, |node| node.before_timers(now));
         // Input times must not decrease, even if the last turn ended right before the deadline.
         at.max(self.last_at)
     }
@@ -197,7 +187,7 @@ impl Host {
     pub(crate) fn read_before_timers(
         &mut self,
         now: Time,
-        postponed: &mut Postponed,
+        postponed: &mut LaterInputs,
     ) -> Option<(Time, Inbound)> {
         while let Some((at, input)) = self.read(now) {
             if let Some(input) = postponed.pass(self.core()?, input) {

@@ -44,7 +44,7 @@ use crate::world::schedule::Schedule;
 
 pub(crate) use self::address::AddressWatch;
 pub(crate) use self::agent::Agent;
-pub(crate) use self::backlog::{Gate, Inbound, Postponed};
+pub(crate) use self::backlog::{Gate, Inbound, LaterInputs};
 pub(crate) use self::handler_queue::{HandlerQueue, Job};
 
 /// The way in which a host is down.

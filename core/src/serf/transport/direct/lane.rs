@@ -11,7 +11,6 @@ use crate::api::measurement::Measurement;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
-use crate::serf::transport::direct::DIRECT_MARK;
 use crate::serf::transport::direct::pace::Pace;
 use crate::serf::transport::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::{Ctx, IfTooLong};
@@ -41,7 +40,7 @@ pub(super) struct Round {
     pub(super) messages: Vec<Vec<u8>>,
     /// Set if the round was queued for all members.
     is_for_all: bool,
-    /// Set if the round's packets begin with [`DIRECT_MARK`].
+    /// Set if the round's packets begin with [`Message::DirectMark`].
     pub(super) is_marked: bool,
     /// The members that have yet to get the batch, in reverse order of sending. In a round for all
     /// members, this is `None` until the round begins.
@@ -163,7 +162,7 @@ impl Round {
         };
         let size = |part: &Vec<u8>| part.len().saturating_add(encoding.part_overhead());
         let mark = if self.is_marked {
-            convert(&encode(&DIRECT_MARK))
+            convert(&encode(&Message::DirectMark))
         } else {
             None
         };
@@ -174,7 +173,7 @@ impl Round {
             let is_full = |parts: &Packet| part.len() > room || parts.len() == limits::PARTS_MAX;
             if packets.last().is_none_or(is_full) {
                 room = packet_room;
-                // Leave out `DIRECT_MARK` if it does not fit beside the message. Without the mark,
+                // Leave out the mark if it does not fit beside the message. Without the mark,
                 // receivers merely gossip more.
                 let mark = mark
                     .as_ref()

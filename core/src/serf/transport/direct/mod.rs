@@ -41,7 +41,7 @@ use super::transfers::{Job, Transfers};
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::base::types::{Name, SeqNo, Slot};
+use crate::base::types::{Name, Slot};
 use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::timer::Timer;
 use crate::swim::Swim;
@@ -54,10 +54,6 @@ pub(in crate::serf) use pace::Pace;
 use pace::STEP;
 use unproven::{Audience, Unproven};
 
-/// The first message in a packet of user events that all members get directly. A receiver with a
-/// long gossip queue need not gossip these events. Agents that do not know the mark take it for a
-/// nack of an unknown probe, and ignore it.
-pub(crate) const DIRECT_MARK: Message = Message::Nack(SeqNo(0));
 /// A gossip queue counts as long if it has at least this many messages.
 pub(in crate::serf) const GOSSIP_QUEUE_LONG: usize = 48;
 /// The shortest and the longest pause between two rounds of events.
@@ -339,7 +335,7 @@ impl Direct {
                     Some(_) => (),
                     None => self.pause = Some(Pause::next(self.pause, ctx.now)),
                 }
-                // Add `DIRECT_MARK` if the batch has several events, or if other events are waiting
+                // Add `Message::DirectMark` if the batch has several events, or if other events are waiting
                 // for gossip. Otherwise leave it out, so that every receiver gossips the event.
                 round.is_marked = round.messages.len() > 1 || !ctx.queues.events.is_empty();
             }
