@@ -278,6 +278,23 @@ fn a_hidden_value_that_still_selects_keeps_the_entry() {
 }
 
 #[test]
+fn a_hidden_value_keeps_no_entry_in_a_pool_that_it_has_left() {
+    let pools = "{% if loop.first %}\
+        WEB {% for m in members if 'web' in m.tags.role %}{{ m.name }} {% endfor %}\
+        DB {% for m in members if 'db' in m.tags.role %}{{ m.name }}={{ m.tags.shard }} {% endfor %}\
+        {% endif %}";
+    for (tags, expected) in [
+        ("role=db,cache/shard=1", "WEB a DB"),
+        ("role=web,db/shard=1,2", "WEB a b DB"),
+    ] {
+        let mut watcher = Watcher::new(pools);
+        let installed = watcher.want("a/role=web b/role=web").unwrap();
+        let wanted = watcher.want(&format!("a/role=web b/{tags}"));
+        assert_eq!(wanted.unwrap_or(installed).trim(), expected);
+    }
+}
+
+#[test]
 fn a_hidden_value_that_still_selects_is_not_printed() {
     let mut watcher = Watcher::new(
         "{% set role = m.tags.role %}{% if 'web' in role %}{{ m.name }}{{ role[3:] }}{% endif %}",

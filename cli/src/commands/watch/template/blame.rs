@@ -136,7 +136,8 @@ impl Search<'_> {
             {
                 self.blamed.remove(&index);
                 if !is_deselected(self, &cause, old, output) {
-                    return Err(RenderError::Unexplained(reason, None));
+                    let message = format!("{reason}. To test a hidden value, use raw_tags");
+                    return Err(RenderError::Unexplained(message, None));
                 }
                 self.blamed.insert(index, (cause, reason));
             }
@@ -296,7 +297,7 @@ pub(super) fn is_same_text(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Returns a text without its white space, and with a zero for each number.
-fn outline(text: &[u8]) -> impl Iterator<Item = u8> {
+pub(super) fn outline(text: &[u8]) -> impl Iterator<Item = u8> {
     let pieces = text.chunk_by(|left, right| left.is_ascii_digit() && right.is_ascii_digit());
     pieces.filter_map(|piece| match piece[0] {
         b'0'..=b'9' => Some(b'0'),

@@ -8,10 +8,11 @@
 //! value. No trial's output or error leaves this module, because a hidden value must not reach the file.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use minijinja::Value;
 
-use super::blame::{Search, is_same_text, prints_nothing};
+use super::blame::{Search, is_same_text, outline, prints_nothing};
 use super::jinja::SHOWS_MARKS;
 use super::values::{Miss, Scope};
 use super::words;
@@ -59,17 +60,37 @@ fn is_still_selected(
 ) -> bool {
     let member = &search.list[tag.member];
     // A deleted tag gets no value, because a deletion always removes the member.
-    let real_value = |it: &Miss| Some((it.clone(), Scope::RawTags.tag(member, it.key.as_bytes())?));
-    let real_values = BTreeMap::from_iter(old_values.keys().filter_map(real_value));
+    let real_values = BTreeMap::from_iter(member.tags.iter().map(|(key, value)| {
+        let key = lossy(key);
+        (Miss { key, ..*tag }, Value::from(lossy(value)))
+    }));
     let output = search.attempt(real_values.clone()).or_else(|_| {
         // The error may be about another hidden value, such as `port=`, which removes no member.
-        let mut substitutes = real_values;
-        for (other, value) in substitutes.iter_mut().filter(|(it, _)| *it != tag) {
-            value.clone_from(&old_values[other]);
-        }
+        let mut substitutes = old_values.clone();
+        substitutes.retain(|it, _| real_values.contains_key(it));
+        substitutes.extend(real_values.into_iter().filter(|(it, _)| it == tag));
         search.attempt(substitutes)
     });
-    output.is_ok_and(|it| !prints_nothing(member, &it, without_member))
+    let Ok(output) = output else {
+        return false;
+    };
+    // What stays is the installed entry, so it must not stay in a pool that the member has left.
+    let has_moved = search.attempt(old_values.clone()).is_ok_and(|old_output| {
+        let [old, new] = [&old_output, &output].map(|it| changed_part(without_member, it));
+        old.end() < new.start() || new.end() < old.start()
+    });
+    !prints_nothing(member, &output, without_member) && !has_moved
+}
+
+/// Returns the positions in the [`outline`] of `text` between which `other` differs from it. If repeated
+/// text leaves the place of an insertion open, that is the range of its possible places.
+fn changed_part(text: &[u8], other: &[u8]) -> RangeInclusive<usize> {
+    let [text, other] = [text, other].map(|it| Vec::from_iter(outline(it)));
+    let is_equal = |(one, other): &(&u8, &u8)| one == other;
+    let start = text.iter().zip(&other).take_while(is_equal).count();
+    let backwards = text.iter().rev().zip(other.iter().rev());
+    let end = text.len() - backwards.take_while(is_equal).count();
+    start.min(end)..=start.max(end)
 }
 
 /// Returns `true` if the old value itself reaches the output, for example through a variable. It is
