@@ -119,6 +119,21 @@ fn after_five_exchanges_only_a_name_gets_one_of_its_own() {
 }
 
 #[test]
+fn a_further_dial_brings_the_missed_events_of_a_member_from_the_snapshot() {
+    let text = two_groups("villein", &["near", "far"])
+        + "[[node]]\nname = 'new'\nsnapshot = true\n"
+        + &steps(&[
+            ("25s", "event = { nodes = 'far', name = 'handled' }"),
+            ("30s", "crash = ['new', 'near']"),
+            ("35s", "event = { nodes = 'far', name = 'missed' }"),
+            ("80s", "link = { to = ['far', 'far2'], delay = '50ms' }"),
+            ("80s", "restart = { nodes = ['near', 'new'], join = [] }"),
+        ])
+        + &expects(&[&handles("handled", 1), &handles("missed", 1)]);
+    met(&play(&text));
+}
+
+#[test]
 fn a_slow_name_replays_no_events_after_a_restart_from_a_snapshot() {
     // The agent's own group has had an event, or none.
     for (like, sender) in [("villein", "far"), ("villein", "near"), ("serf-0.9", "far")] {

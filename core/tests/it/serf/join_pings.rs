@@ -94,7 +94,29 @@ fn a_slow_command_delays_neither_an_address_nor_an_operator() {
     );
     assert_eq!(serve(&mut single, &[1, 2, 3]), [2, 3].map(addr));
     assert!(single.logs().contains(&Log::Joined(1)));
-    assert!(!single.logs().contains(&Log::JoinCompleted(1)));
+    assert!(single.logs().contains(&Log::JoinCompleted(2)));
+}
+
+#[test]
+fn the_exchange_of_a_slow_name_is_with_a_member_that_it_adds() {
+    const ALL: [usize; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
+    // If that member refuses, another one will do.
+    for (live, dialed) in [
+        (&ALL[..], vec![addr(8)]),
+        (&ALL[..7], vec![addr(8), addr(6)]),
+    ] {
+        let site = [1, 2, 3, 4, 5, 6, 7].map(|it| addr(it).to_string());
+        let mut single = start(&Vec::from_iter(
+            site.iter().map(String::as_str).chain(["all"]),
+        ));
+        single.hear_all(ALL.map(|it| Message::Alive(alive(it, 1))));
+        answer_pings(&mut single, &ALL);
+        assert_eq!(serve(&mut single, &ALL).len(), 5);
+        single.resolve(Ok(&ALL.map(addr)));
+        answer_pings(&mut single, &ALL);
+        assert_eq!(serve(&mut single, live), dialed);
+        assert!(single.logs().contains(&Log::JoinCompleted(6)));
+    }
 }
 
 #[test]

@@ -279,8 +279,14 @@ impl Discovery {
             .with(12_000, "join", ["recent"], "targets = [\"old1\"]");
         self.publish(0, self.new.clone());
         let lookup = 1_500 + self.draw.below(1_500);
+        // A query for all instances of a cloud lists the new hosts too.
+        let mut listed = self.old.clone();
+        if self.draw.chance(50) {
+            listed.extend(self.new.clone());
+            self.draw.shuffle(&mut listed);
+        }
         for (name, after) in [("quick.example", 700), ("slow.example", lookup)] {
-            let answer = format!("answer = {:?}, after = \"{after}ms\"", self.old);
+            let answer = format!("answer = {listed:?}, after = \"{after}ms\"");
             self.writer
                 .table(0, "dns", &format!("{name:?} = {{ {answer} }}"));
         }
