@@ -3,6 +3,7 @@
 
     dev/bench/delivery.py --ours target/release/serf --theirs /usr/bin/serf
 
+typed: the time from `serf event` until all shell handlers have run, with and without coalescing.
 mixed: the time to reach HashiCorp's agents, if the sender is one of them or the only Villein agent.
 joined: the time to reach all agents, if the sender has just joined.
 loss: complete queries while 20 percent of all datagrams are dropped. It needs nft.
@@ -13,6 +14,8 @@ The agents run in a network namespace of their own.
 
 import argparse
 import json
+import os
+import random
 import statistics
 import subprocess
 import tempfile
@@ -93,6 +96,27 @@ def latency(programs: list[str], senders: list[int], rejoin: bool) -> None:
                 print(f"  {sender.program}: {kind} {statistics.median(times):.1f} ms", flush=True)
 
 
+def typed(programs: list[str]) -> None:
+    """Prints the median times of eleven commands, until each agent's handler has written a byte."""
+    handler = "-event-handler=user=echo >>{}"
+    with tempfile.NamedTemporaryFile() as log, started(programs, handler.format(log.name)) as it:
+        sender = it.agents[0]
+        for words in (["event"], ["event", "-coalesce=false"]):
+            command = [sender.program, *words, sender.rpc_option(), "deploy"]
+            times = []
+            for _ in range(11):
+                # Earlier gossip ends meanwhile. The random part varies the phase of the rounds.
+                time.sleep(3 + random.random())
+                log.truncate(0)
+                begin = now()
+                subprocess.run(command, capture_output=True, check=True)
+                while os.path.getsize(log.name) < len(programs) and now() - begin < 30:
+                    time.sleep(0.001)
+                times.append((now() - begin) * 1000)
+            median = statistics.median(times)
+            print(f"  {sender.program} {' '.join(words)}: {median:.0f} ms", flush=True)
+
+
 def ask(agent: Agent, *words: str) -> list[bytes]:
     """Runs `serf query`, and returns the responses."""
     command = [agent.program, "query", agent.rpc_option(), *words]
@@ -132,7 +156,7 @@ def main() -> None:
     parser.add_argument("--ours", required=True, help="Villein's serf binary")
     parser.add_argument("--theirs", help="HashiCorp's serf binary (default: from the PATH)")
     parser.add_argument("--size", type=int, default=50, help="number of agents (default 50)")
-    parser.add_argument("--cases", default="mixed,joined,loss,large", help="default: all")
+    parser.add_argument("--cases", default="typed,mixed,joined,loss,large", help="default: all")
     args = parser.parse_args()
     args.theirs = args.theirs or hashicorp_serf()
     if not enter_network_namespace():
@@ -140,7 +164,10 @@ def main() -> None:
     ours, theirs = [args.ours] * args.size, [args.theirs] * args.size
     for case in args.cases.split(","):
         print(case, flush=True)
-        if case == "mixed":
+        if case == "typed":
+            typed(theirs)
+            typed(ours)
+        elif case == "mixed":
             latency([*theirs[1:], args.ours], [-2, -1], rejoin=False)
         elif case == "joined":
             latency(theirs, [-1], rejoin=True)
