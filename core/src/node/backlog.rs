@@ -158,7 +158,9 @@ impl Node {
             | Message::IndirectPing(_)
             | Message::Serf(SerfMessage::Query(_)) => Role::StartsTimeout,
             Message::Serf(SerfMessage::Event(_)) => Role::UserEvent,
-            Message::Ping(_) | Message::Serf(_) | Message::DirectMark => Role::Other,
+            Message::Ping(_) | Message::Serf(_) | Message::DirectMark | Message::Checksum(_) => {
+                Role::Other
+            }
         }
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn judge_new_address(
         // may be the forged one. Nobody would answer at its address, and the real member could not
         // join. So accept such a message without a check. The entry is not live, so no live member
         // loses its name.
-        return if is_far(member.incarnation, reported) {
+        return if is_far(member.incarnation(), reported) {
             NewAddress::Accept
         } else {
             NewAddress::CompareIncarnations
@@ -107,11 +107,11 @@ pub(super) enum Freshness {
 }
 
 pub(super) fn judge_incarnation(member: &Member, about: About, alive: &Alive) -> Freshness {
-    let is_newer = alive.incarnation > member.incarnation;
+    let is_newer = alive.incarnation > member.incarnation();
     if about == About::ThisNode {
         // If the incarnations are equal, compare the contents, because an earlier process may have
         // used the same incarnation with other tags.
-        let differs = alive.incarnation == member.incarnation && !alive.is_of(&member.identity);
+        let differs = alive.incarnation == member.incarnation() && !alive.is_of(&member.identity);
         return if is_newer || differs {
             Freshness::OwnContradicted
         } else {

@@ -130,7 +130,7 @@ impl Role {
             Self::Ping(_) => Activity::Probe,
             Self::Check(_) | Self::Transfer => Activity::Serf,
             Self::Exchange(exchange) => match exchange.kind {
-                ExchangeKind::Periodic => Activity::PushPull,
+                ExchangeKind::Periodic | ExchangeKind::Repair => Activity::PushPull,
                 ExchangeKind::Join
                 | ExchangeKind::RetryJoin
                 | ExchangeKind::Reconnect

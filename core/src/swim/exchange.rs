@@ -52,9 +52,9 @@ impl Exchange {
     }
 
     /// Returns `true` if digests are compared first. That saves work only if both tables are equal,
-    /// which is likely only in a periodic exchange.
+    /// which is likely only in a periodic exchange, or in the repair of a clock.
     pub(crate) fn starts_with_digest(&self) -> bool {
-        self.kind == ExchangeKind::Periodic && self.encoding == Encoding::Native
+        self.kind.is_anti_entropy() && self.encoding == Encoding::Native
     }
 }
 
@@ -72,6 +72,8 @@ pub(crate) enum ExchangeKind {
     Reconnect,
     /// An attempt to reach a member that the snapshot lists.
     Snapshot,
+    /// An exchange that `repair.rs` started.
+    Repair,
 }
 
 /// The result of a push/pull that this node started.
@@ -110,6 +112,11 @@ pub(crate) enum StreamStep {
 }
 
 impl ExchangeKind {
+    /// Returns `true` if it only compares the state with a live member, instead of making contact.
+    pub(crate) const fn is_anti_entropy(self) -> bool {
+        matches!(self, Self::Periodic | Self::Repair)
+    }
+
     /// Returns `true` if a failed exchange of this kind is logged above the debug level.
     pub(super) const fn logs_errors(self) -> bool {
         matches!(self, Self::Periodic | Self::Join | Self::RetryJoin)
@@ -125,6 +132,8 @@ impl ExchangeKind {
     pub(super) const fn connect_intervals(self) -> Option<u32> {
         match self {
             Self::RetryJoin | Self::Snapshot => Some(4),
+            // The peer has just sent a datagram, and any other member will do as well.
+            Self::Repair => Some(2),
             Self::Join | Self::Periodic | Self::Reconnect => None,
         }
     }

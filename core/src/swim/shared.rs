@@ -31,6 +31,7 @@ use crate::swim::awareness::Awareness;
 use crate::swim::budgets::Budgets;
 use crate::swim::pings::{Outcome, PingPurpose, Pings, RollCall, ping, reply_to};
 use crate::swim::relays::RelayCache;
+use crate::swim::repair::Repair;
 use crate::swim::same_address::SameAddress;
 use crate::swim::schedule::Schedule;
 use crate::swim::silence::Silence;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub(super) streams: Streams,
     pub(crate) budgets: Budgets,
     pub(crate) schedule: Schedule,
+    pub(crate) repair: Repair,
     pub(super) relays: RelayCache,
     pub(super) awareness: Awareness,
     pub(super) same_address: SameAddress,
@@ -99,6 +101,7 @@ impl Shared {
         Self {
             probe_phase: phase(ctx.rng, ctx.config.swim.probe_interval, ctx.now),
             schedule: Schedule::new(ctx),
+            repair: Repair::default(),
             pings: Pings::default(),
             streams: Streams::default(),
             budgets: Budgets::new(ctx.table.hash_key()),
@@ -182,6 +185,7 @@ impl Shared {
             same_address: _,
             // The timers start afresh.
             schedule: _,
+            repair: _,
             probe_phase: _,
             // This is empty between two inputs.
             events: _,

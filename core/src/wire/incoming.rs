@@ -1,7 +1,10 @@
 //! Decodes received packets of both encodings.
 
 use super::label::{check_label, split_label};
-use super::{Budget, Encoding, Envelope, Message, SerfMessage, WireError, memberlist, native};
+use super::{
+    Budget, Checksum, DIRECT_MARK_SEQ, Encoding, Envelope, Message, SerfMessage, WireError,
+    memberlist, native,
+};
 use alloc::vec::Vec;
 
 /// The messages of a received packet, and the decoder's buffers. Reused for every packet.
@@ -42,7 +45,7 @@ impl Incoming {
         self.clear();
         let (label, behind) = split_label(bytes)?.ok_or(WireError::Truncated)?;
         check_label(label, envelope.label)?;
-        match behind.first() {
+        let read = match behind.first() {
             None => Err(WireError::Truncated),
             Some(&native::MAGIC) => {
                 self.encoding = Encoding::Native;
@@ -62,6 +65,22 @@ impl Incoming {
                     self.messages.clear();
                 }
                 read
+            }
+        };
+        self.decode_checksum();
+        read
+    }
+
+    /// Decodes a nack behind a ping or an ack as a checksum. A real nack is never in that place: it is
+    /// not gossiped, so every agent sends it as the first message of its packet.
+    fn decode_checksum(&mut self) {
+        if let [first, second, ..] = &mut self.messages[..]
+            && matches!(first.message, Message::Ping(_) | Message::Ack(_))
+        {
+            if let Message::Nack(seq) = second.message {
+                second.message = Message::Checksum(Checksum::new(seq.0));
+            } else if matches!(second.message, Message::DirectMark) {
+                second.message = Message::Checksum(Checksum::new(DIRECT_MARK_SEQ.0));
             }
         }
     }

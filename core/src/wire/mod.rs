@@ -28,6 +28,7 @@ use memberlist::{PacketForm, Progress};
 
 mod bounds;
 mod budget;
+mod checksum;
 mod incoming;
 #[expect(
     clippy::arithmetic_side_effects,
@@ -44,6 +45,7 @@ mod pieces;
 pub mod tags;
 
 pub use budget::Budget;
+pub use checksum::Checksum;
 pub use incoming::{Incoming, Received};
 pub(crate) use message::DIRECT_MARK_SEQ;
 pub use message::{

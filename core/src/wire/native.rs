@@ -63,6 +63,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         Message::IndirectPing(ask) => append(kind::INDIRECT_PING, ask, out),
         Message::Ack(ack) => append(kind::ACK, ack, out),
         Message::Nack(seq) => append(kind::NACK, seq, out),
+        Message::Checksum(sum) => append(kind::NACK, &sum.as_seq(), out),
         Message::DirectMark => append(kind::NACK, &DIRECT_MARK_SEQ, out),
         Message::Suspect(accused) => append(kind::SUSPECT, accused, out),
         Message::Alive(alive) => append(kind::ALIVE, alive, out),

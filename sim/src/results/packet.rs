@@ -97,6 +97,7 @@ pub(crate) fn message(message: &Message) -> String {
         Message::IndirectPing(ping) => format!("ping-req {} for {}", ping.seq.0, ping.node),
         Message::Ack(ack) => format!("ack {}", ack.seq.0),
         Message::Nack(seq) => format!("nack {}", seq.0),
+        Message::Checksum(sum) => format!("checksum {sum}"),
         Message::DirectMark => "direct".to_owned(),
         Message::Suspect(accused) => format!("suspect {}", accused.node),
         Message::Alive(alive) => format!("alive {}", alive.node),

@@ -332,7 +332,8 @@ impl Serf {
             return None;
         };
         let member = ctx.table.entry_mut(slot)?;
-        (member.incarnation, member.status_ltime) = (alive.incarnation, ltime);
+        member.status_ltime = ltime;
+        ctx.table.set_incarnation(slot, alive.incarnation);
         // A force-leave on this node must be later than the member's last intent.
         ctx.clock.witness(ltime);
         let inherited = Inherited {

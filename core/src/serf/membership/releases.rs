@@ -117,7 +117,7 @@ impl Releases {
                 let wait = interval.saturating_add(config.swim.probe_timeout);
                 return now.since(asked.asked_at) >= wait;
             }
-            let incarnation = table.named(name).map(|it| it.incarnation);
+            let incarnation = table.named(name).map(|it| it.incarnation());
             now.since(asked.asked_at) >= interval
                 || asked.result.as_ref().map(|it| it.incarnation) != incarnation
         })
@@ -192,7 +192,7 @@ impl Releases {
             let known = known.filter(|it| it.abs_diff(answer.uptime) < UPTIME_JITTER_MAX);
             asked.result = Some(Found {
                 at: now,
-                incarnation: member.incarnation,
+                incarnation: member.incarnation(),
                 release: Release::Villein(answer.version),
                 uptime: known.or(Some(answer.uptime)),
             });
@@ -211,7 +211,7 @@ impl Releases {
         if asked.acks >= ACKS_OF_OLD_AGENT {
             asked.result = Some(Found {
                 at: now,
-                incarnation: member.incarnation,
+                incarnation: member.incarnation(),
                 release: match member.announces_native() {
                     true => Release::OlderVillein,
                     false => Release::Serf,
@@ -273,7 +273,7 @@ impl Releases {
 fn has_restarted(evidence: &Evidence, member: &Member, found: &Found) -> bool {
     let has_stopped = evidence.announced_end(member.name()) > Some(found.at);
     let reason = evidence.last_exit(member.name()).and_then(|it| it.reason);
-    found.incarnation != member.incarnation
+    found.incarnation != member.incarnation()
         || (has_stopped && reason.is_some_and(|it| it != Reason::Stopped))
 }
 

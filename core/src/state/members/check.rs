@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::{Table, Tombstone};
+use super::{Member, Table, Tombstone};
 use crate::api::event::Status;
 use crate::wire::SwimState;
 
@@ -47,6 +47,9 @@ impl Table {
             if is_tombstone != self.tombstones.by_age.contains(&key) {
                 return Err(format!("{} is wrongly counted as forgotten", member.name()));
             }
+        }
+        if self.checksum != self.live_members().map(Member::checksum).sum() {
+            return Err("the checksum does not match the live members".into());
         }
         if self.live_without_native().count() != self.without_native {
             return Err(format!(

@@ -221,7 +221,7 @@ impl MemberClaim {
         self.check.continue_in(ctx, Duration::ZERO);
         let member = ctx.table.find(self.check.slot).filter(|it| it.is_live())?;
         Some(Ruling::Leave(Accused {
-            incarnation: member.incarnation.max(left),
+            incarnation: member.incarnation().max(left),
             ..member.accused_by(member.name())
         }))
     }
@@ -255,7 +255,7 @@ impl MemberClaim {
     }
 
     fn move_name(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) -> Option<Ruling> {
-        self.moved_at = Some(ctx.table.find(self.check.slot)?.incarnation);
+        self.moved_at = Some(ctx.table.find(self.check.slot)?.incarnation());
         if self.check.pending_leave().is_some() {
             self.check.postpone(ctx, &mut shared.pings);
             self.state = State::Postponed;

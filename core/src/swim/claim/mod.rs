@@ -132,7 +132,7 @@ impl Claims {
         slot: Slot,
         leave: &Accused,
     ) -> bool {
-        let Some(listed) = ctx.table.entry(slot).map(|it| it.incarnation) else {
+        let Some(listed) = ctx.table.entry(slot).map(|it| it.incarnation()) else {
             return false;
         };
         let Some(check) = self.check_mut(ctx, slot) else {

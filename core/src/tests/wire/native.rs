@@ -640,7 +640,7 @@ fn within_bounds(message: &Message) -> bool {
     match message {
         Message::Ping(ping) => addressee(&ping.node),
         Message::IndirectPing(ping) => addressee(&ping.node),
-        Message::Ack(_) | Message::Nack(_) | Message::DirectMark => true,
+        Message::Ack(_) | Message::Nack(_) | Message::DirectMark | Message::Checksum(_) => true,
         Message::Suspect(accused) | Message::Dead(accused) => {
             member(&accused.node) && member(&accused.from)
         }

@@ -27,6 +27,7 @@ pub(super) fn write(message: &Message, writer: &mut Writer) {
             AckFields::write(writer.raw_byte(kind::ACK), ack.seq, ack.coordinate.as_ref())
         }
         Message::Nack(seq) => NackFields::write(writer.raw_byte(kind::NACK), *seq),
+        Message::Checksum(sum) => NackFields::write(writer.raw_byte(kind::NACK), sum.as_seq()),
         Message::DirectMark => NackFields::write(writer.raw_byte(kind::NACK), DIRECT_MARK_SEQ),
         Message::Suspect(accused) => AccusedFields::write(writer.raw_byte(kind::SUSPECT), accused),
         Message::Dead(accused) => AccusedFields::write(writer.raw_byte(kind::DEAD), accused),

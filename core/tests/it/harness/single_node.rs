@@ -110,12 +110,16 @@ impl SingleNode {
 
     /// Receives the state of a peer on an inbound or outbound stream.
     pub(crate) fn receive_state_on(&mut self, id: StreamId, state: PushPull) {
+        self.receive_frame(id, &StreamMessage::PushPull(state));
+    }
+
+    pub(crate) fn receive_frame(&mut self, id: StreamId, message: &StreamMessage) {
         let keyring = Keyring::new(self.node.keys().cloned().collect());
         let envelope = Envelope {
             keyring: &keyring,
             label: &[],
         };
-        let frame = native::seal_stream(&StreamMessage::PushPull(state), envelope, [0; 12], true);
+        let frame = native::seal_stream(message, envelope, [0; 12], true);
         self.stream(id, StreamEvent::Bytes(&frame));
     }
 

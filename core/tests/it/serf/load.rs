@@ -257,7 +257,7 @@ fn a_sender_that_has_just_joined_reaches_all_members_directly() {
 
 fn delivery_notes(cluster: &Cluster) -> Vec<(usize, Note)> {
     let notes = cluster.notes.iter().cloned();
-    Vec::from_iter(notes.filter(|(_, note)| !matches!(note, Note::Contact(_))))
+    Vec::from_iter(notes.filter(|(_, note)| !matches!(note, Note::Contact(_) | Note::Repairing(_))))
 }
 
 #[test]

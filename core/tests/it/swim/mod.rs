@@ -6,6 +6,7 @@ mod on_demand;
 mod probe;
 mod reach;
 mod relays;
+mod repair;
 mod rules_alive;
 mod rules_suspect_dead;
 mod stopping;

@@ -13,13 +13,14 @@ use villein::internal::os::local_time::Zone;
 
 /// Counters that are exported as 0 from the start. If a counter first appeared with the value 1,
 /// Prometheus would not see that as an increase.
-const FROM_THE_START: [&str; 6] = [
+const FROM_THE_START: [&str; 7] = [
     "serf.member.join",
     "serf.member.left",
     "serf.member.failed",
     "serf.member.flap",
     "serf.missed_events",
     "memberlist.degraded.probe",
+    "memberlist.repairs",
 ];
 
 pub(super) struct Interval {
