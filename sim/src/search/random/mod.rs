@@ -1,5 +1,6 @@
 //! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`), load
-//! (`load.rs`, `restarts.rs`), rollouts (`rollout.rs`) or joins (`discovery.rs`). Each of the others
+//! (`load.rs`, `restarts.rs`), rollouts (`rollout.rs`), joins (`discovery.rs`) or short outages
+//! (`outages.rs`). Each of the others
 //! has a phase of faults and then a calm phase, in which every fault has ended and the cluster must
 //! converge.
 //!
@@ -20,6 +21,7 @@ mod keys;
 mod load;
 mod moves;
 mod operations;
+mod outages;
 mod restarts;
 mod rollout;
 mod traffic;
@@ -176,11 +178,14 @@ struct RandomScenario {
     writer: ScenarioWriter,
 }
 
-/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load, a rollout or a
-/// join, even ones any combination of faults.
+/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load, a rollout, a join
+/// or short outages, even ones any combination of faults.
 pub fn scenario(seed: u64) -> String {
     if seed % 16 == 11 {
         return discovery::scenario(seed);
+    }
+    if seed % 16 == 3 {
+        return outages::scenario(seed);
     }
     if seed % 16 == 7 {
         return load::scenario(seed);
