@@ -158,9 +158,7 @@ impl Node {
             | Message::IndirectPing(_)
             | Message::Serf(SerfMessage::Query(_)) => Role::StartsTimeout,
             Message::Serf(SerfMessage::Event(_)) => Role::UserEvent,
-            Message::Ping(_) | Message::Serf(_) | Message::DirectMark | Message::Checksum(_) => {
-                Role::Other
-            }
+            Message::Ping(_) | Message::Serf(_) => Role::Other,
         }
     }
 }

@@ -2,8 +2,7 @@
 
 use super::label::{check_label, split_label};
 use super::{
-    Budget, Checksum, DIRECT_MARK_SEQ, Encoding, Envelope, Message, SerfMessage, WireError,
-    memberlist, native,
+    Budget, Encoding, Envelope, Mark, Message, SerfMessage, WireError, memberlist, native,
 };
 use alloc::vec::Vec;
 
@@ -14,6 +13,8 @@ pub struct Incoming {
     pub encoding: Encoding,
     /// The messages in their original order.
     pub messages: Vec<Received>,
+    /// The packet's mark, which is not among the messages.
+    pub mark: Option<Mark>,
     /// The original bytes of the messages that may be forwarded, concatenated.
     originals: Vec<u8>,
     /// Buffer for the decrypted packet.
@@ -67,22 +68,8 @@ impl Incoming {
                 read
             }
         };
-        self.decode_checksum();
+        self.mark = Mark::take(&mut self.messages);
         read
-    }
-
-    /// Decodes a nack behind a ping or an ack as a checksum. A real nack is never in that place: it is
-    /// not gossiped, so every agent sends it as the first message of its packet.
-    fn decode_checksum(&mut self) {
-        if let [first, second, ..] = &mut self.messages[..]
-            && matches!(first.message, Message::Ping(_) | Message::Ack(_))
-        {
-            if let Message::Nack(seq) = second.message {
-                second.message = Message::Checksum(Checksum::new(seq.0));
-            } else if matches!(second.message, Message::DirectMark) {
-                second.message = Message::Checksum(Checksum::new(DIRECT_MARK_SEQ.0));
-            }
-        }
     }
 
     /// Clears the packet. Decrypted data is overwritten, because it may contain a key and the next
@@ -97,6 +84,7 @@ impl Incoming {
         }
         self.plain.clear();
         self.originals.clear();
+        self.mark = None;
         self.messages.clear();
     }
 

@@ -37,6 +37,7 @@ mod incoming;
 )]
 pub mod keyring;
 mod label;
+mod marks;
 pub mod memberlist;
 pub mod message;
 pub mod native;
@@ -47,7 +48,8 @@ pub mod tags;
 pub use budget::Budget;
 pub use checksum::Checksum;
 pub use incoming::{Incoming, Received};
-pub(crate) use message::DIRECT_MARK_SEQ;
+pub(crate) use marks::DIRECT_MARK_SEQ;
+pub use marks::Mark;
 pub use message::{
     Accused, Ack, Alive, Clocks, Digest, EventsAt, Filter, Fired, IndirectPing, Intent, Message,
     NodeState, Ping, PushPull, Query, QueryResponse, Relay, RelayedPing, ReplyTo, SerfMessage,

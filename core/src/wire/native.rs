@@ -9,9 +9,7 @@ use alloc::vec::Vec;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Budget, DIRECT_MARK_SEQ, Message, SerfMessage, StreamMessage, UserEvent, WireError, bounds,
-};
+use super::{Budget, Message, SerfMessage, StreamMessage, UserEvent, WireError, bounds};
 use crate::base::limits;
 use crate::base::text::prefix;
 
@@ -63,8 +61,6 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         Message::IndirectPing(ask) => append(kind::INDIRECT_PING, ask, out),
         Message::Ack(ack) => append(kind::ACK, ack, out),
         Message::Nack(seq) => append(kind::NACK, seq, out),
-        Message::Checksum(sum) => append(kind::NACK, &sum.as_seq(), out),
-        Message::DirectMark => append(kind::NACK, &DIRECT_MARK_SEQ, out),
         Message::Suspect(accused) => append(kind::SUSPECT, accused, out),
         Message::Alive(alive) => append(kind::ALIVE, alive, out),
         Message::Dead(accused) => append(kind::DEAD, accused, out),
@@ -101,7 +97,7 @@ pub(crate) fn decode_within(bytes: &[u8], budget: &mut Budget) -> Result<Message
         kind::PING => Message::Ping(only(rest)?),
         kind::INDIRECT_PING => Message::IndirectPing(only(rest)?),
         kind::ACK => Message::Ack(only(rest)?),
-        kind::NACK => Message::from_nack(only(rest)?),
+        kind::NACK => Message::Nack(only(rest)?),
         kind::SUSPECT => Message::Suspect(only(rest)?),
         kind::ALIVE => Message::Alive(only(rest)?),
         kind::DEAD => Message::Dead(only(rest)?),

@@ -306,12 +306,7 @@ impl Model {
         // last in first out, and empties that of the alive messages first (U-10).
         let mut messages = Vec::from_iter(incoming.messages.into_iter().rev().map(|it| it.message));
         messages.sort_by_key(|message| match message {
-            Message::Ping(_)
-            | Message::IndirectPing(_)
-            | Message::Ack(_)
-            | Message::Nack(_)
-            | Message::DirectMark
-            | Message::Checksum(_) => 0,
+            Message::Ping(_) | Message::IndirectPing(_) | Message::Ack(_) | Message::Nack(_) => 0,
             Message::Alive(_) => 1,
             Message::Suspect(_) | Message::Dead(_) | Message::Serf(_) => 2,
         });
@@ -323,8 +318,6 @@ impl Model {
                 Message::IndirectPing(ask) => self.prober.on_indirect_ping(io, from, ask),
                 Message::Ack(ack) => self.prober.on_ack(io, table, ack.seq),
                 Message::Nack(seq) => self.prober.on_nack(seq),
-                // To HashiCorp's agent, each is the nack of an unknown probe.
-                Message::DirectMark | Message::Checksum(_) => (),
                 Message::Alive(alive) => table.on_alive(io, alive),
                 Message::Suspect(accused) => table.on_suspect(io, accused),
                 Message::Dead(accused) => table.on_dead(io, accused, None),

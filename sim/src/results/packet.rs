@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 use villein_core::Time;
-use villein_core::wire::{Message, SerfMessage, StreamMessage, memberlist};
+use villein_core::wire::{Incoming, Mark, Message, SerfMessage, StreamMessage, memberlist};
 
 use crate::describe::words::counted;
 
@@ -91,14 +91,25 @@ impl fmt::Display for Packet {
     }
 }
 
-pub(crate) fn message(message: &Message) -> String {
+/// Describes the messages and the mark of a datagram, in their order.
+pub(crate) fn contents(incoming: &Incoming) -> Vec<String> {
+    let mut parts = Vec::from_iter(incoming.messages.iter().map(|it| message(&it.message)));
+    if let Some(mark) = incoming.mark {
+        let text = match mark {
+            Mark::Direct => "direct".to_owned(),
+            Mark::Checksum(sum) => format!("checksum {sum}"),
+        };
+        parts.insert(mark.position(), text);
+    }
+    parts
+}
+
+fn message(message: &Message) -> String {
     match message {
         Message::Ping(ping) => format!("ping {}", ping.seq.0),
         Message::IndirectPing(ping) => format!("ping-req {} for {}", ping.seq.0, ping.node),
         Message::Ack(ack) => format!("ack {}", ack.seq.0),
         Message::Nack(seq) => format!("nack {}", seq.0),
-        Message::Checksum(sum) => format!("checksum {sum}"),
-        Message::DirectMark => "direct".to_owned(),
         Message::Suspect(accused) => format!("suspect {}", accused.node),
         Message::Alive(alive) => format!("alive {}", alive.node),
         Message::Dead(accused) if accused.from == accused.node => format!("left {}", accused.node),

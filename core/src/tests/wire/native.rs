@@ -427,7 +427,7 @@ impl Draw {
                 seq: SeqNo(self.small()),
                 coordinate: self.coin().then(|| self.coordinate()),
             }),
-            3 => Message::Nack(SeqNo(self.small().max(1))),
+            3 => Message::Nack(SeqNo(self.small())),
             4 => Message::Suspect(self.accused()),
             5 => Message::Alive(self.alive()),
             6 => Message::Dead(self.accused()),
@@ -640,7 +640,7 @@ fn within_bounds(message: &Message) -> bool {
     match message {
         Message::Ping(ping) => addressee(&ping.node),
         Message::IndirectPing(ping) => addressee(&ping.node),
-        Message::Ack(_) | Message::Nack(_) | Message::DirectMark | Message::Checksum(_) => true,
+        Message::Ack(_) | Message::Nack(_) => true,
         Message::Suspect(accused) | Message::Dead(accused) => {
             member(&accused.node) && member(&accused.from)
         }

@@ -9,8 +9,8 @@ use crate::base::coordinate::{AXES, Coordinate};
 use crate::base::types::{Incarnation, Name, SeqNo, Versions};
 use crate::formats::msgpack::{Optional, ReadError, Reader, Writer, structure};
 use crate::wire::{
-    Accused, Ack, Alive, DIRECT_MARK_SEQ, IndirectPing, Message, NodeState, Ping, ReplyTo,
-    SwimState, WireError, bounds,
+    Accused, Ack, Alive, IndirectPing, Message, NodeState, Ping, ReplyTo, SwimState, WireError,
+    bounds,
 };
 
 /// First byte of an ack's payload: the version of its format (gossip-wire.md 7).
@@ -27,8 +27,6 @@ pub(super) fn write(message: &Message, writer: &mut Writer) {
             AckFields::write(writer.raw_byte(kind::ACK), ack.seq, ack.coordinate.as_ref())
         }
         Message::Nack(seq) => NackFields::write(writer.raw_byte(kind::NACK), *seq),
-        Message::Checksum(sum) => NackFields::write(writer.raw_byte(kind::NACK), sum.as_seq()),
-        Message::DirectMark => NackFields::write(writer.raw_byte(kind::NACK), DIRECT_MARK_SEQ),
         Message::Suspect(accused) => AccusedFields::write(writer.raw_byte(kind::SUSPECT), accused),
         Message::Dead(accused) => AccusedFields::write(writer.raw_byte(kind::DEAD), accused),
         Message::Alive(alive) => AliveFields::write(writer.raw_byte(kind::ALIVE), alive),
@@ -41,7 +39,7 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Message, WireErr
         kind::PING => Message::Ping(read_ping(reader)?),
         kind::INDIRECT_PING => Message::IndirectPing(read_indirect_ping(reader)?),
         kind::ACK => Message::Ack(read_ack(reader)?),
-        kind::NACK => Message::from_nack(SeqNo(NackFields::read(reader)?.seq)),
+        kind::NACK => Message::Nack(SeqNo(NackFields::read(reader)?.seq)),
         kind::SUSPECT => Message::Suspect(read_accused(reader)?),
         kind::DEAD => Message::Dead(read_accused(reader)?),
         kind::ALIVE => Message::Alive(AliveFields::read(reader)?.check()?),

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use villein_core::types::SeqNo;
-use villein_core::wire::{Ack, Message};
-use villein_core::{
-    Backlog, Command, Encoding, Event, Output, Reply, RequestId, Stimulus, SwimState,
-};
+use villein_core::wire::{Ack, Mark, Message};
+use villein_core::{Backlog, Command, Event, Output, Reply, RequestId, Stimulus, SwimState};
 
 use crate::harness::{SingleNode, addr, event, packet, query, query_message, unpack};
 
@@ -70,7 +68,7 @@ fn an_event_does_not_overtake_others_with_the_ack_in_its_packet() {
     let packets = [
         vec![query_message(query(1, 1, "load"))],
         vec![event(1, "stop")],
-        vec![Message::DirectMark, event(2, "update")],
+        vec![Mark::Direct.encoded(), event(2, "update")],
         vec![ack, event(3, "start")],
     ];
     resume(&mut single, &packets);
@@ -112,11 +110,9 @@ fn a_probe_fails_in_a_stall_without_its_ack() {
 #[test]
 fn the_direct_mark_has_the_bytes_of_a_nack() {
     let nack = Message::Nack(SeqNo(0));
-    for encoding in [Encoding::Native, Encoding::Memberlist] {
-        let [mut of_mark, mut of_nack] = [Vec::new(), Vec::new()];
-        encoding.encode(&Message::DirectMark, &mut of_mark);
-        encoding.encode(&nack, &mut of_nack);
-        assert_eq!(of_mark, of_nack);
-    }
-    assert_eq!(unpack(&packet(&[nack])), [Message::DirectMark]);
+    assert_eq!(Mark::Direct.encoded(), nack);
+    assert_eq!(
+        unpack(&packet(&[nack, event(1, "stop")])),
+        [event(1, "stop")]
+    );
 }

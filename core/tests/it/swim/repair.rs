@@ -1,6 +1,6 @@
 //! The checksums of probes, and the repairs that they start.
 
-use villein_core::wire::{Checksum, Clocks, Digest};
+use villein_core::wire::{Budget, Checksum, Clocks, Digest, Envelope, Incoming, Mark};
 
 use crate::*;
 
@@ -28,7 +28,7 @@ enum Peer {
 fn repairs(mut single: SingleNode, from: usize, peer: Peer, checksum: fn(u32) -> u32) -> usize {
     let mut count = 0;
     for second in 0..300 {
-        let checksum = Message::Checksum(Checksum::new(checksum(second)));
+        let checksum = Mark::Checksum(Checksum::new(checksum(second))).encoded();
         single.hear(from, &[ping(7), checksum]);
         let notes = single.node.notes().iter();
         count += notes.filter(|it| matches!(it, Note::Repairing(_))).count();
@@ -97,23 +97,36 @@ fn there_is_no_repair_without_push_pulls() {
     assert_eq!(repairs(single, 1, Peer::HasNothingNew, |_| 1), 0);
 }
 
-fn sent_checksums(single: &mut SingleNode) -> Vec<(SocketAddr, Checksum)> {
-    let checksums = single
-        .sent()
-        .into_iter()
-        .filter_map(|(to, message)| match message {
-            Message::Checksum(checksum) => Some((to, checksum)),
-            _ => None,
-        });
+fn checksum_in(bytes: &[u8]) -> Option<Checksum> {
+    let keyring = Keyring::new(Vec::new());
+    let envelope = Envelope {
+        keyring: &keyring,
+        label: &[],
+    };
+    let mut incoming = Incoming::default();
+    incoming
+        .open(bytes, envelope, &mut Budget::datagram(bytes.len()))
+        .expect("a valid packet");
+    match incoming.mark? {
+        Mark::Checksum(checksum) => Some(checksum),
+        Mark::Direct => None,
+    }
+}
+
+fn sent_checksums(single: &mut SingleNode) -> Vec<Checksum> {
+    let checksums = single.out.drain(..).filter_map(|output| match output {
+        Output::Datagram { bytes, .. } => checksum_in(&bytes),
+        _ => None,
+    });
     checksums.collect()
 }
 
 #[test]
 fn an_ack_has_a_checksum_only_if_the_ping_has_another_one() {
     let mut single = with_peer();
-    single.hear(1, &[ping(7), Message::Checksum(Checksum::new(1))]);
-    let (_, ours) = sent_checksums(&mut single)[0];
-    single.hear(1, &[ping(8), Message::Checksum(ours)]);
+    single.hear(1, &[ping(7), Mark::Checksum(Checksum::new(1)).encoded()]);
+    let ours = sent_checksums(&mut single)[0];
+    single.hear(1, &[ping(8), Mark::Checksum(ours).encoded()]);
     single.hear(1, &[ping(9)]);
     assert_eq!(sent_checksums(&mut single), []);
 }
@@ -137,12 +150,9 @@ fn only_villein_agents_are_probed_with_a_checksum() {
 #[test]
 fn only_a_nack_behind_a_ping_or_an_ack_is_a_checksum() {
     for bits in [0, 5] {
-        let messages = [ping(7), Message::Checksum(Checksum::new(bits))];
-        assert_eq!(unpack(&packet(&messages)), messages);
-        assert_eq!(
-            packet(&messages),
-            packet(&[ping(7), Message::Nack(SeqNo(bits))])
-        );
+        let bytes = packet(&[ping(7), Message::Nack(SeqNo(bits))]);
+        assert_eq!(unpack(&bytes), [ping(7)]);
+        assert_eq!(checksum_in(&bytes), Some(Checksum::new(bits)));
     }
     let with_gossip = [Message::Nack(SeqNo(5)), Message::Alive(alive(1, 1))];
     assert_eq!(unpack(&packet(&with_gossip)), with_gossip);

@@ -68,7 +68,7 @@ fn assert_bounded(message: &Message) {
     match message {
         Message::Ping(ping) => name(ping.node.as_bytes()),
         Message::IndirectPing(ask) => name(ask.node.as_bytes()),
-        Message::Ack(_) | Message::Nack(_) | Message::DirectMark | Message::Checksum(_) => (),
+        Message::Ack(_) | Message::Nack(_) => (),
         Message::Suspect(accused) | Message::Dead(accused) => {
             name(accused.node.as_bytes());
             name(accused.from.as_bytes());

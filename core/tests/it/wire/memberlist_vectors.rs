@@ -156,8 +156,6 @@ fn describe(message: &Message) -> Value {
             });
             json!({ "SeqNo": seq.0, "Payload": coordinate })
         }
-        Message::DirectMark => json!({ "SeqNo": 0 }),
-        Message::Checksum(_) => panic!("HashiCorp's agents send no checksum"),
         Message::Nack(seq) => json!({ "SeqNo": seq.0 }),
         Message::Suspect(it) | Message::Dead(it) => accused(it),
         Message::Alive(alive) => {

@@ -409,11 +409,7 @@ pub(super) fn datagram(reader: Reader<'_>, bytes: &[u8]) -> Decoded {
         let mut incoming = Incoming::default();
         incoming.open(bytes, envelope, &mut Budget::datagram(bytes.len()))?;
         check_encoding(reader.node(), Some(incoming.encoding))?;
-        Ok(incoming
-            .messages
-            .iter()
-            .map(|it| packet::message(&it.message))
-            .collect())
+        Ok(packet::contents(&incoming))
     })
 }
 

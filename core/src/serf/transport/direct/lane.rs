@@ -15,7 +15,7 @@ use crate::serf::transport::direct::pace::Pace;
 use crate::serf::transport::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::queues::transcode;
-use crate::wire::{Encoding, Message, SerfMessage, memberlist};
+use crate::wire::{Encoding, Mark, Message, SerfMessage, memberlist};
 
 /// The overhead that [`Round::bytes`] adds to the size of the messages.
 const ROUND_BYTES: usize = 64;
@@ -40,7 +40,7 @@ pub(super) struct Round {
     pub(super) messages: Vec<Vec<u8>>,
     /// Set if the round was queued for all members.
     is_for_all: bool,
-    /// Set if the round's packets begin with [`Message::DirectMark`].
+    /// Set if the round's packets begin with [`Mark::Direct`].
     pub(super) is_marked: bool,
     /// The members that have yet to get the batch, in reverse order of sending. In a round for all
     /// members, this is `None` until the round begins.
@@ -162,7 +162,7 @@ impl Round {
         };
         let size = |part: &Vec<u8>| part.len().saturating_add(encoding.part_overhead());
         let mark = if self.is_marked {
-            convert(&encode(&Message::DirectMark))
+            convert(&encode(&Mark::Direct.encoded()))
         } else {
             None
         };

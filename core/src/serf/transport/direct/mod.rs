@@ -335,7 +335,7 @@ impl Direct {
                     Some(_) => (),
                     None => self.pause = Some(Pause::next(self.pause, ctx.now)),
                 }
-                // Add `Message::DirectMark` if the batch has several events, or if other events are waiting
+                // Add `Mark::Direct` if the batch has several events, or if other events are waiting
                 // for gossip. Otherwise leave it out, so that every receiver gossips the event.
                 round.is_marked = round.messages.len() > 1 || !ctx.queues.events.is_empty();
             }
