@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Lending the state to a layer for one input | `ctx/` |
 //! | The member table | `members/`, `defects.rs` |
-//! | Queueing gossip, and filling packets with it | `broadcasts/`, `queues.rs`, `ctx/send.rs` |
+//! | Queueing gossip, and filling packets with it | `broadcasts/`, `queues.rs`, `query_queue.rs`, `ctx/send.rs` |
 //! | The timers of both layers, and their order | `timer.rs`, `timers.rs` |
 //! | Past faults, for `serf why` | `evidence.rs` |
 //! | What survives a restart or an upgrade | `snapshot_lines.rs`, `stable.rs` |
@@ -18,6 +18,7 @@ pub(crate) mod digest;
 mod drops;
 pub(crate) mod evidence;
 pub(crate) mod members;
+pub(crate) mod query_queue;
 pub(crate) mod queues;
 pub(crate) mod reminders;
 pub(crate) mod snapshot_lines;

@@ -9,7 +9,7 @@ use crate::api::config::SwimConfig;
 use crate::api::measurement::Measurement;
 use crate::base::rng::Purpose;
 use crate::base::scale::gossip_targets;
-use crate::state::ctx::{Ctx, Transmission};
+use crate::state::ctx::{Ctx, Gossiped, Transmission};
 use crate::state::members::{Draw, Member};
 use crate::wire::SwimState;
 
@@ -37,6 +37,7 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
     // table may pass thousands of suspects before it finds such a member.
     let drawn = targets.iter().filter_map(|&slot| ctx.table.find(slot));
     let nobody_responds = !drawn.chain(ctx.table.live_others()).any(responds);
+    let mut has_backlog = false;
     for slot in targets {
         let Some(to) = ctx.to_slot(slot) else {
             continue;
@@ -47,9 +48,16 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
         } else {
             Transmission::Uncounted
         };
-        if !ctx.send_gossip(to, transmission) {
-            break;
+        match ctx.send_gossip(to, transmission) {
+            Gossiped::Nothing => break,
+            Gossiped::WithAllQueries => (),
+            Gossiped::AheadOfQueries => {
+                has_backlog |= ctx.table.find(slot).is_some_and(Member::is_live)
+            }
         }
+    }
+    if has_backlog {
+        ctx.queues.queries.on_backlog(swim.gossip_interval);
     }
     ctx.measure(Measurement::GossipRound);
     ctx.arm_gossip();

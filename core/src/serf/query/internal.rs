@@ -25,8 +25,8 @@ pub(super) const USE_KEY: &[u8] = b"_serf_use-key";
 pub(super) const REMOVE_KEY: &[u8] = b"_serf_remove-key";
 pub(super) const LIST_KEYS: &[u8] = b"_serf_list-keys";
 
-/// Returns `false` for a change of keys that no member would get now. It would wait in the gossip
-/// queue until this node finds a cluster, and could then undo a later change there.
+/// Returns `false` for a change of keys that no member would get now. Its command returns at once, so
+/// this node could join a cluster before the query expires, and would then change the keys there.
 pub(super) fn may_queue(ctx: &Ctx<'_>, name: &[u8]) -> bool {
     ctx.table.has_live_others() || !changes_keys(name)
 }
@@ -37,7 +37,8 @@ pub(in crate::serf) fn drop_queued_key_changes(ctx: &mut Ctx<'_>) {
     let encoding = ctx.queues.encoding;
     ctx.queues
         .queries
-        .invalidate_if(|bytes| match encoding.decode(bytes) {
+        .broadcasts
+        .invalidate_if(|_, bytes| match encoding.decode(bytes) {
             Ok(Message::Serf(SerfMessage::Query(query))) => changes_keys(&query.name),
             _ => false,
         });

@@ -10,7 +10,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Origin, Owner, Queries, default_timeout, internal};
+use super::{Origin, Owner, Queries, internal};
 use crate::api::command::{CommandError, KeyRequest, Reply};
 use crate::api::io::{PersistError, PersistId, RequestId};
 use crate::api::log::Log;
@@ -21,6 +21,7 @@ use crate::serf::keys::payload::write_request;
 use crate::serf::keys::responder::{self, Handled, KeyQuery, KeyTask};
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
+use crate::state::query_queue::default_timeout;
 use crate::state::timer::Timer;
 use crate::wire::Filter;
 

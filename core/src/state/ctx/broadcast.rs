@@ -16,6 +16,7 @@ use crate::api::log::Log;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::broadcasts::Waiter;
+use crate::state::query_queue;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timer::Timer;
 use crate::wire::{Encoding, Message, SerfMessage, memberlist};
@@ -98,7 +99,6 @@ impl Ctx<'_> {
         original: &[u8],
         if_too_long: IfTooLong,
     ) {
-        let is_query = matches!(message, SerfMessage::Query(_));
         let message = Message::Serf(message);
         let bytes = match self.encode_if_fits(&message, original) {
             Ok(bytes) => bytes,
@@ -108,13 +108,14 @@ impl Ctx<'_> {
                 return;
             }
         };
-        let (queue, what) = if is_query {
-            (&mut self.queues.queries, "query queue")
+        let (fits, depth, what) = if let Message::Serf(SerfMessage::Query(query)) = &message {
+            let lifetime = query_queue::lifetime(self.config, self.table, query);
+            let fits = self.queues.queries.push(self.now, lifetime, bytes);
+            (fits, self.queues.queries.len(), "query queue")
         } else {
-            (&mut self.queues.events, "event queue")
+            let fits = self.queues.events.push((), bytes, None);
+            (fits, self.queues.events.len(), "event queue")
         };
-        let fits = queue.push((), bytes, None);
-        let depth = queue.len();
         if !fits {
             self.count_dropped(what, limits::EVENTS_QUEUED_MAX, 1);
         }

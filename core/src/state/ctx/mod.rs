@@ -37,7 +37,7 @@ use crate::state::timers::Timers;
 use crate::wire::keyring::Keyring;
 
 pub(crate) use broadcast::IfTooLong;
-pub(crate) use send::{Channel, Piggyback, To, Transmission};
+pub(crate) use send::{Channel, Gossiped, Piggyback, To, Transmission};
 
 /// The shared parts of `Node`, borrowed for one input.
 pub(crate) struct Ctx<'a> {

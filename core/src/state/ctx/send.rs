@@ -36,7 +36,7 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::scale::retransmit_limit;
 use crate::base::types::{GossipAddr, Name, Slot};
-use crate::state::queues::transcode;
+use crate::state::queues::{Content, transcode};
 use crate::wire::memberlist::PacketForm;
 use crate::wire::{Encoding, Envelope, Message};
 
@@ -61,9 +61,22 @@ pub(crate) enum Piggyback {
     None,
     /// Broadcasts are added, but the packet does not count towards their transmit limit. Answers
     /// use this mode, so that replayed requests cannot drain the queues.
+    ///
+    /// Queries are left out. After a pause, waiting pings are answered with a time from its start
+    /// (`node/backlog.rs`), so the node cannot tell yet which queries have expired.
     Uncounted,
     /// Broadcasts are added, and the packet counts towards their transmit limit.
     Counted,
+}
+
+/// What [`Ctx::send_gossip`] has sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Gossiped {
+    Nothing,
+    /// Some broadcasts, including every queued query.
+    WithAllQueries,
+    /// Some broadcasts, which have left no room for a queued query.
+    AheadOfQueries,
 }
 
 /// A packet's destination and form.
@@ -196,8 +209,12 @@ impl Ctx<'_> {
             && to.encoding == self.queues.encoding
             && !self.queues.is_empty()
         {
+            let content = match piggyback {
+                Piggyback::Counted => Content::All,
+                Piggyback::None | Piggyback::Uncounted => Content::WithoutQueries,
+            };
             self.queues
-                .pick(self.config.swim.packet_bytes.saturating_sub(used));
+                .pick(self.config.swim.packet_bytes.saturating_sub(used), content);
         }
         let (first, rest) = encoded
             .split_at_checked(first_end)
@@ -243,19 +260,27 @@ impl Ctx<'_> {
     }
 
     /// Sends one packet of queued broadcasts, and a second one if a broadcast is due that is too long
-    /// for the first. Returns `false` if there is nothing to send.
-    pub(crate) fn send_gossip(&mut self, to: To, transmission: Transmission) -> bool {
+    /// for the first.
+    pub(crate) fn send_gossip(&mut self, to: To, transmission: Transmission) -> Gossiped {
         self.sync_encoding();
         let swim = &self.config.swim;
         let overhead = self.queues.encoding.packet_overhead(self.envelope());
         let room = swim.packet_bytes.saturating_sub(overhead);
         self.queues.scratch.picked.clear();
-        self.queues.pick(room);
+        let queued = self.queues.queries.len();
+        self.queues.pick(room, Content::All);
         let has_packed = self.send_picked(to, transmission, swim.packet_bytes);
+        let packed = self.queues.scratch.picked.queries();
         self.queues.scratch.picked.clear();
         self.queues.pick_longer_than(room);
         let has_lone = self.send_picked(to, transmission, swim.lone_packet_bytes());
-        has_packed || has_lone
+        if !has_packed && !has_lone {
+            Gossiped::Nothing
+        } else if packed + self.queues.scratch.picked.queries() < queued {
+            Gossiped::AheadOfQueries
+        } else {
+            Gossiped::WithAllQueries
+        }
     }
 
     /// Sends the picked broadcasts in up to `packet_bytes`. Returns `false` if there are none.

@@ -15,6 +15,7 @@ mod keys_conflicts;
 mod load;
 mod membership;
 mod promises;
+mod query_expiry;
 mod reconnect;
 mod releases;
 mod restarts;

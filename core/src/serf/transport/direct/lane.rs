@@ -14,6 +14,7 @@ use crate::base::types::Slot;
 use crate::serf::transport::direct::pace::Pace;
 use crate::serf::transport::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::{Ctx, IfTooLong};
+use crate::state::query_queue::{default_timeout, lifetime};
 use crate::state::queues::transcode;
 use crate::wire::{Encoding, Mark, Message, SerfMessage, memberlist};
 
@@ -38,6 +39,7 @@ pub(super) struct Lane {
 pub(super) struct Round {
     /// The messages in memberlist's encoding.
     pub(super) messages: Vec<Vec<u8>>,
+    queued_at: Time,
     /// Set if the round was queued for all members.
     is_for_all: bool,
     /// Set if the round's packets begin with [`Mark::Direct`].
@@ -49,19 +51,27 @@ pub(super) struct Round {
 
 impl Lane {
     /// Queues a new round for `targets`, or with `None` for all members.
-    pub(super) fn push(&mut self, message: Vec<u8>, targets: Option<Vec<Slot>>) {
-        let round = Round::new(message, targets);
+    pub(super) fn push(&mut self, now: Time, message: Vec<u8>, targets: Option<Vec<Slot>>) {
+        self.push_round(Round::new(now, message, targets));
+    }
+
+    fn push_round(&mut self, round: Round) {
         self.bytes = self.bytes.saturating_add(round.bytes());
-        self.messages = self.messages.saturating_add(1);
+        self.messages = self.messages.saturating_add(round.messages.len());
         self.rounds.push_back(round);
     }
 
     /// Like [`Self::push`], but queues nothing and returns `false` if the lane already holds
     /// [`limits::QUERIES_RUNNING_MAX`] messages.
-    pub(super) fn push_if_room(&mut self, message: Vec<u8>, targets: Option<Vec<Slot>>) -> bool {
+    pub(super) fn push_if_room(
+        &mut self,
+        now: Time,
+        message: Vec<u8>,
+        targets: Option<Vec<Slot>>,
+    ) -> bool {
         let has_room = self.messages < limits::QUERIES_RUNNING_MAX;
         if has_room {
-            self.push(message, targets);
+            self.push(now, message, targets);
         }
         has_room
     }
@@ -84,6 +94,7 @@ impl Lane {
     /// Sends rounds of queries or polls as far as the pace allows, and gossips each query after its
     /// round. Returns when to continue, or `None` if the lane is empty.
     pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, unproven: &mut Unproven) -> Option<Time> {
+        self.drop_expired(ctx);
         while self.rounds.front_mut()?.send(ctx, unproven, &mut self.pace) {
             // If the finished round carried a query, gossip it now. Such a round has only one
             // message. Polls set `no_broadcast`, so they are not gossiped.
@@ -95,12 +106,33 @@ impl Lane {
         }
         Some(self.pace.until)
     }
+
+    /// Drops the queries whose lifetime has passed during a pause. As in the gossip queue, the wait for
+    /// other rounds does not count.
+    fn drop_expired(&mut self, ctx: &Ctx<'_>) {
+        let due = self.pace.until;
+        // No lifetime is shorter than the default timeout.
+        if self.rounds.is_empty() || ctx.now.since(due) <= default_timeout(ctx.config, ctx.table) {
+            return;
+        }
+        for round in core::mem::take(self).rounds {
+            let paused = ctx.now.since(due.max(round.queued_at));
+            if let Some(SerfMessage::Query(query)) =
+                round.messages.first().and_then(|it| decode(it))
+                && paused > lifetime(ctx.config, ctx.table, &query)
+            {
+                continue;
+            }
+            self.push_round(round);
+        }
+    }
 }
 
 impl Round {
-    pub(super) fn new(message: Vec<u8>, targets: Option<Vec<Slot>>) -> Self {
+    pub(super) fn new(now: Time, message: Vec<u8>, targets: Option<Vec<Slot>>) -> Self {
         Self {
             messages: [message].into(),
+            queued_at: now,
             is_for_all: targets.is_none(),
             is_marked: false,
             targets,

@@ -181,7 +181,7 @@ impl Direct {
         {
             self.events.add_to_last_round(event);
         } else {
-            self.events.push(event, None);
+            self.events.push(ctx.now, event, None);
         }
     }
 
@@ -196,7 +196,7 @@ impl Direct {
     ) -> bool {
         let message = encode(message);
         if fits_datagram(ctx, message.len()) {
-            return self.queries.push_if_room(message, targets);
+            return self.queries.push_if_room(ctx.now, message, targets);
         }
         let audience = match targets {
             Some(_) => Audience::Selected,
@@ -218,9 +218,14 @@ impl Direct {
     }
 
     /// Queues a poll. A full lane drops the poll, which is harmless because polls are repeated.
-    pub(in crate::serf) fn add_poll(&mut self, message: SerfMessage, targets: Vec<Slot>) {
+    pub(in crate::serf) fn add_poll(
+        &mut self,
+        now: Time,
+        message: SerfMessage,
+        targets: Vec<Slot>,
+    ) {
         if !targets.is_empty() {
-            self.polls.push_if_room(encode(message), Some(targets));
+            self.polls.push_if_room(now, encode(message), Some(targets));
         }
     }
 
@@ -247,7 +252,7 @@ impl Direct {
             ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
             return;
         }
-        let mut round = Round::new(encode(message), Some([slot].into()));
+        let mut round = Round::new(ctx.now, encode(message), Some([slot].into()));
         round.send(ctx, &mut self.unproven, &mut Pace::default());
     }
 
