@@ -97,6 +97,22 @@ fn there_is_no_repair_without_push_pulls() {
     assert_eq!(repairs(single, 1, Peer::HasNothingNew, |_| 1), 0);
 }
 
+#[test]
+fn a_distrustful_node_repairs_only_with_a_proven_member() {
+    let mut single = SingleNode::with_peers(60, |_| ());
+    single.meet(1);
+    single.live(20 * SECOND, |number| number == 1);
+    single.hear(61, &[Message::Alive(alive(61, 1))]);
+    let mut peers = Vec::new();
+    for _ in 0..30 {
+        single.hear(61, &[ping(7), Mark::Checksum(Checksum::new(1)).encoded()]);
+        let notes = single.node.notes().iter();
+        peers.extend(notes.filter(|it| matches!(it, Note::Repairing(_))).cloned());
+        single.live(100 * MILLISECOND, |number| number == 1);
+    }
+    assert_eq!(peers, [Note::Repairing(name(1))]);
+}
+
 fn checksum_in(bytes: &[u8]) -> Option<Checksum> {
     let keyring = Keyring::new(Vec::new());
     let envelope = Envelope {
