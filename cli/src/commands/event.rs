@@ -3,8 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Parser;
+use villein_core::Contact;
 use villein_daemon::rpc_protocol::Request;
 
+use crate::client::explain::contact;
 use crate::client::{ClientCommand, Failure, name_and_payload};
 use crate::mistakes::Operands;
 use crate::rpc::{Client, RpcArgs};
@@ -35,11 +37,18 @@ impl ClientCommand for Event {
             payload: payload.map(OsString::into_encoded_bytes),
             coalesce: self.coalesce,
         };
-        Client::connect(&self.rpc)?.perform("sending event", &event)?;
+        let mut client = Client::connect(&self.rpc)?;
+        client.perform("sending event", &event)?;
         ui::print(format!(
             "Event '{shown}' dispatched! Coalescing enabled: {}",
             self.coalesce
         ));
+        // The event is sent, so it is no error if the agent has stopped since.
+        if client.try_stats().ok().and_then(|stats| contact(&stats)) == Some(Contact::Joining) {
+            ui::warn(
+                "the agent is still joining, and has reached no other member. Members may skip this event as outdated",
+            );
+        }
         Ok(())
     }
 }

@@ -35,6 +35,9 @@ fn commands_warn_while_the_agent_is_joining_or_cut_off() {
     let one = Agent::start(net, 11, "n1", &[handler, "-retry-join", &net.ip(12)]);
     wait_for_contact(&one, "joining");
     assert_commands_warn(&one, "still joining");
+    let run = one.run(&["event", "booted"]);
+    assert!(run.stderr.contains("may skip this event"), "{run}");
+    assert_eq!(run.code, Some(0), "{run}");
     assert_eq!(one.run(&["health"]).code, Some(1));
 
     let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
@@ -42,6 +45,7 @@ fn commands_warn_while_the_agent_is_joining_or_cut_off() {
         .output
         .wait_for("[INFO] serf: Contact changed to connected");
     one.ask(&["members"]);
+    one.ask(&["event", "joined"]);
 
     two.process.signal(Signal::STOP);
     one.process

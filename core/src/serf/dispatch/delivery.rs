@@ -32,6 +32,7 @@ use crate::api::command::Reply;
 use crate::api::config::Wire;
 use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamId};
+use crate::api::open::Contact;
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, JoinTarget, Name};
 use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
@@ -113,6 +114,23 @@ impl Delivery<'_> {
             } else if !self.events.needs_advance() {
                 return;
             }
+        }
+    }
+
+    /// Holds this node's events while a join may still advance its event clock, and then sends them.
+    pub(in crate::serf) fn update_join_wait(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        let is_joining = match self.contacts.contact() {
+            Contact::Alone => false,
+            Contact::Joining => true,
+            // Only a push/pull brings the clock, and not one with an agent that has just started too.
+            Contact::Connected | Contact::CutOff => {
+                let is_blank = self.events.log().time() <= LamportTime(1);
+                !self.history.has_contact() || (is_blank && self.contacts.has_initial_join())
+            }
+        };
+        self.events.set_joining(ctx, is_joining);
+        if self.events.needs_advance() {
+            self.advance(ctx, swim);
         }
     }
 

@@ -121,10 +121,10 @@ pub(crate) struct UserEvents {
 }
 
 impl UserEvents {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(super) fn new(now: Time, options: &Options) -> Self {
         Self {
             log: EventLog::default(),
-            outbox: Outbox::default(),
+            outbox: Outbox::new(now, options.events_await_join),
             flow: Flow::default(),
             coalescer: Coalescer::default(),
             catch_up: CatchUp::default(),
@@ -152,7 +152,29 @@ impl UserEvents {
         self.own.set_contact(contact);
     }
 
-    /// Sends a user event. The reply waits while the direct queue is full, or members are behind.
+    /// Returns `true` during the first seconds of a process whose events wait for its join.
+    pub(super) const fn may_await_join(&self) -> bool {
+        self.outbox.may_await_join()
+    }
+
+    /// Holds or releases the commands in the outbox.
+    pub(super) fn set_joining(&mut self, ctx: &mut Ctx<'_>, is_joining: bool) {
+        self.outbox.set_joining(ctx.now, is_joining);
+        match self.outbox.held_until() {
+            Some(at) => wake_by(ctx, at),
+            None => self.needs_advance |= !self.outbox.is_empty(),
+        }
+    }
+
+    /// Sends the events that wait for a join, because this node is about to leave or stop.
+    pub(super) fn end_join_wait(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
+        if self.may_await_join() {
+            self.outbox.end_join_wait();
+            self.accept_commands(ctx, direct);
+        }
+    }
+
+    /// Sends a user event. The reply waits as long as the command does (`outbox.rs`).
     pub(super) fn send(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -168,6 +190,7 @@ impl UserEvents {
     pub(super) fn accept_commands(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
         while direct.has_room()
             && self.flow.has_room()
+            && self.outbox.held_until().is_none()
             && let Some(Queued { id, mut event }) = self.outbox.pop()
         {
             event.ltime = self.log.time();
@@ -188,6 +211,7 @@ impl UserEvents {
     /// Speeds up the sending of accepted events and fails the commands in the outbox, because this
     /// node is leaving or stopping.
     pub(super) fn hurry(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
+        self.end_join_wait(ctx, direct);
         direct.hurry(ctx.now);
         while let Some(Queued { id, .. }) = self.outbox.pop() {
             reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
@@ -353,12 +377,8 @@ impl UserEvents {
             self.own.advance(ctx, &self.log, query_clock),
             self.handled.advance(ctx, &self.log),
         ];
-        // Under load, the expiry changes with every event. To avoid rearming the timer each time,
-        // move it only to an earlier time. It does no harm if it fires too early.
-        if let Some(at) = times.into_iter().flatten().min()
-            && ctx.timers.deadline(Timer::Events).is_none_or(|it| at < it)
-        {
-            ctx.arm(Timer::Events, at);
+        if let Some(at) = times.into_iter().flatten().min() {
+            wake_by(ctx, at);
         }
     }
 
@@ -565,6 +585,15 @@ impl UserEvents {
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
         self.needs_advance = true;
         self.coalescer.flush(ctx, &mut self.handled);
+    }
+}
+
+/// Makes sure that [`UserEvents::advance`] is called no later than `at`.
+fn wake_by(ctx: &mut Ctx<'_>, at: Time) {
+    // Under load, the expiry changes with every event. To avoid rearming the timer each time,
+    // move it only to an earlier time. It does no harm if it fires too early.
+    if ctx.timers.deadline(Timer::Events).is_none_or(|it| at < it) {
+        ctx.arm(Timer::Events, at);
     }
 }
 

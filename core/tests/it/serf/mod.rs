@@ -1,5 +1,6 @@
 //! The Serf layer: member status, joins, events, queries, runs and diagnoses.
 
+mod boot_events;
 mod catch_up;
 mod contact;
 mod direct;

@@ -59,6 +59,7 @@ pub(super) fn settings(pick: &mut Pick<'_>) -> Vec<(Config, Options)> {
         options.accept_runs = !pick.one_in(8);
         options.run_handlers = !pick.one_in(4);
         options.reports_handled = pick.coin();
+        options.events_await_join = pick.coin();
         options.bind_port = pick.coin().then_some(7947);
         (config, options)
     };

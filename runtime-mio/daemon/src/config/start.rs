@@ -35,6 +35,7 @@ pub fn start_options(
     // The daemon has event handlers, and tells the core about their progress.
     options.run_handlers = true;
     options.reports_handled = true;
+    options.events_await_join = true;
     let driver = DriverOptions {
         node: options,
         advertise: plan.advertise,

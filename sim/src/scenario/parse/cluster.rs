@@ -385,6 +385,8 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.persist = table.flag("persist", node.persist)?;
     node.options.replay = table.flag("replay", node.options.replay)?;
     node.options.direct_send = table.flag("direct_send", node.options.direct_send)?;
+    node.options.events_await_join =
+        table.flag("events_await_join", node.options.events_await_join)?;
     node.options.run_handlers = true;
     node.options.reports_handled = node.concurrency.is_some();
     node.options.bind_port = Some(PORT);
