@@ -25,6 +25,7 @@ mod outages;
 mod restarts;
 mod rollout;
 mod traffic;
+mod untimely;
 
 /// Time of the first fault, in milliseconds.
 const BEGIN: u64 = 5_000;
@@ -178,8 +179,8 @@ struct RandomScenario {
     writer: ScenarioWriter,
 }
 
-/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load, a rollout, a join
-/// or short outages, even ones any combination of faults.
+/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load, a rollout, a join,
+/// short outages or an untimely message, even ones any combination of faults.
 pub fn scenario(seed: u64) -> String {
     if seed % 16 == 11 {
         return discovery::scenario(seed);
@@ -192,6 +193,9 @@ pub fn scenario(seed: u64) -> String {
     }
     if seed % 32 == 9 {
         return restarts::scenario(seed);
+    }
+    if seed % 64 == 25 {
+        return untimely::scenario(seed);
     }
     if seed % 16 == 13 {
         return rollout::scenario(seed);
