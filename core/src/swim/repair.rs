@@ -27,12 +27,12 @@ use crate::api::config::SwimConfig;
 use crate::api::open::Note;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::swim::exchange::ExchangeKind;
+use crate::swim::schedule::draw_peer;
 use crate::swim::stream::Streams;
 use crate::wire::Checksum;
 
@@ -154,8 +154,7 @@ fn choose_peer(ctx: &mut Ctx<'_>, sender: Slot) -> Option<(Name, SocketAddr)> {
     let slot = if ctx.table.find(sender)?.is_proven || !ctx.table.proofs.distrusts_unproven() {
         sender
     } else {
-        let is_peer = |member: &Member| member.is_alive() && member.is_proven;
-        ctx.draw_others(Purpose::PushPullPeer, 1, is_peer).pop()?
+        draw_peer(ctx, |member| member.is_proven)?
     };
     let peer = ctx.table.find(slot)?;
     Some((peer.name().clone(), peer.socket_addr()))

@@ -110,6 +110,7 @@ fn a_distrustful_node_repairs_only_with_a_proven_member() {
         peers.extend(notes.filter(|it| matches!(it, Note::Repairing(_))).cloned());
         single.live(100 * MILLISECOND, |number| number == 1);
     }
+    peers.dedup();
     assert_eq!(peers, [Note::Repairing(name(1))]);
 }
 

@@ -1,10 +1,13 @@
 //! Measurements: written on SIGUSR1, and sent to statsd and statsite.
 
 use std::io::{BufRead, BufReader};
-use std::net::{TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 
+use villein_core::types::SeqNo;
+use villein_core::wire::keyring::Keyring;
+use villein_core::wire::{Alive, Checksum, Envelope, Mark, Message, Ping, native};
 use villein_daemon::sys::Signal;
-use villein_testing::{Output, PATIENCE, Value, map, poll, text};
+use villein_testing::{Output, PATIENCE, Value, map, poll, text, wait_until};
 
 use crate::support::Running;
 
@@ -117,6 +120,49 @@ fn servers_get_what_is_measured() {
         )
     });
     complete(&mut packets.by_ref().flatten());
+}
+
+/// Returns a probe of `t1` by a member whose list differs.
+fn probe_with_other_checksum(from: SocketAddr) -> Box<[u8]> {
+    let messages = [
+        Message::Ping(Ping {
+            seq: SeqNo(7),
+            node: "t1".into(),
+            source: None,
+        }),
+        Mark::Checksum(Checksum::new(0)).encoded(),
+        Message::Alive(Alive::new("t2", from)),
+    ];
+    let parts = messages.map(|message| {
+        let mut bytes = Vec::new();
+        native::encode(&message, &mut bytes);
+        bytes
+    });
+    let envelope = Envelope {
+        keyring: &Keyring::new(Vec::new()),
+        label: &[],
+    };
+    native::seal_packet(&parts.each_ref().map(Vec::as_slice), envelope, [0; 12])
+}
+
+#[test]
+fn repairs_are_counted() {
+    let statsd = UdpSocket::bind("127.0.0.1:0").expect("binds");
+    statsd.set_nonblocking(true).expect("a mode");
+    let agent = Running::start("t1", |options| {
+        options.daemon.settings.statsd_addr = statsd.local_addr().expect("is bound").to_string();
+        // The peer answers no probe, and must stay a member.
+        options.driver.config.swim.suspicion_mult = 10;
+        options.driver.config.swim.refused_grace = PATIENCE;
+    });
+    let peer = UdpSocket::bind("127.0.0.1:0").expect("binds");
+    let probe = probe_with_other_checksum(peer.local_addr().expect("is bound"));
+    wait_until(|| {
+        peer.send_to(&probe, agent.gossip).expect("is sent");
+        let mut buffer = [0; 2048];
+        let len = statsd.recv(&mut buffer).unwrap_or(0);
+        String::from_utf8_lossy(&buffer[..len]).contains("memberlist.repairs:1.000000|c")
+    });
 }
 
 #[test]
