@@ -8,7 +8,7 @@
 //! - A query is dropped at most one gossip interval after its [`lifetime`], before the next input can
 //!   send it. The time of a pause counts.
 //! - A backlog alone drops nothing: the lifetime does not pass while gossip to live members has no room
-//!   for all queries.
+//!   for all queries, unless this node is cut off.
 
 use alloc::boxed::Box;
 use core::time::Duration;

@@ -11,10 +11,11 @@ use crate::base::rng::Purpose;
 use crate::base::scale::gossip_targets;
 use crate::state::ctx::{Ctx, Gossiped, Transmission};
 use crate::state::members::{Draw, Member};
+use crate::swim::silence::Silence;
 use crate::wire::SwimState;
 
 /// Runs one gossip round. The round ends early when no broadcasts are left.
-pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
+pub(super) fn on_tick(ctx: &mut Ctx<'_>, silence: &Silence) {
     let swim = &ctx.config.swim;
     let me = ctx.table.me();
     let now = ctx.now;
@@ -51,12 +52,13 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
         match ctx.send_gossip(to, transmission) {
             Gossiped::Nothing => break,
             Gossiped::WithAllQueries => (),
-            Gossiped::AheadOfQueries => {
+            Gossiped::WithQueriesLeftOver => {
                 has_backlog |= ctx.table.find(slot).is_some_and(Member::is_live)
             }
         }
     }
-    if has_backlog {
+    // A node that is cut off lists the others as live for a long time, but its gossip reaches none.
+    if has_backlog && !silence.is_silent(now, swim) {
         ctx.queues.queries.on_backlog(swim.gossip_interval);
     }
     ctx.measure(Measurement::GossipRound);

@@ -76,7 +76,7 @@ pub(crate) enum Gossiped {
     /// Some broadcasts, including every queued query.
     WithAllQueries,
     /// Some broadcasts, which have left no room for a queued query.
-    AheadOfQueries,
+    WithQueriesLeftOver,
 }
 
 /// A packet's destination and form.
@@ -277,7 +277,7 @@ impl Ctx<'_> {
         if !has_packed && !has_lone {
             Gossiped::Nothing
         } else if packed + self.queues.scratch.picked.queries() < queued {
-            Gossiped::AheadOfQueries
+            Gossiped::WithQueriesLeftOver
         } else {
             Gossiped::WithAllQueries
         }

@@ -77,3 +77,21 @@ fn a_query_does_not_expire_behind_other_gossip() {
     single.wait(15 * SECOND);
     assert_eq!(sent_queries(&mut single), 50);
 }
+
+#[test]
+fn a_burst_of_queries_expires_while_its_sender_is_cut_off() {
+    let mut cluster = Cluster::joined(8, |_| ());
+    cluster.cut(&[0], &[1, 2, 3, 4, 5, 6, 7]);
+    for _ in 0..100 {
+        let question = Question {
+            payload: [0; 800].into(),
+            ..question("restart")
+        };
+        cluster.command(0, ask(question));
+    }
+    cluster.run(8 * SECOND);
+    let own = cluster.queries.len();
+    cluster.heal();
+    cluster.run(10 * SECOND);
+    assert_eq!((own, cluster.queries.len()), (100, 100));
+}

@@ -136,6 +136,7 @@ impl RandomScenario {
             ("persist = false\n", self.draw.chance(30)),
             ("replay = true\n", self.traffic.chance(15)),
             ("direct_send = false\n", self.traffic.chance(15)),
+            // Not a draw, which would give each seed other faults.
             (
                 "events_await_join = true\n",
                 self.names.len().is_multiple_of(2),

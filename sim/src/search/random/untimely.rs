@@ -1,7 +1,8 @@
 //! Random scenarios in which a host sends a message while it cannot reach its cluster.
 //!
 //! An event that is sent just before a join must still be handled. A query must not be handled long after
-//! it has ended. The built-in checks excuse the first fault and do not look for the second.
+//! it has ended. The expectation `delivered` excuses an event that is skipped as outdated, and no invariant
+//! looks at the age of a query, so these scenarios have expectations of their own.
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::writer::ScenarioWriter;
@@ -11,6 +12,9 @@ const BEGIN: u64 = 20_000;
 
 /// Longer than the timeout of any query here.
 const EXPIRES: u64 = 8_000;
+
+/// Time for the sender to notice that it is cut off.
+const NOTICES_CUT: u64 = 3_000;
 
 /// Time for the sender to find its cluster again.
 const SETTLES: u64 = 70_000;
@@ -64,10 +68,13 @@ fn event_before_join(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
 }
 
 fn query_during_cut(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
-    let asks = BEGIN + 1 + draw.below(300_000);
-    let returns = asks + EXPIRES + draw.below(30_000);
+    let latest = draw.one_of(&[10_000, 300_000]);
+    let asks = BEGIN + 1 + draw.below(latest);
+    let returns = asks + NOTICES_CUT + EXPIRES + draw.below(30_000);
     cut_off(writer, BEGIN, returns);
-    ask_in_vain(draw, writer, asks);
+    // A burst does not fit into one packet, but must not count as a backlog.
+    let count = draw.one_of(&[1, 100]);
+    ask_in_vain(draw, writer, asks, count);
     returns
 }
 
@@ -76,7 +83,7 @@ fn query_before_pause(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
     let returns = pauses + EXPIRES + draw.below(30_000);
     // The cut ends early, so that pings wait for the paused sender.
     cut_off(writer, BEGIN, pauses + 100);
-    ask_in_vain(draw, writer, BEGIN + 1);
+    ask_in_vain(draw, writer, BEGIN + 1, 1);
     writer.on(pauses, "pause", "n1");
     writer.on(returns, "resume", "n1");
     returns
@@ -87,14 +94,12 @@ fn cut_off(writer: &mut ScenarioWriter, from: u64, until: u64) {
     writer.on(until, "heal", "all");
 }
 
-/// Sends a query that must not spread.
-fn ask_in_vain(draw: &mut Draw, writer: &mut ScenarioWriter, at: u64) {
+/// Sends `count` queries that must not spread.
+fn ask_in_vain(draw: &mut Draw, writer: &mut ScenarioWriter, at: u64, count: u64) {
     let timeout = draw.one_of(&["1ms", "1s", "7s"]);
-    writer.with(
-        at,
-        "query",
-        ["n1"],
-        &format!("name = \"restart\", timeout = {timeout:?}"),
-    );
+    let query = format!("name = \"restart\", payload = {{ bytes = 700 }}, timeout = {timeout:?}");
+    for _ in 0..count {
+        writer.with(at, "query", ["n1"], &query);
+    }
     writer.expect("at = [\"n2\", \"n3\"]\nevents = { kind = \"query\", count = 0 }");
 }
