@@ -266,9 +266,10 @@ impl Receiver {
         }
         // A further dial of retry-join skips all events of a new group that tells no ages. The outputs do
         // not tell that dial from the later streams of this host. So only the events from before the first
-        // contact are excused, and the loss of a newer one is noticed.
+        // contact are excused, and the loss of a newer one is noticed. The dial need not advance the clock,
+        // which the first peer may have done already.
         let may_be_further_dial = skips_past && process.last_attempt_skips && is_outbound;
-        if may_be_further_dial && process.has_new_member_without_ages && clock > process.clock {
+        if may_be_further_dial && process.has_new_member_without_ages {
             self.skips_group_before = self.joined_at;
         }
         if has_seen_nothing && !process.has_history {
