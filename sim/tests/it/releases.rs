@@ -27,7 +27,12 @@ fn check_snapshots(folder: &str, flags: &[&str]) {
         .output()
         .expect("sim runs");
     let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-    assert!(output.status.success() && err.is_empty(), "{out}{err}");
+    // A busy machine also gets lines like `2 of 5 seeds`.
+    let is_progress = |line: &str| line.starts_with(char::is_numeric) && line.contains(" seeds");
+    assert!(
+        output.status.success() && err.lines().all(is_progress),
+        "{out}{err}"
+    );
 }
 
 #[test]
