@@ -25,7 +25,7 @@ HOST_VERBS = set(
 NODE_KEYS = set(
     "nodes count name profile start encrypt label like wire any_address compress persist "
     "disk_follows snapshot tags_file keyring_file answers replay direct_send config retry_join "
-    "down tags key".split()
+    "events_await_join down tags key".split()
 )
 LINK_KEYS = {"from", "to", "both", "delay", "loss", "block", "stateful", "mtu"}
 # The keys of `config` that belong into the agent's object `gossip`, and those beside it.

@@ -37,7 +37,8 @@ class Simulator:
         self.overrides = [f"{key}={it}" for key, it in FIXED_SETTINGS.items() if scenario.sets(key)]
         # A simulation must not delay the real agents of other scenarios.
         self.command = ["nice", "-n19", program, "run", str(scenario.path), "--jobs=1"]
-        self.command += [f"--set={it}" for it in ["plays=1", f"edition={edition}", *self.overrides]]
+        settings = ["plays=1", f"edition={edition}", "events_await_join=true", *self.overrides]
+        self.command += [f"--set={it}" for it in settings]
 
     def report(self, seed: int, *flags: str) -> str:
         words = [*self.command, f"--seed={seed}", *flags]

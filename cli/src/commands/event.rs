@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Parser;
 use villein_core::Contact;
-use villein_daemon::rpc_protocol::Request;
+use villein_daemon::rpc_protocol::{Request, Stats};
 
 use crate::client::explain::contact;
 use crate::client::{ClientCommand, Failure, name_and_payload};
@@ -38,17 +38,26 @@ impl ClientCommand for Event {
             coalesce: self.coalesce,
         };
         let mut client = Client::connect(&self.rpc)?;
+        let stats = client
+            .stats_if_allowed()
+            .map_err(|error| error.context("Error sending event"))?;
         client.perform("sending event", &event)?;
         ui::print(format!(
             "Event '{shown}' dispatched! Coalescing enabled: {}",
             self.coalesce
         ));
-        // The event is sent, so it is no error if the agent has stopped since.
-        if client.try_stats().ok().and_then(|stats| contact(&stats)) == Some(Contact::Joining) {
+        // The event may have waited for the join. If the agent does not answer now, a stop has ended that wait.
+        if stats.is_some_and(|stats| is_joining(&stats))
+            && client.try_stats().map_or(true, |stats| is_joining(&stats))
+        {
             ui::warn(
                 "the agent is still joining, and has reached no other member. Members may skip this event as outdated",
             );
         }
         Ok(())
     }
+}
+
+fn is_joining(stats: &Stats) -> bool {
+    contact(stats) == Some(Contact::Joining)
 }

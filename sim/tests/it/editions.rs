@@ -54,6 +54,8 @@ fn a_node_has_the_settings_of_the_daemon() {
 
         // The second: only this lets a node encrypt with a reproducible seed.
         daemon.config.simulation = true;
+        // The third: a scenario opts in, because stored ones expect an event to be sent at once.
+        assert!(std::mem::take(&mut daemon.node.events_await_join));
         // These are no differences. The driver sets them when it opens its files and sockets.
         assert_eq!(daemon.files.snapshot, None);
         daemon.config.serf.snapshot = None;

@@ -32,7 +32,6 @@ use crate::api::command::Reply;
 use crate::api::config::Wire;
 use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamId};
-use crate::api::open::Contact;
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, JoinTarget, Name};
 use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
@@ -119,16 +118,8 @@ impl Delivery<'_> {
 
     /// Holds this node's events while a join may still advance its event clock, and then sends them.
     pub(in crate::serf) fn update_join_wait(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        let is_joining = match self.contacts.contact() {
-            Contact::Alone => false,
-            Contact::Joining => true,
-            // Only a push/pull brings the clock, and not one with an agent that has just started too.
-            Contact::Connected | Contact::CutOff => {
-                let is_blank = self.events.log().time() <= LamportTime(1);
-                !self.history.has_contact() || (is_blank && self.contacts.has_initial_join())
-            }
-        };
-        self.events.set_joining(ctx, is_joining);
+        self.events
+            .update_join_wait(ctx, self.contacts, self.history);
         if self.events.needs_advance() {
             self.advance(ctx, swim);
         }
@@ -329,6 +320,9 @@ impl Delivery<'_> {
             ClockAdvance::Limited
         };
         self.witness_clocks(ctx, clocks, advance);
+        if before < self.events.log().time() {
+            self.events.on_newer_clock();
+        }
         if self
             .history
             .is_first(ctx.now, self.contacts, peer, is_blank)

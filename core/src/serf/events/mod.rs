@@ -30,6 +30,7 @@ mod flow;
 mod handled;
 pub(super) mod history;
 mod hold;
+mod join_wait;
 mod log;
 mod missed;
 mod outbox;
@@ -55,7 +56,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
-use crate::serf::events::history::Past;
+use crate::serf::contacts::Contacts;
+use crate::serf::events::history::{History, Past};
 use crate::serf::reply;
 use crate::serf::transport::direct::{Direct, gossip_if_idle};
 use crate::serf::transport::transfers::Transfers;
@@ -71,6 +73,7 @@ use coalesce::Coalescer;
 use flow::Flow;
 use handled::Handled;
 use hold::{Awaited, HOLD_GAP};
+use join_wait::JoinWait;
 pub(crate) use log::Totals as EventTotals;
 pub(super) use log::{END, EventLog};
 use log::{Insertion, Logged};
@@ -106,6 +109,8 @@ enum Via {
 pub(crate) struct UserEvents {
     log: EventLog,
     outbox: Outbox,
+    /// Set in the first seconds of a process with [`Options::events_await_join`].
+    join_wait: Option<JoinWait>,
     flow: Flow,
     coalescer: Coalescer,
     catch_up: CatchUp,
@@ -124,7 +129,8 @@ impl UserEvents {
     pub(super) fn new(now: Time, options: &Options) -> Self {
         Self {
             log: EventLog::default(),
-            outbox: Outbox::new(now, options.events_await_join),
+            outbox: Outbox::default(),
+            join_wait: options.events_await_join.then(|| JoinWait::new(now)),
             flow: Flow::default(),
             coalescer: Coalescer::default(),
             catch_up: CatchUp::default(),
@@ -152,24 +158,43 @@ impl UserEvents {
         self.own.set_contact(contact);
     }
 
-    /// Returns `true` during the first seconds of a process whose events wait for its join.
-    pub(super) const fn may_await_join(&self) -> bool {
-        self.outbox.may_await_join()
+    pub(super) const fn has_join_wait(&self) -> bool {
+        self.join_wait.is_some()
+    }
+
+    /// See [`JoinWait::on_newer_clock`].
+    pub(super) const fn on_newer_clock(&mut self) {
+        if let Some(wait) = &mut self.join_wait {
+            wait.on_newer_clock();
+        }
     }
 
     /// Holds or releases the commands in the outbox.
-    pub(super) fn set_joining(&mut self, ctx: &mut Ctx<'_>, is_joining: bool) {
-        self.outbox.set_joining(ctx.now, is_joining);
-        match self.outbox.held_until() {
-            Some(at) => wake_by(ctx, at),
-            None => self.needs_advance |= !self.outbox.is_empty(),
+    pub(super) fn update_join_wait(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        contacts: &Contacts,
+        history: &History,
+    ) {
+        self.join_wait.take_if(|wait| wait.is_over(ctx.now));
+        if let Some(wait) = &mut self.join_wait {
+            wait.update(ctx.now, contacts, history);
         }
+        if !self.outbox.is_empty() {
+            match self.held_until() {
+                Some(at) => wake_by(ctx, at),
+                None => self.needs_advance = true,
+            }
+        }
+    }
+
+    fn held_until(&self) -> Option<Time> {
+        self.join_wait?.held_until()
     }
 
     /// Sends the events that wait for a join, because this node is about to leave or stop.
     pub(super) fn end_join_wait(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        if self.may_await_join() {
-            self.outbox.end_join_wait();
+        if self.join_wait.take().is_some() {
             self.accept_commands(ctx, direct);
         }
     }
@@ -190,7 +215,7 @@ impl UserEvents {
     pub(super) fn accept_commands(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
         while direct.has_room()
             && self.flow.has_room()
-            && self.outbox.held_until().is_none()
+            && self.held_until().is_none()
             && let Some(Queued { id, mut event }) = self.outbox.pop()
         {
             event.ltime = self.log.time();
@@ -613,6 +638,7 @@ impl UserEvents {
             own,
             missed,
             pace,
+            join_wait,
             // `load` has restored these.
             coalescer: _,
             needs_advance: _,
@@ -625,6 +651,7 @@ impl UserEvents {
             senders: _,
         } = old;
         self.log.clone_from(log);
+        self.join_wait = *join_wait;
         self.handled.clone_from(handled);
         self.own.clone_from(own);
         self.missed.clone_from(missed);

@@ -3,10 +3,7 @@
 //! Once this node has accepted an event, it must not drop it. So a command waits here until the
 //! queue for direct sends and the flow control both have room. Then the event gets its Lamport
 //! time, and the command gets its reply. A command that is refused has not used up a Lamport time,
-//! so it leaves no hole.
-//!
-//! A command can also wait for the node's join (U-151). Until then the event clock is behind the
-//! cluster's, so members would skip the event as outdated.
+//! so it leaves no hole. After the node's start, a command can also wait for the join (`join_wait.rs`).
 
 use alloc::collections::VecDeque;
 
@@ -15,25 +12,15 @@ use serde::{Deserialize, Serialize};
 use crate::api::command::{CommandError, Reply};
 use crate::api::io::RequestId;
 use crate::base::limits;
-use crate::base::time::Time;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::wire::{UserEvent, memberlist};
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Outbox {
     commands: VecDeque<Queued>,
     /// The bytes of all queued names and payloads.
     bytes: usize,
-    join_wait: Option<JoinWait>,
-}
-
-/// The first seconds of a process, in which commands wait for a join.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct JoinWait {
-    until: Time,
-    /// This can be set again, because a node is alone until its driver gives it a join command.
-    is_joining: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,37 +34,6 @@ fn bytes(event: &UserEvent) -> usize {
 }
 
 impl Outbox {
-    pub(super) fn new(now: Time, awaits_join: bool) -> Self {
-        let wait = JoinWait {
-            until: now + limits::EVENTS_AWAIT_JOIN_MAX,
-            is_joining: true,
-        };
-        Self {
-            commands: VecDeque::new(),
-            bytes: 0,
-            join_wait: awaits_join.then_some(wait),
-        }
-    }
-
-    pub(super) const fn may_await_join(&self) -> bool {
-        self.join_wait.is_some()
-    }
-
-    /// Returns the time at which the queued commands stop waiting for a join, if they wait for one.
-    pub(super) fn held_until(&self) -> Option<Time> {
-        let wait = self.join_wait?;
-        (wait.is_joining && !self.is_empty()).then_some(wait.until)
-    }
-
-    pub(super) fn set_joining(&mut self, now: Time, is_joining: bool) {
-        let wait = self.join_wait.filter(|wait| now < wait.until);
-        self.join_wait = wait.map(|wait| JoinWait { is_joining, ..wait });
-    }
-
-    pub(super) const fn end_join_wait(&mut self) {
-        self.join_wait = None;
-    }
-
     /// Queues a command, or replies with an error if the event is too large or the outbox is full.
     pub(super) fn push(&mut self, ctx: &mut Ctx<'_>, id: RequestId, event: UserEvent) {
         let limit = ctx.config.serf.user_event_bytes;

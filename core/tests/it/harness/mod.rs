@@ -117,3 +117,9 @@ pub(crate) fn show(event: &Event) -> String {
         Event::Shutdown(reason) => format!("shutdown {reason:?}"),
     }
 }
+
+pub(crate) fn with_snapshot(config: &mut Config) {
+    config.serf.snapshot = Some(SnapshotConfig {
+        rejoin_after_leave: false,
+    });
+}

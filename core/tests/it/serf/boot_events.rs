@@ -22,19 +22,87 @@ fn booted(targets: &[&str], awaits_join: bool) -> SingleNode {
     single
 }
 
-#[test]
-fn an_event_gets_its_time_after_the_join() {
-    let mut cluster = Cluster::joined(2, |_| ());
+/// Sends some events from node 0. Returns the cluster's clock after one further event.
+fn advance_clock(cluster: &mut Cluster) -> LamportTime {
     for _ in 0..3 {
         cluster.command(0, send_event("deploy", b""));
     }
     cluster.run(5 * SECOND);
-    let before = cluster.node(0).event_time();
     cluster.options.events_await_join = true;
+    LamportTime(cluster.node(0).event_time().0 + 1)
+}
+
+#[test]
+fn an_event_gets_its_time_after_the_join() {
+    let mut cluster = Cluster::joined(2, |_| ());
+    let expected = advance_clock(&mut cluster);
     cluster.add(0);
     cluster.command(2, send_event("booted", b""));
     cluster.run(100 * MILLISECOND);
+    assert_eq!(cluster.node(0).event_time(), expected);
+}
+
+#[test]
+fn an_event_waits_beyond_a_join_with_another_new_node() {
+    let mut cluster = Cluster::joined(2, |_| ());
+    let expected = advance_clock(&mut cluster);
+    cluster.nodes.extend([None, None]);
+    cluster.start(2, 1);
+    cluster.start(3, 1);
+    cluster.join(3, 2);
+    cluster.command(3, send_event("booted", b""));
+    cluster.join(3, 0);
+    cluster.run(SECOND);
+    assert_eq!(cluster.node(0).event_time(), expected);
+}
+
+#[test]
+fn an_event_waits_a_second_for_the_members_of_the_snapshot() {
+    let mut cluster = Cluster::new(3, with_snapshot);
+    for number in 0..3 {
+        cluster.snapshots.insert(name(number), Vec::new());
+        cluster.start(number, 2);
+    }
+    cluster.join_all(1..3, 0);
+    cluster.run(5 * SECOND);
+    (0..3).for_each(|number| cluster.crash(number));
+    cluster.options.events_await_join = true;
+    cluster.start(0, 2);
+    cluster.start(1, 2);
+    cluster.command(1, send_event("booted", b""));
+    cluster.run(900 * MILLISECOND);
+    assert_eq!(cluster.status(1, 0), Some(Status::Alive));
+    let before = cluster.node(0).event_time();
+    cluster.run(SECOND);
     assert_eq!(cluster.node(0).event_time().0, before.0 + 1);
+}
+
+/// Returns a new cluster in which node 2 has met node 0, and holds an event.
+fn joined_beside_a_dead_target() -> Cluster {
+    let mut cluster = Cluster::new(2, |_| ());
+    cluster.options.events_await_join = true;
+    cluster.cut(&[2], &[1]);
+    cluster.add(0);
+    cluster.join(2, 1);
+    cluster.command(2, send_event("booted", b""));
+    cluster.run(100 * MILLISECOND);
+    assert_eq!(cluster.node(0).event_time(), LamportTime(1));
+    cluster
+}
+
+#[test]
+fn a_dead_join_target_holds_an_event_for_only_a_second() {
+    let mut cluster = joined_beside_a_dead_target();
+    cluster.run(SECOND);
+    assert_eq!(cluster.node(0).event_time(), LamportTime(2));
+}
+
+#[test]
+fn a_leave_sends_a_waiting_event_to_the_members_met_so_far() {
+    let mut cluster = joined_beside_a_dead_target();
+    cluster.command(2, Command::Leave);
+    cluster.run(100 * MILLISECOND);
+    assert_eq!(cluster.node(0).event_time(), LamportTime(2));
 }
 
 #[test]

@@ -3,12 +3,6 @@
 
 use crate::*;
 
-fn with_snapshot(config: &mut Config) {
-    config.serf.snapshot = Some(SnapshotConfig {
-        rejoin_after_leave: false,
-    });
-}
-
 /// Returns a node that has started with this snapshot file, with the outputs of its start.
 fn started(file: &str, rejoin_after_leave: bool) -> SingleNode {
     let mut config = config(0, Profile::Lan);

@@ -2,12 +2,6 @@
 
 use crate::*;
 
-fn with_snapshot(config: &mut Config) {
-    config.serf.snapshot = Some(SnapshotConfig {
-        rejoin_after_leave: false,
-    });
-}
-
 /// Returns a cluster whose nodes have stopped one after the other, so that the last one knows all
 /// others as failed.
 fn stopped_in_turn(size: usize) -> Cluster {
