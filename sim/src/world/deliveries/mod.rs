@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use villein_core::config::Wire;
 use villein_core::{
-    Event, Log, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Stimulus, StreamEvent,
-    Time, UserEvent, snapshot,
+    Event, Log, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Reply, Stimulus,
+    StreamEvent, Time, UserEvent, snapshot,
 };
 
 use self::accepted::{Accepted, EventId};
@@ -194,7 +194,7 @@ impl Deliveries {
                 .any(|output| adds_member_without_ages(world, output));
         }
         if let Some(direction) = self.stream {
-            self.after_stream(world, host, node, direction);
+            self.after_stream(world, host, node, direction, outputs);
         }
         for output in outputs {
             self.on_output(world, host, node, output);
@@ -240,13 +240,17 @@ impl Deliveries {
         host: HostId,
         node: &Node,
         direction: Direction,
+        outputs: &[Output],
     ) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
+        // Own events that have waited for this push/pull advance the clock after it, and skip nothing.
+        let own = outputs.iter().filter(|output| is_event_sent(output));
+        let clock = node.event_time().0.saturating_sub(own.count() as u64);
         let replay = world.scenario.nodes[host.index()].options.replay;
         let is_first_contact = node.has_contact() && !receiver.process.has_contact;
-        receiver.after_stream(world.schedule.now(), node, replay, direction);
+        receiver.after_stream(world.schedule.now(), node, clock, replay, direction);
         if is_first_contact && !receiver.process.has_history {
             receiver.cluster_clock = if self.accepted.has_jumps {
                 // A clock that jumps makes later events look older than this contact.
@@ -369,6 +373,10 @@ fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
     } else {
         world.schedule.now().earlier_by(REPEATED_AFTER_CRASH)
     }
+}
+
+fn is_event_sent(output: &Output) -> bool {
+    matches!(output, Output::Reply { reply, .. } if **reply == Reply::EventSent)
 }
 
 /// Returns `true` for the join of a member that cannot tell the ages of events.

@@ -224,16 +224,16 @@ impl Receiver {
     }
 
     /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
-    /// `replay` is the agent's setting.
+    /// `clock` is the event clock after that push/pull, and `replay` the agent's setting.
     pub(super) fn after_stream(
         &mut self,
         now: Time,
         node: &Node,
+        clock: u64,
         replay: bool,
         direction: Direction,
     ) {
         let process = &mut self.process;
-        let clock = node.event_time().0;
         let is_first_contact = node.has_contact() && !process.has_contact;
         if is_first_contact {
             process.has_contact = true;
