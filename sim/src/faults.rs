@@ -77,6 +77,8 @@ counters! {
     truncated,
     /// Datagrams dropped because they exceeded the MTU of their link.
     oversized,
+    /// Datagrams and stream segments dropped because the queue of an uplink was full.
+    queue_drops,
     /// Datagrams and stream segments stopped by a cut, including those in flight.
     cut,
     /// Datagrams dropped on links that pass only streams.
@@ -93,7 +95,7 @@ counters! {
     forged,
     /// Streams opened, for comparison.
     streams,
-    /// Stream segments sent again after a loss or during a cut.
+    /// Stream segments sent again after a random loss or during a cut.
     resent,
     /// Connections refused.
     refused,

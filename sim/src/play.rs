@@ -18,6 +18,7 @@ use crate::check::expectations::Unmet;
 use crate::describe::words::first_ten;
 use crate::draw::Purpose;
 use crate::faults::Faults;
+use crate::results::cause::FullQueue;
 use crate::results::digest::{Digest, RunHasher};
 use crate::results::history::{History, NODES_MAX};
 use crate::results::packet::Packets;
@@ -46,6 +47,8 @@ pub struct Outcome {
     pub(crate) packets: Packets,
     /// Its final member lists, if it has a story.
     pub(crate) views: Vec<String>,
+    /// The periods in which queues of uplinks were full.
+    pub(crate) full_queues: Vec<FullQueue>,
     /// Counts of the injected faults.
     pub faults: Faults,
     /// The deliveries of user events that the expectation `delivered` has checked.
@@ -316,6 +319,7 @@ fn run(
         narration: seen.narration,
         packets: played.packets,
         views: played.views,
+        full_queues: played.full_queues,
         faults: played.faults,
         owed: seen.owed,
         warnings,

@@ -1,4 +1,4 @@
-//! Times, probabilities and delays as a scenario writes them. All arithmetic uses integers.
+//! Times, probabilities, delays and rates as a scenario writes them. All arithmetic uses integers.
 
 use std::fmt;
 use std::time::Duration;
@@ -134,6 +134,61 @@ impl fmt::Display for Chance {
     }
 }
 
+/// The rate of an uplink in one direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rate {
+    Unlimited,
+    /// At least one kbit/s.
+    BitsPerSecond(u64),
+}
+
+impl Rate {
+    /// The units with their decimal places, largest first.
+    const UNITS: [(&str, u32); 3] = [("Gbit", 9), ("Mbit", 6), ("kbit", 3)];
+
+    /// Parses a rate such as `256kbit/s`, `1.5 Mbit` or `none`.
+    pub(crate) fn read(text: &str) -> Result<Self, String> {
+        let lower = text.to_ascii_lowercase();
+        if lower == "none" {
+            return Ok(Self::Unlimited);
+        }
+        let amount = lower.strip_suffix("/s").unwrap_or(&lower);
+        let bits = Self::UNITS.iter().find_map(|&(unit, places)| {
+            let number = amount.strip_suffix(&unit.to_ascii_lowercase())?;
+            decimal(number.trim_end(), 10_u64.pow(places))
+        });
+        bits.filter(|&bits| bits >= 1_000)
+            .map(Self::BitsPerSecond)
+            .ok_or_else(|| {
+                format!("invalid rate \"{text}\": expected at least \"1kbit/s\", for example \"256kbit/s\" or \"1.5Mbit/s\", or \"none\"")
+            })
+    }
+
+    /// Returns the time that it takes to send this many bytes.
+    pub(crate) fn time_for(self, bytes: u64) -> Duration {
+        match self {
+            Self::Unlimited => Duration::ZERO,
+            Self::BitsPerSecond(bits) => {
+                let nanos = u128::from(bytes) * 8 * SECOND.as_nanos() / u128::from(bits);
+                Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+            }
+        }
+    }
+}
+
+/// Shown in its largest unit: `1.5Mbit/s`.
+impl fmt::Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self::BitsPerSecond(bits) = *self else {
+            return f.write_str("unlimited");
+        };
+        let fits = |&(_, places): &(&str, u32)| bits >= 10_u64.pow(places);
+        let [.., smallest] = Self::UNITS;
+        let (unit, places) = Self::UNITS.into_iter().find(fits).unwrap_or(smallest);
+        write!(f, "{}{unit}/s", fraction(bits, places as usize))
+    }
+}
+
 /// A distribution of delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delay {
@@ -185,6 +240,15 @@ impl Delay {
             Self::Uniform(_, high) => high,
             Self::Normal(mean, deviation) => mean + deviation * 6,
             Self::Exponential(least, mean) => least + mean * 10,
+        }
+    }
+
+    /// Returns the mean delay.
+    pub(crate) fn mean(self) -> Duration {
+        match self {
+            Self::Fixed(delay) | Self::Normal(delay, _) => delay,
+            Self::Uniform(low, high) => (low + high) / 2,
+            Self::Exponential(least, mean) => least + mean,
         }
     }
 
@@ -364,6 +428,23 @@ mod tests {
                 && Chance::read("0.5").is_err()
                 && Chance::read("-1%").is_err()
         );
+    }
+
+    #[test]
+    fn rates_are_read_in_bits() {
+        for (text, shown) in [
+            ("256kbit/s", "256kbit/s"),
+            ("1500 KBit", "1.5Mbit/s"),
+            ("1gbit/s", "1Gbit/s"),
+            ("none", "unlimited"),
+        ] {
+            assert_eq!(Rate::read(text).expect(text).to_string(), shown);
+        }
+        // In `tc`, kbps means kilobytes.
+        for text in ["", "256", "256kbps", "32kB/s", "0kbit/s", "-1Mbit/s"] {
+            assert!(Rate::read(text).is_err(), "{text}");
+        }
+        assert_eq!(Rate::BitsPerSecond(256_000).time_for(32_000), SECOND);
     }
 
     #[test]

@@ -457,15 +457,15 @@ impl<'a> Judge<'a> {
         );
     }
 
-    /// Counts a packet or a connection.
-    pub(crate) fn on_traffic(&mut self, now: Time, host: HostId, unit: TrafficUnit) {
+    /// Counts packets, connections or bytes.
+    pub(crate) fn on_traffic(&mut self, now: Time, host: HostId, unit: TrafficUnit, count: u64) {
         if !self.limits_traffic {
             return;
         }
         for index in open(&self.windows, now) {
             let watch = &mut self.watches[index];
             if matches!(watch.expect.what, Expectation::Traffic(counted, _) if counted == unit) {
-                watch.counts[host.index()] += 1;
+                watch.counts[host.index()] += count;
             }
         }
     }

@@ -57,6 +57,8 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
             let what = match unit {
                 TrafficUnit::Packets => "UDP packets",
                 TrafficUnit::Connections => "TCP connections",
+                TrafficUnit::SentBytes => "sent bytes",
+                TrafficUnit::ReceivedBytes => "received bytes",
             };
             format!("{} {what} between {from} and {by}", range(0, *max))
         }

@@ -454,6 +454,7 @@ fn verb_with(scenario: &Scenario, verb: &Verb, named: &dyn Fn(&[HostId]) -> Stri
             let to = end(&rule.to);
             format!("link {from} {arrow} {to}: {}", rule.text())
         }
+        Verb::Uplink(rule) => format!("uplink {}: {}", named(&rule.nodes), rule.text()),
         Verb::Dns(answers) => {
             let parts = answers.iter().map(|(name, Answer { result, after })| {
                 let text = match result {

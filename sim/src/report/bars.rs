@@ -13,8 +13,8 @@ use villein_page::Bar;
 
 use crate::describe::words;
 use crate::scenario::{
-    HostFault, HostId, Lasting, Link, LinkProperty, LinkRule, Route, Scenario, Verb, across,
-    one_way,
+    HostFault, HostId, Lasting, Link, LinkProperty, LinkRule, Route, Scenario, Uplink, UplinkRule,
+    Verb, across, one_way,
 };
 use crate::units::{MILLISECOND, TimeExt};
 
@@ -75,13 +75,15 @@ enum Part {
     Node(HostId, Option<usize>),
     Link(Route),
     Property(LinkProperty, Route),
+    /// The uplink of a host.
+    Uplink(HostId),
 }
 
 impl Part {
     const fn node(self) -> Option<HostId> {
         match self {
             Self::Node(host, _) => Some(host),
-            Self::Link(..) | Self::Property(..) => None,
+            Self::Link(..) | Self::Property(..) | Self::Uplink(_) => None,
         }
     }
 
@@ -129,8 +131,8 @@ pub(super) enum Scope {
 pub(super) fn faults(scenario: &Scenario, hosts: &[HostId], scope: Scope) -> Vec<Fault> {
     let has = |host| hosts.contains(&host);
     let concerns = |part| match (part, scope) {
-        (Part::Node(host, _), Scope::Between) => has(host),
-        (Part::Node(..), Scope::Around) => true,
+        (Part::Node(host, _) | Part::Uplink(host), Scope::Between) => has(host),
+        (Part::Node(..) | Part::Uplink(_), Scope::Around) => true,
         (Part::Link(route) | Part::Property(_, route), Scope::Between) => {
             has(route.from) && has(route.to)
         }
@@ -176,6 +178,8 @@ struct Drawn<'a> {
     line: Option<usize>,
     bars: Vec<Item>,
     open: Vec<OpenBar>,
+    /// The current uplinks, by their first host.
+    uplinks: BTreeMap<HostId, Uplink>,
 }
 
 impl<'a> Drawn<'a> {
@@ -194,11 +198,16 @@ impl<'a> Drawn<'a> {
             line: None,
             bars: Vec::new(),
             open: Vec::new(),
+            uplinks: BTreeMap::new(),
         };
         for rule in scenario.link.faulty_rule().iter().chain(&scenario.rules) {
             let text = words::short_verb(scenario, &Verb::Link(rule.clone()));
             let parts = drawn.parts(rule);
             drawn.open(Lane::Link, text, parts);
+        }
+        for rule in &scenario.uplinks {
+            drawn.line = Some(rule.line);
+            drawn.uplink(rule);
         }
         for step in scenario.steps.iter().take_while(|step| step.at < end) {
             (drawn.now, drawn.line) = (step.at, Some(step.line));
@@ -243,6 +252,7 @@ impl<'a> Drawn<'a> {
             }
             Verb::Unstall { nodes, activities } => self.end(stalls(nodes, activities)),
             Verb::Link(rule) => self.link(rule, text),
+            Verb::Uplink(rule) => self.uplink(rule),
             Verb::Rolling(_) => self.mark(Lane::Host(HostFault::Down), text),
             Verb::Dns(_) => self.mark(Lane::Dns, text),
             Verb::Event { .. } | Verb::Run { .. } | Verb::Ask { .. } => {
@@ -307,6 +317,22 @@ impl<'a> Drawn<'a> {
         rule.apply(&mut alone);
         if alone != Link::PERFECT && self.links(rule).any(differs) {
             self.open(Lane::Link, text, self.parts(rule));
+        } else {
+            self.mark(Lane::Link, text);
+        }
+    }
+
+    /// Draws a rule about an uplink. Its bar lasts until the next one. A rule that leaves no rate is a
+    /// mark.
+    fn uplink(&mut self, rule: &UplinkRule) {
+        let text = words::short_verb(self.scenario, &Verb::Uplink(rule.clone()));
+        let parts = || rule.nodes.iter().copied().map(Part::Uplink);
+        self.end(parts());
+        let uplink = self.uplinks.entry(rule.nodes[0]);
+        let uplink = uplink.or_insert(Uplink::UNLIMITED);
+        *uplink = rule.applied_to(*uplink);
+        if uplink.has_rate() {
+            self.open(Lane::Link, text, parts());
         } else {
             self.mark(Lane::Link, text);
         }

@@ -98,6 +98,7 @@ pub(super) fn reply_start(scenario: &Scenario, verb: &Verb) -> Option<String> {
         | Verb::Clock { .. }
         | Verb::Forge { .. }
         | Verb::Link(_)
+        | Verb::Uplink(_)
         | Verb::Dns(_)
         | Verb::Stall { .. }
         | Verb::Unstall { .. } => return None,

@@ -15,6 +15,7 @@ use crate::check::Mismatch;
 use crate::check::expectations::Unmet;
 use crate::describe::words;
 use crate::play::Outcome;
+use crate::results::cause::FullQueue;
 use crate::results::story::{Kind, Occurrence, Story};
 use crate::scenario::{Counted, Expectation, HostId, KeyOperation, Scenario, Standing, Step, Verb};
 use crate::units::{SECOND, Seconds, TimeExt, join};
@@ -24,6 +25,8 @@ use crate::world::ProcessChange;
 const EXPLAINED_MAX: usize = 3;
 const NODES_MAX: usize = 4;
 const FAULTS_MAX: usize = 6;
+/// Maximum number of periods with a full queue.
+const FULL_QUEUES_MAX: usize = 3;
 /// Maximum numbers of replies and warnings of one node.
 const REPLIES_MAX: usize = 3;
 const WARNINGS_MAX: usize = 3;
@@ -135,6 +138,7 @@ impl<'a> Context<'a> {
         for (label, texts) in [
             ("nodes", Vec::from_iter(nodes)),
             ("faults", self.faults()),
+            ("queues", self.full_queues()),
             ("replies", self.replies()),
             ("warnings", self.warnings()),
             ("packets", vec![self.packets()]),
@@ -232,6 +236,24 @@ impl<'a> Context<'a> {
             [] => node.name.clone(),
             _ => format!("{} ({})", node.name, remarks.join(", ")),
         }
+    }
+
+    /// Lists the last periods before the failure in which a queue was full.
+    fn full_queues(&self) -> Vec<String> {
+        let all = &self.outcome.full_queues;
+        let before = &all[..all.partition_point(|it| it.from < self.unmet.divide())];
+        let text = |it: &FullQueue| {
+            format!(
+                "the {} queue of {} was full from {} to {}, and dropped {}",
+                it.direction,
+                words::hosts_or_count(self.scenario, &it.nodes),
+                Seconds::at(it.from),
+                Seconds::at(it.until),
+                words::counted(it.dropped, "packet"),
+            )
+        };
+        let last = &before[before.len().saturating_sub(FULL_QUEUES_MAX)..];
+        last.iter().map(text).collect()
     }
 
     /// Returns the faults that concern the nodes at any time.

@@ -10,6 +10,8 @@ use villein_core::Time;
 use villein_core::keyring::{Key, Keyring};
 use villein_core::wire::{Budget, Envelope, Incoming, Message, Ping};
 
+use crate::scenario::{Direction, HostId};
+
 /// The reason why one member suspects or reports another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureCause {
@@ -50,6 +52,18 @@ impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.packet, self.fault)
     }
+}
+
+/// A period in which the queue of an uplink has dropped packets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FullQueue {
+    /// The hosts behind the uplink.
+    pub(crate) nodes: Vec<HostId>,
+    pub(crate) direction: Direction,
+    /// The times of the first and the last drop.
+    pub(crate) from: Time,
+    pub(crate) until: Time,
+    pub(crate) dropped: usize,
 }
 
 /// The part of a probe that a packet carries.

@@ -63,17 +63,21 @@ pub enum Expectation {
     /// At `by`, each process has handled the user events that it must and none that it must skip,
     /// and each query so far got the responses of the members that its asker could reach.
     Delivered,
-    /// From `from` to `by`, the nodes together send at most this many.
+    /// From `from` to `by`, the nodes together have at most this much traffic.
     Traffic(TrafficUnit, u64),
 }
 
-/// What [`Expectation::Traffic`] counts. Unlike bytes, these do not depend on the encoding or on tags.
+/// What [`Expectation::Traffic`] counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrafficUnit {
     /// Sent datagrams.
     Packets,
     /// Opened TCP connections.
     Connections,
+    /// Sent bytes, with the headers of IP, UDP and TCP.
+    SentBytes,
+    /// The bytes of the packets to the nodes that are not dropped, counted in the same way.
+    ReceivedBytes,
 }
 
 /// The way in which a node lists a member.

@@ -97,6 +97,7 @@ macro_rules! properties {
 
             /// Parses the keys of a rule. The table may have others.
             pub(super) fn read(table: &Table<'_>, names: &Names) -> Parsed<Self> {
+                refuse_rate(table)?;
                 let hosts = |key| table.read(key, |value| names.list(&value, key));
                 Ok(Self {
                     from: hosts("from")?,
@@ -118,6 +119,17 @@ macro_rules! properties {
             }
         }
     };
+}
+
+/// Points to `[[uplink]]` if a link has a key that seems to be about its bandwidth.
+fn refuse_rate(table: &Table<'_>) -> Parsed<()> {
+    let keys = ["rate", "bandwidth", "up", "down", "queue"];
+    match table.entries().iter().find(|(key, _)| keys.contains(&&**key)) {
+        Some((key, value)) => Err(value.error(format!(
+            "a link has no \"{key}\"; to limit the bandwidth, add [[uplink]] with nodes = [\"a\"], up = \"256kbit/s\" and down = \"2Mbit/s\""
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Returns the number of lost datagrams and segments. Cuts and filters make streams repeat segments, too.

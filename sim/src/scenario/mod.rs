@@ -26,6 +26,7 @@ mod node;
 mod parse;
 mod step;
 mod steps;
+mod uplink;
 mod warning;
 pub(crate) mod writer;
 
@@ -45,6 +46,7 @@ pub use parse::{effective, replaced_configs};
 pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Series, Step};
 pub(crate) use step::{HostFault, Lasting, Rolling, Turn, Verb, across, one_way};
 pub use steps::Steps;
+pub(crate) use uplink::{Direction, Uplink, UplinkRule};
 pub(crate) use warning::WarningGroup;
 pub use warning::{Doubt, NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
 
@@ -173,6 +175,8 @@ pub struct Scenario {
     pub link: Link,
     /// Changes of some links. Later rules override earlier ones.
     pub rules: Vec<LinkRule>,
+    /// The uplinks at the start.
+    pub(crate) uplinks: Vec<UplinkRule>,
     /// The steps, sorted by time.
     pub steps: Steps,
     /// The expectations, in the order of the file.

@@ -12,7 +12,7 @@ use villein_core::config::Wire;
 use villein_core::io::Activity;
 use villein_core::types::{JoinTarget, Name};
 
-use super::{HostId, Like, LinkRule};
+use super::{HostId, Like, LinkRule, UplinkRule};
 use crate::faults::{Counter, RequestedFault};
 use crate::scenario::Route;
 use crate::units::Delay;
@@ -214,6 +214,8 @@ pub(crate) enum Verb {
     },
     /// Changes properties of links.
     Link(LinkRule),
+    /// Changes the rates or the queue of an uplink.
+    Uplink(UplinkRule),
     /// Changes the responses of the name server.
     Dns(Vec<(String, Answer)>),
     /// Holds the output of some activities back, which stops them.
@@ -328,6 +330,7 @@ impl Verb {
             | Self::Heal(_)
             | Self::Rolling(_)
             | Self::Link(_)
+            | Self::Uplink(_)
             | Self::Dns(_) => &[],
         }
     }
@@ -372,6 +375,7 @@ impl Verb {
             | Self::Disk { .. }
             | Self::Clock { .. }
             | Self::Link(_)
+            | Self::Uplink(_)
             | Self::Dns(_)
             | Self::Stall { .. }
             | Self::Unstall { .. } => 1,
@@ -412,6 +416,7 @@ impl Verb {
             | Self::Ask { .. }
             | Self::Plug(_)
             | Self::Link(_)
+            | Self::Uplink(_)
             | Self::Dns(_)
             | Self::Unstall { .. } => return None,
         };
@@ -461,6 +466,7 @@ impl Verb {
             | Self::Clock { .. }
             | Self::Forge { .. }
             | Self::Link(_)
+            | Self::Uplink(_)
             | Self::Dns(_)
             | Self::Stall { .. }
             | Self::Unstall { .. } => return None,
@@ -496,6 +502,7 @@ impl Verb {
             | Self::CutOneWay { .. }
             | Self::Heal(_)
             | Self::Link(_)
+            | Self::Uplink(_)
             | Self::Unplug(_)
             | Self::Plug(_) => Category::Links,
             Self::Crash { .. }

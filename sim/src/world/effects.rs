@@ -115,6 +115,10 @@ impl WorldState<'_> {
                     Some(NoEffectReason::SameLinks)
                 }
             }
+            Verb::Uplink(rule) => {
+                let before = self.network.uplinks.before(rule);
+                (rule.applied_to(before) == before).then_some(NoEffectReason::SameLinks)
+            }
             Verb::Cut { .. }
             | Verb::CutOneWay { .. }
             | Verb::Heal(_)
@@ -220,6 +224,7 @@ impl WorldState<'_> {
             | Verb::CutOneWay { .. }
             | Verb::Heal(_)
             | Verb::Link(_)
+            | Verb::Uplink(_)
             | Verb::Unplug(_)
             | Verb::Plug(_)
             | Verb::Crash { .. }

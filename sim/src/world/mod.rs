@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`Schedule`] | the time and the events to come |
 //! | [`Hosts`] | processes, disks and clocks |
-//! | [`Network`] | links, streams, an attacker, and the trail of lost pings |
+//! | [`Network`] | links, uplinks, streams, an attacker, and the trail of lost pings |
 //! | [`PendingCommands`] | the commands that wait for a reply |
 //! | [`Runs`] | the runs of `serf run`, and their handlers |
 //! | [`Inquiries`] | the pings that wait for their result |
@@ -53,6 +53,7 @@ use villein_core::{Contact, Node, Note, Output, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
+use crate::results::cause::FullQueue;
 use crate::results::history::History;
 use crate::results::packet::Packets;
 use crate::results::recordings::Given;
@@ -125,6 +126,7 @@ pub(crate) struct Played {
     /// Number of inputs that the nodes processed.
     pub(crate) inputs: u64,
     pub(crate) links: Links,
+    pub(crate) full_queues: Vec<FullQueue>,
     pub(crate) packets: Packets,
     pub(crate) views: Vec<String>,
     /// Warnings about steps that had no effect or did not end.
@@ -224,6 +226,7 @@ impl<'a> World<'a> {
                 Vec::new()
             },
             packets: self.network.take_packets(),
+            full_queues: self.network.uplinks.full_queues(self.schedule.zero()),
             links: self.network.links,
             warnings: self
                 .warnings
@@ -322,6 +325,9 @@ impl<'a> World<'a> {
             && let Some(event) = self.schedule.next(end)
         {
             self.on_event(event);
+            while let Some((host, unit, bytes)) = self.network.traffic.take() {
+                self.observer.on_traffic(&self.schedule, host, unit, bytes);
+            }
             self.events += 1;
             if self.events.is_multiple_of(EVENTS_PER_TICK) {
                 (self.tick)(self.ticked);
@@ -365,6 +371,7 @@ impl<'a> World<'a> {
                 }
                 self.network.after_segment(sender, &mut self.schedule);
             }
+            WorldEvent::NextRound(sender) => self.network.on_next_round(sender, &mut self.schedule),
             WorldEvent::StreamBroken { connection, error } => {
                 for Arrival { host, input } in self.network.on_broken(connection, error) {
                     self.arrive(host, input);

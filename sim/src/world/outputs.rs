@@ -39,7 +39,7 @@ impl World<'_> {
             Output::Stream { id, action, .. } => {
                 if let StreamAction::Connect(_) = action {
                     self.observer
-                        .on_traffic(&self.schedule, host, TrafficUnit::Connections);
+                        .on_traffic(&self.schedule, host, TrafficUnit::Connections, 1);
                 } else if let StreamAction::Write(bytes) = &action {
                     let is_open = self.network.has_stream(host, id);
                     self.observer

@@ -184,6 +184,7 @@ impl WorldState<'_> {
         }
         let node = &self.scenario.nodes[host.index()];
         let is_good = |link: &Link| is_good(link, node) && filters.contains(&link.block);
+        let (uplinks, now) = (&self.network.uplinks, self.schedule.now());
         let since = [
             here.steady_since()?,
             there.steady_since()?,
@@ -192,11 +193,13 @@ impl WorldState<'_> {
             there.keys_since(),
             links.good_since(Route::new(host, other), is_good)?,
             links.good_since(Route::new(other, host), is_good)?,
+            uplinks.clear_since(Route::new(host, other), now)?,
+            uplinks.clear_since(Route::new(other, host), now)?,
         ];
         if self.is_forced_out(there.name()) {
             return None;
         }
-        Some(self.schedule.now().since(since.into_iter().max()?))
+        Some(now.since(since.into_iter().max()?))
     }
 
     /// Returns the time for which streams have passed between two undisturbed processes.

@@ -42,6 +42,8 @@ pub(crate) enum WorldEvent {
     },
     /// The oldest segment that this end of a stream has sent may arrive.
     Segment(Endpoint),
+    /// The congestion window of this end of a stream opens again.
+    NextRound(Endpoint),
     /// Both ends of a stream receive an error.
     StreamBroken {
         connection: ConnectionId,

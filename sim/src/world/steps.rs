@@ -59,6 +59,7 @@ impl World<'_> {
             Verb::Heal(None) => self.network.links.heal_all(),
             Verb::Heal(Some(groups)) => self.network.links.heal(across(groups)),
             Verb::Link(rule) => self.network.links.add_rule(rule),
+            Verb::Uplink(rule) => self.network.uplinks.apply(rule),
             Verb::Dns(answers) => self.network.set_names(answers),
             Verb::Unplug(nodes) => {
                 self.hosts.disturb(nodes, now);

@@ -223,6 +223,7 @@ fn link_changes(scenario: &Scenario) -> Vec<LinkChange> {
             | Verb::Disk { .. }
             | Verb::Clock { .. }
             | Verb::Forge { .. }
+            | Verb::Uplink(_)
             | Verb::Dns(_)
             | Verb::Stall { .. }
             | Verb::Unstall { .. } => {}

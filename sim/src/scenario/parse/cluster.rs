@@ -22,6 +22,7 @@ use super::{Names, agent_config, expand, expects, moves, pasted, steps, tunables
 use crate::scenario::addresses::PORT;
 use crate::scenario::agent_config::{conflicts, ignored};
 use crate::scenario::link::links;
+use crate::scenario::uplink;
 use crate::scenario::{
     EDITIONS, Edition, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario,
     Selection, Start, Stateful, Steps, Warning, addr, host_at,
@@ -147,6 +148,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         .read("link", |value| links(&value, &names))?
         .unwrap_or((Link::PERFECT, Vec::new()));
     LinkRule::read(set, &names)?.set_in(&mut link, &mut rules, nodes.len());
+    let uplinks = root.read("uplink", |value| uplink::uplinks(&value, &names))?;
     let mut scenario = Scenario {
         file: file.to_owned(),
         title: run.text("title")?.unwrap_or_default(),
@@ -164,6 +166,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         nodes,
         link,
         rules,
+        uplinks: uplinks.unwrap_or_default(),
         steps: Steps::default(),
         expects: Vec::new(),
         doubts: BTreeSet::new(),
@@ -173,6 +176,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     scenario.steps = steps::steps(&root, &names, &scenario)?;
     scenario.expects = expects::expects(&root, &names, &scenario)?;
     root.finish()?;
+    uplink::check_groups(source, &scenario)?;
     moves::assign_addresses(source, &mut scenario)?;
     scenario.doubts = doubtful_names(&scenario);
     scenario.doubts.extend(source.warnings());
@@ -195,7 +199,7 @@ fn repeated_section(line: &str) -> Option<String> {
         .strip_prefix('[')?
         .strip_suffix(']')?
         .trim_matches(['[', ']']);
-    let is_list = ["node", "link", "step", "expect"].contains(&name);
+    let is_list = ["node", "link", "uplink", "step", "expect"].contains(&name);
     is_list.then(|| format!("to have several sections of this kind, begin each with [[{name}]]"))
 }
 

@@ -271,6 +271,8 @@ fn traffic(value: &Value<'_>) -> Parsed<Vec<Expectation>> {
     for (key, unit) in [
         ("max_packets", TrafficUnit::Packets),
         ("max_connections", TrafficUnit::Connections),
+        ("max_bytes", TrafficUnit::SentBytes),
+        ("max_received_bytes", TrafficUnit::ReceivedBytes),
     ] {
         if let Some(max) = table.number(key, 0, i64::MAX)? {
             limits.push(Expectation::Traffic(unit, max));
@@ -278,7 +280,8 @@ fn traffic(value: &Value<'_>) -> Parsed<Vec<Expectation>> {
     }
     table.finish()?;
     if limits.is_empty() {
-        return Err(value.error("traffic needs max_packets or max_connections"));
+        return Err(value
+            .error("traffic needs max_packets, max_connections, max_bytes or max_received_bytes"));
     }
     Ok(limits)
 }

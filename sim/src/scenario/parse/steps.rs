@@ -12,7 +12,8 @@ use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
 use super::{Names, budget, commands, moves, restarts};
 use crate::scenario::{
-    Answer, DiskFault, Doubt, HostId, LinkRule, Scenario, Series, Step, Steps, Verb, addr,
+    Answer, DiskFault, Doubt, HostId, LinkRule, Scenario, Series, Step, Steps, UplinkRule, Verb,
+    addr,
 };
 use crate::units::{Delay, Seconds, duration, join, signed_nanos, time};
 
@@ -83,6 +84,7 @@ const VERBS: &[(&str, Form)] = &[
     ("wall_clock", Keys(wall_clock)),
     ("forge", Keys(forge)),
     ("link", Keys(link)),
+    ("uplink", Keys(uplink)),
     ("dns", Any(dns)),
     ("stall", NodesOrKeys(stall)),
     ("unstall", NodesOrKeys(unstall)),
@@ -294,6 +296,10 @@ fn forge(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
 
 fn link(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     LinkRule::read(table, names).map(Verb::Link)
+}
+
+fn uplink(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
+    UplinkRule::read(table, names).map(Verb::Uplink)
 }
 
 fn stall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names) -> Parsed<Verb> {

@@ -30,6 +30,7 @@ impl Baseline {
         let mut variant = scenario.clone();
         if self.network {
             (variant.link, variant.rules) = (Link::PERFECT, Vec::new());
+            variant.uplinks.clear();
         }
         let is_spare = |host: &HostId| scenario.nodes[host.index()].down;
         variant.steps.retain(|step| match &step.verb {

@@ -245,6 +245,7 @@ fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<Action> {
         | Verb::CutOneWay { .. }
         | Verb::Heal(_)
         | Verb::Link(_)
+        | Verb::Uplink(_)
         | Verb::Rolling(_) => all(ActionKind::Network),
         Verb::Crash { .. }
         | Verb::Move { .. }
@@ -323,6 +324,7 @@ impl State {
             | Verb::Disk { .. }
             | Verb::Clock { .. }
             | Verb::Forge { .. }
+            | Verb::Uplink(_)
             | Verb::Dns(_) => {}
         }
     }

@@ -398,7 +398,7 @@ impl Shrinker<'_> {
                 // `join = ["a"]` in a step, or `like = "serf-0.9"` of a node.
                 [.., key] if is_unmet_expectation && ROLES.contains(&key) => continue,
                 // All of `[link]`, its `loss = "5%"`, or one entry of `[[link]]`.
-                ["link"] | ["link", _] => true,
+                ["link" | "uplink"] | ["link" | "uplink", _] => true,
                 // A `[[node]]` that has only `name = "a"` left has no effect.
                 ["node", _] => self.document.parts(&path).len() == 1,
                 // `[cluster]` stays, and the recursion tries its keys.

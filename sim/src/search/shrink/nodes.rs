@@ -31,7 +31,7 @@ impl Removal<'_> {
             return false;
         }
         self.recount(document);
-        for section in ["node", "link", "step", "expect"] {
+        for section in ["node", "link", "uplink", "step", "expect"] {
             let Some(list) = document.root.get_mut(section) else {
                 continue;
             };

@@ -360,6 +360,7 @@ fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
         | Verb::Clock { .. }
         | Verb::Forge { .. }
         | Verb::Link(_)
+        | Verb::Uplink(_)
         | Verb::Dns(_)
         | Verb::Unstall { .. } => false,
     };

@@ -19,6 +19,7 @@ use villein_core::time::nanos;
 
 use super::past::Past;
 use super::trail::LossCause;
+use super::uplinks::{Bottleneck, Wait};
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
 use crate::scenario::{HostId, Link, LinkProperty, LinkRule, Route, Separation, Stateful};
@@ -64,6 +65,8 @@ pub(super) struct Fate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flight {
     pub(super) travel_time: Duration,
+    /// The queue in which it spends most of that time, if it does.
+    pub(super) held_in: Option<Bottleneck>,
     is_corrupted: bool,
     is_truncated: bool,
 }
@@ -73,6 +76,18 @@ impl Fate {
         Self {
             original: Err(cause),
             duplicate: None,
+        }
+    }
+
+    /// Returns the fate of a datagram that also waits in a queue.
+    pub(super) fn after(self, wait: Wait) -> Self {
+        Self {
+            original: self.original.map(|flight| Flight {
+                travel_time: flight.travel_time + wait.time,
+                held_in: (wait.time > flight.travel_time).then_some(wait.at),
+                ..flight
+            }),
+            duplicate: self.duplicate.map(|time| time + wait.time),
         }
     }
 
@@ -188,6 +203,7 @@ impl Links {
         } else {
             Ok(Flight {
                 travel_time: self.travel_time(&link, now, faults),
+                held_in: None,
                 is_corrupted: link.corrupt.happens(&mut self.draw),
                 is_truncated: link.truncate.happens(&mut self.draw),
             })

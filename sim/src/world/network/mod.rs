@@ -1,9 +1,10 @@
 //! The network between the hosts. This file sends datagrams and answers name lookups.
 //!
 //! A datagram first finds its receiver, perhaps behind a gateway (`nat.rs`). Its link then draws its
-//! fate (`links.rs`), and its arrival is scheduled. `streams.rs` builds TCP on the same links, and
-//! `attacker.rs` adds packets of its own. Three files only remember: `past.rs` since when a link has
-//! been good, `trail.rs` which pings were lost, and `capture.rs` the packet trace.
+//! fate (`links.rs`), it waits in the queues on its way (`uplinks.rs`), and its arrival is scheduled.
+//! `streams.rs` builds TCP on the same links, with `window.rs` for congestion, and `attacker.rs` adds
+//! packets of its own. Four files only remember: `past.rs` since when a link has been good, `trail.rs`
+//! which pings were lost, `traffic.rs` the bytes, and `capture.rs` the packet trace.
 //!
 //! The network is perfect until [`Network::begin`], so that a cluster can always form.
 
@@ -13,7 +14,10 @@ mod links;
 mod nat;
 mod past;
 mod streams;
+mod traffic;
 mod trail;
+mod uplinks;
+mod window;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,7 +30,9 @@ use self::attacker::Attacker;
 use self::capture::Capture;
 use self::links::Fate;
 use self::streams::Streams;
+use self::traffic::{Traffic, datagram_bytes};
 use self::trail::{LossCause, Trail};
+use self::uplinks::Uplinks;
 use crate::faults::Faults;
 use crate::results::cause::FailureCause;
 use crate::results::packet::Packets;
@@ -51,6 +57,8 @@ pub(crate) struct Arrival {
 pub(crate) struct Network<'a> {
     scenario: &'a Scenario,
     pub(crate) links: Links,
+    pub(crate) uplinks: Uplinks,
+    pub(crate) traffic: Traffic,
     streams: Streams,
     /// Responses of the name server.
     names: BTreeMap<String, Answer>,
@@ -71,6 +79,8 @@ impl<'a> Network<'a> {
         Self {
             scenario,
             links: Links::new(seed, scenario.nodes.len(), Link::PERFECT),
+            uplinks: Uplinks::new(scenario),
+            traffic: Traffic::default(),
             streams: Streams::default(),
             names: BTreeMap::new(),
             attacker: Attacker::new(scenario, seed),
@@ -89,6 +99,10 @@ impl<'a> Network<'a> {
             self.links.track_flows();
         }
         self.links.begin(self.scenario.link, &self.scenario.rules);
+        for rule in &self.scenario.uplinks {
+            self.uplinks.apply(rule);
+        }
+        self.traffic = Traffic::new(self.scenario);
     }
 
     /// Remembers lost pings and acks from now on, for [`Self::explain`].
@@ -187,6 +201,8 @@ impl<'a> Network<'a> {
         hosts: &Hosts<'_>,
         schedule: &mut Schedule,
     ) {
+        let size = datagram_bytes(bytes.len());
+        self.traffic.on_sent(from, size);
         let Some(receiver) = self.receiver(to) else {
             self.faults.undeliverable += 1;
             if let Some(capture) = self.capture() {
@@ -207,7 +223,8 @@ impl<'a> Network<'a> {
             self.faults.undeliverable += 1;
             Fate::lost(LossCause::Moved)
         } else {
-            self.links.packet(route, bytes.len(), now, &mut self.faults)
+            let fate = self.links.packet(route, bytes.len(), now, &mut self.faults);
+            self.enqueue(fate, route, size, now)
         };
         self.note_datagram(route, activity, &bytes, &fate, hosts, schedule);
         let source = hosts[from].address();
@@ -217,11 +234,28 @@ impl<'a> Network<'a> {
             bytes,
         };
         if let Some(travel_time) = fate.duplicate {
+            self.traffic.on_received(receiver, size);
             schedule.push(travel_time, packet(bytes.clone()));
         }
         if let Ok(flight) = fate.original {
+            self.traffic.on_received(receiver, size);
             self.links.damage(flight, &mut bytes, &mut self.faults);
             schedule.push(flight.travel_time, packet(bytes));
+        }
+    }
+
+    /// Returns the fate of a datagram after the queues on its route.
+    fn enqueue(&mut self, fate: Fate, route: Route, size: u64, now: Time) -> Fate {
+        if !self.uplinks.limits(route) || fate.original.is_err() {
+            return fate;
+        }
+        match self.uplinks.enqueue(route, size, now) {
+            Ok(None) => fate,
+            Ok(Some(wait)) => fate.after(wait),
+            Err(bottleneck) => {
+                self.faults.queue_drops += 1;
+                Fate::lost(LossCause::FullQueue(bottleneck))
+            }
         }
     }
 

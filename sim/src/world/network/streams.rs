@@ -9,9 +9,12 @@
 //! receive a timeout. A handshake has the times of the edition.
 //! Corruption does not affect streams, because TCP has a checksum.
 //!
+//! On a route with a rate, a segment first waits for the congestion window (`window.rs`), and then in
+//! the queues of the uplinks. If one of them drops it, it stays unsent until the next round.
+//!
 //! Invariants:
 //! - Segments arrive in order. Only the oldest one of a queue has an event in the schedule.
-//! - A connection is forgotten once both ends are closed and nothing is in flight.
+//! - A connection is forgotten once both ends are closed and nothing is unsent or in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -21,7 +24,9 @@ use villein_core::Time;
 use villein_core::io::{StreamAction, StreamError, StreamEvent, StreamId};
 
 use super::capture::Refusal;
+use super::traffic::{SEGMENT_PAYLOAD, ack_bytes, segment_bytes};
 use super::trail::LossCause;
+use super::window::Window;
 use super::{Arrival, Network};
 use crate::scenario::{Address, Edition, HostId, LinkProperty, Route, addr};
 use crate::world::hosts::{Down, Hosts, Inbound};
@@ -76,6 +81,11 @@ struct End {
     /// The id that its process knows. That of a server is 0 until it has accepted the stream.
     id: StreamId,
     state: State,
+    /// The segments that wait for `window`, oldest first.
+    unsent: VecDeque<Segment>,
+    window: Window,
+    /// The time of the last event that was scheduled for `unsent`.
+    next_round: Time,
     /// The segments that this end has sent and that have not arrived, oldest first.
     in_flight: VecDeque<InFlight>,
     /// The latest time at which one of its segments was due. No later one may overtake it.
@@ -123,6 +133,17 @@ impl Segment {
         }
     }
 
+    /// Returns its size on the wire, and that of the acknowledgements that answer only it.
+    fn sizes(&self) -> (u64, u64) {
+        match self {
+            Self::Data(bytes) => (segment_bytes(bytes.len()), ack_bytes(bytes.len())),
+            Self::Fin => (segment_bytes(0), segment_bytes(0)),
+            Self::Syn | Self::SynAck | Self::Refuse | Self::Ack | Self::Rst => {
+                (segment_bytes(0), 0)
+            }
+        }
+    }
+
     /// Returns the times between its retransmissions. Each repeated `Syn` gets a new answer.
     const fn timeouts(&self, edition: &Edition) -> &'static [u64] {
         match self {
@@ -154,6 +175,9 @@ impl End {
             address,
             id,
             state: State::Opening,
+            unsent: VecDeque::new(),
+            window: Window::NEW,
+            next_round: Time::ZERO,
             in_flight: VecDeque::new(),
             last_due: Time::ZERO,
             retransmissions: 0,
@@ -222,6 +246,10 @@ impl Streams {
             return;
         };
         end.state = state;
+        if state == State::Gone {
+            end.unsent.clear();
+            end.window = Window::NEW;
+        }
         let key = (end.host, end.id);
         // A later process on the host can have a stream with the same id.
         if self.usable.get(&key) == Some(&endpoint) {
@@ -256,7 +284,8 @@ impl Streams {
     }
 
     fn forget_if_over(&mut self, id: ConnectionId) {
-        let is_done = |end: &End| end.is_closed() && end.in_flight.is_empty();
+        let is_done =
+            |end: &End| end.is_closed() && end.unsent.is_empty() && end.in_flight.is_empty();
         if let Some(Connection { client, server }) = self.connections.get(&id)
             && is_done(client)
             && is_done(server)
@@ -379,11 +408,18 @@ impl Network<'_> {
         Some((host, hosts[host].address()))
     }
 
-    /// Splits written bytes at random places, so that the reader meets every possible boundary.
+    /// Splits written bytes at random places, so that the reader meets every possible boundary. A queue
+    /// gets segments of their real size instead.
     fn write(&mut self, sender: Endpoint, bytes: &[u8], schedule: &mut Schedule) {
+        let route = self.streams.route(sender);
+        let has_rate = route.is_some_and(|route| self.uplinks.limits(route));
         let mut rest = bytes;
         while !rest.is_empty() {
-            let length = self.links.segment_length(rest.len().min(READ_BYTES));
+            let length = if has_rate {
+                rest.len().min(SEGMENT_PAYLOAD)
+            } else {
+                self.links.segment_length(rest.len().min(READ_BYTES))
+            };
             self.send_segment(sender, Segment::Data(rest[..length].into()), schedule);
             rest = &rest[length..];
         }
@@ -402,6 +438,69 @@ impl Network<'_> {
         if matches!(segment, Segment::Data(_)) && self.links.resets(route) {
             return self.break_off(sender.connection, StreamError::Reset, schedule);
         }
+        let Some(end) = self.streams.end(sender) else {
+            return;
+        };
+        if self.uplinks.limits(route) || !end.unsent.is_empty() {
+            end.unsent.push_back(segment);
+            self.send_round(sender, route, schedule);
+        } else {
+            self.transmit(sender, route, segment, Duration::ZERO, schedule);
+        }
+    }
+
+    /// Continues with the unsent segments of an end.
+    pub(crate) fn on_next_round(&mut self, sender: Endpoint, schedule: &mut Schedule) {
+        if let Some(route) = self.streams.route(sender) {
+            self.send_round(sender, route, schedule);
+        }
+    }
+
+    /// Sends the unsent segments of an end, as far as its window and the queues allow.
+    fn send_round(&mut self, sender: Endpoint, route: Route, schedule: &mut Schedule) {
+        let now = schedule.now();
+        while let Some(end) = self.streams.end(sender)
+            && !end.unsent.is_empty()
+        {
+            if let Some(at) = end.window.closed_until(now) {
+                if std::mem::replace(&mut end.next_round, at) != at {
+                    schedule.push_at(at, WorldEvent::NextRound(sender));
+                }
+                return;
+            }
+            let (size, ack_size) = end.unsent[0].sizes();
+            let Ok(wait) = self.uplinks.enqueue(route, size, now) else {
+                self.faults.queue_drops += 1;
+                self.traffic.on_sent(route.from, size);
+                let timeouts = end.unsent[0].timeouts(self.scenario.edition);
+                if end.window.on_drop(now, timeouts).is_err() {
+                    return self.break_off(sender.connection, StreamError::TimedOut, schedule);
+                }
+                continue;
+            };
+            // A dropped acknowledgement does no harm, because the next one replaces it.
+            let ack_wait = self.uplinks.enqueue(route.reversed(), ack_size, now);
+            let [wait, ack_wait] = [wait, ack_wait.unwrap_or_default()]
+                .map(|wait| wait.map_or(Duration::ZERO, |it| it.time));
+            let delays = [route, route.reversed()].map(|it| self.links.link(it).delay.mean());
+            end.window
+                .on_sent(now, wait + ack_wait + delays[0] + delays[1]);
+            if let Some(segment) = end.unsent.pop_front() {
+                self.transmit(sender, route, segment, wait, schedule);
+            }
+        }
+    }
+
+    /// Puts a segment on its link, after a `wait` in the queues.
+    fn transmit(
+        &mut self,
+        sender: Endpoint,
+        route: Route,
+        segment: Segment,
+        wait: Duration,
+        schedule: &mut Schedule,
+    ) {
+        self.traffic.on_sent(route.from, segment.sizes().0);
         let timeouts = segment.timeouts(self.scenario.edition);
         let travel_time = self
             .links
@@ -409,7 +508,7 @@ impl Network<'_> {
         let Some(end) = self.streams.end(sender) else {
             return;
         };
-        let due = end.last_due.max(schedule.now() + travel_time);
+        let due = end.last_due.max(schedule.now() + wait + travel_time);
         end.last_due = due;
         end.in_flight.push_back(InFlight { due, segment });
         self.streams.schedule(sender, schedule);
@@ -450,6 +549,10 @@ impl Network<'_> {
         let end = self.streams.end(sender)?;
         end.retransmissions = 0;
         let segment = end.in_flight.pop_front()?.segment;
+        let (size, ack_size) = segment.sizes();
+        self.traffic.on_received(route.to, size);
+        self.traffic.on_sent(route.to, ack_size);
+        self.traffic.on_received(route.from, ack_size);
         self.receive(sender.peer(), route, segment, hosts, schedule)
     }
 
@@ -559,7 +662,7 @@ impl Network<'_> {
             // Nobody reads the data. One reset in flight answers all of it.
             Segment::Data(_) => {
                 let last_sent = end.in_flight.back().map(|last| &last.segment);
-                if !matches!(last_sent, Some(Segment::Rst)) {
+                if !matches!(end.unsent.back().or(last_sent), Some(Segment::Rst)) {
                     self.send_segment(receiver, Segment::Rst, schedule);
                 }
                 None
@@ -608,8 +711,10 @@ impl Network<'_> {
         else {
             return;
         };
-        client.in_flight.clear();
-        server.in_flight.clear();
+        for end in [client, server] {
+            end.unsent.clear();
+            end.in_flight.clear();
+        }
         // The error is delivered later, because this can run while the outputs of one end are being
         // performed.
         schedule.push(

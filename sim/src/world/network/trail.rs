@@ -15,6 +15,7 @@ use villein_core::{Activity, Time};
 
 use super::capture;
 use super::links::Fate;
+use super::uplinks::Bottleneck;
 use crate::describe::words;
 use crate::results::cause::{FailureCause, Probe, Sniffer};
 use crate::scenario::{HostId, LinkProperty, LinkRule, Route, Scenario, Step, Verb};
@@ -60,6 +61,10 @@ pub(super) enum LossCause {
     Damaged(LinkProperty),
     /// It travels for more than half of the probe timeout.
     Late,
+    /// The same, mostly because it waits in this queue.
+    LongQueue(Bottleneck),
+    /// This queue has dropped it.
+    FullQueue(Bottleneck),
     NoProcess,
     Paused,
     /// The activity that reads it is stalled.
@@ -328,9 +333,8 @@ impl LossCause {
         let lost = fate.cause().filter(|_| fate.duplicate.is_none());
         let probe_timeout = sender.config().swim.probe_timeout;
         // Half of the timeout remains for the other direction.
-        let is_late = fate
-            .original
-            .is_ok_and(|flight| flight.travel_time > probe_timeout / 2);
+        let flight = fate.original.ok();
+        let late = flight.filter(|flight| flight.travel_time > probe_timeout / 2);
         if let Some(cause) = Self::unread(receiver, Activity::Receiver) {
             Some(cause)
         } else if lost.is_some_and(Self::is_certain) {
@@ -339,8 +343,8 @@ impl LossCause {
             Some(Self::Rejected(mismatch))
         } else if lost.is_some() {
             lost
-        } else if is_late {
-            Some(Self::Late)
+        } else if let Some(flight) = late {
+            Some(flight.held_in.map_or(Self::Late, Self::LongQueue))
         } else if receiver.is_slow() || hosts[route.from].is_slow() {
             Some(Self::Slow)
         } else {
@@ -360,18 +364,26 @@ impl LossCause {
     const fn is_certain(self) -> bool {
         !matches!(
             self,
-            Self::Dropped(LinkProperty::Loss) | Self::Damaged(_) | Self::Late | Self::Slow
+            Self::Dropped(LinkProperty::Loss)
+                | Self::Damaged(_)
+                | Self::Late
+                | Self::LongQueue(_)
+                | Self::FullQueue(_)
+                | Self::Slow
         )
     }
 
     const fn outcome(self) -> &'static str {
         match self {
-            Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped | Self::Moved => {
-                "was lost"
-            }
+            Self::Cut
+            | Self::Unplugged
+            | Self::Dropped(_)
+            | Self::FullQueue(_)
+            | Self::Unmapped
+            | Self::Moved => "was lost",
             Self::Rejected(_) => "was rejected",
             Self::Damaged(_) => "was damaged",
-            Self::Late | Self::Slow => "was delayed",
+            Self::Late | Self::LongQueue(_) | Self::Slow => "was delayed",
             Self::NoProcess => "got no reply",
             Self::Paused | Self::Stalled(_) => "was not read",
         }
@@ -394,6 +406,8 @@ impl LossCause {
         let text = match self {
             Self::Dropped(property) | Self::Damaged(property) => format!("{property} in [link]"),
             Self::Late => "delays in [link]".to_owned(),
+            Self::LongQueue(queue) => return queue_origin(scenario, at, queue, "long"),
+            Self::FullQueue(queue) => return queue_origin(scenario, at, queue, "full"),
             Self::Unmapped => format!("nat of {}", scenario.name(route.to)),
             Self::NoProcess => "it shut down, or was never started".to_owned(),
             Self::Rejected(Incompatibility::Label) => "different labels".to_owned(),
@@ -440,6 +454,8 @@ impl LossCause {
             Self::Slow | Self::Moved | Self::Unmapped | Self::Rejected(_) => {
                 past.iter().rfind(is_cause)
             }
+            // The traffic fills a queue, and no single step.
+            Self::LongQueue(_) | Self::FullQueue(_) => None,
         }
     }
 
@@ -488,6 +504,7 @@ impl LossCause {
             | Verb::Disk { .. }
             | Verb::Clock { .. }
             | Verb::Forge { .. }
+            | Verb::Uplink(_)
             | Verb::Dns(_)
             | Verb::Unstall { .. } => false,
         }
@@ -527,6 +544,7 @@ impl LossCause {
             | Verb::Disk { .. }
             | Verb::Clock { .. }
             | Verb::Forge { .. }
+            | Verb::Uplink(_)
             | Verb::Dns(_)
             | Verb::Stall { .. } => false,
         }
@@ -549,6 +567,33 @@ impl LossCause {
 
     fn is_stall_of(self, activities: &[Activity]) -> bool {
         matches!(self, Self::Stalled(reader) if activities.contains(&reader))
+    }
+}
+
+/// Describes a queue that is `long` or `full`, with the last rule up to `at` about its uplink.
+fn queue_origin(scenario: &Scenario, at: Time, queue: Bottleneck, state: &str) -> Origin {
+    let initial = scenario.uplinks.iter().map(|rule| (Time::ZERO, rule));
+    let past = scenario.steps.iter().take_while(|step| step.at <= at);
+    let stepped = past.filter_map(|step| match &step.verb {
+        Verb::Uplink(rule) => Some((step.at, rule)),
+        _ => None,
+    });
+    let rules = initial.chain(stepped);
+    let last = rules
+        .filter(|(_, it)| it.nodes.contains(&queue.host))
+        .last();
+    let (since, rule) = last.expect("a rule has created the uplink");
+    let text = format!(
+        "the {state} {} queue of {} (line {})",
+        queue.direction,
+        words::hosts_or_count(scenario, &rule.nodes),
+        rule.line
+    );
+    Origin {
+        since,
+        abbreviated: text.clone(),
+        text,
+        is_shutdown: false,
     }
 }
 

@@ -345,7 +345,7 @@ impl<'a> Observer<'a> {
         if let Some(meter) = &mut self.meter {
             meter.datagram(activity, bytes);
         }
-        self.on_traffic(schedule, host, TrafficUnit::Packets);
+        self.on_traffic(schedule, host, TrafficUnit::Packets, 1);
         let most = self.scenario.nodes[host.index()].swim.packet_bytes + CHECKSUM;
         let checked = self.checkers.datagram(bytes.len(), most);
         if checked.is_err() && !may_be_large() {
@@ -356,9 +356,16 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Counts a packet or a connection for the expectations.
-    pub(crate) fn on_traffic(&mut self, schedule: &Schedule, host: HostId, unit: TrafficUnit) {
-        self.judge.on_traffic(schedule.scenario_time(), host, unit);
+    /// Counts packets, connections or bytes for the expectations.
+    pub(crate) fn on_traffic(
+        &mut self,
+        schedule: &Schedule,
+        host: HostId,
+        unit: TrafficUnit,
+        count: u64,
+    ) {
+        self.judge
+            .on_traffic(schedule.scenario_time(), host, unit, count);
     }
 
     /// Records a write to a stream. `is_open` is `false` if the stream has ended meanwhile.

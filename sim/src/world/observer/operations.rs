@@ -108,6 +108,7 @@ fn was_held_up(world: WorldState<'_>) -> bool {
         || world.scenario.has_model()
         || is_slow(&world.scenario.link)
         || world.scenario.link_rules().any(is_slowed_by)
+        || world.scenario.uplink_rules().next().is_some()
 }
 
 /// Returns the members that an asker lists as live. The model of HashiCorp's agent promises nothing.
