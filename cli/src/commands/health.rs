@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser};
 use serde_json::{Value, json};
 use villein::internal::os::console::escape_line;
-use villein_core::{Cause, Contact, faults, go};
+use villein_core::{Cause, Contact, Profile, SwimConfig, faults, go};
 use villein_daemon::EVENTS_WAITING_MAX;
 use villein_daemon::rpc_protocol::{Member, Request, Stats};
 
@@ -182,8 +182,7 @@ struct Answer {
 impl Answer {
     /// Returns a number of the section `serf`, or 0 if it is missing.
     fn number(&self, name: &str) -> u64 {
-        let value = statistic(&self.stats, "serf", name);
-        value.and_then(|it| lossy(it).parse().ok()).unwrap_or(0)
+        number(&self.stats, "serf", name).unwrap_or(0)
     }
 
     /// Returns the number of members that have not left.
@@ -274,7 +273,11 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
             "this agent announces {address}, and so does {other}: correct advertise or interface on one of them"
         ));
     }
+    let late = late_acks(stats);
     if sign("no_answers").is_some() {
+        if late.is_some() {
+            return late;
+        }
         return Some(format!(
             "no member answers this agent's pings: a firewall may block UDP, or its advertised address {address} may be wrong. Run 'serf why'"
         ));
@@ -288,10 +291,33 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
     if silent <= max_silent {
         return None;
     }
+    if number(stats, "late_acks", "silent") == Some(silent) {
+        return late;
+    }
     let names = sign("silent_members").unwrap_or_default();
     Some(format!(
         "this agent's UDP pings to {names} get no direct answer: a firewall may block them, or an advertised address may be wrong. Run 'serf why'"
     ))
+}
+
+/// Describes the members whose acks arrive, but too late for a probe.
+fn late_acks(stats: &Stats) -> Option<String> {
+    let names = lossy(statistic(stats, "late_acks", "members")?);
+    let round_trip = number(stats, "late_acks", "round_trip_ms")?;
+    let timeout = number(stats, "late_acks", "probe_timeout_ms")?;
+    let wan_timeout = SwimConfig::new(Profile::Wan).probe_timeout;
+    let advice = if Duration::from_millis(timeout) < wan_timeout {
+        "if the link is that slow, use the wan profile on all members"
+    } else {
+        "the link may be congested. Run 'serf why'"
+    };
+    Some(format!(
+        "acks from {names} take up to {round_trip} ms, but the probe timeout is {timeout} ms: {advice}"
+    ))
+}
+
+fn number(stats: &Stats, section: &str, key: &str) -> Option<u64> {
+    lossy(statistic(stats, section, key)?).parse().ok()
 }
 
 /// Describes why events wait too long for their handlers, or are dropped.
@@ -356,10 +382,13 @@ fn judge(answer: &Answer, checks: Checks) -> Assessment {
         };
     }
     let problems = warnings(answer, checks);
+    // Late acks alone are no warning, because the cluster works.
+    let hint = late_acks(&answer.stats).filter(|hint| !problems.contains(hint));
+    let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
     if !problems.is_empty() {
         return Assessment {
             state: State::Warning,
-            line: problems.join("; "),
+            line: problems.join("; ") + &hint,
         };
     }
     // An agent that does not report its contact (HashiCorp's, or Villein before 0.2.2) does not
@@ -376,7 +405,7 @@ fn judge(answer: &Answer, checks: Checks) -> Assessment {
     let score = answer.number("health_score");
     Assessment {
         state: State::Ok,
-        line: format!("{members} members, {failed} failed, health score {score}"),
+        line: format!("{members} members, {failed} failed, health score {score}{hint}"),
     }
 }
 
@@ -515,12 +544,21 @@ mod tests {
     /// Returns the result for a cluster of `members` whose agent shows these signs of a bad
     /// network.
     fn unreached_with(members: &str, signs: &[(&str, &str)]) -> (State, String) {
+        unreached_and_late(members, signs, &[])
+    }
+
+    fn unreached_and_late(
+        members: &str,
+        signs: &[(&str, &str)],
+        late: &[(&str, &str)],
+    ) -> (State, String) {
         let pair =
             |&(key, value): &(&str, &str)| (key.as_bytes().to_vec(), value.as_bytes().to_vec());
         let signs = [&[("address", "10.0.0.6:7946")][..], signs].concat();
         let sections = [
             ("serf", vec![("members", members)]),
             ("reachability", signs),
+            ("late_acks", late.to_vec()),
         ];
         let stats = sections
             .map(|(name, entries)| (name.as_bytes().to_vec(), entries.iter().map(pair).collect()));
@@ -569,6 +607,28 @@ mod tests {
         }
         let (state, line) = unreached_with("7", &[("silent", "1"), ("silent_members", "b")]);
         assert_eq!(state, State::Ok, "one is allowed: {line}");
+    }
+
+    #[test]
+    fn late_acks_point_to_the_wan_profile_and_keep_the_state() {
+        let silent = [("silent", "2"), ("silent_members", "b, c")];
+        for (signs, late_and_silent, wanted, blames_firewall) in [
+            (&[][..], "0", State::Ok, false),
+            (&[("no_answers", "true")], "0", State::Warning, false),
+            (&silent, "2", State::Warning, false),
+            (&silent, "1", State::Warning, true),
+        ] {
+            let late = [
+                ("members", "b"),
+                ("silent", late_and_silent),
+                ("round_trip_ms", "1200"),
+                ("probe_timeout_ms", "500"),
+            ];
+            let (state, line) = unreached_and_late("7", signs, &late);
+            assert_eq!(state, wanted, "{line}");
+            assert_eq!(line.matches("wan profile").count(), 1, "{line}");
+            assert_eq!(line.contains("firewall"), blames_firewall, "{line}");
+        }
     }
 
     #[test]

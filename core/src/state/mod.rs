@@ -6,6 +6,7 @@
 //! | The member table | `members/`, `defects.rs` |
 //! | Queueing gossip, and filling packets with it | `broadcasts/`, `queues.rs`, `query_queue.rs`, `ctx/send.rs` |
 //! | The timers of both layers, and their order | `timer.rs`, `timers.rs` |
+//! | How long an answer takes | `round_trips.rs` |
 //! | Past faults, for `serf why` | `evidence.rs` |
 //! | What survives a restart or an upgrade | `snapshot_lines.rs`, `stable.rs` |
 //!
@@ -21,6 +22,7 @@ pub(crate) mod members;
 pub(crate) mod query_queue;
 pub(crate) mod queues;
 pub(crate) mod reminders;
+pub(crate) mod round_trips;
 pub(crate) mod snapshot_lines;
 pub(crate) mod sources;
 #[cfg(feature = "record")]

@@ -24,6 +24,7 @@ use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::{Time, nanos};
+use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Addr, GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Channel, Ctx, To};
 use crate::state::timer::Timer;
@@ -53,6 +54,8 @@ pub(crate) struct Shared {
     pub(super) awareness: Awareness,
     pub(super) same_address: SameAddress,
     pub(super) silence: Silence,
+    /// Limits the pings of [`Self::measure`].
+    measuring_pings: TokenBucket,
     /// Events that Serf has not processed yet.
     pub(super) events: Vec<SwimEvent>,
     /// Probe ticks fall on this time plus multiples of `probe_interval`.
@@ -109,6 +112,7 @@ impl Shared {
             awareness: Awareness::default(),
             same_address: SameAddress::default(),
             silence: Silence::default(),
+            measuring_pings: TokenBucket::new(limits::MEASURING_PINGS_PER_SECOND_MAX),
             events: Vec::new(),
         }
     }
@@ -183,6 +187,7 @@ impl Shared {
             relays: _,
             awareness: _,
             same_address: _,
+            measuring_pings: _,
             // The timers start afresh.
             schedule: _,
             repair: _,
@@ -241,6 +246,29 @@ impl Shared {
     pub(crate) fn ping_unproven(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         if let Some(seq) = self.ping_member(ctx, slot, PingPurpose::Unproven(slot)) {
             self.pings.limit_unproven(seq);
+        }
+    }
+
+    /// Measures the round trip to a live member, whose next probe may be minutes away.
+    pub(crate) fn measure(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+        if let Some(member) = ctx.table.find(slot).filter(|it| it.is_live())
+            && let Some(to) = ctx.to_slot(slot)
+            && self.measuring_pings.take_one(ctx.now)
+        {
+            let seq = self.pings.new_seq(ctx.rng);
+            let ping = Message::Ping(ping(ctx.config, seq, member.name()));
+            ctx.round_trips.on_ping(ctx.now, seq, slot);
+            // As `Activity::Probe`, a send error would count against the running probe.
+            ctx.send(Activity::Serf, to, &[ping]);
+        }
+    }
+
+    /// Measures the round trip to a random member.
+    pub(crate) fn measure_any(&mut self, ctx: &mut Ctx<'_>) {
+        if self.measuring_pings.left(ctx.now) > 0
+            && let Some(slot) = ctx.draw_others(Purpose::Relay, 1, |it| it.is_proven).pop()
+        {
+            self.measure(ctx, slot);
         }
     }
 

@@ -37,6 +37,7 @@ mod sampling;
 mod scenarios;
 mod serve;
 mod shrink;
+mod slow_links;
 mod snapshots;
 mod spellings;
 mod suggest;

@@ -66,6 +66,7 @@ impl Node {
             rng: _,
             // These describe the network at the old address.
             coordinates: _,
+            round_trips: _,
             rejected: _,
             sources: _,
             // These last for one input.

@@ -135,18 +135,19 @@ impl Delivery<'_> {
         let transfers = &mut self.direct.transfers;
         let mut ended = transfers.take_ended(ctx, swim.streams(), need);
         ended.append(&mut transfers.start(ctx, swim.streams(), need));
-        for Transfer { job, member, .. } in ended {
-            match job {
-                Job::Fetch(key) => self.queries.on_fetch_end(key, &member),
-                Job::Run(id) => self.runs.on_transfer_end(id, &member),
+        for transfer in ended {
+            let member = &transfer.member;
+            match transfer.job {
+                Job::Fetch(key) => self.queries.on_fetch_end(key, member),
+                Job::Run(id) => self.runs.on_transfer_end(id, member),
                 Job::Repair => {
                     let transfers = &mut self.direct.transfers;
                     self.events
-                        .on_stream_end(ctx, swim.streams(), transfers, &member);
+                        .on_stream_end(ctx, swim.streams(), transfers, &transfer);
                 }
                 Job::Inherit => {
                     self.inheritance
-                        .on_transfer_end(ctx, &mut self.direct.transfers, &member)
+                        .on_transfer_end(ctx, &mut self.direct.transfers, member)
                 }
                 Job::Event(_) | Job::Query { .. } => (),
             }
@@ -160,7 +161,7 @@ impl Delivery<'_> {
         swim: &mut Swim,
         stream: StreamId,
     ) {
-        let transfer = self.direct.transfers.on_stream(stream).cloned();
+        let transfer = self.direct.transfers.on_connected(ctx.now, stream).cloned();
         let request = transfer.and_then(|Transfer { job, member, .. }| match job {
             Job::Event(ltime) => self.events.encode_own(ltime),
             Job::Repair => {
@@ -320,7 +321,8 @@ impl Delivery<'_> {
             ClockAdvance::Limited
         };
         self.witness_clocks(ctx, clocks, advance);
-        if before < self.events.log().time() {
+        let has_newer_clock = before < self.events.log().time();
+        if has_newer_clock {
             self.events.on_newer_clock();
         }
         if self
@@ -384,8 +386,7 @@ impl Delivery<'_> {
             merge,
             informant,
             peer_clock: peer.is_member.then_some(clocks.events),
-            is_behind: before < self.events.log().time()
-                || (is_first && self.events.log().waiting() > 0),
+            is_behind: has_newer_clock || (is_first && self.events.log().waiting() > 0),
         }
     }
 

@@ -27,8 +27,8 @@
 //! # Fetches
 //!
 //! A fetch gets the missing events from one member, in pages, with one stream per page
-//! (`fetch.rs`). Older Villein releases do not answer fetches, so an unanswered fetch falls back to
-//! a push/pull. During a large repair, a *hold* delays the delivery of newer events (`hold.rs`),
+//! (`fetch.rs`). Older Villein releases close the stream without a page, and the fetch then falls back
+//! to a push/pull. During a large repair, a *hold* delays the delivery of newer events (`hold.rs`),
 //! and starts fetches without waiting for a round.
 //!
 //! # Invariants
@@ -59,7 +59,7 @@ use crate::serf::events::fetch::Progress;
 use crate::serf::events::hold::{self, Awaited, Hold};
 use crate::serf::events::log::EventLog;
 use crate::serf::transport::control::{Control, Page, Summary};
-use crate::serf::transport::transfers::{Job, Transfers};
+use crate::serf::transport::transfers::{Job, Transfer, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
@@ -99,6 +99,8 @@ pub(super) struct CatchUp {
     next_fetch: Time,
     /// The end of the current [`push_pull_pause`].
     next_push_pull: Time,
+    /// Until this time, fetches count as failing, because one has just timed out or not connected.
+    failing_until: Time,
     fetches: Vec<Fetch>,
     /// How far this node has fetched from the members that sent the latest pages, newest first. An
     /// entry is kept after its fetch has ended, because this node needs it to answer the member's
@@ -122,7 +124,7 @@ struct Fetch {
     has_new_events: bool,
 }
 
-/// What follows if a member does not answer a fetch.
+/// What follows if a member closes the stream of a fetch without an answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fallback {
     Nothing,
@@ -468,8 +470,9 @@ impl CatchUp {
         ctx: &mut Ctx<'_>,
         streams: &mut Streams,
         transfers: &mut Transfers,
-        member: &Name,
+        transfer: &Transfer,
     ) {
+        let member = &transfer.member;
         let Some(index) = self.fetches.iter().position(|it| it.member == *member) else {
             return;
         };
@@ -484,9 +487,16 @@ impl CatchUp {
         if let Some(hold) = &mut self.hold {
             hold.on_fetch_end(member);
         }
-        if fetch.falls_back
-            && let Some(slot) = ctx.table.slot(member)
-        {
+        if !fetch.falls_back {
+            return;
+        }
+        // An older release closes the stream at once. After a timeout the link is slow or broken, and a
+        // push/pull would only add all events in the window to its load.
+        let timeout = ctx.config.swim.stream_timeout;
+        let is_closed_by_peer = transfer.connected.is_some_and(|at| ctx.now < at + timeout);
+        if !is_closed_by_peer {
+            self.failing_until = ctx.now + push_pull_pause(&ctx.config.swim, 0);
+        } else if let Some(slot) = ctx.table.slot(member) {
             self.push_pull(ctx, streams, slot);
         }
     }
@@ -572,11 +582,11 @@ impl CatchUp {
         log: &EventLog,
         peer: Option<&Name>,
     ) -> bool {
-        // An unanswered fetch falls back to a push/pull. If that has just happened, these events
-        // may come from the fallback. Keep them, because another fetch would fail too.
-        let may_be_fallback = ctx.now < self.next_push_pull;
+        // If a fetch has just failed or fallen back to a push/pull, keep these events, because another
+        // fetch would fail too.
+        let has_fetch_failed = ctx.now < self.next_push_pull.max(self.failing_until);
         let member = peer.and_then(|name| ctx.table.named(name));
-        if may_be_fallback || !member.is_some_and(Member::supports_native) {
+        if has_fetch_failed || !member.is_some_and(Member::supports_native) {
             return false;
         }
         self.trigger(ctx, log);

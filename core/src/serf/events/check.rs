@@ -1,7 +1,7 @@
 //! A check asks members to confirm that they have this node's events in a range of Lamport times.
 //!
 //! ```text
-//! sender -- Check(range, digest) --> member     repeated every ASK_INTERVAL
+//! sender -- Check(range, digest) --> member     repeated until the member confirms
 //!        <- Reached(time) ----------
 //! ```
 //!
@@ -26,6 +26,7 @@ use crate::state::members::Member;
 
 /// The most members that one check asks.
 pub(super) const SAMPLE: usize = 8;
+/// The shortest time between two questions to one member.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -37,7 +38,6 @@ pub(super) struct Check {
     not_rejecting: usize,
     /// The lowest floor of the other members.
     lowest_floor: Option<LamportTime>,
-    next_ask: Time,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -49,28 +49,40 @@ struct Receiver {
     reached: Option<LamportTime>,
     /// When the sender gives up on the member, unless it makes progress.
     deadline: Time,
+    next_ask: Time,
+}
+
+/// Returns how long the sender waits for a member's answer before it asks again.
+fn ask_interval(ctx: &Ctx<'_>, slot: Slot) -> Duration {
+    let longest = ctx.config.swim.stream_timeout / 2;
+    ctx.round_trips
+        .repeat_after(slot)
+        .min(longest)
+        .max(ASK_INTERVAL)
 }
 
 impl Check {
-    /// Starts a check. Each member has `intervals` probe intervals for its first answer.
+    /// Starts a check. Each member has `intervals` probe intervals for its first answer, but at least
+    /// the time for two questions.
     pub(super) fn new(
         ctx: &Ctx<'_>,
         range: Range<LamportTime>,
         members: Vec<Slot>,
         intervals: u32,
     ) -> Self {
+        let patience = ctx.config.swim.probe_interval.saturating_mul(intervals);
         let receiver = |slot| Receiver {
             slot,
             floor: LamportTime(0),
             reached: None,
-            deadline: ctx.now + ctx.config.swim.probe_interval.saturating_mul(intervals),
+            deadline: ctx.now + patience.max(ask_interval(ctx, slot).saturating_mul(2)),
+            next_ask: ctx.now,
         };
         Self {
             range,
             not_rejecting: members.len(),
             lowest_floor: None,
             pending: members.into_iter().map(receiver).collect(),
-            next_ask: ctx.now,
         }
     }
 
@@ -135,19 +147,16 @@ impl Check {
         log: &EventLog,
         query_clock: LamportTime,
     ) -> Option<Time> {
-        if self.pending.is_empty() {
-            return None;
-        }
-        if ctx.now >= self.next_ask {
-            self.next_ask = ctx.now + ASK_INTERVAL;
-            let check = Control::Check {
+        let (now, mut check) = (ctx.now, None);
+        for receiver in self.pending.iter_mut().filter(|it| it.next_ask <= now) {
+            receiver.next_ask = now + ask_interval(ctx, receiver.slot);
+            let check = check.get_or_insert_with(|| Control::Check {
                 range: self.range.clone(),
                 digest: log.digest(self.range.clone()),
-            };
-            for receiver in &self.pending {
-                check.send(ctx, receiver.slot, query_clock);
-            }
+            });
+            check.send(ctx, receiver.slot, query_clock);
         }
-        Some(self.next_ask)
+        let times = self.pending.iter().map(|it| it.next_ask.min(it.deadline));
+        times.min()
     }
 }

@@ -192,11 +192,13 @@ impl UserEvents {
         self.join_wait?.held_until()
     }
 
-    /// Sends the events that wait for a join, because this node is about to leave or stop.
-    pub(super) fn end_join_wait(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
+    /// Sends the accepted events and those that wait for a join without a pause, because this node is
+    /// about to leave or stop.
+    pub(super) fn send_at_once(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
         if self.join_wait.take().is_some() {
             self.accept_commands(ctx, direct);
         }
+        direct.hurry(ctx.now);
     }
 
     /// Sends a user event. The reply waits as long as the command does (`outbox.rs`).
@@ -236,8 +238,7 @@ impl UserEvents {
     /// Speeds up the sending of accepted events and fails the commands in the outbox, because this
     /// node is leaving or stopping.
     pub(super) fn hurry(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        self.end_join_wait(ctx, direct);
-        direct.hurry(ctx.now);
+        self.send_at_once(ctx, direct);
         while let Some(Queued { id, .. }) = self.outbox.pop() {
             reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
         }

@@ -121,6 +121,7 @@ impl Serf {
             ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
         }
         ctx.coordinates.forget(slot);
+        ctx.round_trips.forget(slot);
         self.prunes.remove(slot);
         if erasure == Erasure::Pruned {
             record_removal_of(ctx, slot, true);

@@ -53,7 +53,8 @@ impl Queries {
         } else {
             self.send_response(ctx, &open.origin, payload)?;
         }
-        self.responder.open.set_answered(key);
+        let round_trip = ctx.round_trip_to(&open.origin.node);
+        self.responder.open.set_answered(ctx.now, key, round_trip);
         Ok(())
     }
 

@@ -351,6 +351,9 @@ impl Responder {
         if missing == Missing::Ack {
             self.send(ctx, clock, origin, own_ack(&ctx.config.name, key));
         }
+        if ctx.now < open.crossed_until {
+            return;
+        }
         let Some(payload) = self.cache.get(key) else {
             // There is no response to repeat. Send `Declined` only if the asker is not waiting for
             // our ack, because `Declined` stops the polls that would recover a lost ack.

@@ -65,6 +65,8 @@ struct Accepted {
     /// Set if the asker waits for a restart. It is then told of the start at once, because the
     /// handlers may stop this process before the next poll.
     is_watched: bool,
+    /// Polls before this time were sent while the result was on its way.
+    crossed_until: Time,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -196,7 +198,7 @@ impl Offers {
             if run.is_watched {
                 run.report(ctx, net);
             }
-        } else {
+        } else if ctx.now >= run.crossed_until {
             run.on_poll(ctx, net);
         }
     }
@@ -224,6 +226,7 @@ impl Offers {
             nonce: Nonce(ctx.rng.next_u64(Purpose::Nonce)),
             state: State::Queued,
             is_watched: false,
+            crossed_until: Time::ZERO,
         });
         if !self.has_handlers {
             self.on_ready(ctx, net, id);
@@ -345,6 +348,8 @@ impl Offers {
         let ended = (run.offer.clone(), result.summary());
         ctx.notes.push(Note::RunEnded(Box::new(ended)));
         run.state = State::Ended { result, fetches: 0 };
+        let round_trip = ctx.round_trip_to(&run.offer.from);
+        run.crossed_until = ctx.now + round_trip.min(ctx.config.swim.probe_interval);
         run.on_poll(ctx, net);
     }
 

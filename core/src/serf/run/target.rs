@@ -15,8 +15,8 @@
 //! - `unreachable` promises that the handlers never start. After the confirmation, a member can get
 //!   that status in only one way: it answers that it is leaving and has not started them.
 //! - The wait in the member's queue, the handler and the restart each have their own deadline.
-//! - Delays of this node (a stall, a paused run, its queue of transfers) are not charged to the
-//!   member.
+//! - Delays of this node (a stall, a paused run, its queue of transfers, an uplink that its transfers
+//!   fill) are not charged to the member.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -33,6 +33,7 @@ use crate::api::config::SwimConfig;
 use crate::api::run::{RunResult, RunStatus, RunUpdate};
 use crate::base::limits;
 use crate::base::time::Time;
+use crate::state::round_trips::with_margin;
 use crate::wire::{Query, QueryResponse};
 
 /// Polls per probe interval while an answer is missing. At 20 percent packet loss, the asker then
@@ -474,6 +475,10 @@ impl Target {
             return self.poll_after(now, interval / POLLS);
         }
         self.watch_for_announced_end(env);
+        // On a narrow link, polls and answers wait behind this node's transfers, or are dropped.
+        if !env.ctx.round_trips.is_local() && env.net.is_transferring() && env.absence().is_none() {
+            self.silence = Duration::ZERO;
+        }
         match self.wait(env).decide(&self.phase) {
             Decision::KeepWaiting => (),
             Decision::ResetSilence => self.silence = Duration::ZERO,
@@ -502,10 +507,23 @@ impl Target {
             // twice.
             Phase::Queried(_) => (),
         }
+        self.poll_after(now, self.poll_interval(env))
+    }
+
+    /// Returns how long to wait for the answer to a poll.
+    fn poll_interval(&self, env: &Env<'_, '_, '_>) -> Duration {
+        let interval = env.ctx.config.swim.probe_interval;
+        let patience = patience(&env.ctx.config.swim);
         // If the member has been silent for too long to blame packet loss, poll it less often. It
         // may be rebooting, which takes minutes.
-        let is_down = self.silence >= patience(&env.ctx.config.swim);
-        self.poll_after(now, if is_down { interval } else { interval / POLLS })
+        if self.silence >= patience {
+            return interval;
+        }
+        // Wait for the round trip only in the first half of the patience. The second half needs all its
+        // polls, or packet loss would make the asker give up on distant members.
+        let first_half = (patience / 2).saturating_sub(self.silence);
+        let round_trip = with_margin(env.ctx.round_trip_to(env.name));
+        round_trip.min(first_half).max(interval / POLLS)
     }
 
     /// Collects the facts from which `give_up.rs` decides.
@@ -549,8 +567,9 @@ impl Target {
     fn request_transfer(&mut self, env: &mut Env<'_, '_, '_>, bytes: usize) -> bool {
         if !self.is_in_transfer {
             self.is_in_transfer = true;
+            env.net
+                .transfer(env.name, env.shared.id, bytes, self.transfers);
             self.transfers = self.transfers.saturating_add(1);
-            env.net.transfer(env.name, env.shared.id, bytes);
         }
         self.transfers <= TRANSFER_ATTEMPTS
     }

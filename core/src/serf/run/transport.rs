@@ -157,8 +157,15 @@ impl<'a> Transport<'a> {
     }
 
     /// Queues a transfer to a member. `bytes` is the expected size of the answer.
-    pub(super) fn transfer(&mut self, to: &Name, id: RunId, bytes: usize) {
-        self.direct.transfers.add(Job::Run(id), to.clone(), bytes);
+    pub(super) fn transfer(&mut self, to: &Name, id: RunId, bytes: usize, earlier_tries: u8) {
+        self.direct
+            .transfers
+            .add_again(Job::Run(id), to.clone(), bytes, earlier_tries);
+    }
+
+    /// Returns `true` if a payload or an output of any run is on its way.
+    pub(super) fn is_transferring(&self) -> bool {
+        self.direct.transfers.is_busy_with_runs()
     }
 
     pub(super) fn take_local(&mut self) -> Option<Envelope> {

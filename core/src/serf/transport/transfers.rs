@@ -21,6 +21,9 @@
 //! - A member is *slow* if its last transfer took at least [`SLOW`]. It then gets no further stream
 //!   if it already has [`SLOW_MEMBER_MAX`], or if all slow members together have [`SHARE`]. These
 //!   limits also lower the number of streams that compete for a narrow link.
+//! - Outside a local network, the payloads of runs start a few at a time ([`Transfers::payloads_max`]).
+//! - Only a member that has answered since the last try gets more time to connect
+//!   ([`Transfers::add_again`]), so a dead one keeps its stream no longer than at the first try.
 //! - A transfer has no total time limit. It is aborted when its owner no longer needs it, or when
 //!   it makes no progress (`swim/stream.rs`).
 //! - The owner builds the request only once the stream is connected, so that the wait in this queue
@@ -51,6 +54,9 @@ const SHARE: usize = limits::TRANSFERS_MAX / 3;
 const SLOW_MEMBER_MAX: usize = 2;
 /// An owner may take a reserved stream while it has fewer streams than this.
 const FEW: usize = 4;
+/// The payloads of runs that are sent at once: at first, and while the uplink is congested.
+const PAYLOADS_AT_FIRST: usize = 4;
+const PAYLOADS_IF_CONGESTED: usize = 2;
 
 /// The purpose of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +93,16 @@ pub(in crate::serf) struct Transfer {
     opened: Time,
     /// Set if the stream is one of the [`limits::TRANSFERS_RESERVED`].
     is_reserved: bool,
+    /// The number of earlier transfers of the job to this member.
+    earlier_tries: u8,
+    /// When the stream connected, if it has.
+    pub(in crate::serf) connected: Option<Time>,
+}
+
+impl Transfer {
+    const fn is_payload(&self) -> bool {
+        matches!(self.job, Job::Run(_)) && self.bytes == 0
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -112,6 +128,8 @@ pub(in crate::serf) struct Transfers {
     open: Vec<Open>,
     /// The members whose last transfer took at least [`SLOW`]. Cleared when no transfer is left.
     slow: BTreeSet<Name>,
+    /// The payloads that have ended since the uplink was last congested, or no transfer was left.
+    payloads_ended: usize,
 }
 
 impl Transfers {
@@ -122,12 +140,26 @@ impl Transfers {
     /// Queues a transfer. `bytes` is the expected size of the answer. The queue has no limit of its
     /// own, so each owner has to bound its transfers.
     pub(in crate::serf) fn add(&mut self, job: Job, member: Name, bytes: usize) {
+        self.add_again(job, member, bytes, 0);
+    }
+
+    /// Like [`Self::add`], for a member that has answered since the last of some `earlier_tries`. Those
+    /// may have timed out on a slow link, so this one gets more time to connect.
+    pub(in crate::serf) fn add_again(
+        &mut self,
+        job: Job,
+        member: Name,
+        bytes: usize,
+        earlier_tries: u8,
+    ) {
         let transfer = Transfer {
             job,
             member,
             bytes,
             opened: Time::ZERO,
             is_reserved: false,
+            earlier_tries,
+            connected: None,
         };
         match self.queue_of(job).and_then(|at| self.queues.get_mut(at)) {
             Some(queue) => queue.push_back(transfer),
@@ -186,10 +218,21 @@ impl Transfers {
         queue.drain(..queue.len().saturating_sub(keep.max(1))).len()
     }
 
-    /// Returns the transfer on a stream.
-    pub(in crate::serf) fn on_stream(&self, stream: StreamId) -> Option<&Transfer> {
-        let open = self.open.iter().find(|it| it.stream == stream)?;
+    /// Records that a stream has connected, and returns its transfer.
+    pub(in crate::serf) fn on_connected(
+        &mut self,
+        now: Time,
+        stream: StreamId,
+    ) -> Option<&Transfer> {
+        let open = self.open.iter_mut().find(|it| it.stream == stream)?;
+        open.transfer.connected = Some(now);
         Some(&open.transfer)
+    }
+
+    /// Returns `true` if a payload or an output of a run is on its way.
+    pub(in crate::serf) fn is_busy_with_runs(&self) -> bool {
+        self.open_transfers()
+            .any(|it| matches!(it.job, Job::Run(_)) && it.connected.is_some())
     }
 
     /// Removes the transfers whose stream has ended or is no longer needed, and returns them.
@@ -213,6 +256,12 @@ impl Transfers {
                 self.slow.remove(&transfer.member);
             }
         }
+        self.payloads_ended = if self.is_empty() || ctx.round_trips.is_congested() {
+            0
+        } else {
+            let payloads = ended.iter().filter(|it| it.is_payload()).count();
+            self.payloads_ended.saturating_add(payloads)
+        };
         // Forget the slow members when no transfer is left. Under constant load that never happens,
         // and the names of former members would pile up. So also clear the set when it has more
         // names than there are known members.
@@ -237,14 +286,12 @@ impl Transfers {
             && streams.has_spare()
             && let Some(mut queue) = self.queues.pop_front()
         {
-            if let Some(at) = self.next_of(&queue, &need)
+            if let Some(at) = self.next_of(ctx, &queue, &need)
                 && let Some(mut transfer) = queue.remove(at)
             {
                 passed = 0;
-                let member = ctx.table.named(&transfer.member).filter(|it| it.is_live());
-                if let Some(to) = member.map(|it| it.socket_addr())
-                    && need(&transfer) == Need::Now
-                    && let Some(stream) = streams.open_transfer(ctx, to)
+                if need(&transfer) == Need::Now
+                    && let Some(stream) = connect(ctx, streams, &transfer)
                 {
                     transfer.opened = ctx.now;
                     transfer.is_reserved = !self.has_room(&transfer);
@@ -265,6 +312,7 @@ impl Transfers {
     /// Returns the position of the first transfer in a queue that can be started or dropped.
     fn next_of(
         &self,
+        ctx: &Ctx<'_>,
         queue: &VecDeque<Transfer>,
         need: impl Fn(&Transfer) -> Need,
     ) -> Option<usize> {
@@ -272,6 +320,7 @@ impl Transfers {
         let may_reserve = self.count_open(|it| it.is_reserved) < limits::TRANSFERS_RESERVED
             && self.count_open(|it| it.job.has_same_owner(owner)) < FEW;
         let has_slow_room = self.count_open(|it| self.slow.contains(&it.member)) < SHARE;
+        let has_payload_room = self.count_open(Transfer::is_payload) < self.payloads_max(ctx);
         for (at, transfer) in queue.iter().enumerate() {
             match need(transfer) {
                 Need::Never => return Some(at),
@@ -282,7 +331,7 @@ impl Transfers {
             }
             // A member at its limit is skipped, so that it does not hold up the members behind it.
             let is_slow = self.slow.contains(&transfer.member);
-            if is_slow && !has_slow_room {
+            if (is_slow && !has_slow_room) || (transfer.is_payload() && !has_payload_room) {
                 continue;
             }
             let member_max = if is_slow { SLOW_MEMBER_MAX } else { SHARE };
@@ -294,6 +343,18 @@ impl Transfers {
             }
         }
         None
+    }
+
+    /// Returns how many payloads of runs may be sent at once. On a narrow uplink, more streams only
+    /// lengthen the queue, in which probes wait too. On a wide one, the number soon doubles.
+    fn payloads_max(&self, ctx: &Ctx<'_>) -> usize {
+        if ctx.round_trips.is_local() {
+            usize::MAX
+        } else if ctx.round_trips.is_congested() {
+            PAYLOADS_IF_CONGESTED
+        } else {
+            PAYLOADS_AT_FIRST.saturating_add(self.payloads_ended)
+        }
     }
 
     /// Returns `true` if a transfer needs no reserved stream.
@@ -312,4 +373,15 @@ impl Transfers {
     fn open_transfers(&self) -> impl Iterator<Item = &Transfer> {
         self.open.iter().map(|it| &it.transfer)
     }
+}
+
+/// Opens the stream of a transfer, if its member is live.
+fn connect(ctx: &mut Ctx<'_>, streams: &mut Streams, transfer: &Transfer) -> Option<StreamId> {
+    let slot = ctx.table.slot(&transfer.member)?;
+    let to = ctx
+        .table
+        .find(slot)
+        .filter(|it| it.is_live())?
+        .socket_addr();
+    streams.open_transfer(ctx, to, ctx.round_trips.to(slot), transfer.earlier_tries)
 }

@@ -30,6 +30,7 @@ use crate::base::time::Time;
 use crate::base::types::GossipAddr;
 use crate::diagnosis::survey::{Link, MUTE_MIN, Mark};
 use crate::state::evidence::Tcp;
+use crate::state::round_trips::with_margin;
 
 /// Time after which a ping counts as lost, unless the link is known to be slow.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -91,6 +92,7 @@ pub(super) struct Gauge {
 struct RoundTrips {
     fastest: Duration,
     slowest: Duration,
+    latest: Duration,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -130,9 +132,22 @@ impl Gauge {
         self.answered != 0
     }
 
-    /// Returns `true` if a ping in either direction is missing.
-    pub(super) const fn has_missing_ping(&self) -> bool {
-        self.sent != self.answered || gaps(self.received) > 0
+    /// Returns `true` if a ping in either direction is missing. One whose ack can still be on its way
+    /// does not count.
+    pub(super) fn has_missing_ping(&self, now: Time, rounds: &[Time]) -> bool {
+        let timeout = with_margin(self.round_trip().unwrap_or_default());
+        self.sent & !self.answered & older_than(timeout, now, rounds) != 0
+            || gaps(self.received) > 0
+    }
+
+    /// Returns the round trip of the last small ping that was answered.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.map(|it| it.latest)
+    }
+
+    /// Returns the last round with a small ping.
+    pub(super) const fn last_round(&self) -> Option<u32> {
+        self.sent.checked_ilog2()
     }
 
     /// Records a small ping as sent. Returns the number of small pings sent so far.
@@ -141,12 +156,13 @@ impl Gauge {
         saturating_u8(self.sent.count_ones())
     }
 
-    pub(super) fn on_ack(&mut self, round: u8, sent_at: Time, now: Time) {
+    /// Records the ack of a small ping. Returns by how much its round trip exceeds the fastest one.
+    pub(super) fn on_ack(&mut self, round: u8, sent_at: Time, now: Time) -> Option<Duration> {
         let unanswered = self.sent & !self.answered;
         // Ignore the ack unless its ping is still unanswered, because a duplicate ack would distort
         // the round-trip times.
         if unanswered & bit(round) == 0 {
-            return;
+            return None;
         }
         self.answered |= bit(round);
         self.answered_at = Some(now);
@@ -154,13 +170,16 @@ impl Gauge {
         let round_trips = self.round_trips.get_or_insert(RoundTrips {
             fastest: time,
             slowest: time,
+            latest: time,
         });
         round_trips.fastest = round_trips.fastest.min(time);
         round_trips.slowest = round_trips.slowest.max(time);
+        round_trips.latest = time;
+        Some(time.saturating_sub(round_trips.fastest))
     }
 
-    /// If a large ping is due, records it as sent and returns its size, which is at most `full`.
-    pub(super) fn start_large_ping(&mut self, now: Time, full: u8) -> Option<u8> {
+    /// Returns the size of the large ping that is due, which is at most `full`.
+    pub(super) fn due_large_ping(&mut self, now: Time, full: u8) -> Option<u8> {
         // Large packets go only to a target that has answered.
         let slowest = self.round_trips?.slowest;
         if self.largest_passed >= full {
@@ -169,17 +188,20 @@ impl Gauge {
         if let Some(LargePing { size, sent_at }) = self.large
             && size > self.largest_passed
         {
-            // The previous large ping is unanswered. Wait for as long as the slowest round trip so
-            // far, and then count it as lost.
-            if now.since(sent_at) < slowest {
+            // The previous large ping is unanswered. Count it as lost after the slowest round trip so
+            // far, with a margin for its size.
+            if now.since(sent_at) < with_margin(slowest) {
                 return None;
             }
+            self.large = None;
             self.full_lost += u8::from(size == full);
             self.smallest_lost = Some(self.smallest_lost.map_or(size, |lost| lost.min(size)));
         }
-        let size = self.next_size(full);
-        self.large = size.map(|size| LargePing { size, sent_at: now });
-        size
+        self.next_size(full)
+    }
+
+    pub(super) const fn on_large_ping(&mut self, now: Time, size: u8) {
+        self.large = Some(LargePing { size, sent_at: now });
     }
 
     /// Returns the size to try next, or `None` if the test has ended.
@@ -231,15 +253,10 @@ impl Gauge {
         self.new_port.has_passed = true;
     }
 
-    /// Returns the TCP test that is due. If `is_sampled` is set, TCP is tested even if UDP works.
-    pub(super) fn due_tcp_test(&self, is_sampled: bool) -> Option<TcpTest> {
-        if self.needs_tcp_ping(is_sampled) {
-            Some(self.tcp_ping_kind())
-        } else if self.needs_large_tcp() {
-            Some(TcpTest::Large)
-        } else {
-            None
-        }
+    /// Returns the TCP ping that is due. If `is_sampled` is set, TCP is tested even if UDP works.
+    pub(super) fn due_tcp_ping(&self, is_sampled: bool) -> Option<TcpTest> {
+        self.needs_tcp_ping(is_sampled)
+            .then(|| self.tcp_ping_kind())
     }
 
     fn needs_tcp_ping(&self, is_sampled: bool) -> bool {
@@ -257,13 +274,17 @@ impl Gauge {
         }
     }
 
-    /// Returns `true` if UDP is silent, and the last ping over TCP did not connect.
-    pub(super) fn seems_down(&self) -> bool {
+    /// Returns `true` if the latest small pings are unanswered.
+    pub(super) fn is_silent(&self) -> bool {
         unanswered_at_end(self.sent, self.answered) > SILENT_MIN
-            && matches!(self.tcp, Some(Tcp::NoConnection | Tcp::Refused))
     }
 
-    fn needs_large_tcp(&self) -> bool {
+    /// Returns `true` if UDP is silent, and the last ping over TCP did not connect.
+    pub(super) fn seems_down(&self) -> bool {
+        self.is_silent() && matches!(self.tcp, Some(Tcp::NoConnection | Tcp::Refused))
+    }
+
+    pub(super) fn needs_large_tcp(&self) -> bool {
         let is_undecided = !self.large_tcp.has_passed && self.large_tcp.count < LARGE_TCP_TRIES;
         is_undecided && self.has_answered() && self.tcp == Some(Tcp::Answered)
     }
@@ -312,9 +333,7 @@ impl Gauge {
     fn decided(&self, now: Time, rounds: &[Time]) -> u64 {
         let slowest = self.round_trips.unwrap_or_default().slowest;
         let timeout = PING_TIMEOUT.max(slowest.saturating_mul(2));
-        let overdue = rounds.partition_point(|&at| now.since(at) >= timeout);
-        let overdue_rounds = bit(saturating_u8(overdue)).wrapping_sub(1);
-        self.answered | (self.sent & overdue_rounds)
+        self.answered | (self.sent & older_than(timeout, now, rounds))
     }
 
     /// Returns the bits of the pings that were lost during an outage, or zero if there was none. A
@@ -369,7 +388,9 @@ impl Gauge {
 
     /// Returns the results to report. `rounds` has the start time of each round.
     pub(super) fn link(&self, now: Time, rounds: &[Time], full: u8) -> Link {
-        let RoundTrips { fastest, slowest } = self.round_trips.unwrap_or_default();
+        let RoundTrips {
+            fastest, slowest, ..
+        } = self.round_trips.unwrap_or_default();
         let outage = self.outage(now, rounds);
         let sent = self.decided(now, rounds) & !outage;
         let millis = |time: Duration| u16::try_from(time.as_millis()).unwrap_or(u16::MAX);
@@ -407,6 +428,12 @@ impl Gauge {
 
 fn bit(number: u8) -> u64 {
     1_u64.checked_shl(number.into()).unwrap_or(0)
+}
+
+/// Returns the bits of the rounds that began at least `age` ago.
+fn older_than(age: Duration, now: Time, rounds: &[Time]) -> u64 {
+    let count = rounds.partition_point(|&at| now.since(at) >= age);
+    bit(saturating_u8(count)).wrapping_sub(1)
 }
 
 /// Returns the number of clear bits between the lowest and the highest set bit.

@@ -40,6 +40,7 @@ mod exam;
 mod gauge;
 mod inquiry;
 mod message;
+mod pace;
 mod panel;
 mod report;
 
@@ -63,7 +64,7 @@ use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::swim::answers::is_for_us;
 use crate::wire::{Ack, IndirectPing, Message, Ping, Received};
-use exam::{CallSource, Exam, MEASURING, ROUND};
+use exam::{CallSource, Exam, ROUND};
 use inquiry::{Inquiry, Progress};
 pub(super) use message::payload;
 use message::{Body, Call, Id, LinkTo, Part, WhyMessage};
@@ -229,7 +230,7 @@ impl Why {
     /// Returns this node's report for a command that was given `elapsed` ago.
     fn report(&self, ctx: &Ctx<'_>, exam: &Exam, asker: Id, elapsed: Duration) -> Vec<Part> {
         let age = ctx.now.since(exam.started());
-        let links = if age >= MEASURING {
+        let links = if !exam.is_measuring(ctx.now) {
             Some(exam.links(ctx, elapsed.saturating_sub(age)))
         } else if age + CALL_DELAY < elapsed && !self.earlier.is_empty() {
             // The current exam started more than `CALL_DELAY` after this asker's command. A call is

@@ -31,6 +31,7 @@ use crate::formats::snapshot::Line;
 use crate::state::evidence::Evidence;
 use crate::state::members::{Draw, Member, Table};
 use crate::state::queues::Queues;
+use crate::state::round_trips::RoundTrips;
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
@@ -50,6 +51,7 @@ pub(crate) struct Ctx<'a> {
     pub(crate) queues: &'a mut Queues,
     pub(crate) keyring: &'a mut Keyring,
     pub(crate) coordinates: &'a mut Vivaldi,
+    pub(crate) round_trips: &'a mut RoundTrips,
     pub(crate) phase: &'a mut Phase,
     /// The Lamport clock of join and leave intents.
     pub(crate) clock: &'a mut LamportClock,
@@ -167,6 +169,12 @@ impl Ctx<'_> {
             return None;
         }
         Some(*self.coordinates.own())
+    }
+
+    /// Returns the time in which the member `name` can be expected to answer.
+    pub(crate) fn round_trip_to(&self, name: &Name) -> Duration {
+        let slot = self.table.slot(name);
+        slot.map_or_else(|| self.round_trips.recent(), |it| self.round_trips.to(it))
     }
 
     /// Returns the cluster size for the scaling formulas. Members that are dead or have left count

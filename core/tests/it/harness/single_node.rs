@@ -50,13 +50,18 @@ impl SingleNode {
     pub(crate) fn gossiping(change: impl FnOnce(&mut Config)) -> Self {
         let mut options = Options::default();
         options.direct_send = false;
-        let (mut config, seed) = (config(0, Profile::Lan), Seed::simulated(1));
-        change(&mut config);
-        let node = Node::with_options(config, &options, seed, Time::ZERO, Saved::default());
-        let mut single = Self::running(node.expect("a valid configuration"), Time::ZERO);
+        let mut single = Self::with_options(&options, change);
         single.meet(1);
         single.out.clear();
         single
+    }
+
+    /// Returns a node that has had no input yet.
+    pub(crate) fn with_options(options: &Options, change: impl FnOnce(&mut Config)) -> Self {
+        let (mut config, seed) = (config(0, Profile::Lan), Seed::simulated(1));
+        change(&mut config);
+        let node = Node::with_options(config, options, seed, Time::ZERO, Saved::default());
+        Self::running(node.expect("a valid configuration"), Time::ZERO)
     }
 
     pub(crate) fn running(node: Node, now: Time) -> Self {

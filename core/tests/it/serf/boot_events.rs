@@ -6,18 +6,11 @@ use crate::*;
 fn booted(targets: &[&str], awaits_join: bool) -> SingleNode {
     let mut options = Options::default();
     options.events_await_join = awaits_join;
-    let mut config = config(0, Profile::Lan);
-    if !targets.is_empty() {
-        config.serf.retry_join = retry_join(targets, 30 * SECOND, 0);
-    }
-    let node = Node::with_options(
-        config,
-        &options,
-        Seed::simulated(1),
-        Time::ZERO,
-        Saved::default(),
-    );
-    let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
+    let mut single = SingleNode::with_options(&options, |config| {
+        if !targets.is_empty() {
+            config.serf.retry_join = retry_join(targets, 30 * SECOND, 0);
+        }
+    });
     single.command(send_event("booted", b""));
     single
 }

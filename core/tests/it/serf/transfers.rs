@@ -75,8 +75,9 @@ fn fetching(timeout: Duration) -> (SingleNode, Query, StreamId) {
     (single, asked, stream)
 }
 
-/// The number of the variant `Control::Ready` on the wire.
+/// The numbers of the variants `Control::Ready` and `Control::Summary` on the wire.
 const READY: u8 = 4;
+const SUMMARY: u8 = 6;
 
 /// Sends a query, for which these members announce responses of this size.
 fn announced(single: &mut SingleNode, timeout: Duration, members: &[usize], bytes: usize) -> Query {
@@ -86,16 +87,69 @@ fn announced(single: &mut SingleNode, timeout: Duration, members: &[usize], byte
         ..question("load")
     }));
     let asked = single.sent_query();
-    let (ltime, id) = (asked.ltime, asked.id);
     for &member in members {
-        let ready = (name(member), READY, QueryKey { ltime, id }, bytes);
-        let carrier = Query {
-            payload: postcard::to_allocvec(&ready).expect("encodes").into(),
-            ..query(0, 0, "_serf_delivery1")
-        };
-        single.hear(member, &[query_message(carrier)]);
+        announce(single, &asked, member, bytes);
     }
     asked
+}
+
+fn announce(single: &mut SingleNode, asked: &Query, member: usize, bytes: usize) {
+    let (ltime, id) = (asked.ltime, asked.id);
+    let ready = (name(member), READY, QueryKey { ltime, id }, bytes);
+    hear_control(single, member, postcard::to_allocvec(&ready));
+}
+
+fn hear_control(single: &mut SingleNode, member: usize, payload: postcard::Result<Vec<u8>>) {
+    let carrier = Query {
+        origin: addr(member).into(),
+        payload: payload.expect("encodes").into(),
+        ..query(0, 0, "_serf_delivery1")
+    };
+    single.hear(member, &[query_message(carrier)]);
+}
+
+#[test]
+fn each_try_of_a_fetch_gets_twice_as_long_to_connect() {
+    let mut single = SingleNode::with_peers(1, |config| {
+        raised(config);
+        config.swim.probe_interval = 600 * SECOND;
+    });
+    let asked = announced(&mut single, 60 * SECOND, &[1], 5_000);
+    for millis in [1_500, 3_000, 6_000, 10_000] {
+        let (stream, _) = single.dials()[0];
+        single.wait((millis - 1) * MILLISECOND);
+        assert!(!single.aborted().contains(&stream.0), "{millis}");
+        single.wait(2 * MILLISECOND);
+        assert!(single.aborted().contains(&stream.0), "{millis}");
+        single.out.clear();
+        announce(&mut single, &asked, 1, 5_000);
+    }
+}
+
+#[test]
+fn only_a_fetch_that_the_peer_has_closed_falls_back_to_a_push_pull() {
+    let dials_after = |end: fn(&mut SingleNode, StreamId)| {
+        let mut single = SingleNode::with_peers(1, |config| {
+            config.swim.probe_interval = 600 * SECOND;
+            config.swim.push_pull_interval = 6_000 * SECOND;
+        });
+        // A summary of the times 1 to 9, with a digest that differs and without a reply.
+        let summary = (name(1), SUMMARY, 1_u64, 9_u64, [7_u8; 8], true);
+        hear_control(&mut single, 1, postcard::to_allocvec(&summary));
+        let (stream, _) = single.dials()[0];
+        end(&mut single, stream);
+        single.dials().len()
+    };
+    let never_connects = |single: &mut SingleNode, _| single.wait(2 * SECOND);
+    let stalls = |single: &mut SingleNode, stream| {
+        single.stream(stream, StreamEvent::Connected);
+        single.wait(11 * SECOND);
+    };
+    let closes = |single: &mut SingleNode, stream| {
+        single.stream(stream, StreamEvent::Connected);
+        single.stream(stream, StreamEvent::Closed);
+    };
+    assert_eq!([never_connects, stalls, closes].map(dials_after), [0, 0, 1]);
 }
 
 #[test]

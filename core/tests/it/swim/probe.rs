@@ -329,3 +329,47 @@ fn an_ack_of_an_earlier_life_answers_no_probe() {
         single.belief(1)
     );
 }
+
+/// Answers each of the next pings after `delay`, with a coordinate.
+fn answer_late(single: &mut SingleNode, pings: usize, delay: Duration) {
+    for _ in 0..pings {
+        let (target, seq) = next_ping(single);
+        single.wait(delay);
+        single.out.clear();
+        let coordinate = Some(Coordinate::start());
+        single.hear(target, &[Message::Ack(Ack { seq, coordinate })]);
+    }
+}
+
+#[test]
+fn late_acks_measure_the_round_trip() {
+    // The second delay outlasts the probe.
+    for delay in [600 * MILLISECOND, 1_200 * MILLISECOND] {
+        let mut single = SingleNode::with_peers(1, |_| ());
+        answer_late(&mut single, 2, delay);
+        assert!(single.node.coordinate(&name(1)).is_some());
+        let late = single.node.late_acks().expect("late acks");
+        assert_eq!(late.members, [name(1)]);
+        assert!(late.round_trip.abs_diff(delay) < 5 * MILLISECOND);
+    }
+}
+
+#[test]
+fn one_late_ack_does_not_move_the_coordinate() {
+    let mut single = SingleNode::with_peers(1, |_| ());
+    answer_late(&mut single, 1, 900 * MILLISECOND);
+    assert!(single.node.coordinate(&name(1)).is_none());
+    assert_eq!(single.node.late_acks(), None);
+}
+
+#[test]
+fn a_late_ack_without_a_coordinate_counts_as_a_direct_answer() {
+    let mut single = SingleNode::with_peers(1, |config| config.serf.coordinates = false);
+    for _ in 0..40 {
+        let (target, seq) = next_ping(&mut single);
+        single.wait(600 * MILLISECOND);
+        single.ack(target, seq);
+    }
+    assert_eq!(single.node.reach(), villein_core::Reach::default());
+    assert!(single.node.late_acks().is_some());
+}

@@ -9,11 +9,13 @@ use serde::{Deserialize, Serialize};
 use crate::api::io::Activity;
 use crate::api::measurement::Measurement;
 use crate::base::limits;
+use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::serf::transport::direct::pace::Pace;
 use crate::serf::transport::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::{Ctx, IfTooLong};
+use crate::state::members::Member;
 use crate::state::query_queue::{default_timeout, lifetime};
 use crate::state::queues::transcode;
 use crate::wire::{Encoding, Mark, Message, SerfMessage, memberlist};
@@ -40,8 +42,8 @@ pub(super) struct Round {
     /// The messages in memberlist's encoding.
     pub(super) messages: Vec<Vec<u8>>,
     queued_at: Time,
-    /// Set if the round was queued for all members.
-    is_for_all: bool,
+    /// Set if the round goes to all members.
+    pub(super) is_for_all: bool,
     /// Set if the round's packets begin with [`Mark::Direct`].
     pub(super) is_marked: bool,
     /// The members that have yet to get the batch, in reverse order of sending. In a round for all
@@ -136,6 +138,17 @@ impl Round {
             is_for_all: targets.is_none(),
             is_marked: false,
             targets,
+        }
+    }
+
+    /// Begins the round with a few members in the place of all. Without the mark, they gossip each message.
+    pub(super) fn leave_to_gossip(&mut self, ctx: &mut Ctx<'_>) {
+        let count = ctx.config.swim.gossip_nodes as usize;
+        let is_usable = |it: &Member| it.is_alive() && it.is_proven;
+        let targets = ctx.draw_others(Purpose::Relay, count, is_usable);
+        if !targets.is_empty() {
+            self.targets = Some(targets);
+            (self.is_for_all, self.is_marked) = (false, false);
         }
     }
 

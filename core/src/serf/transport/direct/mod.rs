@@ -16,6 +16,9 @@
 //! poll  -> lane -> datagrams      (asks for a missing response, see query/retry.rs)
 //! ```
 //!
+//! A narrow uplink may have no room for a copy of each event to each member. So after it was congested,
+//! a round of a few events goes only to as many members as a round of gossip, and those pass it on.
+//!
 //! Invariants:
 //! - Events, queries and polls each have their own lane and pace, so that none waits for another.
 //! - The lane never drops or reorders events. Instead, the caller waits for [`Direct::has_room`].
@@ -61,6 +64,13 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Events in a full batch. The lane has room to fill the next batch while one is being sent.
 const BATCH_EVENTS: usize = limits::DIRECT_EVENTS_MAX / 2;
+/// The number of probe intervals after congestion in which events are left to gossip. The queue drains
+/// within seconds, but direct sends would fill it again.
+const GOSSIP_INTERVALS: u32 = 30;
+/// Rounds that are less than this far apart may build up a queue.
+const STREAM_GAP: Duration = Duration::from_secs(1);
+/// Larger batches are always sent directly, because gossip could not carry that load.
+const GOSSIPED_BATCH_MAX: usize = 4;
 
 /// The messages that wait to be sent directly.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -334,6 +344,7 @@ impl Direct {
                     gossip_if_idle(ctx, event, &[]);
                     continue;
                 }
+                let is_in_stream = self.pause.is_some_and(|it| ctx.now < it.began + STREAM_GAP);
                 match self.pause.filter(|pause| ctx.now < pause.end()) {
                     Some(pause) if may_pause => return Some(pause.end()),
                     // A round that skips the pause does not start a new one.
@@ -343,12 +354,21 @@ impl Direct {
                 // Add `Mark::Direct` if the batch has several events, or if other events are waiting
                 // for gossip. Otherwise leave it out, so that every receiver gossips the event.
                 round.is_marked = round.messages.len() > 1 || !ctx.queues.events.is_empty();
+                if round.messages.len() <= GOSSIPED_BATCH_MAX && was_congested(ctx) {
+                    round.leave_to_gossip(ctx);
+                } else if is_in_stream && !ctx.round_trips.is_local() {
+                    // Probes alone would notice a queue late, because they slow down when it grows.
+                    swim.shared.measure_any(ctx);
+                }
             }
             if !round.send(ctx, &mut self.unproven, &mut self.events.pace) {
                 return Some(self.events.pace.until);
             }
-            for message in self.events.pop()?.messages {
-                gossip_if_idle(ctx, decode_event(&message)?, &[]);
+            let round = self.events.pop()?;
+            if round.is_for_all {
+                for message in round.messages {
+                    gossip_if_idle(ctx, decode_event(&message)?, &[]);
+                }
             }
         }
     }
@@ -382,6 +402,15 @@ impl Direct {
             waiting_max: (count / 2).min(limits::TRANSFERS_MAX),
         });
     }
+}
+
+fn was_congested(ctx: &Ctx<'_>) -> bool {
+    let period = ctx
+        .config
+        .swim
+        .probe_interval
+        .saturating_mul(GOSSIP_INTERVALS);
+    ctx.round_trips.was_congested(ctx.now, period)
 }
 
 /// Returns `true` if an encoded event can be added to the batch of `round`. `datagram_room` is the

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use villein_core::keyring::SEALED_MAX;
 use villein_core::time::About;
-use villein_core::{Node, Reach, Trouble};
+use villein_core::{Name, Node, Reach, Trouble};
 
 use crate::handler_dispatch::Load;
 use crate::handlers::event_script::EventScript;
@@ -31,11 +31,13 @@ pub(crate) fn sections(node: &Node, scripts: &[EventScript], load: &Load<'_>) ->
         ("tags".into(), pairs(node.tags())),
         ("event_handlers".into(), handlers(scripts)),
     ];
+    let reach = node.reach();
     for (name, entries) in [
         (
             "reachability",
-            reachability(&node.reach(), config.advertise.to_string()),
+            reachability(&reach, config.advertise.to_string()),
         ),
+        ("late_acks", late_acks(node, &reach)),
         ("pauses", pauses(node)),
         ("catching_up", catching_up(node)),
         ("troubles", troubles(node)),
@@ -156,6 +158,23 @@ fn reachability(reach: &Reach, address: String) -> Pairs {
         signs.insert(0, ("address", address));
     }
     pairs(signs)
+}
+
+/// Describes the members whose acks arrive after the probe timeout.
+fn late_acks(node: &Node, reach: &Reach) -> Pairs {
+    let Some(late) = node.late_acks() else {
+        return Pairs::new();
+    };
+    let is_late = |name: &&Name| late.members.binary_search(name).is_ok();
+    let silent = reach.silent.iter().filter(is_late).count();
+    let timeout = node.config().swim.probe_timeout;
+    pairs([
+        ("count", late.members.len().to_string()),
+        ("members", shown(&late.members)),
+        ("silent", silent.to_string()),
+        ("round_trip_ms", late.round_trip.as_millis().to_string()),
+        ("probe_timeout_ms", timeout.as_millis().to_string()),
+    ])
 }
 
 /// Lists the first items and counts the rest.

@@ -1,0 +1,194 @@
+//! Uplinks, and what the protocol does on distant and narrow links.
+
+use super::{assert_output, expects, joined, met, play, run, steps};
+
+/// Returns the link between the host `far` and all others.
+fn distance(delay: &str) -> String {
+    format!("[link]\nfrom = 'far'\nboth = true\ndelay = '{delay}'\n")
+}
+
+const NARROW: &str = "[uplink]\nnodes = 'far'\nup = '256kbit/s'\ndown = '256kbit/s'\n";
+
+/// Returns a step that is repeated every `every`.
+fn repeated(step: &str, every: &str, times: u32) -> String {
+    format!("{step}\nevery = '{every}'\ntimes = {times}")
+}
+
+#[test]
+fn a_stream_takes_the_time_that_its_rate_needs() {
+    // 320 kB need 10 s at 256 kbit/s, and the headers half a second more.
+    let steps = steps(&[(
+        "1s",
+        "query = { nodes = 'a', name = 'dump', for = 'far', timeout = '30s' }",
+    )]);
+    let expects = expects(&[
+        "by = '11s'\nat = 'a'\nanswers = { name = 'dump', count = 0 }",
+        "by = '14s'\nat = 'a'\nanswers = { name = 'dump', count = 1 }",
+        "at = 'far'\ntraffic = { max_bytes = 350_000, max_received_bytes = 20_000 }",
+    ]);
+    let cluster = "profile = 'wan'\ncompress = false\nconfig = { query_response_bytes = 400_000 }\n\
+        answers = { dump = { payload = { bytes = 320_000 } } }\n";
+    let more = format!("{cluster}{}{NARROW}{steps}{expects}", distance("40ms"));
+    let outcome = play(&joined("a far", "20s", &more));
+    met(&outcome);
+    assert!(outcome.faults.queue_drops > 0);
+}
+
+#[test]
+fn an_uplink_without_a_rate_changes_nothing() {
+    let steps = steps(&[("2s", "crash = 'c'"), ("20s", "restart = 'c'")]);
+    let digest = |more: &str| play(&joined("a b c", "40s", &format!("{more}{steps}"))).digest;
+    assert_eq!(digest("[uplink]\nnodes = 'a'\nup = 'none'\n"), digest(""));
+    assert_ne!(digest("[uplink]\nnodes = 'a'\nup = '1Mbit'\n"), digest(""));
+}
+
+#[test]
+fn a_failure_names_the_full_queue() {
+    let steps = steps(&[
+        (
+            "5s",
+            "uplink = { nodes = 'far', up = '1kbit/s', queue = 2000 }",
+        ),
+        ("5s", "event = { nodes = 'far', name = 'e', count = 500 }"),
+    ]);
+    let expects = expects(&["never_events = ['member-failed']"]);
+    let report = run(&joined("a b far", "60s", &(steps + &expects)), "");
+    let texts = [
+        "uplink far: up 1kbit/s, queue 2000 bytes",
+        "queues:   the upload queue of far was full from 5.",
+        "upload queue of far (line 10)",
+    ];
+    assert_output(&report, 1, &texts);
+}
+
+#[test]
+fn traffic_counts_bytes_with_their_headers() {
+    let steps = steps(&[(
+        "1s",
+        "event = { nodes = 'a', name = 'e', payload = { bytes = 400 } }",
+    )]);
+    let limit = |key, bytes| {
+        let expect =
+            format!("from = '1s'\nby = '1001ms'\nat = 'a'\ntraffic = {{ {key} = {bytes} }}");
+        run(
+            &joined("a b", "2s", &format!("{steps}{}", expects(&[&expect]))),
+            "",
+        )
+        .0
+    };
+    assert_eq!(limit("max_bytes", 428), 1);
+    assert_eq!(limit("max_bytes", 600), 0);
+    assert_eq!(limit("max_received_bytes", 200), 0);
+}
+
+#[test]
+fn mistakes_about_uplinks_are_explained() {
+    for (text, problem) in [
+        ("[link]\nrate = '1Mbit/s'", "add [[uplink]]"),
+        ("[uplink]\nnodes = 'a'\nup = '32kB/s'", "\"256kbit/s\""),
+        ("[uplink]\nnodes = 'a'", "needs up, down or queue"),
+        (
+            "[uplink]\nnodes = '*'\nup = '1Mbit'",
+            "no packet would cross it",
+        ),
+        (
+            "[[uplink]]\nnodes = ['a', 'b']\nup = '1Mbit'\n[[uplink]]\nnodes = 'b'\nup = '2Mbit'",
+            "\"b\" is already behind the uplink of line",
+        ),
+    ] {
+        assert_output(&run(&joined("a b c", "1s", text), ""), 2, &[problem]);
+    }
+}
+
+#[test]
+fn one_distant_member_among_a_hundred_sends_its_response_once() {
+    // The first query finds the member, long before its turn in the probe cycle is certain.
+    let query = repeated("query = { nodes = 'n1', name = 'report' }", "2s", 6);
+    let expects = expects(&[
+        "at = 'n1'\nanswers = { name = 'report', count = 6 }",
+        "from = '3s'\nat = 'far'\ntraffic = { max_bytes = 70_000 }",
+    ]);
+    let more = format!(
+        "config = {{ coordinates = false, query_response_bytes = 1100, gossip_nodes = 1 }}\n\
+         [[node]]\nname = 'far'\nanswers = {{ report = {{ payload = {{ bytes = 1000 }} }} }}\n{}{}{expects}",
+        distance("200ms"),
+        steps(&[("1s", &query)]),
+    );
+    met(&play(&joined("n1..n100 far", "14s", &more)));
+}
+
+#[test]
+fn a_poll_that_crosses_a_slow_response_does_not_repeat_it() {
+    let query = repeated("query = { nodes = 'far', name = 'report' }", "4s", 10);
+    let expects = expects(&[
+        "at = 'far'\nanswers = { name = 'report', count = 50 }",
+        // The responses of the others have 36 kB of payload.
+        "from = '20s'\nat = 'far'\ntraffic = { max_received_bytes = 62_000 }",
+    ]);
+    let more = format!(
+        "answers = {{ report = {{ payload = {{ bytes = 900 }}, after = '0.5s..2s' }} }}\n{}{}{expects}",
+        distance("150ms"),
+        steps(&[("20s", &query)]),
+    );
+    met(&play(&joined("n1..n4 far", "60s", &more)));
+}
+
+#[test]
+fn a_trickle_of_responses_does_not_put_off_the_polls_until_the_timeout() {
+    let query = "query = { nodes = 'n1', name = 'report', timeout = '6s' }";
+    // Some handlers end just before the timeout, so responses arrive until then.
+    let more = format!(
+        "answers = {{ report = {{ payload = 'ok', after = '0s..5s' }} }}\n\
+         [link]\ndelay = '20ms'\n{}{}",
+        steps(&[("5s", "link = { to = 'n1', loss = '20%' }"), ("5s", query)]),
+        expects(&["at = 'n1'\nanswers = { name = 'report', count = 100 }"]),
+    );
+    met(&play(&joined("n1..n100", "12s", &more)));
+}
+
+#[test]
+fn a_large_query_is_not_repeated_while_it_is_being_sent() {
+    let query =
+        "query = { nodes = 'far', name = 'size', payload = { bytes = 30_000 }, timeout = '20s' }";
+    let more = format!(
+        "compress = false\nconfig = {{ query_bytes = 40_000 }}\nanswers = {{ size = 'ok' }}\n{}{NARROW}{}{}",
+        distance("40ms"),
+        steps(&[("10s", query)]),
+        expects(&[
+            "at = 'far'\nanswers = { name = 'size', count = 2 }",
+            "from = '10s'\nat = 'far'\ntraffic = { max_bytes = 45_000 }",
+        ]),
+    );
+    met(&play(&joined("a far", "20s", &more)));
+}
+
+#[test]
+fn a_run_repeats_no_offer_within_the_round_trip() {
+    let step = "run = { nodes = 'far', name = 'deploy', payload = { bytes = 900 } }";
+    let more = format!(
+        "profile = 'lan'\nanswers = {{ deploy = 'done' }}\n{}{}{}",
+        distance("200ms"),
+        steps(&[("30s", step)]),
+        expects(&[
+            "at = 'far'\nreplies = { exactly = 'run deploy: 9 ok' }",
+            // Eight offers have 7 kB of payload.
+            "from = '30s'\nat = 'far'\ntraffic = { max_bytes = 12_000 }",
+        ]),
+    );
+    met(&play(&joined("n1..n8 far", "33s", &more)));
+}
+
+#[test]
+fn a_dead_member_holds_up_a_distant_run_no_longer_than_a_near_one() {
+    let step = "run = { nodes = 'far', name = 'deploy', payload = { bytes = 5000 } }";
+    let more = format!(
+        "answers = {{ deploy = 'done' }}\n{}{}{}",
+        distance("300ms"),
+        steps(&[
+            ("20s", "crash = { nodes = 'n1', power = true }"),
+            ("20s", step),
+        ]),
+        expects(&["at = 'far'\nreplies = { exactly = 'run deploy: 4 ok, 1 unreachable' }"]),
+    );
+    met(&play(&joined("n1..n4 far", "28s", &more)));
+}
