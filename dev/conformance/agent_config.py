@@ -10,7 +10,7 @@ import re
 import shlex
 from pathlib import Path
 
-from scenario import AGENT_SETTINGS, GOSSIP_SETTINGS, Scenario, Table, seconds
+from scenario import AGENT_SETTINGS, GOSSIP_SETTINGS, Scenario, Table, payload, seconds
 
 # The keys of a node that the agent has too, with their names there.
 COMMON_KEYS = {"profile": "profile", "replay": "replay_on_join", "compress": "enable_compression"}
@@ -50,7 +50,7 @@ def handlers(node: Table) -> list[str]:
         # The middle of a range, or else the first time of a distribution.
         ends = re.split("[~+]", answer.get("after", "0s"))[0].split("..")
         delay = sum(map(seconds, ends)) / len(ends)
-        script = f"sleep {delay}; printf %s {shlex.quote(answer['payload'])}"
+        script = f"sleep {delay}; printf %s {shlex.quote(payload(answer['payload']))}"
         scripts.append(f"query:{name}={script}; exit {answer.get('exit', 0)}")
     return scripts
 

@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Any
 
 from agent_config import key
-from scenario import Scenario, Step, Table, seconds
+from scenario import Scenario, Step, Table, payload, seconds
 from villein.msgpack import Incomplete, pack, unpack
 
 
@@ -91,8 +91,9 @@ async def send_events(rpc: Connection, keys: Table, repetition: int) -> None:
     """Sends all events before it reads a reply, so that they form one burst."""
     count = keys.get("count", 1)
     for number in range(repetition * count + 1, (repetition + 1) * count + 1):
-        name, payload = (keys.get(it, "").replace("{}", str(number)) for it in ("name", "payload"))
-        body = {"Name": name, "Payload": payload, "Coalesce": keys.get("coalesce", False)}
+        texts = keys["name"], payload(keys.get("payload", ""))
+        name, text = (it.replace("{}", str(number)) for it in texts)
+        body = {"Name": name, "Payload": text, "Coalesce": keys.get("coalesce", False)}
         rpc.send("event", body)
     for _ in range(count):
         await rpc.read()
@@ -112,7 +113,7 @@ async def manage_keys(rpc: Connection, keys: Table) -> str:
 
 def question(scenario: Scenario, keys: Table) -> Table:
     """Returns the fields that a query and a run have in common."""
-    body = {"Name": keys["name"], "Payload": keys.get("payload", "")}
+    body = {"Name": keys["name"], "Payload": payload(keys.get("payload", ""))}
     body["FilterTags"] = keys.get("tags", {})
     if "for" in keys:
         body["FilterNodes"] = scenario.select(keys["for"])

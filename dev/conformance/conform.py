@@ -24,6 +24,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from compare import Prediction
+from network import IN_NEW_NAMESPACES
 from scenario import Scenario, Unsupported
 from simulated import Simulator
 from traces import Trace
@@ -79,10 +80,7 @@ class Runner:
         with self.starting:
             time.sleep(START_INTERVAL * len(scenario.names))
         with tempfile.TemporaryDirectory() as folder, log.open("w") as file:
-            words = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
-            # The shell reaps orphans. An agent would wait for the zombies of killed handlers.
-            words += ["bash", "-c", '"$@"; exit $?', "init"]
-            words += [sys.executable, "-B", str(HERE / "real.py")]
+            words = [*IN_NEW_NAMESPACES, sys.executable, "-B", str(HERE / "real.py")]
             words += [str(scenario.path), folder, self.options.serf]
             limit = scenario.until + OVERTIME_MAX
             process = subprocess.run(words, stdout=subprocess.PIPE, stderr=file, timeout=limit)

@@ -1,6 +1,7 @@
 """One network namespace for each host, on a bridge without a route out.
 
 Faults are filters on the bridge, because a filter on the sender would give it an error.
+Delays and rates are in `slow_links.py`.
 """
 
 import contextlib
@@ -14,12 +15,23 @@ from pathlib import Path
 
 import name_server
 from scenario import Route, Scenario, Step, Table
+from slow_links import SlowLinks, open_tap
 
 CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
 UDP_HEADER_BYTES = 8
 # A host without power, which has the addresses that the scenario gives to no node.
 NOBODY = "*"
+# Precedes a command that creates a `Network`. The shell reaps orphans: an agent would wait for the
+# zombies of killed handlers.
+IN_NEW_NAMESPACES = [
+    *("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"),
+    *("bash", "-c", '"$@"; exit $?', "init"),
+]
+
+
+def is_in_new_namespaces() -> bool:
+    return os.getppid() == 1 and len(Path("/proc/net/route").read_text().splitlines()) <= 1
 
 
 def run(*words: str | Path, text: str = "") -> None:
@@ -60,6 +72,7 @@ class Network:
         self.ports = {name: f"p{it}" for it, name in enumerate([*scenario.names, NOBODY])}
         self.hub = current_namespace()
         self.namespaces = {name: self.new_namespace() for name in self.ports}
+        self.slow_links = SlowLinks(scenario)
         self.connect_hosts()
         files = {"resolv.conf": f"nameserver {name_server.ADDRESS}", "nsswitch.conf": "hosts: dns"}
         for name, line in files.items():
@@ -79,8 +92,14 @@ class Network:
         lines = ["link add hub address 02:00:00:00:00:01 up type bridge"]
         lines += [f"addr add {name_server.ADDRESS}/8 dev hub"]
         for name, port in self.ports.items():
-            path = f"/proc/{os.getpid()}/fd/{self.namespaces[name]}"
-            lines += [f"link add {port} up master hub type veth peer name eth0 netns {path}"]
+            if scenario.has_slow_links() and name != NOBODY:
+                self.slow_links.port_taps[name] = open_tap(port)
+                with self.inside(name):
+                    self.slow_links.host_taps[name] = open_tap("eth0")
+                lines += [f"link set {port} up master hub"]
+            else:
+                path = f"/proc/{os.getpid()}/fd/{self.namespaces[name]}"
+                lines += [f"link add {port} up master hub type veth peer name eth0 netns {path}"]
         run("ip", "-batch", "-", text="\n".join(lines))
         owned = {scenario.address(it, moved) for it in scenario.names for moved in (False, True)}
         unused = set(re.findall(r"\b10\.\d+\.\d+\.\d+", scenario.text)) - owned
@@ -88,6 +107,8 @@ class Network:
             addresses = unused if name == NOBODY else {scenario.address(name)}
             lines = [f"addr add {it}/8 dev eth0" for it in addresses]
             self.ip(name, "link set lo up", *lines, "link set eth0 up")
+        if scenario.has_slow_links():
+            self.slow_links.start()
 
     @contextlib.contextmanager
     def inside(self, host: str) -> Iterator[None]:
@@ -125,6 +146,9 @@ class Network:
             case "dns":
                 self.name_server.answers |= step.value
                 return
+            case "uplink":
+                self.slow_links.set_uplink(self.scenario.select(step.value["nodes"]), step.value)
+                return
             case "cut":
                 self.cuts |= self.scenario.across(step.value)
             case "cut_one_way":
@@ -136,6 +160,8 @@ class Network:
             case "link":
                 for route in self.scenario.routes(step.value):
                     self.links[route].update(step.value)
+                if "delay" in step.value:
+                    self.slow_links.set_delay(self.scenario.routes(step.value), step.value["delay"])
                 self.filter_hosts()
         self.filter_bridge()
 

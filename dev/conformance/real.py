@@ -13,6 +13,7 @@ from pathlib import Path
 
 from agent_config import is_hashicorp
 from host import Host, Member, Site
+from network import is_in_new_namespaces
 from scenario import COMMAND_VERBS, NETWORK_VERBS, Scenario, Step, Table, seconds
 from traces import Trace
 
@@ -221,7 +222,7 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("serf")
     arguments = parser.parse_args()
-    if os.getppid() != 1 or len(Path("/proc/net/route").read_text().splitlines()) > 1:
+    if not is_in_new_namespaces():
         parser.error("this needs new namespaces: run conform.py")
     os.umask(0o077)
     scenario = Scenario(arguments.file)

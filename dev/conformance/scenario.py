@@ -3,6 +3,7 @@
 A key that this file does not list makes the scenario unsupported, so that nothing is ignored.
 """
 
+import functools
 import itertools
 import re
 import tomllib
@@ -14,10 +15,11 @@ Table = dict[str, Any]
 Route = tuple[str, str]
 
 NODES_MAX = 40
-# The real links have no delay. Up to this many seconds, a scenario's delay is ignored.
+# A scenario without an uplink and without a longer delay, in seconds, runs on plain links.
 DELAY_MAX = 0.005
+BITS = {"kbit": 1e3, "mbit": 1e6, "gbit": 1e9}
 UNITS = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-NETWORK_VERBS = {"cut", "cut_one_way", "heal", "link", "dns"}
+NETWORK_VERBS = {"cut", "cut_one_way", "heal", "link", "uplink", "dns"}
 COMMAND_VERBS = {"join", "leave", "force_leave", "event", "query", "run", "tags", "key"}
 HOST_VERBS = set(
     "unplug plug crash stop restart rolling move pause resume disk_full disk_freed".split()
@@ -70,6 +72,22 @@ def seconds(text: str) -> float:
     return sum(float(number) * UNITS[unit] for number, unit in parts)
 
 
+def delay_range(text: str) -> tuple[float, float]:
+    """Returns the ends of a constant or a uniform delay."""
+    ends = text.split("..")
+    return seconds(ends[0]), seconds(ends[-1])
+
+
+@functools.cache
+def bytes_per_second(text: str) -> float | None:
+    found = re.match(r"([\d.]+) *([kmg]bit)", text.lower())
+    return float(found[1]) * BITS[found[2]] / 8 if found else None
+
+
+def payload(value: str | Table) -> str:
+    return "x" * value["bytes"] if isinstance(value, dict) else value
+
+
 def listed(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
@@ -120,7 +138,7 @@ class Scenario:
             for node in (self.nodes[it] for it in self.select(entry["name"])):
                 merged = {it: node.get(it, {}) | entry.get(it, {}) for it in ("config", "answers")}
                 node |= entry | merged
-        links = [Step(0, "link", it) for it in listed(root.get("link", []))]
+        links = [Step(0, key, it) for key in ("link", "uplink") for it in listed(root.get(key, []))]
         self.steps = links + read_steps(listed(root.get("step", [])))
         for node in self.nodes.values():
             self.check_node(node)
@@ -138,8 +156,8 @@ class Scenario:
         refuse(step.keys.keys() & {"stay", "groups", "wait_for_restart"})
         if step.verb == "link":
             refuse(step.keys.keys() - LINK_KEYS)
-            if seconds(step.keys.get("delay", "0s").split("..")[-1]) > DELAY_MAX:
-                raise Unsupported("delay")
+            if self.has_slow_links() and re.search("[~+]", step.keys.get("delay", "")):
+                raise Unsupported("a normal or exponential delay")
         if step.verb == "dns" and any(isinstance(it, dict) for it in step.keys.values()):
             raise Unsupported("a slow name server")
         if step.verb == "run":
@@ -149,6 +167,11 @@ class Scenario:
                 raise Unsupported("a run for which some node has no handler")
             if any(isinstance(it, dict) and "restart" in it for it in answers):
                 raise Unsupported("a run that restarts its agents")
+
+    def has_slow_links(self) -> bool:
+        delays = [it.keys.get("delay", "0s") for it in self.steps if it.verb == "link"]
+        is_distant = any(delay_range(it)[1] > DELAY_MAX for it in delays)
+        return is_distant or any(it.verb == "uplink" for it in self.steps)
 
     def sets(self, key: str) -> bool:
         return any(key in node or key in node.get("config", {}) for node in self.nodes.values())
