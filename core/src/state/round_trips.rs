@@ -10,14 +10,15 @@
 //! | Estimate | Samples | Shows |
 //! |---|---|---|
 //! | *usual* | The shorter of a member's last two | The distance of that member |
-//! | *recent* | The median of the last three of any members | The state of this node's own link |
+//! | *recent* | The median over the three members that have answered last | The state of this node's own link |
 //!
 //! A member is probed only once per pass over the cluster, so its own samples can be minutes old, or
 //! missing. The estimate for a member is therefore the longer of the two.
 //!
 //! # Invariants
 //!
-//! - A single slow ack, as from a member that was stalled, changes no estimate that has other samples.
+//! - One slow member, whether it is stalled or behind a full queue, changes nothing for the others.
+//! - A single slow ack changes no estimate of a member that has an earlier sample.
 //! - Failure detection does not read the estimates. Its timeouts are those of the profile.
 
 use alloc::collections::VecDeque;
@@ -35,10 +36,20 @@ use crate::base::types::{SeqNo, Slot};
 pub(crate) const LOCAL: Duration = Duration::from_millis(5);
 /// The network counts as local again after this many samples without a distant member.
 const LOCAL_AFTER_SAMPLES: u8 = 16;
+/// The number of members that the recent estimate is based on.
+const RECENT_MEMBERS: usize = 3;
+/// A member is no longer recent after this many samples of others. In a small cluster, nothing else would
+/// displace a member that has gone.
+const RECENT_SAMPLES: u8 = 8;
 /// A sample shows a queue if it exceeds twice the member's usual round trip by this time.
 const QUEUE_MARGIN: Duration = Duration::from_millis(100);
 /// The same for a member's first sample, which is compared with that of another, perhaps nearer member.
 const DISTANCE_MARGIN: Duration = Duration::from_millis(500);
+/// The time for one byte at 64 kbit/s. Events that such a link can carry are not taken for the cause of a queue.
+const NARROW_BYTE_TIME: Duration = Duration::from_micros(125);
+/// The backlog on that link from which they are, and the longest one that is remembered.
+const BACKLOG_MIN: Duration = Duration::from_secs(1);
+const BACKLOG_MAX: Duration = Duration::from_secs(5);
 /// After more pings than this without an ack, the samples of a member no longer describe its link.
 const MISSES_MAX: u8 = 3;
 
@@ -47,18 +58,20 @@ pub(crate) struct RoundTrips {
     /// The latest pings that have no direct ack yet, oldest first.
     pings: VecDeque<SentPing>,
     members: SlotMap<Samples>,
-    /// The last three samples, oldest first. `None` until the first ack.
-    latest: Option<[Duration; 3]>,
+    /// The last sample of each of the [`RECENT_MEMBERS`] that have answered last, oldest first.
+    latest: VecDeque<Latest>,
     /// The time that the first connection took, which stands in for `latest`.
     handshake: Duration,
     /// The number of further samples for which the network does not count as local.
     distant_for: u8,
-    /// The number of samples of distant members in a row that show a queue.
-    queued: u8,
     /// The last sample of a distant member that showed no queue.
     unqueued: Option<Duration>,
-    /// When `queued` was last at least two.
+    /// When a link that needs [`NARROW_BYTE_TIME`] would have sent this node's events to all members.
+    drained_at: Time,
+    /// When [`Self::is_congested`] was last true while those events could explain it.
     congested_at: Option<Time>,
+    /// The last sample of a distant member, with the time of its ping.
+    last_distant: Option<(Time, Duration)>,
     /// The number of pings to any members since the last ack.
     missed: u8,
 }
@@ -68,6 +81,15 @@ struct SentPing {
     seq: SeqNo,
     target: Slot,
     at: Time,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Latest {
+    member: Slot,
+    sample: Duration,
+    is_queued: bool,
+    /// The number of samples since this one.
+    age: u8,
 }
 
 /// The samples of one member, in milliseconds. Large clusters have many of these.
@@ -115,7 +137,13 @@ impl RoundTrips {
         let SentPing { target, at, .. } = self.pings.remove(index)?;
         let sample = now.since(at);
         let before = self.members.get(target).copied();
-        self.watch_queue(now, sample, before.map(Samples::usual));
+        let is_queued = self.is_queued(sample, before.map(Samples::usual));
+        if sample >= LOCAL {
+            self.last_distant = Some((at, sample));
+            if !is_queued {
+                self.unqueued = Some(sample);
+            }
+        }
         let samples = Samples {
             last: u16::try_from(sample.as_millis()).unwrap_or(u16::MAX),
             previous: before.map(|it| it.last),
@@ -127,36 +155,47 @@ impl RoundTrips {
         } else {
             self.distant_for.saturating_sub(1)
         };
-        let [_, second, third] = self.latest.unwrap_or([sample; 3]);
-        self.latest = Some([second, third, sample]);
+        self.latest.retain_mut(|it| {
+            it.age = it.age.saturating_add(1);
+            it.member != target && it.age < RECENT_SAMPLES
+        });
+        if self.latest.len() == RECENT_MEMBERS {
+            self.latest.pop_front();
+        }
+        self.latest.push_back(Latest {
+            member: target,
+            sample,
+            is_queued,
+            age: 0,
+        });
+        if self.is_congested() && self.drained_at.since(now) >= BACKLOG_MIN {
+            self.congested_at = Some(now);
+        }
         self.missed = 0;
         Some((target, sample))
     }
 
-    /// Counts a sample of a distant member, whose round trip was `usual` before.
-    fn watch_queue(&mut self, now: Time, sample: Duration, usual: Option<Duration>) {
-        if usual.unwrap_or(sample) < LOCAL {
-            return;
+    /// Returns `true` if a sample shows a queue on the way to a distant member. `usual` is that member's
+    /// round trip before the sample.
+    fn is_queued(&self, sample: Duration, usual: Option<Duration>) -> bool {
+        match (usual, self.unqueued) {
+            (Some(usual), _) => usual >= LOCAL && sample > usual.saturating_mul(2) + QUEUE_MARGIN,
+            (None, Some(other)) => sample > other.saturating_mul(2) + DISTANCE_MARGIN,
+            (None, None) => false,
         }
-        let limit = match (usual, self.unqueued) {
-            (Some(usual), _) => usual.saturating_mul(2) + QUEUE_MARGIN,
-            (None, Some(other)) => other.saturating_mul(2) + DISTANCE_MARGIN,
-            (None, None) => Duration::MAX,
-        };
-        if sample > limit {
-            self.queued = self.queued.saturating_add(1);
-        } else {
-            (self.queued, self.unqueued) = (0, Some(sample));
-        }
-        if self.is_congested() {
-            self.congested_at = Some(now);
-        }
+    }
+
+    /// Records the bytes that it takes to send some of this node's events directly to all members.
+    pub(crate) fn on_own_events(&mut self, now: Time, bytes: usize) {
+        let time = NARROW_BYTE_TIME.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let backlog = self.drained_at.since(now).saturating_add(time);
+        self.drained_at = now + backlog.min(BACKLOG_MAX);
     }
 
     /// Records the time that a push/pull took to connect, so that a node that has just joined has an
     /// estimate. A handshake that TCP may have repeated says nothing.
     pub(crate) fn on_handshake(&mut self, time: Duration) {
-        if self.latest.is_none() && time < limits::REPEATED_HANDSHAKE {
+        if self.latest.is_empty() && time < limits::REPEATED_HANDSHAKE {
             self.handshake = time;
         }
     }
@@ -164,21 +203,44 @@ impl RoundTrips {
     /// Forgets a member whose slot may be reused.
     pub(crate) fn forget(&mut self, slot: Slot) {
         self.members.remove(slot);
+        self.latest.retain(|it| it.member != slot);
+        self.forget_pings(slot);
+    }
+
+    /// Ignores the acks of the pings that a member has yet to answer.
+    pub(crate) fn forget_pings(&mut self, slot: Slot) {
         self.pings.retain(|it| it.target != slot);
     }
 
     /// Returns the recent round trip to any member.
     pub(crate) fn recent(&self) -> Duration {
-        self.latest.map_or(self.handshake, |mut latest| {
-            latest.sort_unstable();
-            latest[1]
-        })
+        let mut samples = self.latest.iter().map(|it| it.sample);
+        match (samples.next(), samples.next(), samples.next()) {
+            (Some(one), Some(two), Some(three)) => one.max(two).min(one.min(two).max(three)),
+            (Some(one), Some(two), None) => one.min(two),
+            // A single member cannot show whether it is slow, or this node's own link.
+            (Some(one), None, _) => {
+                let samples = self
+                    .latest
+                    .front()
+                    .and_then(|it| self.members.get(it.member));
+                samples.map_or(one, |it| it.usual())
+            }
+            (None, ..) => self.handshake,
+        }
     }
 
     /// Returns the usual round trip to a member, or the recent one if the member has no sample.
     pub(crate) fn usual(&self, slot: Slot) -> Duration {
         let samples = self.members.get(slot);
         samples.map_or_else(|| self.recent(), |it| it.usual())
+    }
+
+    /// Returns the longer of a member's last two samples, which includes some of its jitter.
+    pub(crate) fn longer_sample(&self, slot: Slot) -> Option<Duration> {
+        let samples = self.members.get(slot)?;
+        let millis = samples.last.max(samples.previous.unwrap_or(0));
+        Some(Duration::from_millis(millis.into()))
     }
 
     /// Returns the time in which a member can be expected to answer.
@@ -196,12 +258,19 @@ impl RoundTrips {
         self.distant_for == 0 && self.recent() < LOCAL
     }
 
-    /// Returns `true` if the round trips to distant members are far above their usual values.
-    pub(crate) const fn is_congested(&self) -> bool {
-        self.queued >= 2
+    /// Returns `true` if the round trips to all recent members are far above their usual values, which
+    /// points to this node's own link.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.latest.len() > 1 && self.latest.iter().all(|it| it.is_queued)
     }
 
-    /// Returns `true` if [`Self::is_congested`] has held at some time in the last `period`.
+    /// Returns the time of the last answered ping to a distant member, if its round trip was near `idle`.
+    pub(crate) fn clear_at(&self, idle: Duration) -> Option<Time> {
+        let (at, sample) = self.last_distant?;
+        (sample <= with_margin(idle) + QUEUE_MARGIN).then_some(at)
+    }
+
+    /// Returns `true` if this node's own events may have congested its link in the last `period`.
     pub(crate) fn was_congested(&self, now: Time, period: Duration) -> bool {
         self.congested_at.is_some_and(|at| now.since(at) < period)
     }
@@ -259,13 +328,49 @@ mod tests {
     }
 
     #[test]
+    fn one_slow_member_says_nothing_about_the_own_link() {
+        let mut round_trips = RoundTrips::default();
+        measure(&mut round_trips, (0..3).map(|slot| (slot, 80)));
+        measure(&mut round_trips, [(0, 2_000); 3]);
+        assert_eq!(round_trips.to(Slot(1)), ms(80));
+        assert!(!round_trips.is_congested());
+    }
+
+    #[test]
+    fn members_that_have_gone_do_not_stay_recent() {
+        let mut round_trips = RoundTrips::default();
+        measure(&mut round_trips, [(1, 400), (2, 400)]);
+        measure(&mut round_trips, [(0, 1); RECENT_SAMPLES as usize]);
+        assert_eq!(round_trips.recent(), ms(1));
+    }
+
+    #[test]
+    fn two_peers_are_enough_to_show_congestion() {
+        let mut round_trips = RoundTrips::default();
+        measure(&mut round_trips, [(0, 80), (1, 80), (0, 2_000), (1, 2_000)]);
+        assert!(round_trips.is_congested());
+    }
+
+    #[test]
+    fn only_enough_events_are_blamed_for_a_queue() {
+        for (bytes, is_blamed) in [(2_000, false), (40_000, true)] {
+            let mut round_trips = RoundTrips::default();
+            measure(&mut round_trips, (0..3).map(|slot| (slot, 80)));
+            round_trips.on_own_events(Time::ZERO, bytes);
+            measure(&mut round_trips, (0..3).map(|slot| (slot, 2_000)));
+            let was_congested = round_trips.was_congested(Time::ZERO, Duration::MAX);
+            assert_eq!(was_congested, is_blamed, "{bytes}");
+        }
+    }
+
+    #[test]
     fn a_queue_counts_for_all_members_until_it_has_drained() {
         let mut round_trips = RoundTrips::default();
         measure(&mut round_trips, (0..5).map(|slot| (slot, 80)));
-        measure(&mut round_trips, [(0, 2_000), (1, 2_000)]);
+        measure(&mut round_trips, [(0, 2_000), (1, 2_000), (2, 2_000)]);
         assert_eq!(round_trips.to(Slot(4)), ms(2_000));
         assert!(round_trips.is_congested());
-        measure(&mut round_trips, [(2, 80), (3, 80)]);
+        measure(&mut round_trips, [(3, 80), (4, 80)]);
         assert_eq!(round_trips.to(Slot(0)), ms(80));
         assert!(!round_trips.is_congested());
     }

@@ -476,7 +476,7 @@ impl Target {
         }
         self.watch_for_announced_end(env);
         // On a narrow link, polls and answers wait behind this node's transfers, or are dropped.
-        if !env.ctx.round_trips.is_local() && env.net.is_transferring() && env.absence().is_none() {
+        if env.net.is_transferring() && env.absence().is_none() {
             self.silence = Duration::ZERO;
         }
         match self.wait(env).decide(&self.phase) {

@@ -163,7 +163,7 @@ impl<'a> Transport<'a> {
             .add_again(Job::Run(id), to.clone(), bytes, earlier_tries);
     }
 
-    /// Returns `true` if a payload or an output of any run is on its way.
+    /// Returns `true` if a payload or an output of any run may be filling this node's link.
     pub(super) fn is_transferring(&self) -> bool {
         self.direct.transfers.is_busy_with_runs()
     }

@@ -21,7 +21,8 @@
 //! - A member is *slow* if its last transfer took at least [`SLOW`]. It then gets no further stream
 //!   if it already has [`SLOW_MEMBER_MAX`], or if all slow members together have [`SHARE`]. These
 //!   limits also lower the number of streams that compete for a narrow link.
-//! - Outside a local network, the payloads of runs start a few at a time ([`Transfers::payloads_max`]).
+//! - The payloads of runs to distant members start a few at a time ([`Transfers::has_payload_room`]). A stream
+//!   stops counting once a ping has passed it without delay, so dead and frozen members hold up the others only briefly.
 //! - Only a member that has answered since the last try gets more time to connect
 //!   ([`Transfers::add_again`]), so a dead one keeps its stream no longer than at the first try.
 //! - A transfer has no total time limit. It is aborted when its owner no longer needs it, or when
@@ -43,7 +44,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::state::ctx::Ctx;
-use crate::swim::Streams;
+use crate::state::round_trips::{LOCAL, with_margin};
+use crate::swim::{Streams, Swim};
 
 /// A transfer that takes this long is slow. The value allows for a lost TCP segment.
 pub(in crate::serf) const SLOW: Duration = Duration::from_millis(1_500);
@@ -57,6 +59,10 @@ const FEW: usize = 4;
 /// The payloads of runs that are sent at once: at first, and while the uplink is congested.
 const PAYLOADS_AT_FIRST: usize = 4;
 const PAYLOADS_IF_CONGESTED: usize = 2;
+/// Differences of distance do not explain a round trip that has grown by this much.
+const LONG_QUEUE: Duration = Duration::from_secs(1);
+/// The time between two looks at the uplink, while streams of runs may be filling it.
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The purpose of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,13 +101,28 @@ pub(in crate::serf) struct Transfer {
     is_reserved: bool,
     /// The number of earlier transfers of the job to this member.
     earlier_tries: u8,
+    /// The round trip to its member when the stream was opened.
+    round_trip: Duration,
     /// When the stream connected, if it has.
     pub(in crate::serf) connected: Option<Time>,
 }
 
 impl Transfer {
-    const fn is_payload(&self) -> bool {
-        matches!(self.job, Job::Run(_)) && self.bytes == 0
+    fn is_payload(&self) -> bool {
+        self.is_of_distant_run() && self.bytes == 0
+    }
+
+    fn is_of_distant_run(&self) -> bool {
+        matches!(self.job, Job::Run(_)) && self.round_trip >= LOCAL
+    }
+
+    /// Returns the time from which a ping without delay shows that the stream causes no queue. By then it has
+    /// had the time to build one up, or it is late to connect.
+    fn testable_from(&self) -> Time {
+        match self.connected {
+            Some(at) => at + self.round_trip,
+            None => self.opened + with_margin(self.round_trip),
+        }
     }
 }
 
@@ -130,6 +151,10 @@ pub(in crate::serf) struct Transfers {
     slow: BTreeSet<Name>,
     /// The payloads that have ended since the uplink was last congested, or no transfer was left.
     payloads_ended: usize,
+    /// The shortest round trip with which a stream of a distant run was opened. Cleared when no transfer is left.
+    idle_round_trip: Option<Duration>,
+    /// When a ping last found no queue on the uplink.
+    clear_at: Time,
 }
 
 impl Transfers {
@@ -159,6 +184,7 @@ impl Transfers {
             opened: Time::ZERO,
             is_reserved: false,
             earlier_tries,
+            round_trip: Duration::ZERO,
             connected: None,
         };
         match self.queue_of(job).and_then(|at| self.queues.get_mut(at)) {
@@ -229,10 +255,14 @@ impl Transfers {
         Some(&open.transfer)
     }
 
-    /// Returns `true` if a payload or an output of a run is on its way.
+    /// Returns `true` if a payload or an output of a run may be filling this node's link.
     pub(in crate::serf) fn is_busy_with_runs(&self) -> bool {
         self.open_transfers()
-            .any(|it| matches!(it.job, Job::Run(_)) && it.connected.is_some())
+            .any(|it| it.connected.is_some() && self.may_fill_uplink(it))
+    }
+
+    fn may_fill_uplink(&self, transfer: &Transfer) -> bool {
+        transfer.is_of_distant_run() && transfer.testable_from() > self.clear_at
     }
 
     /// Removes the transfers whose stream has ended or is no longer needed, and returns them.
@@ -256,16 +286,22 @@ impl Transfers {
                 self.slow.remove(&transfer.member);
             }
         }
-        self.payloads_ended = if self.is_empty() || ctx.round_trips.is_congested() {
+        let is_idle = self.is_empty();
+        self.payloads_ended = if is_idle || self.is_congested(ctx) {
             0
         } else {
             let payloads = ended.iter().filter(|it| it.is_payload()).count();
             self.payloads_ended.saturating_add(payloads)
         };
+        self.idle_round_trip.take_if(|_| is_idle);
+        let idle = self.idle_round_trip;
+        if let Some(at) = idle.and_then(|idle| ctx.round_trips.clear_at(idle)) {
+            self.clear_at = self.clear_at.max(at);
+        }
         // Forget the slow members when no transfer is left. Under constant load that never happens,
         // and the names of former members would pile up. So also clear the set when it has more
         // names than there are known members.
-        if self.is_empty() || self.slow.len() > ctx.table.known() {
+        if is_idle || self.slow.len() > ctx.table.known() {
             self.slow.clear();
         }
         ended
@@ -294,6 +330,11 @@ impl Transfers {
                     && let Some(stream) = connect(ctx, streams, &transfer)
                 {
                     transfer.opened = ctx.now;
+                    transfer.round_trip = ctx.round_trip_to(&transfer.member);
+                    if transfer.is_of_distant_run() {
+                        let idle = self.idle_round_trip.get_or_insert(transfer.round_trip);
+                        *idle = transfer.round_trip.min(*idle);
+                    }
                     transfer.is_reserved = !self.has_room(&transfer);
                     self.open.push(Open { stream, transfer });
                 } else {
@@ -320,7 +361,7 @@ impl Transfers {
         let may_reserve = self.count_open(|it| it.is_reserved) < limits::TRANSFERS_RESERVED
             && self.count_open(|it| it.job.has_same_owner(owner)) < FEW;
         let has_slow_room = self.count_open(|it| self.slow.contains(&it.member)) < SHARE;
-        let has_payload_room = self.count_open(Transfer::is_payload) < self.payloads_max(ctx);
+        let has_payload_room = self.has_payload_room(ctx);
         for (at, transfer) in queue.iter().enumerate() {
             match need(transfer) {
                 Need::Never => return Some(at),
@@ -331,7 +372,10 @@ impl Transfers {
             }
             // A member at its limit is skipped, so that it does not hold up the members behind it.
             let is_slow = self.slow.contains(&transfer.member);
-            if (is_slow && !has_slow_room) || (transfer.is_payload() && !has_payload_room) {
+            let is_payload = matches!(transfer.job, Job::Run(_)) && transfer.bytes == 0;
+            let must_wait =
+                is_payload && !has_payload_room && ctx.round_trip_to(&transfer.member) >= LOCAL;
+            if (is_slow && !has_slow_room) || must_wait {
                 continue;
             }
             let member_max = if is_slow { SLOW_MEMBER_MAX } else { SHARE };
@@ -345,16 +389,34 @@ impl Transfers {
         None
     }
 
-    /// Returns how many payloads of runs may be sent at once. On a narrow uplink, more streams only
-    /// lengthen the queue, in which probes wait too. On a wide one, the number soon doubles.
-    fn payloads_max(&self, ctx: &Ctx<'_>) -> usize {
-        if ctx.round_trips.is_local() {
-            usize::MAX
-        } else if ctx.round_trips.is_congested() {
-            PAYLOADS_IF_CONGESTED
-        } else {
-            PAYLOADS_AT_FIRST.saturating_add(self.payloads_ended)
+    /// Measures a round trip if a stream of a run may be filling the uplink. Returns when to call this again.
+    pub(super) fn watch_uplink(&self, ctx: &mut Ctx<'_>, swim: &mut Swim) -> Option<Time> {
+        let filling = self.open_transfers().filter(|it| self.may_fill_uplink(it));
+        let first = filling.map(Transfer::testable_from).min()?;
+        if first > ctx.now {
+            return Some(first);
         }
+        swim.shared.measure_any(ctx);
+        Some(ctx.now + WATCH_INTERVAL)
+    }
+
+    /// Returns `true` if another payload of a run may be sent to a distant member. On a narrow uplink, more
+    /// streams only lengthen the queue, in which probes wait too. On a wide one, their number soon doubles.
+    fn has_payload_room(&self, ctx: &Ctx<'_>) -> bool {
+        let filling = self.count_open(|it| it.is_payload() && self.may_fill_uplink(it));
+        if self.is_congested(ctx) {
+            return filling < PAYLOADS_IF_CONGESTED;
+        }
+        let harmless = self.count_open(|it| it.is_payload() && !self.may_fill_uplink(it));
+        let proven = self.payloads_ended.saturating_add(harmless);
+        filling < PAYLOADS_AT_FIRST.saturating_add(proven)
+    }
+
+    /// Returns `true` if the uplink has a queue. If that lasts, the usual round trips include it, so this
+    /// also compares with the round trip before the transfers.
+    fn is_congested(&self, ctx: &Ctx<'_>) -> bool {
+        let has_grown = |idle: Duration| ctx.round_trips.recent() > idle + LONG_QUEUE;
+        ctx.round_trips.is_congested() || self.idle_round_trip.is_some_and(has_grown)
     }
 
     /// Returns `true` if a transfer needs no reserved stream.

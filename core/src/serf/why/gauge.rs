@@ -34,6 +34,8 @@ use crate::state::round_trips::with_margin;
 
 /// Time after which a ping counts as lost, unless the link is known to be slow.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a large ping needs on a link of 256 kbit/s, beyond that of a small one.
+const LARGE_PING_MARGIN: Duration = Duration::from_millis(50);
 /// Sizes of large pings are multiples of this number of bytes.
 pub(super) const SIZE_STEP: u8 = 8;
 /// Number of lost full-size pings after which the binary search begins.
@@ -92,6 +94,7 @@ pub(super) struct Gauge {
 struct RoundTrips {
     fastest: Duration,
     slowest: Duration,
+    first: Duration,
     latest: Duration,
 }
 
@@ -156,7 +159,7 @@ impl Gauge {
         saturating_u8(self.sent.count_ones())
     }
 
-    /// Records the ack of a small ping. Returns by how much its round trip exceeds the fastest one.
+    /// Records the ack of a small ping. Returns by how much its round trip exceeds the first one.
     pub(super) fn on_ack(&mut self, round: u8, sent_at: Time, now: Time) -> Option<Duration> {
         let unanswered = self.sent & !self.answered;
         // Ignore the ack unless its ping is still unanswered, because a duplicate ack would distort
@@ -170,12 +173,13 @@ impl Gauge {
         let round_trips = self.round_trips.get_or_insert(RoundTrips {
             fastest: time,
             slowest: time,
+            first: time,
             latest: time,
         });
         round_trips.fastest = round_trips.fastest.min(time);
         round_trips.slowest = round_trips.slowest.max(time);
         round_trips.latest = time;
-        Some(time.saturating_sub(round_trips.fastest))
+        Some(time.saturating_sub(round_trips.first))
     }
 
     /// Returns the size of the large ping that is due, which is at most `full`.
@@ -190,7 +194,7 @@ impl Gauge {
         {
             // The previous large ping is unanswered. Count it as lost after the slowest round trip so
             // far, with a margin for its size.
-            if now.since(sent_at) < with_margin(slowest) {
+            if now.since(sent_at) < slowest + LARGE_PING_MARGIN {
                 return None;
             }
             self.large = None;
@@ -202,6 +206,11 @@ impl Gauge {
 
     pub(super) const fn on_large_ping(&mut self, now: Time, size: u8) {
         self.large = Some(LargePing { size, sent_at: now });
+    }
+
+    /// Returns `true` from the loss of a large ping until the search for the size limit has ended.
+    pub(super) fn is_searching(&self, full: u8) -> bool {
+        self.full_lost > 0 && self.largest_passed < full && self.next_size(full).is_some()
     }
 
     /// Returns the size to try next, or `None` if the test has ended.

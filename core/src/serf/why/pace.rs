@@ -5,7 +5,7 @@
 //! then reports the loss that it has caused itself.
 //!
 //! So the *rate* per target starts below one small ping per round, and follows the round trips of those
-//! pings. It grows while they stay near the fastest of their link, and is halved when most do not. A test
+//! pings. It grows while they stay near the first ones of their link, and is halved when most do not. A test
 //! that exceeds the rest of a round's budget is sent with a corresponding probability. If the members saved
 //! up for it instead, they would all send it in the same round.
 //!
@@ -30,7 +30,7 @@ pub(super) const STREAM_BYTES: usize = 400;
 /// Bytes per target and round.
 const RATE_MIN: usize = PING_BYTES / 8;
 const RATE_INITIAL: usize = PING_BYTES / 2;
-/// A round trip that exceeds the fastest of its link by this time shows a queue.
+/// A round trip that exceeds the first ones of its link by this time shows a queue.
 const QUEUE_DELAY: Duration = Duration::from_millis(75);
 /// The rate also grows after this many rounds without any ack, so that silent targets get their pings.
 const SILENT_ROUNDS: u8 = 4;
@@ -68,7 +68,7 @@ impl Pace {
         silent_rounds: 0,
     };
 
-    /// Records the ack of a distant target. `excess` is its round trip minus the fastest of the link.
+    /// Records the ack of a distant target. `excess` is its round trip minus that of the idle link.
     pub(super) fn on_ack(&mut self, round: u8, excess: Duration) {
         self.silent_rounds = 0;
         if round < self.halved_in {

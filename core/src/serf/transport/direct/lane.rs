@@ -42,8 +42,10 @@ pub(super) struct Round {
     /// The messages in memberlist's encoding.
     pub(super) messages: Vec<Vec<u8>>,
     queued_at: Time,
-    /// Set if the round goes to all members.
-    pub(super) is_for_all: bool,
+    /// Set if the round was queued for all members.
+    is_for_all: bool,
+    /// Set by [`Self::leave_to_gossip`].
+    pub(super) is_left_to_gossip: bool,
     /// Set if the round's packets begin with [`Mark::Direct`].
     pub(super) is_marked: bool,
     /// The members that have yet to get the batch, in reverse order of sending. In a round for all
@@ -136,20 +138,26 @@ impl Round {
             messages: [message].into(),
             queued_at: now,
             is_for_all: targets.is_none(),
+            is_left_to_gossip: false,
             is_marked: false,
             targets,
         }
     }
 
-    /// Begins the round with a few members in the place of all. Without the mark, they gossip each message.
+    /// Begins the round with only a few of the Villein agents. Without the mark, they gossip each message.
+    /// Other agents stay in the round, because they cannot fetch what gossip misses.
     pub(super) fn leave_to_gossip(&mut self, ctx: &mut Ctx<'_>) {
         let count = ctx.config.swim.gossip_nodes as usize;
-        let is_usable = |it: &Member| it.is_alive() && it.is_proven;
-        let targets = ctx.draw_others(Purpose::Relay, count, is_usable);
-        if !targets.is_empty() {
-            self.targets = Some(targets);
-            (self.is_for_all, self.is_marked) = (false, false);
+        let is_usable = |it: &Member| it.is_alive() && it.is_proven && it.supports_native();
+        let mut targets = ctx.draw_others(Purpose::Relay, count, is_usable);
+        if targets.is_empty() {
+            return;
         }
+        let cannot_fetch =
+            |&slot: &Slot| ctx.table.find(slot).is_some_and(|it| !it.supports_native());
+        targets.extend(ctx.table.live().iter().copied().filter(cannot_fetch));
+        self.targets = Some(targets);
+        (self.is_left_to_gossip, self.is_marked) = (true, false);
     }
 
     /// Returns `true` once a round for all members has taken its list of members.

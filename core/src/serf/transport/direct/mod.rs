@@ -16,8 +16,8 @@
 //! poll  -> lane -> datagrams      (asks for a missing response, see query/retry.rs)
 //! ```
 //!
-//! A narrow uplink may have no room for a copy of each event to each member. So after it was congested,
-//! a round of a few events goes only to as many members as a round of gossip, and those pass it on.
+//! A narrow uplink may have no room for a copy of each event to each member. So after such copies have congested it,
+//! a round of a few events goes only to as many Villein agents as a round of gossip, and those pass it on.
 //!
 //! Invariants:
 //! - Events, queries and polls each have their own lane and pace, so that none waits for another.
@@ -212,9 +212,16 @@ impl Direct {
             Some(_) => Audience::Selected,
             None => Audience::All,
         };
+        let is_repeat = matches!(
+            job,
+            Job::Query {
+                process: Some(_),
+                ..
+            }
+        );
         for slot in targets.unwrap_or_else(|| ctx.table.live().to_vec()) {
             if let Some(name) = self.admit_stream(ctx, slot, audience) {
-                self.transfers.add(job, name, 0);
+                self.transfers.add_again(job, name, 0, is_repeat.into());
             }
         }
         true
@@ -300,6 +307,7 @@ impl Direct {
             queries,
             polls,
             events,
+            self.transfers.watch_uplink(ctx, swim),
             self.push.advance(ctx, swim.streams(), window),
         ];
         match times.into_iter().flatten().min() {
@@ -354,7 +362,13 @@ impl Direct {
                 // Add `Mark::Direct` if the batch has several events, or if other events are waiting
                 // for gossip. Otherwise leave it out, so that every receiver gossips the event.
                 round.is_marked = round.messages.len() > 1 || !ctx.queues.events.is_empty();
-                if round.messages.len() <= GOSSIPED_BATCH_MAX && was_congested(ctx) {
+                let bytes: usize = round.messages.iter().map(Vec::len).sum();
+                let copies = ctx.table.live().len();
+                ctx.round_trips
+                    .on_own_events(ctx.now, bytes.saturating_mul(copies));
+                // A node that is about to end cannot make up for gossip that reaches nobody.
+                let may_gossip = ctx.is_member() && !self.is_draining;
+                if may_gossip && round.messages.len() <= GOSSIPED_BATCH_MAX && was_congested(ctx) {
                     round.leave_to_gossip(ctx);
                 } else if is_in_stream && !ctx.round_trips.is_local() {
                     // Probes alone would notice a queue late, because they slow down when it grows.
@@ -365,7 +379,7 @@ impl Direct {
                 return Some(self.events.pace.until);
             }
             let round = self.events.pop()?;
-            if round.is_for_all {
+            if !round.is_left_to_gossip {
                 for message in round.messages {
                     gossip_if_idle(ctx, decode_event(&message)?, &[]);
                 }
