@@ -227,7 +227,7 @@ def compare(options: argparse.Namespace) -> None:
     starting = threading.Lock()
 
     def write(link: Link, like: str) -> Path:
-        path = options.out / (re.sub(r"\W+", "-", f"{link} {like}") + ".toml")
+        path: Path = options.out / (re.sub(r"\W+", "-", f"{link} {like}") + ".toml")
         path.write_text(scenario_text(link, like, options.size))
         return path
 

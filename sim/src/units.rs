@@ -157,11 +157,13 @@ impl Rate {
             let number = amount.strip_suffix(&unit.to_ascii_lowercase())?;
             decimal(number.trim_end(), 10_u64.pow(places))
         });
-        bits.filter(|&bits| bits >= 1_000)
-            .map(Self::BitsPerSecond)
-            .ok_or_else(|| {
-                format!("invalid rate \"{text}\": expected at least \"1kbit/s\", for example \"256kbit/s\" or \"1.5Mbit/s\", or \"none\"")
-            })
+        match bits {
+            Some(bits @ 1_000..) => Ok(Self::BitsPerSecond(bits)),
+            Some(_) => Err(format!("the rate \"{text}\" is below 1kbit/s")),
+            None => Err(format!(
+                "invalid rate \"{text}\": expected a number with kbit/s, Mbit/s or Gbit/s, such as \"256kbit/s\" or \"1.5Mbit/s\", or \"none\""
+            )),
+        }
     }
 
     /// Returns the time that it takes to send this many bytes.

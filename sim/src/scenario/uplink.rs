@@ -76,12 +76,13 @@ impl UplinkRule {
         let value = table.need("nodes")?;
         let mut nodes = names.list(&value, "uplink")?;
         nodes.sort();
+        refuse_link_keys(table)?;
         let rule = Self {
             nodes,
             line: value.source.line(&value.span),
             up: table.read("up", |value| value.parsed(Rate::read))?,
             down: table.read("down", |value| value.parsed(Rate::read))?,
-            queue: table.number("queue", QUEUE_MIN, QUEUE_MAX)?,
+            queue: table.bytes("queue", QUEUE_MIN, QUEUE_MAX)?,
         };
         table.finish()?;
         if rule.up.is_none() && rule.down.is_none() && rule.queue.is_none() {
@@ -107,6 +108,18 @@ impl UplinkRule {
             self.queue.map(|bytes| format!("queue {bytes} bytes")),
         ];
         join(all.into_iter().flatten(), ", ")
+    }
+}
+
+/// Points to `[[link]]` if an uplink has one of its most common keys.
+fn refuse_link_keys(table: &Table<'_>) -> Parsed<()> {
+    let entries = table.entries();
+    let is_of_link = |key: &str| ["delay", "loss"].contains(&key);
+    match entries.iter().find(|(key, _)| is_of_link(key)) {
+        Some((key, value)) => Err(value.error(format!(
+            "an uplink has no \"{key}\"; put it into a [[link]] with from = its nodes and both = true"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -329,7 +329,7 @@ fn the_page_of_recordings_shows_each_fault_in_wall_clock_time() {
     seen.check("badge", "3 faults");
     seen.check(
         "faults",
-        "the process of b was paused; about 55 % of the packets between a and c were lost; d was killed or crashed",
+        "the process of b was paused; about 40 % of the packets between a and c were lost; d was killed or crashed",
     );
     seen.check("bars", "pause,link,crash");
     seen.check("begin", "00:00:4");

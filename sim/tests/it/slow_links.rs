@@ -56,7 +56,7 @@ fn a_failure_names_the_full_queue() {
     let texts = [
         "uplink far: up 1kbit/s, queue 2000 bytes",
         "queues:   the upload queue of far was full from 5.",
-        "upload queue of far (line 10)",
+        "upload queue of far (line 8)",
     ];
     assert_output(&report, 1, &texts);
 }
@@ -86,6 +86,9 @@ fn mistakes_about_uplinks_are_explained() {
     for (text, problem) in [
         ("[link]\nrate = '1Mbit/s'", "add [[uplink]]"),
         ("[uplink]\nnodes = 'a'\nup = '32kB/s'", "\"256kbit/s\""),
+        ("[uplink]\nnodes = 'a'\nup = '0.5kbit/s'", "below 1kbit/s"),
+        ("[uplink]\nnodes = 'a'\nqueue = '64kB'", "a number of bytes"),
+        ("[uplink]\nnodes = 'a'\ndelay = '1s'", "into a [[link]]"),
         ("[uplink]\nnodes = 'a'", "needs up, down or queue"),
         (
             "[uplink]\nnodes = '*'\nup = '1Mbit'",
@@ -106,7 +109,8 @@ fn one_distant_member_among_a_hundred_sends_its_response_once() {
     let query = repeated("query = { nodes = 'n1', name = 'report' }", "2s", 6);
     let expects = expects(&[
         "at = 'n1'\nanswers = { name = 'report', count = 6 }",
-        "from = '3s'\nat = 'far'\ntraffic = { max_bytes = 70_000 }",
+        // Five responses, and gossip. With three copies of each response, it would be over 30 kB.
+        "from = '3s'\nat = 'far'\ntraffic = { max_bytes = 20_000 }",
     ]);
     let more = format!(
         "config = {{ coordinates = false, query_response_bytes = 1100, gossip_nodes = 1 }}\n\
@@ -191,4 +195,104 @@ fn a_dead_member_holds_up_a_distant_run_no_longer_than_a_near_one() {
         expects(&["at = 'far'\nreplies = { exactly = 'run deploy: 4 ok, 1 unreachable' }"]),
     );
     met(&play(&joined("n1..n4 far", "28s", &more)));
+}
+
+#[test]
+fn members_behind_a_firewall_do_not_hold_up_the_payloads_of_others() {
+    let step = "run = { nodes = 'a', name = 'deploy', payload = { bytes = 50_000 } }";
+    let more = format!(
+        "compress = false\nanswers = {{ deploy = 'done' }}\n[link]\ndelay = '5ms'\n{}{}",
+        steps(&[
+            ("29s", "link = { from = 'a', to = 'b1..b8', block = 'tcp' }"),
+            ("30s", step),
+        ]),
+        expects(&[
+            "at = 'a'\nreplies = { exactly = 'run deploy: 9 ok, 8 unreachable' }",
+            // Less than one payload is left after a second.
+            "from = '31s'\nat = 'a'\ntraffic = { max_bytes = 50_000 }",
+        ]),
+    );
+    met(&play(&joined("a b1..b8 n1..n8", "45s", &more)));
+}
+
+#[test]
+fn the_narrow_link_of_another_member_leaves_direct_sends_on() {
+    let event = "event = { nodes = 'a', name = 'e', payload = { bytes = 400 } }";
+    let more = format!(
+        "compress = false\n{}{NARROW}{}{}",
+        distance("40ms"),
+        steps(&[("20s", &repeated(event, "40ms", 750))]),
+        expects(&[
+            "at = 'n1..n8'\nby = '50.2s'\nevents = { kind = 'user', name = 'e', count = 750 }",
+            "at = 'n1..n8'\nin_order = true",
+        ]),
+    );
+    met(&play(&joined("a n1..n8 far", "55s", &more)));
+}
+
+#[test]
+fn a_stalled_member_does_not_slow_down_the_polls_of_others() {
+    let query = "query = { nodes = 'a', name = 'report', for = 'c', timeout = '1.5s' }";
+    let steps = steps(&[
+        ("30s", "pause = 'b'"),
+        ("37s", "resume = 'b'"),
+        ("37.1s", "link = { from = 'c', to = 'a', block = 'udp' }"),
+        ("37.1s", query),
+        ("37.6s", "link = { block = 'none' }"),
+    ]);
+    let expects = expects(&["at = 'a'\nanswers = { name = 'report', count = 1 }"]);
+    let more = format!("answers = {{ report = 'ok' }}\n{steps}{expects}");
+    met(&play(&joined("a b c", "40s", &more)));
+}
+
+#[test]
+fn members_that_freeze_during_their_payloads_do_not_hold_up_a_run() {
+    let step = "run = { nodes = 'n1', name = 'deploy', payload = { bytes = 30_000 } }";
+    let more = format!(
+        "compress = false\nanswers = {{ deploy = 'done' }}\n[link]\ndelay = '10ms'\n{}{}",
+        steps(&[("20s", step), ("20.025s", "pause = 'n2..n7'")]),
+        expects(&["at = 'n1'\nreplies = '14 ok'"]),
+    );
+    met(&play(&joined("n1..n20", "28s", &more)));
+}
+
+#[test]
+fn connections_that_wait_behind_the_offers_count_towards_the_payloads() {
+    let step = "run = { nodes = 'far', name = 'deploy', payload = { bytes = 30_000 } }";
+    let more = format!(
+        "compress = false\nanswers = {{ deploy = 'done' }}\n{}{NARROW}{}{}",
+        distance("15ms"),
+        steps(&[("30s", step)]),
+        // Four payloads start, and none of them can end within a second.
+        expects(&["from = '30s'\nby = '31s'\nat = 'far'\ntraffic = { max_connections = 5 }"]),
+    );
+    met(&play(&joined("n1..n19 far", "32s", &more)));
+}
+
+#[test]
+fn a_spike_of_latency_leaves_direct_sends_on() {
+    let event = "event = { nodes = 'far', name = 'e', payload = 'v{}' }";
+    let delay = |time| format!("link = {{ from = 'far', both = true, delay = '{time}' }}");
+    let steps = steps(&[
+        ("30s", &delay("100ms")),
+        ("34s", &delay("10ms")),
+        ("40s", &repeated(event, "200ms", 20)),
+    ]);
+    let expects = expects(&[
+        "in_order = true",
+        "by = '43.9s'\nevents = { kind = 'user', name = 'e', count = 20 }",
+    ]);
+    let more = format!("{}{steps}{expects}", distance("10ms"));
+    met(&play(&joined("n1..n19 far", "45s", &more)));
+}
+
+#[test]
+fn a_short_timeout_leaves_time_for_polls_on_a_lossy_link() {
+    let query = "query = { nodes = 'n1', name = 'report', timeout = '1s' }";
+    let more = format!(
+        "answers = {{ report = 'ok' }}\n[link]\ndelay = '40ms'\nloss = '15%'\n{}{}",
+        steps(&[("10s", &repeated(query, "1s", 40))]),
+        expects(&["at = 'n1'\nanswers = { name = 'report', count = 800 }"]),
+    );
+    met(&play(&joined("n1..n20", "52s", &more)));
 }

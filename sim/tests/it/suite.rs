@@ -53,7 +53,7 @@ fn the_scenarios_in_the_manual_pass() {
     }
     let (code, text) = sim(&dir, "run . --seeds 0..10");
     assert!(
-        code == 0 && text.contains("9 of 9 scenarios passed"),
+        code == 0 && text.contains("10 of 10 scenarios passed"),
         "{text}"
     );
 }

@@ -36,13 +36,14 @@ fn no_seed_fails_and_every_fault_fires() {
     }
     // Some faults are rare in a sweep and have their own tests. A small cluster does not fill the 2
     // MiB buffer of a frozen process. Few seeds lose power during a write to disk. Sweeps draw
-    // neither gateways nor slow processors.
+    // neither gateways nor slow processors. Few loads overflow the queue of an uplink.
     let rare = [
         "overflowed",
         "torn_writes",
         "lost_writes",
         "unmapped",
         "slow_inputs",
+        "queue_drops",
     ];
     let silent: Vec<&str> = tally
         .faults
@@ -52,6 +53,13 @@ fn no_seed_fails_and_every_fault_fires() {
         .map(|(name, _)| name)
         .collect();
     assert_eq!(silent, [""; 0], "faults that never fired");
+}
+
+#[test]
+fn the_sweep_overflows_the_queue_of_an_uplink() {
+    let plan = plan(593..594, Shard::WHOLE);
+    let tally = sweep(&plan, &AtomicBool::new(false), &|_, _| {}).expect("nothing is written");
+    assert!(tally.failed.is_empty() && tally.faults.queue_drops > 0);
 }
 
 /// The scenarios are stored, because a change of the sweep gives their seeds other ones.

@@ -274,9 +274,11 @@ fn traffic(value: &Value<'_>) -> Parsed<Vec<Expectation>> {
         ("max_bytes", TrafficUnit::SentBytes),
         ("max_received_bytes", TrafficUnit::ReceivedBytes),
     ] {
-        if let Some(max) = table.number(key, 0, i64::MAX)? {
-            limits.push(Expectation::Traffic(unit, max));
-        }
+        let max = match unit {
+            TrafficUnit::Packets | TrafficUnit::Connections => table.number(key, 0, i64::MAX)?,
+            TrafficUnit::SentBytes | TrafficUnit::ReceivedBytes => table.bytes(key, 0, i64::MAX)?,
+        };
+        limits.extend(max.map(|max| Expectation::Traffic(unit, max)));
     }
     table.finish()?;
     if limits.is_empty() {

@@ -241,6 +241,19 @@ impl<'a> Table<'a> {
         })
     }
 
+    /// Like [`Self::number`], with an error that names the unit.
+    pub(crate) fn bytes(&self, key: &'static str, least: i64, most: i64) -> Parsed<Option<u64>> {
+        self.read(key, |value| match value.number(least, most) {
+            Ok(number) => Ok(number.unsigned_abs()),
+            Err(_) if most == i64::MAX => Err(value.error(format!(
+                "{key} must be a number of bytes without a unit, such as 64_000"
+            ))),
+            Err(_) => Err(value.error(format!(
+                "{key} must be a number of bytes between {least} and {most}, without a unit"
+            ))),
+        })
+    }
+
     /// Returns the value that belongs to the word of `key`, if there is one.
     pub(crate) fn word<T: Copy>(&self, key: &'static str, all: &[(&str, T)]) -> Parsed<Option<T>> {
         self.read(key, |value| value.word(all))

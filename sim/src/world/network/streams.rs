@@ -480,6 +480,7 @@ impl Network<'_> {
             };
             // A dropped acknowledgement does no harm, because the next one replaces it.
             let ack_wait = self.uplinks.enqueue(route.reversed(), ack_size, now);
+            self.faults.queue_drops += u64::from(ack_wait.is_err());
             let [wait, ack_wait] = [wait, ack_wait.unwrap_or_default()]
                 .map(|wait| wait.map_or(Duration::ZERO, |it| it.time));
             let delays = [route, route.reversed()].map(|it| self.links.link(it).delay.mean());
