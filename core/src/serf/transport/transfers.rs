@@ -21,8 +21,7 @@
 //! - A member is *slow* if its last transfer took at least [`SLOW`]. It then gets no further stream
 //!   if it already has [`SLOW_MEMBER_MAX`], or if all slow members together have [`SHARE`]. These
 //!   limits also lower the number of streams that compete for a narrow link.
-//! - The payloads of runs to distant members start a few at a time ([`Transfers::has_payload_room`]). A stream
-//!   stops counting once a ping has passed it without delay, so dead and frozen members hold up the others only briefly.
+//! - The payloads of runs to distant members start a few at a time ([`Uplink`]).
 //! - Only a member that has answered since the last try gets more time to connect
 //!   ([`Transfers::add_again`]), so a dead one keeps its stream no longer than at the first try.
 //! - A transfer has no total time limit. It is aborted when its owner no longer needs it, or when
@@ -36,6 +35,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::uplink::Uplink;
 use crate::api::event::QueryKey;
 use crate::api::io::StreamId;
 use crate::api::run::RunId;
@@ -56,11 +56,6 @@ const SHARE: usize = limits::TRANSFERS_MAX / 3;
 const SLOW_MEMBER_MAX: usize = 2;
 /// An owner may take a reserved stream while it has fewer streams than this.
 const FEW: usize = 4;
-/// The payloads of runs that are sent at once: at first, and while the uplink is congested.
-const PAYLOADS_AT_FIRST: usize = 4;
-const PAYLOADS_IF_CONGESTED: usize = 2;
-/// Differences of distance do not explain a round trip that has grown by this much.
-const LONG_QUEUE: Duration = Duration::from_secs(1);
 /// The time between two looks at the uplink, while streams of runs may be filling it.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -109,7 +104,11 @@ pub(in crate::serf) struct Transfer {
 
 impl Transfer {
     fn is_payload(&self) -> bool {
-        self.is_of_distant_run() && self.bytes == 0
+        matches!(self.job, Job::Run(_)) && self.bytes == 0
+    }
+
+    fn is_distant_payload(&self) -> bool {
+        self.is_payload() && self.is_of_distant_run()
     }
 
     fn is_of_distant_run(&self) -> bool {
@@ -149,12 +148,7 @@ pub(in crate::serf) struct Transfers {
     open: Vec<Open>,
     /// The members whose last transfer took at least [`SLOW`]. Cleared when no transfer is left.
     slow: BTreeSet<Name>,
-    /// The payloads that have ended since the uplink was last congested, or no transfer was left.
-    payloads_ended: usize,
-    /// The shortest round trip with which a stream of a distant run was opened. Cleared when no transfer is left.
-    idle_round_trip: Option<Duration>,
-    /// When a ping last found no queue on the uplink.
-    clear_at: Time,
+    uplink: Uplink,
 }
 
 impl Transfers {
@@ -262,7 +256,7 @@ impl Transfers {
     }
 
     fn may_fill_uplink(&self, transfer: &Transfer) -> bool {
-        transfer.is_of_distant_run() && transfer.testable_from() > self.clear_at
+        transfer.is_of_distant_run() && !self.uplink.was_clear_since(transfer.testable_from())
     }
 
     /// Removes the transfers whose stream has ended or is no longer needed, and returns them.
@@ -285,18 +279,13 @@ impl Transfers {
             } else {
                 self.slow.remove(&transfer.member);
             }
+            if transfer.is_distant_payload() {
+                self.uplink.on_payload_ended();
+            }
         }
         let is_idle = self.is_empty();
-        self.payloads_ended = if is_idle || self.is_congested(ctx) {
-            0
-        } else {
-            let payloads = ended.iter().filter(|it| it.is_payload()).count();
-            self.payloads_ended.saturating_add(payloads)
-        };
-        self.idle_round_trip.take_if(|_| is_idle);
-        let idle = self.idle_round_trip;
-        if let Some(at) = idle.and_then(|idle| ctx.round_trips.clear_at(idle)) {
-            self.clear_at = self.clear_at.max(at);
+        if is_idle {
+            self.uplink.on_idle();
         }
         // Forget the slow members when no transfer is left. Under constant load that never happens,
         // and the names of former members would pile up. So also clear the set when it has more
@@ -315,6 +304,7 @@ impl Transfers {
         streams: &mut Streams,
         need: impl Fn(&Transfer) -> Need,
     ) -> Vec<Transfer> {
+        self.uplink.observe(ctx.round_trips);
         let mut dropped = Vec::new();
         // The number of owners in a row that could not use their turn.
         let mut passed = 0;
@@ -327,13 +317,10 @@ impl Transfers {
             {
                 passed = 0;
                 if need(&transfer) == Need::Now
-                    && let Some(stream) = connect(ctx, streams, &transfer)
+                    && let Some(stream) = connect(ctx, streams, &mut transfer)
                 {
-                    transfer.opened = ctx.now;
-                    transfer.round_trip = ctx.round_trip_to(&transfer.member);
                     if transfer.is_of_distant_run() {
-                        let idle = self.idle_round_trip.get_or_insert(transfer.round_trip);
-                        *idle = transfer.round_trip.min(*idle);
+                        self.uplink.on_opened(transfer.round_trip);
                     }
                     transfer.is_reserved = !self.has_room(&transfer);
                     self.open.push(Open { stream, transfer });
@@ -361,7 +348,7 @@ impl Transfers {
         let may_reserve = self.count_open(|it| it.is_reserved) < limits::TRANSFERS_RESERVED
             && self.count_open(|it| it.job.has_same_owner(owner)) < FEW;
         let has_slow_room = self.count_open(|it| self.slow.contains(&it.member)) < SHARE;
-        let has_payload_room = self.has_payload_room(ctx);
+        let is_uplink_full = matches!(owner, Job::Run(_)) && !self.has_payload_room(ctx);
         for (at, transfer) in queue.iter().enumerate() {
             match need(transfer) {
                 Need::Never => return Some(at),
@@ -372,9 +359,9 @@ impl Transfers {
             }
             // A member at its limit is skipped, so that it does not hold up the members behind it.
             let is_slow = self.slow.contains(&transfer.member);
-            let is_payload = matches!(transfer.job, Job::Run(_)) && transfer.bytes == 0;
-            let must_wait =
-                is_payload && !has_payload_room && ctx.round_trip_to(&transfer.member) >= LOCAL;
+            let must_wait = is_uplink_full
+                && transfer.is_payload()
+                && ctx.round_trip_to(&transfer.member) >= LOCAL;
             if (is_slow && !has_slow_room) || must_wait {
                 continue;
             }
@@ -400,23 +387,11 @@ impl Transfers {
         Some(ctx.now + WATCH_INTERVAL)
     }
 
-    /// Returns `true` if another payload of a run may be sent to a distant member. On a narrow uplink, more
-    /// streams only lengthen the queue, in which probes wait too. On a wide one, their number soon doubles.
+    /// Returns `true` if another payload of a run may be sent to a distant member.
     fn has_payload_room(&self, ctx: &Ctx<'_>) -> bool {
-        let filling = self.count_open(|it| it.is_payload() && self.may_fill_uplink(it));
-        if self.is_congested(ctx) {
-            return filling < PAYLOADS_IF_CONGESTED;
-        }
-        let harmless = self.count_open(|it| it.is_payload() && !self.may_fill_uplink(it));
-        let proven = self.payloads_ended.saturating_add(harmless);
-        filling < PAYLOADS_AT_FIRST.saturating_add(proven)
-    }
-
-    /// Returns `true` if the uplink has a queue. If that lasts, the usual round trips include it, so this
-    /// also compares with the round trip before the transfers.
-    fn is_congested(&self, ctx: &Ctx<'_>) -> bool {
-        let has_grown = |idle: Duration| ctx.round_trips.recent() > idle + LONG_QUEUE;
-        ctx.round_trips.is_congested() || self.idle_round_trip.is_some_and(has_grown)
+        let filling = self.count_open(|it| it.is_distant_payload() && self.may_fill_uplink(it));
+        let harmless = self.count_open(|it| it.is_distant_payload() && !self.may_fill_uplink(it));
+        filling < self.uplink.payloads_max(ctx.round_trips, harmless)
     }
 
     /// Returns `true` if a transfer needs no reserved stream.
@@ -438,12 +413,16 @@ impl Transfers {
 }
 
 /// Opens the stream of a transfer, if its member is live.
-fn connect(ctx: &mut Ctx<'_>, streams: &mut Streams, transfer: &Transfer) -> Option<StreamId> {
+fn connect(ctx: &mut Ctx<'_>, streams: &mut Streams, transfer: &mut Transfer) -> Option<StreamId> {
     let slot = ctx.table.slot(&transfer.member)?;
     let to = ctx
         .table
         .find(slot)
         .filter(|it| it.is_live())?
         .socket_addr();
-    streams.open_transfer(ctx, to, ctx.round_trips.to(slot), transfer.earlier_tries)
+    let round_trip = ctx.round_trips.to(slot);
+    let stream = streams.open_transfer(ctx, to, round_trip, transfer.earlier_tries)?;
+    transfer.opened = ctx.now;
+    transfer.round_trip = round_trip;
+    Some(stream)
 }
