@@ -70,8 +70,8 @@ pub(crate) struct RoundTrips {
     drained_at: Time,
     /// When [`Self::is_congested`] was last true while those events could explain it.
     congested_at: Option<Time>,
-    /// The last sample of a distant member, with the time of its ping.
-    last_distant: Option<(Time, Duration)>,
+    /// The last sample of a distant member.
+    last_distant: Option<Sample>,
     /// The number of pings to any members since the last ack.
     missed: u8,
 }
@@ -81,6 +81,24 @@ struct SentPing {
     seq: SeqNo,
     target: Slot,
     at: Time,
+}
+
+/// One measured round trip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    pub(crate) member: Slot,
+    pub(crate) sent_at: Time,
+    pub(crate) round_trip: Duration,
+    /// The member's usual round trip before this sample.
+    usual: Option<Duration>,
+}
+
+impl Sample {
+    /// Returns `true` if jitter does not explain this round trip. `idle` is an earlier one to the same member.
+    pub(crate) fn is_delayed(self, idle: Duration) -> bool {
+        let usual = self.usual.unwrap_or_default().max(idle);
+        self.round_trip > with_margin(usual) + QUEUE_MARGIN
+    }
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -137,9 +155,15 @@ impl RoundTrips {
         let SentPing { target, at, .. } = self.pings.remove(index)?;
         let sample = now.since(at);
         let before = self.members.get(target).copied();
-        let is_queued = self.is_queued(sample, before.map(Samples::usual));
+        let usual = before.map(Samples::usual);
+        let is_queued = self.is_queued(sample, usual);
         if sample >= LOCAL {
-            self.last_distant = Some((at, sample));
+            self.last_distant = Some(Sample {
+                member: target,
+                sent_at: at,
+                round_trip: sample,
+                usual,
+            });
             if !is_queued {
                 self.unqueued = Some(sample);
             }
@@ -248,6 +272,13 @@ impl RoundTrips {
         self.usual(slot).max(self.recent())
     }
 
+    /// Like [`Self::to`], but if only some members are near, a member without a sample counts as distant.
+    pub(crate) fn assuming_distant(&self, slot: Slot) -> Duration {
+        let may_be_distant = self.members.get(slot).is_none() && !self.is_local();
+        let distant = self.unqueued.filter(|_| may_be_distant);
+        self.to(slot).max(distant.unwrap_or_default())
+    }
+
     /// Returns the time after which a message to a member, or its answer, counts as lost.
     pub(crate) fn repeat_after(&self, slot: Slot) -> Duration {
         with_margin(self.to(slot))
@@ -264,10 +295,8 @@ impl RoundTrips {
         self.latest.len() > 1 && self.latest.iter().all(|it| it.is_queued)
     }
 
-    /// Returns the time of the last answered ping to a distant member, if its round trip was near `idle`.
-    pub(crate) fn clear_at(&self, idle: Duration) -> Option<Time> {
-        let (at, sample) = self.last_distant?;
-        (sample <= with_margin(idle) + QUEUE_MARGIN).then_some(at)
+    pub(crate) const fn last_distant(&self) -> Option<Sample> {
+        self.last_distant
     }
 
     /// Returns `true` if this node's own events may have congested its link in the last `period`.

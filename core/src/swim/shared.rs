@@ -263,9 +263,14 @@ impl Shared {
         }
     }
 
+    /// Returns `true` if the rate limit allows another ping of [`Self::measure`].
+    pub(crate) fn may_measure(&self, now: Time) -> bool {
+        self.measuring_pings.left(now) > 0
+    }
+
     /// Measures the round trip to a random member.
     pub(crate) fn measure_any(&mut self, ctx: &mut Ctx<'_>) {
-        if self.measuring_pings.left(ctx.now) > 0
+        if self.may_measure(ctx.now)
             && let Some(slot) = ctx.draw_others(Purpose::Relay, 1, |it| it.is_proven).pop()
         {
             self.measure(ctx, slot);

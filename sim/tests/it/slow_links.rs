@@ -296,3 +296,70 @@ fn a_short_timeout_leaves_time_for_polls_on_a_lossy_link() {
     );
     met(&play(&joined("n1..n20", "52s", &more)));
 }
+
+const LARGE_RUN: &str = "run = { nodes = 'a', name = 'deploy', payload = { bytes = 30_000 } }";
+const DEPLOY: &str = "compress = false\nanswers = { deploy = 'done' }\n";
+/// The distance from `a` and its neighbours to the other members.
+const OFFICE: &str =
+    "[link]\nfrom = ['a', 'l1..l5']\nto = 'n1..n19'\nboth = true\ndelay = '40ms'\n";
+
+#[test]
+fn frozen_near_members_do_not_hold_up_the_payloads_of_distant_ones() {
+    let more = format!(
+        "{DEPLOY}[[link]]\nfrom = 'a'\nboth = true\ndelay = '100ms'\n\
+         [[link]]\nfrom = 'a'\nto = 'b1..b8'\nboth = true\ndelay = '10ms'\n{}{}",
+        steps(&[("40s", LARGE_RUN), ("40.045s", "pause = 'b1..b8'")]),
+        expects(&["at = 'a'\nreplies = '13 ok'"]),
+    );
+    let scenario = joined("a b1..b8 n1..n12", "48s", &more);
+    assert_output(&run(&scenario, "--seeds 0..4"), 0, &[]);
+}
+
+#[test]
+fn a_region_that_is_cut_off_during_its_payloads_is_not_taken_for_a_queue() {
+    let more = format!(
+        "{DEPLOY}{OFFICE}{}{}",
+        steps(&[("40s", LARGE_RUN), ("40.17s", "cut = [['n1..n19'], '*']")]),
+        expects(&["at = 'a'\nreplies = '6 ok'"]),
+    );
+    met(&play(&joined("a l1..l5 n1..n19", "46s", &more)));
+}
+
+#[test]
+fn near_neighbours_do_not_hide_a_narrow_uplink() {
+    let more = format!(
+        "{DEPLOY}{OFFICE}[uplink]\nnodes = ['a', 'l1..l5']\nup = '256kbit/s'\n{}{}",
+        steps(&[("40s", LARGE_RUN)]),
+        expects(&["at = 'a'\nreplies = { exactly = 'run deploy: 25 ok' }"]),
+    );
+    met(&play(&joined("a l1..l5 n1..n19", "72s", &more)));
+}
+
+#[test]
+fn a_long_distance_beside_a_short_one_is_not_taken_for_a_queue() {
+    let more = format!(
+        "profile = 'wan'\n{DEPLOY}[[link]]\nfrom = 'a'\nboth = true\ndelay = '550ms'\n\
+         [[link]]\nfrom = 'a'\nto = 'b1..b3'\nboth = true\ndelay = '10ms'\n{}{}",
+        steps(&[("40s", LARGE_RUN)]),
+        expects(&["at = 'a'\nreplies = { exactly = 'run deploy: 34 ok' }"]),
+    );
+    met(&play(&joined("a b1..b3 n1..n30", "53s", &more)));
+}
+
+#[test]
+fn payloads_that_take_longer_than_the_timeout_reach_all_members() {
+    let step =
+        "run = { nodes = 'far', name = 'deploy', payload = { bytes = 30_000 }, timeout = '15s' }";
+    let more = format!(
+        "{DEPLOY}{}{NARROW}{}{}",
+        distance("300ms"),
+        steps(&[
+            // The first try fails, and the second waits behind all other members.
+            ("39s", "link = { from = 'far', to = 'n1', block = 'tcp' }"),
+            ("40s", step),
+            ("50s", "link = { block = 'none' }"),
+        ]),
+        expects(&["at = 'far'\nreplies = { exactly = 'run deploy: 20 ok' }"]),
+    );
+    met(&play(&joined("n1..n19 far", "90s", &more)));
+}

@@ -33,7 +33,8 @@ use crate::api::config::SwimConfig;
 use crate::api::run::{RunResult, RunStatus, RunUpdate};
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::state::round_trips::with_margin;
+use crate::serf::transport::transfers::{Job, Transfer};
+use crate::state::round_trips::{LOCAL, with_margin};
 use crate::wire::{Query, QueryResponse};
 
 /// Polls per probe interval while an answer is missing. At 20 percent packet loss, the asker then
@@ -77,6 +78,9 @@ pub(super) struct Target {
     silence: Duration,
     /// The number of offers sent in datagrams.
     offers: u8,
+    offered_at: Time,
+    /// The round trip before any stream to the member. Its first answer sets it.
+    idle_round_trip: Option<Duration>,
     /// Set while a transfer to the member is queued or open.
     pub(super) is_in_transfer: bool,
     /// The number of transfers requested since the last [`Self::reset_to`].
@@ -123,6 +127,8 @@ impl Target {
             due: now,
             silence: Duration::ZERO,
             offers: 0,
+            offered_at: now,
+            idle_round_trip: None,
             is_in_transfer: false,
             transfers: 0,
             blocker: None,
@@ -190,7 +196,22 @@ impl Target {
         self.poll(env)
     }
 
+    /// Takes the round trip from the first answer, unless pings have found a shorter one. The offer may
+    /// have been lost, or have waited behind the payloads of other members.
+    fn measure_first_answer(&mut self, env: &Env<'_, '_, '_>) {
+        self.idle_round_trip.get_or_insert_with(|| {
+            let answered = env.ctx.now.since(self.offered_at);
+            let slot = env.ctx.table.slot(env.name);
+            let pinged = slot.and_then(|it| env.ctx.round_trips.longer_sample(it));
+            // A member that used to be local may have moved.
+            pinged
+                .filter(|&it| it >= LOCAL)
+                .map_or(answered, |it| it.min(answered))
+        });
+    }
+
     pub(super) fn on_message(&mut self, env: &mut Env<'_, '_, '_>, message: Message) -> Step {
+        self.measure_first_answer(env);
         let is_offered = self.is_offered();
         match message {
             Message::Queued if is_offered => self.phase = Phase::Queued,
@@ -444,6 +465,7 @@ impl Target {
             if env.shared.run.wait_for_restart.is_some() {
                 return unreachable(TOO_OLD);
             }
+            self.measure_first_answer(env);
             return self.enter(env, Phase::Legacy);
         }
         if response.ack {
@@ -476,8 +498,19 @@ impl Target {
         }
         self.watch_for_announced_end(env);
         // On a narrow link, polls and answers wait behind this node's transfers, or are dropped.
-        if env.net.is_transferring() && env.absence().is_none() {
-            self.silence = Duration::ZERO;
+        if let Some(at) = env.net.last_delay()
+            && env.absence().is_none()
+        {
+            self.silence = self.silence.min(now.since(at));
+            // A transfer that could not connect through that queue has to wait for its turn again.
+            if self.is_in_transfer
+                && matches!(
+                    self.phase,
+                    Phase::Offered | Phase::Legacy | Phase::Fetching(..)
+                )
+            {
+                self.deadline = self.deadline.max(at + env.shared.run.timeout);
+            }
         }
         match self.wait(env).decide(&self.phase) {
             Decision::KeepWaiting => (),
@@ -567,8 +600,10 @@ impl Target {
     fn request_transfer(&mut self, env: &mut Env<'_, '_, '_>, bytes: usize) -> bool {
         if !self.is_in_transfer {
             self.is_in_transfer = true;
-            env.net
-                .transfer(env.name, env.shared.id, bytes, self.transfers);
+            let job = Job::Run(env.shared.id);
+            let mut transfer = Transfer::new(job, env.name.clone(), bytes, self.transfers);
+            transfer.idle_round_trip = self.idle_round_trip.unwrap_or_default();
+            env.net.queue_transfer(transfer);
             self.transfers = self.transfers.saturating_add(1);
         }
         self.transfers <= TRANSFER_ATTEMPTS

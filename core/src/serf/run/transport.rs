@@ -8,13 +8,14 @@ use super::restart::poll_key;
 use crate::api::event::QueryKey;
 use crate::api::run::RunId;
 use crate::base::lamport::LamportTime;
+use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::serf::contacts::Contacts;
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::transport::carrier::carrier;
 use crate::serf::transport::control::Control;
 use crate::serf::transport::direct::{Direct, fits_datagram};
-use crate::serf::transport::transfers::Job;
+use crate::serf::transport::transfers::Transfer;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
 use crate::wire::{Filter, Query, SerfMessage, memberlist};
@@ -156,16 +157,13 @@ impl<'a> Transport<'a> {
         }
     }
 
-    /// Queues a transfer to a member. `bytes` is the expected size of the answer.
-    pub(super) fn transfer(&mut self, to: &Name, id: RunId, bytes: usize, earlier_tries: u8) {
-        self.direct
-            .transfers
-            .add_again(Job::Run(id), to.clone(), bytes, earlier_tries);
+    pub(super) fn queue_transfer(&mut self, transfer: Transfer) {
+        self.direct.transfers.push(transfer);
     }
 
-    /// Returns `true` if a payload or an output of any run may be filling this node's link.
-    pub(super) fn is_transferring(&self) -> bool {
-        self.direct.transfers.is_busy_with_runs()
+    /// Returns when an ack last showed that a payload or an output of any run may be filling this node's link.
+    pub(super) const fn last_delay(&self) -> Option<Time> {
+        self.direct.transfers.last_delay()
     }
 
     pub(super) fn take_local(&mut self) -> Option<Envelope> {

@@ -41,8 +41,9 @@ use crate::api::io::StreamId;
 use crate::api::run::RunId;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
+use crate::base::rng::Purpose;
 use crate::base::time::Time;
-use crate::base::types::Name;
+use crate::base::types::{Name, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::round_trips::{LOCAL, with_margin};
 use crate::swim::{Streams, Swim};
@@ -56,6 +57,8 @@ const SHARE: usize = limits::TRANSFERS_MAX / 3;
 const SLOW_MEMBER_MAX: usize = 2;
 /// An owner may take a reserved stream while it has fewer streams than this.
 const FEW: usize = 4;
+/// The uplink is measured with pings to this many of the members whose streams are next.
+const WATCHED_MEMBERS: usize = 4;
 /// The time between two looks at the uplink, while streams of runs may be filling it.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -96,15 +99,40 @@ pub(in crate::serf) struct Transfer {
     is_reserved: bool,
     /// The number of earlier transfers of the job to this member.
     earlier_tries: u8,
-    /// The round trip to its member when the stream was opened.
+    /// The round trip to its member when the stream was opened, or the time to connect if that was shorter.
     round_trip: Duration,
+    /// For a run, the round trip to its member before the first stream to that member.
+    pub(in crate::serf) idle_round_trip: Duration,
     /// When the stream connected, if it has.
     pub(in crate::serf) connected: Option<Time>,
 }
 
 impl Transfer {
-    fn is_payload(&self) -> bool {
-        matches!(self.job, Job::Run(_)) && self.bytes == 0
+    pub(in crate::serf) const fn new(
+        job: Job,
+        member: Name,
+        bytes: usize,
+        earlier_tries: u8,
+    ) -> Self {
+        Self {
+            job,
+            member,
+            bytes,
+            opened: Time::ZERO,
+            is_reserved: false,
+            earlier_tries,
+            round_trip: Duration::ZERO,
+            idle_round_trip: Duration::ZERO,
+            connected: None,
+        }
+    }
+
+    const fn is_of_run(&self) -> bool {
+        matches!(self.job, Job::Run(_))
+    }
+
+    const fn is_payload(&self) -> bool {
+        self.is_of_run() && self.bytes == 0
     }
 
     fn is_distant_payload(&self) -> bool {
@@ -112,7 +140,7 @@ impl Transfer {
     }
 
     fn is_of_distant_run(&self) -> bool {
-        matches!(self.job, Job::Run(_)) && self.round_trip >= LOCAL
+        self.is_of_run() && self.round_trip >= LOCAL
     }
 
     /// Returns the time from which a ping without delay shows that the stream causes no queue. By then it has
@@ -171,16 +199,11 @@ impl Transfers {
         bytes: usize,
         earlier_tries: u8,
     ) {
-        let transfer = Transfer {
-            job,
-            member,
-            bytes,
-            opened: Time::ZERO,
-            is_reserved: false,
-            earlier_tries,
-            round_trip: Duration::ZERO,
-            connected: None,
-        };
+        self.push(Transfer::new(job, member, bytes, earlier_tries));
+    }
+
+    pub(in crate::serf) fn push(&mut self, transfer: Transfer) {
+        let job = transfer.job;
         match self.queue_of(job).and_then(|at| self.queues.get_mut(at)) {
             Some(queue) => queue.push_back(transfer),
             None => self.queues.push_back([transfer].into()),
@@ -245,14 +268,15 @@ impl Transfers {
         stream: StreamId,
     ) -> Option<&Transfer> {
         let open = self.open.iter_mut().find(|it| it.stream == stream)?;
-        open.transfer.connected = Some(now);
-        Some(&open.transfer)
+        let transfer = &mut open.transfer;
+        transfer.connected = Some(now);
+        transfer.round_trip = transfer.round_trip.min(now.since(transfer.opened));
+        Some(transfer)
     }
 
-    /// Returns `true` if a payload or an output of a run may be filling this node's link.
-    pub(in crate::serf) fn is_busy_with_runs(&self) -> bool {
-        self.open_transfers()
-            .any(|it| it.connected.is_some() && self.may_fill_uplink(it))
+    /// Returns when an ack last showed a queue that the streams of runs may have caused.
+    pub(in crate::serf) const fn last_delay(&self) -> Option<Time> {
+        self.uplink.delayed_at()
     }
 
     fn may_fill_uplink(&self, transfer: &Transfer) -> bool {
@@ -304,7 +328,7 @@ impl Transfers {
         streams: &mut Streams,
         need: impl Fn(&Transfer) -> Need,
     ) -> Vec<Transfer> {
-        self.uplink.observe(ctx.round_trips);
+        self.read_last_ack(ctx);
         let mut dropped = Vec::new();
         // The number of owners in a row that could not use their turn.
         let mut passed = 0;
@@ -319,9 +343,6 @@ impl Transfers {
                 if need(&transfer) == Need::Now
                     && let Some(stream) = connect(ctx, streams, &mut transfer)
                 {
-                    if transfer.is_of_distant_run() {
-                        self.uplink.on_opened(transfer.round_trip);
-                    }
                     transfer.is_reserved = !self.has_room(&transfer);
                     self.open.push(Open { stream, transfer });
                 } else {
@@ -348,7 +369,7 @@ impl Transfers {
         let may_reserve = self.count_open(|it| it.is_reserved) < limits::TRANSFERS_RESERVED
             && self.count_open(|it| it.job.has_same_owner(owner)) < FEW;
         let has_slow_room = self.count_open(|it| self.slow.contains(&it.member)) < SHARE;
-        let is_uplink_full = matches!(owner, Job::Run(_)) && !self.has_payload_room(ctx);
+        let is_uplink_full = matches!(owner, Job::Run(_)) && !self.has_payload_room();
         for (at, transfer) in queue.iter().enumerate() {
             match need(transfer) {
                 Need::Never => return Some(at),
@@ -359,9 +380,8 @@ impl Transfers {
             }
             // A member at its limit is skipped, so that it does not hold up the members behind it.
             let is_slow = self.slow.contains(&transfer.member);
-            let must_wait = is_uplink_full
-                && transfer.is_payload()
-                && ctx.round_trip_to(&transfer.member) >= LOCAL;
+            let must_wait =
+                is_uplink_full && transfer.is_payload() && distant_member(ctx, transfer).is_some();
             if (is_slow && !has_slow_room) || must_wait {
                 continue;
             }
@@ -379,19 +399,59 @@ impl Transfers {
     /// Measures a round trip if a stream of a run may be filling the uplink. Returns when to call this again.
     pub(super) fn watch_uplink(&self, ctx: &mut Ctx<'_>, swim: &mut Swim) -> Option<Time> {
         let filling = self.open_transfers().filter(|it| self.may_fill_uplink(it));
-        let first = filling.map(Transfer::testable_from).min()?;
+        // A ping directly behind the first bytes shows a queue before the run loses its patience.
+        let first = filling
+            .map(|it| it.connected.unwrap_or_else(|| it.testable_from()))
+            .min()?;
         if first > ctx.now {
             return Some(first);
         }
-        swim.shared.measure_any(ctx);
+        if swim.shared.may_measure(ctx.now)
+            && let Some(slot) = self.draw_watched(ctx)
+        {
+            swim.shared.measure(ctx, slot);
+        }
         Some(ctx.now + WATCH_INTERVAL)
     }
 
+    /// Draws a member to ping. Waiting members come first, because those with an open stream may be frozen.
+    fn draw_watched(&self, ctx: &mut Ctx<'_>) -> Option<Slot> {
+        let distant = self.of_runs().filter_map(|it| distant_member(ctx, it));
+        let watched = Vec::from_iter(distant.take(WATCHED_MEMBERS));
+        if watched.is_empty() {
+            return None;
+        }
+        let index = ctx.rng.index(Purpose::Relay, watched.len());
+        watched.get(index).copied()
+    }
+
+    /// Passes a new sample on to the uplink, if its member has a transfer of a run.
+    fn read_last_ack(&mut self, ctx: &Ctx<'_>) {
+        if let Some(last) = ctx.round_trips.last_distant()
+            && let Some(sample) = self.uplink.take_if_new(last)
+            && let Some(member) = ctx.table.find(sample.member)
+            && let Some(idle) = self.idle_round_trip_to(member.name())
+        {
+            self.uplink.on_sample(sample, idle);
+        }
+    }
+
+    fn idle_round_trip_to(&self, member: &Name) -> Option<Duration> {
+        let transfers = self.of_runs().filter(|it| it.member == *member);
+        transfers.map(|it| it.idle_round_trip).min()
+    }
+
+    /// Returns the waiting transfers of runs, and then the open ones.
+    fn of_runs(&self) -> impl Iterator<Item = &Transfer> {
+        let all = self.queues.iter().flatten().chain(self.open_transfers());
+        all.filter(|it| it.is_of_run())
+    }
+
     /// Returns `true` if another payload of a run may be sent to a distant member.
-    fn has_payload_room(&self, ctx: &Ctx<'_>) -> bool {
+    fn has_payload_room(&self) -> bool {
         let filling = self.count_open(|it| it.is_distant_payload() && self.may_fill_uplink(it));
         let harmless = self.count_open(|it| it.is_distant_payload() && !self.may_fill_uplink(it));
-        filling < self.uplink.payloads_max(ctx.round_trips, harmless)
+        filling < self.uplink.payloads_max(harmless)
     }
 
     /// Returns `true` if a transfer needs no reserved stream.
@@ -412,6 +472,12 @@ impl Transfers {
     }
 }
 
+/// Returns the member of a transfer, if the link to it may be narrow.
+fn distant_member(ctx: &Ctx<'_>, transfer: &Transfer) -> Option<Slot> {
+    let slot = ctx.table.slot(&transfer.member)?;
+    (ctx.round_trips.assuming_distant(slot) >= LOCAL).then_some(slot)
+}
+
 /// Opens the stream of a transfer, if its member is live.
 fn connect(ctx: &mut Ctx<'_>, streams: &mut Streams, transfer: &mut Transfer) -> Option<StreamId> {
     let slot = ctx.table.slot(&transfer.member)?;
@@ -423,6 +489,6 @@ fn connect(ctx: &mut Ctx<'_>, streams: &mut Streams, transfer: &mut Transfer) ->
     let round_trip = ctx.round_trips.to(slot);
     let stream = streams.open_transfer(ctx, to, round_trip, transfer.earlier_tries)?;
     transfer.opened = ctx.now;
-    transfer.round_trip = round_trip;
+    transfer.round_trip = ctx.round_trips.assuming_distant(slot);
     Some(stream)
 }

@@ -5,61 +5,97 @@
 //! members start a few at a time, while pings look for a queue. On a wide link, their number soon doubles.
 //!
 //! Invariants:
+//! - Only the acks of members with an open or waiting stream count. Other members may be on this side of
+//!   the narrow link.
+//! - Only a delayed ack shows a queue. Silence does not, because the members may be gone.
 //! - A stream stops counting once a ping has passed it without delay, so dead and frozen members hold up
 //!   the others only briefly.
-//! - Some payloads are always allowed, however long the queue is.
+//! - One payload is always allowed, however long the queue is.
 
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::time::Time;
-use crate::state::round_trips::RoundTrips;
+use crate::base::types::Slot;
+use crate::state::round_trips::Sample;
 
 /// The payloads that are sent at once: at first, and while the uplink is congested.
 const PAYLOADS_AT_FIRST: usize = 4;
-const PAYLOADS_IF_CONGESTED: usize = 2;
-/// Differences of distance do not explain a round trip that has grown by this much.
+const PAYLOADS_IF_CONGESTED: usize = 1;
+/// A queue of this length makes probes fail, and shows that the link is narrow.
 const LONG_QUEUE: Duration = Duration::from_secs(1);
+/// On a narrow link, this many payloads must end for each further stream.
+const PAYLOADS_PER_STREAM_IF_NARROW: usize = 4;
 
 /// What the streams of runs to distant members have shown about the uplink.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Uplink {
     /// The payloads that have ended since the uplink was last congested or idle.
     payloads_ended: usize,
-    /// The shortest round trip with which a stream was opened since the uplink was last idle.
-    idle_round_trip: Option<Duration>,
     /// When a ping last found no queue.
     clear_at: Time,
+    /// When the last delayed ack arrived.
+    delayed_at: Option<Time>,
+    delayed: Delayed,
+    /// Set if congestion has reached [`LONG_QUEUE`] since the uplink was last idle.
+    is_narrow: bool,
+    /// The last sample that [`Self::take_if_new`] has returned.
+    seen: Option<Sample>,
+}
+
+/// Whose acks have been delayed since the last timely one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Delayed {
+    #[default]
+    Nobody,
+    /// This member may be slow itself.
+    One(Slot),
+    /// The link is congested.
+    Several,
 }
 
 impl Uplink {
-    /// Records the round trip to a member whose stream has just been opened.
-    pub(super) fn on_opened(&mut self, round_trip: Duration) {
-        let idle = self.idle_round_trip.get_or_insert(round_trip);
-        *idle = round_trip.min(*idle);
-    }
-
     pub(super) fn on_payload_ended(&mut self) {
-        self.payloads_ended = self.payloads_ended.saturating_add(1);
+        if self.delayed != Delayed::Several {
+            self.payloads_ended = self.payloads_ended.saturating_add(1);
+        }
     }
 
     /// Records that no transfer is left. The link may have changed by the time of the next run.
     pub(super) fn on_idle(&mut self) {
         self.payloads_ended = 0;
-        self.idle_round_trip = None;
+        self.delayed = Delayed::Nobody;
+        self.is_narrow = false;
     }
 
-    /// Takes the latest pings into account.
-    pub(super) fn observe(&mut self, round_trips: &RoundTrips) {
-        if self.is_congested(round_trips) {
-            self.payloads_ended = 0;
+    /// Returns each sample only once.
+    pub(super) fn take_if_new(&mut self, sample: Sample) -> Option<Sample> {
+        (self.seen.replace(sample) != Some(sample)).then_some(sample)
+    }
+
+    /// Records the round trip to a member that has an open or waiting stream. `idle` is its round trip
+    /// before the first stream to it.
+    pub(super) fn on_sample(&mut self, sample: Sample, idle: Duration) {
+        // If a queue lasts, the usual round trips include it. So also compare with the time before the streams.
+        let is_long = sample.round_trip > idle + LONG_QUEUE;
+        if !is_long && !sample.is_delayed(idle) {
+            self.clear_at = self.clear_at.max(sample.sent_at);
+            self.delayed = Delayed::Nobody;
+            return;
         }
-        if let Some(idle) = self.idle_round_trip
-            && let Some(at) = round_trips.clear_at(idle)
-        {
-            self.clear_at = self.clear_at.max(at);
+        self.delayed_at = Some(sample.sent_at + sample.round_trip);
+        if self.delayed == Delayed::Nobody || self.delayed == Delayed::One(sample.member) {
+            self.delayed = Delayed::One(sample.member);
+            return;
         }
+        self.delayed = Delayed::Several;
+        self.payloads_ended = 0;
+        self.is_narrow |= is_long;
+    }
+
+    pub(super) const fn delayed_at(&self) -> Option<Time> {
+        self.delayed_at
     }
 
     /// Returns `true` if a ping that was sent at `time` or later has found no queue.
@@ -69,18 +105,16 @@ impl Uplink {
 
     /// Returns how many payloads may be filling the link at once. `harmless` is the number of open
     /// payloads that a ping has passed without delay.
-    pub(super) fn payloads_max(&self, round_trips: &RoundTrips, harmless: usize) -> usize {
-        if self.is_congested(round_trips) {
+    pub(super) fn payloads_max(&self, harmless: usize) -> usize {
+        if self.delayed == Delayed::Several {
             return PAYLOADS_IF_CONGESTED;
         }
-        let proven = self.payloads_ended.saturating_add(harmless);
-        PAYLOADS_AT_FIRST.saturating_add(proven)
-    }
-
-    /// Returns `true` if the link has a queue. If that lasts, the usual round trips include it, so this
-    /// also compares with the round trip before the transfers.
-    fn is_congested(&self, round_trips: &RoundTrips) -> bool {
-        let has_grown = |idle: Duration| round_trips.recent() > idle + LONG_QUEUE;
-        round_trips.is_congested() || self.idle_round_trip.is_some_and(has_grown)
+        let proven = if self.is_narrow {
+            PAYLOADS_IF_CONGESTED
+                .saturating_add(self.payloads_ended / PAYLOADS_PER_STREAM_IF_NARROW)
+        } else {
+            PAYLOADS_AT_FIRST.saturating_add(self.payloads_ended)
+        };
+        proven.saturating_add(harmless)
     }
 }
