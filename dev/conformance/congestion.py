@@ -7,6 +7,9 @@ In each cluster, one of 20 hosts is behind the slow link. It asks 15 queries wit
 900 bytes, one every 2 s, and then sends 150 events of 400 bytes in 30 s. Each cell of the table
 has Villein's figure, then Serf's, and for bytes the simulator's prediction for Villein.
 
+The traffic on a congested link depends on when the sender notices the queue, so links with a rate
+are run several times. Bytes and suspicions are medians, and the other figures are the worst.
+
 Exits with 1 if Villein delivers less than Serf, reports more failures, or receives more than
 1.3 times its bytes for the queries, or if a prediction is off by more than a factor of 1.5.
 """
@@ -26,9 +29,10 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import asdict, astuple, dataclass
 from pathlib import Path
+from statistics import median_low
 
 import agent_config
 from host import Host, Site
@@ -42,6 +46,7 @@ QUERIES, EVENTS = 15, 150
 # The times at which the queries and the events begin, and at which the measurement ends.
 QUERIES_AT, EVENTS_AT, UNTIL = 45, 85, 145
 RECEIVED_RATIO_MAX, PREDICTION_RATIO_MAX = 1.3, 1.5
+SIMULATED_SEEDS = 5
 # A run in which the links were late by more than this many seconds has lacked CPU time.
 LAG_MAX = 0.3
 # Seconds between the starts of two clusters, which would otherwise have their load at once.
@@ -76,6 +81,21 @@ class Result:
     failures: int
     suspicions: int
     traffic: Bytes
+
+
+def median_traffic(runs: list[Bytes]) -> Bytes:
+    return Bytes(*map(median_low, zip(*map(astuple, runs), strict=True)))
+
+
+def summary(runs: list[Result]) -> Result:
+    """Combines the runs on one link. A median would hide a single run that lost something."""
+    return Result(
+        responses=min(it.responses for it in runs),
+        events=min(it.events for it in runs),
+        failures=max(it.failures for it in runs),
+        suspicions=median_low(it.suspicions for it in runs),
+        traffic=median_traffic([it.traffic for it in runs]),
+    )
 
 
 def scenario_text(link: Link, like: str, size: int) -> str:
@@ -134,7 +154,11 @@ def predict(sim: str, path: Path) -> Bytes:
         text += f'[[expect]]\nfrom = "{begin}s"\nby = "{end}s"\nat = "n1"\n'
         text += f"traffic = {{ {key} = 0 }}\n"
     path.write_text(text)
-    words = [sim, "run", str(path), "--set=plays=1", "--format=json"]
+    return median_traffic([simulate(sim, path, seed) for seed in range(SIMULATED_SEEDS)])
+
+
+def simulate(sim: str, path: Path, seed: int) -> Bytes:
+    words = [sim, "run", str(path), f"--seed={seed}", "--set=plays=1", "--format=json"]
     lines = map(json.loads, subprocess.run(words, capture_output=True).stdout.splitlines())
     unmet = sorted((it["line"], it["seen"]) for it in lines if it["kind"] == "unmet")
     return Bytes(*(int(seen.split()[-1]) for _, seen in unmet))
@@ -197,11 +221,21 @@ def measure(path: Path, serf: str) -> Result:
     )
 
 
-def problems(ours: Result, theirs: Result, predicted: Bytes) -> Iterator[str]:
-    if ours.responses < theirs.responses or ours.events < theirs.events:
-        yield "fewer responses or events than Serf"
-    if ours.failures > theirs.failures:
+def losses(ours: list[Result], theirs: list[Result]) -> Iterator[str]:
+    """Compares the runs by rank, so that one bad run of Serf excuses only one of ours."""
+
+    def ranked(figure: str) -> Iterator[tuple[int, int]]:
+        our, their = (sorted(getattr(it, figure) for it in runs) for runs in (ours, theirs))
+        return zip(our, their, strict=True)
+
+    for figure in ("responses", "events"):
+        if any(our < their for our, their in ranked(figure)):
+            yield f"fewer {figure} than Serf"
+    if any(our > their for our, their in ranked("failures")):
         yield "more failure reports than Serf"
+
+
+def traffic_problems(ours: Result, theirs: Result, predicted: Bytes) -> Iterator[str]:
     if ours.traffic.queries_received > RECEIVED_RATIO_MAX * theirs.traffic.queries_received:
         yield "too many bytes for the queries"
     for name, real in asdict(ours.traffic).items():
@@ -226,23 +260,32 @@ def compare(options: argparse.Namespace) -> None:
     options.out.mkdir(parents=True, exist_ok=True)
     starting = threading.Lock()
 
-    def write(link: Link, like: str) -> Path:
-        path: Path = options.out / (re.sub(r"\W+", "-", f"{link} {like}") + ".toml")
+    def write(link: Link, like: str, label: str) -> Path:
+        path: Path = options.out / (re.sub(r"\W+", "-", f"{link} {like} {label}") + ".toml")
         path.write_text(scenario_text(link, like, options.size))
         return path
 
-    def run(link: Link, like: str) -> Result:
+    def run(link: Link, like: str, number: int) -> Result:
         with starting:
             time.sleep(START_INTERVAL)
-        return measure(write(link, like), options.serf)
+        result = measure(write(link, like, f"run {number}"), options.serf)
+        print(f"{link}, {like}: {result}", file=sys.stderr)
+        return result
 
-    predictions = [predict(options.sim, write(link, "villein")) for link in links]
+    def start(link: Link, like: str) -> list[Future[Result]]:
+        count = 1 if link.rate == "none" else options.runs
+        return [pool.submit(run, link, like, number) for number in range(count)]
+
+    predictions = [predict(options.sim, write(link, "villein", "simulated")) for link in links]
     with ThreadPoolExecutor(options.jobs) as pool:
-        runs = [[pool.submit(run, link, it) for it in ("villein", "serf-0.9")] for link in links]
+        started = [(start(link, "villein"), start(link, "serf-0.9")) for link in links]
     rows, failed = [], []
-    for link, (ours, theirs), predicted in zip(links, runs, predictions, strict=True):
-        rows.append(row(link, ours.result(), theirs.result(), predicted))
-        failed += [f"{link}: {it}" for it in problems(ours.result(), theirs.result(), predicted)]
+    for link, both, predicted in zip(links, started, predictions, strict=True):
+        our_runs, their_runs = ([it.result() for it in runs] for runs in both)
+        ours, theirs = summary(our_runs), summary(their_runs)
+        rows.append(row(link, ours, theirs, predicted))
+        problems = [*losses(our_runs, their_runs), *traffic_problems(ours, theirs, predicted)]
+        failed += [f"{link}: {it}" for it in problems]
     head = ["Link", "Responses", "Events", "Failures", "Refuted suspicions"]
     print_table([*head, "Queries: kB in", "Events: kB out", "Events: kB in"], rows)
     finish(failed)
@@ -256,6 +299,7 @@ def main() -> None:
     add("--rate", nargs="+", default=["none", "256kbit/s"], help="in each direction")
     add("--profile", nargs="+", default=["lan", "wan"])
     add("--size", type=int, default=20, help="number of hosts (default: 20)")
+    add("--runs", type=int, default=3, help="runs on each link with a rate (default: 3)")
     add("--jobs", type=int, default=6, help="clusters at a time (default: 6)")
     add("--out", type=Path, default=Path("target/congestion"), help="for scenarios and logs")
     add("--inside", nargs=2, type=Path, help=argparse.SUPPRESS)
