@@ -4,10 +4,11 @@
 //! `forget_after`, a failed member is no longer listed after 10 s, just like one that has left. So a
 //! rotation reads the member list all along, and remembers how each member has gone.
 
-use std::collections::BTreeMap;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
-use villein_core::Status;
-use villein_daemon::rpc_protocol::Member;
+use crate::api::event::Status;
+use crate::base::types::Name;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
@@ -19,25 +20,25 @@ pub(super) enum Presence {
 }
 
 #[derive(Default)]
-pub(super) struct Roster(BTreeMap<Vec<u8>, Presence>);
+pub(super) struct Roster(BTreeMap<Name, Presence>);
 
 impl Roster {
-    pub(super) fn update(&mut self, members: Vec<Member>) {
+    pub(super) fn update(&mut self, members: Vec<(Name, Status)>) {
         for presence in self.0.values_mut().filter(|it| **it == Presence::Alive) {
             *presence = Presence::Missing;
         }
-        for member in members {
-            let presence = match member.read_status() {
+        for (name, status) in members {
+            let presence = match status {
                 Status::Alive => Presence::Alive,
                 Status::Leaving | Status::Left => Presence::Left,
                 Status::Failed | Status::None => Presence::Missing,
             };
-            self.0.insert(member.name, presence);
+            self.0.insert(name, presence);
         }
     }
 
-    pub(super) fn with(&self, presence: Presence) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn with(&self, presence: Presence) -> impl Iterator<Item = &Name> {
         let found = self.0.iter().filter(move |(_, it)| **it == presence);
-        found.map(|(name, _)| name.as_slice())
+        found.map(|(name, _)| name)
     }
 }
