@@ -74,6 +74,11 @@ pub(crate) enum Mismatch {
         watcher: Watcher,
         keys: Vec<String>,
     },
+    /// A node lacks the primary key of a member.
+    CannotDecrypt {
+        watcher: Watcher,
+        member: Name,
+    },
     /// The hosts with a wrong count, by that count.
     Counts(BTreeMap<u64, Vec<String>>),
     /// The number of packets or connections.
@@ -187,6 +192,7 @@ impl Mismatch {
             | Self::Tags {
                 watcher, member, ..
             } => vec![host(watcher), member.clone()],
+            Self::CannotDecrypt { watcher, member } => vec![host(watcher), member.clone()],
             Self::Keys { watcher, .. } => vec![host(watcher)],
             Self::ForbiddenStatus { node, member, .. }
             | Self::MemberEvent { node, member, .. }
@@ -279,6 +285,9 @@ impl fmt::Display for Mismatch {
                 } else {
                     write!(f, "{watcher} sees {member}:{}", shown(tags))
                 }
+            }
+            Self::CannotDecrypt { watcher, member } => {
+                write!(f, "{watcher} lacks the primary key of {member}")
             }
             Self::Keys { watcher, keys } if keys.is_empty() => write!(f, "{watcher} has none"),
             Self::Keys { watcher, keys } => write!(f, "{watcher} has {}", keys.join(", ")),

@@ -42,6 +42,7 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
             format!("to see the tags {}", first_few(members.iter().map(text)))
         }
         Expectation::Keys(words) => format!("the keys {}", words.join(", ")),
+        Expectation::CanDecrypt => "the nodes to have each other's primary keys".to_owned(),
         Expectation::Shutdown(nodes) => match nodes[..] {
             [] => "no node to shut down".to_owned(),
             _ => format!(

@@ -24,6 +24,14 @@ pub(crate) struct QueryTally {
     pub(crate) excluded: Vec<String>,
 }
 
+/// How `serf keys -rotate` has ended.
+#[derive(Clone, Copy)]
+pub(crate) enum RotationEnd {
+    Done,
+    Failed,
+    Interrupted,
+}
+
 /// A command with its last reply.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplyLine {
@@ -160,6 +168,28 @@ impl ReplyLine {
                 sorted_names(failed)
             ));
         }
+    }
+
+    /// Describes a rotation that has ended, and the `absent` hosts that it went on without. A snapshot
+    /// leaves out the `text`, which changes between releases.
+    pub(crate) fn of_rotation(
+        command: &str,
+        end: RotationEnd,
+        text: &str,
+        absent: &BTreeSet<Name>,
+    ) -> Self {
+        let end = match end {
+            RotationEnd::Done => "done",
+            RotationEnd::Failed => "failed",
+            RotationEnd::Interrupted => "interrupted",
+        };
+        let mut parts = vec![Part::new(end.to_owned(), "")];
+        if !absent.is_empty() {
+            let names = sorted_names(&Vec::from_iter(absent));
+            parts.push(Part::new(format!("{} absent", absent.len()), &names));
+        }
+        let line = Self::plain(command, &format!("{}: {text}", sentence(&parts)));
+        Self { parts, ..line }
     }
 
     /// Describes a query that has ended.

@@ -10,7 +10,7 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
 use villein_core::{Filter, Finding, Run, ranges};
 
-use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Verb, host_at};
+use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Rotate, Scenario, Verb, host_at};
 use crate::units::{Seconds, Span, join};
 
 /// Maximum length of a tag value that is shown in full, in characters.
@@ -341,13 +341,22 @@ pub(crate) fn whole_command(scenario: &Scenario, what: &Command) -> String {
 }
 
 /// Returns a short text for an operation on the cluster's keys.
-pub(crate) fn keys(operation: &KeyOperation) -> String {
+pub(crate) fn keys(scenario: &Scenario, operation: &KeyOperation) -> String {
     match operation {
         KeyOperation::Install(word) => format!("keys install {word}"),
         KeyOperation::Use(word) => format!("keys use {word}"),
         KeyOperation::Remove(word) => format!("keys remove {word}"),
         KeyOperation::List => "keys list".to_owned(),
+        KeyOperation::Rotate(command) => rotate(command),
+        KeyOperation::CopyTo(hosts) => {
+            format!("keys copy to {}", abbreviated_hosts(scenario, hosts))
+        }
+        KeyOperation::FollowAdvice => "keys follow advice".to_owned(),
     }
+}
+
+pub(crate) fn rotate(command: &Rotate) -> String {
+    format!("keys rotate {}", command.key)
 }
 
 /// Returns the command of a run.
@@ -512,7 +521,9 @@ fn verb_with(scenario: &Scenario, verb: &Verb, named: &dyn Fn(&[HostId]) -> Stri
             command: what,
         } => format!("{} at {}", command(scenario, what), named(nodes)),
         Verb::Leave { nodes, .. } => format!("leave {}", named(nodes)),
-        Verb::Key { nodes, operation } => format!("{} at {}", keys(operation), named(nodes)),
+        Verb::Key { nodes, operation } => {
+            format!("{} at {}", keys(scenario, operation), named(nodes))
+        }
         Verb::Run { nodes, run: what } => format!("{} at {}", run(what), named(nodes)),
     }
 }

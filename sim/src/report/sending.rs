@@ -77,7 +77,7 @@ pub(super) fn reply_start(scenario: &Scenario, verb: &Verb) -> Option<String> {
     let command = match verb {
         Verb::Command { command, .. } => words::command(scenario, command),
         Verb::Run { run, .. } => words::run(run),
-        Verb::Key { operation, .. } => words::keys(operation),
+        Verb::Key { operation, .. } => words::keys(scenario, operation),
         Verb::Leave { .. } => "leave".to_owned(),
         Verb::Cut { .. }
         | Verb::CutOneWay { .. }

@@ -53,6 +53,8 @@ pub enum Expectation {
     Tags(Vec<(HostId, Tags)>),
     /// At `by`, each node has exactly these keys. The first one is the primary key.
     Keys(Vec<String>),
+    /// At `by`, each node has the primary keys of all the other checked nodes.
+    CanDecrypt,
     /// From `from` to `by`, exactly these nodes ask to be stopped.
     Shutdown(Vec<HostId>),
     /// At `by`, all running nodes that can reach each other agree on every member and list each
@@ -124,6 +126,7 @@ impl Expectation {
             | Self::Addresses(_)
             | Self::Tags(_)
             | Self::Keys(_)
+            | Self::CanDecrypt
             | Self::Converged
             | Self::TagsAgree
             | Self::Delivered => true,

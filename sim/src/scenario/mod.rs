@@ -43,7 +43,7 @@ pub(crate) use node::{config, entropy, gossip_addr, key, key_names, model_draw, 
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use parse::{Problem, ScenarioError};
 pub use parse::{effective, replaced_configs};
-pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Series, Step};
+pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Rotate, Series, Step};
 pub(crate) use step::{HostFault, Lasting, Rolling, Turn, Verb, across, one_way};
 pub use steps::Steps;
 pub(crate) use uplink::{Direction, Uplink, UplinkRule};

@@ -9,7 +9,7 @@ use villein_core::keyring::Key;
 use villein_core::types::{GossipAddr, Name};
 use villein_core::{Config, Seed};
 
-use super::{HostId, KeyOperation, NodeSpec, Scenario, Verb};
+use super::{HostId, NodeSpec, Scenario, Verb};
 use crate::draw::{Draw, Purpose};
 
 /// Returns the configuration of a node. Its key is derived from the seed.
@@ -70,10 +70,7 @@ pub(crate) fn key_names(scenario: &Scenario, seed: u64) -> BTreeMap<String, &str
         .steps
         .distinct()
         .filter_map(|step| match &step.verb {
-            Verb::Key {
-                operation: KeyOperation::Install(word),
-                ..
-            } => Some(word.as_str()),
+            Verb::Key { operation, .. } => operation.installed().map(String::as_str),
             _ => None,
         });
     let words = initial.chain(installed);

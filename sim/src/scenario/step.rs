@@ -10,6 +10,7 @@ use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::config::Wire;
 use villein_core::io::Activity;
+use villein_core::rotation::Timing;
 use villein_core::types::{JoinTarget, Name};
 
 use super::{HostId, Like, LinkRule, UplinkRule};
@@ -582,6 +583,34 @@ pub enum KeyOperation {
     Remove(String),
     /// Lists the keys.
     List,
+    /// Runs `serf keys -rotate`.
+    Rotate(Rotate),
+    /// Copies the keyring to these hosts.
+    CopyTo(Vec<HostId>),
+    /// Copies the keyring to the hosts that rotations have named.
+    FollowAdvice,
+}
+
+impl KeyOperation {
+    /// Returns the name of the key that it installs.
+    pub(crate) const fn installed(&self) -> Option<&String> {
+        match self {
+            Self::Install(key) | Self::Rotate(Rotate { key, .. }) => Some(key),
+            Self::Use(_) | Self::Remove(_) | Self::List | Self::CopyTo(_) | Self::FollowAdvice => {
+                None
+            }
+        }
+    }
+}
+
+/// One command `serf keys -rotate`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rotate {
+    /// The name of the new key.
+    pub(crate) key: String,
+    pub(crate) timing: Timing,
+    /// The time after which the operator presses Ctrl-C.
+    pub(crate) interrupt_after: Option<Duration>,
 }
 
 /// A response of the name server.

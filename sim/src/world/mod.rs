@@ -9,6 +9,7 @@
 //! | [`PendingCommands`] | the commands that wait for a reply |
 //! | [`Runs`] | the runs of `serf run`, and their handlers |
 //! | [`Inquiries`] | the pings that wait for their result |
+//! | [`Rotations`] | the commands `serf keys -rotate` |
 //! | [`Observer`] | all checks and results |
 //!
 //! A part that needs another gets it as a parameter. [`WorldState`] is the read-only view that checks
@@ -33,6 +34,7 @@ mod presence;
 mod queue;
 mod reach;
 mod rolling;
+mod rotations;
 mod runs;
 mod schedule;
 mod shutdown;
@@ -66,6 +68,7 @@ use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
 use crate::world::pending_commands::PendingCommands;
 use crate::world::rolling::Progress;
+use crate::world::rotations::Rotations;
 use crate::world::runs::Runs;
 use crate::world::schedule::{ProcessEvent, Schedule, WorldEvent};
 use crate::world::shutdown::Ending;
@@ -97,6 +100,7 @@ pub struct World<'a> {
     pending_commands: PendingCommands<'a>,
     runs: Runs<'a>,
     inquiries: Inquiries,
+    rotations: Rotations,
     pub(crate) observer: Observer<'a>,
     /// Counts of the faults that steps cause.
     faults: Faults,
@@ -151,6 +155,7 @@ impl<'a> World<'a> {
             pending_commands: PendingCommands::new(scenario),
             runs: Runs::new(scenario),
             inquiries: Inquiries::default(),
+            rotations: Rotations::default(),
             observer: Observer::new(scenario, seed, window, history),
             faults: Faults::default(),
             rolling: BTreeMap::new(),
@@ -423,6 +428,8 @@ impl<'a> World<'a> {
             ProcessEvent::FollowHost => self.follow_host(host),
             ProcessEvent::ScanAddresses => self.scan_addresses(host),
             ProcessEvent::Survey(survey) => self.continue_survey(host, survey),
+            ProcessEvent::Rotation(number) => self.continue_rotation(number),
+            ProcessEvent::InterruptRotation(number) => self.interrupt_rotation(number),
             ProcessEvent::Revive => self.restart(host, None),
             ProcessEvent::Restart { down } => self.restart_for_handler(host, down),
             ProcessEvent::ShutDown => self.poll_shutdown(host),

@@ -127,6 +127,7 @@ impl World<'_> {
             ProcessEvent::LookupDone(..) => true,
             _ => false,
         });
+        self.abandon_rotation_requests(host);
         let mut commands = self.pending_commands.forget(host);
         commands.extend(self.runs.forget_asked(host));
         commands.extend(self.inquiries.forget(host));

@@ -110,6 +110,7 @@ impl World<'_> {
     /// Handles the reply to a command.
     fn on_reply(&mut self, host: HostId, id: RequestId, reply: Reply) {
         self.observe(|observer, world| observer.on_reply(world, host, id, &reply));
+        self.on_rotation_reply(host, id, &reply);
         if reply == Reply::Rejoined {
             self.hosts.disturb(&[host], self.schedule.now());
         }

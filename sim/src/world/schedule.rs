@@ -89,6 +89,10 @@ pub(crate) enum ProcessEvent {
     ScanAddresses,
     /// A client asks again for the releases of members.
     Survey(Box<Survey>),
+    /// The key rotation with this number continues.
+    Rotation(usize),
+    /// The operator interrupts that rotation.
+    InterruptRotation(usize),
     /// A supervisor restarts the process that has exited.
     Revive,
     /// The process exits, unless it still has to wait.

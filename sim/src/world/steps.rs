@@ -122,7 +122,11 @@ impl World<'_> {
                 let event = |number| numbered_event(name, payload, *coalesce, number);
                 self.send_from_all(nodes, numbers.clone().map(event));
             }
-            Verb::Key { nodes, operation } => self.command_all(nodes, &self.key_command(operation)),
+            Verb::Key { nodes, operation } => {
+                for &host in nodes {
+                    self.manage_keys(host, operation);
+                }
+            }
             Verb::Restart {
                 nodes,
                 disk,
@@ -190,15 +194,19 @@ impl World<'_> {
         self.hosts.rename(host, Name::from(name));
     }
 
-    fn key_command(&self, operation: &KeyOperation) -> Invocation {
+    fn manage_keys(&mut self, host: HostId, operation: &KeyOperation) {
         let bytes = |word: &str| self.hosts.key(word).as_bytes().into();
         let request = match operation {
             KeyOperation::Install(word) => KeyRequest::Install(bytes(word)),
             KeyOperation::Use(word) => KeyRequest::Use(bytes(word)),
             KeyOperation::Remove(word) => KeyRequest::Remove(bytes(word)),
             KeyOperation::List => KeyRequest::List,
+            KeyOperation::Rotate(rotate) => return self.start_rotation(host, rotate),
+            KeyOperation::CopyTo(hosts) => return self.copy_keyring(host, hosts),
+            KeyOperation::FollowAdvice => return self.follow_advice(host),
         };
-        Invocation::new(words::keys(operation), Command::Key(request))
+        let text = words::keys(self.scenario, operation);
+        self.command(host, Invocation::new(text, Command::Key(request)));
     }
 
     /// Cuts the links between the groups. Streams across the cut are reset if `reset` is set, and
@@ -259,6 +267,7 @@ impl World<'_> {
         self.hosts.stop(host, down, &mut self.schedule);
         self.pending_commands.forget(host);
         self.inquiries.forget(host);
+        self.close_rotations(host);
         self.runs.on_process_end(host, exit);
         self.observe(|observer, world| observer.on_stop(world, host, exit));
     }

@@ -13,7 +13,7 @@ use villein_core::types::{Name, Tags};
 use crate::check::expectations::{ClosestReply, Judge, Unmet, Watch};
 use crate::check::{Mismatch, Watcher};
 use crate::describe::expected::{LISTED_MAX, expected};
-use crate::scenario::{Counted, Expect, Expectation, HostId, KeyOperation, Standing, Verb};
+use crate::scenario::{Counted, Expect, Expectation, HostId, Standing, Verb};
 use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
 use crate::world::state::WorldState;
@@ -121,6 +121,7 @@ impl<'w> ExpectCheck<'w> {
             Expectation::Addresses(members) => self.wrong_address(members),
             Expectation::Tags(members) => self.wrong_tags(members),
             Expectation::Keys(words) => self.wrong_keys(words),
+            Expectation::CanDecrypt => self.missing_key(),
             Expectation::TagsAgree => self.world.stale_tags(),
             Expectation::Converged => self.world.disagreement(),
             Expectation::Delivered => self.deliveries.problem(self.world),
@@ -313,18 +314,27 @@ impl<'w> ExpectCheck<'w> {
         })
     }
 
+    fn missing_key(&self) -> Option<Mismatch> {
+        let hosts = self.world.hosts;
+        let senders = self.expect.at.clone().unwrap_or_else(|| hosts.started());
+        self.check_nodes(|watcher, node| {
+            let mut senders = senders.iter().filter_map(|&it| hosts[it].node());
+            let sender = senders.find(|it| !node.has_key_of(it))?;
+            Some(Mismatch::CannotDecrypt {
+                watcher: watcher.clone(),
+                member: sender.config().name.clone(),
+            })
+        })
+    }
+
     /// Returns the keys that a node starts with, that a step installs, or that are `wanted`.
     fn named_keys<'k>(&'k self, wanted: &'k [String]) -> BTreeMap<&'k str, Key> {
         let scenario = self.world.scenario;
         let mut names = BTreeSet::from_iter(wanted);
         names.extend(scenario.nodes.iter().filter_map(|node| node.key.as_ref()));
         for step in scenario.steps.distinct() {
-            if let Verb::Key {
-                operation: KeyOperation::Install(name),
-                ..
-            } = &step.verb
-            {
-                names.insert(name);
+            if let Verb::Key { operation, .. } = &step.verb {
+                names.extend(operation.installed());
             }
         }
         names

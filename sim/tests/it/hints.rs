@@ -19,7 +19,7 @@ fn an_error_suggests_what_was_meant() {
             "key = { node = 'a', list = true }",
             r#"unknown key "node" in key; did you mean "nodes""#,
         ),
-        ("key = { nodes = 'a', rotate = 'x' }", "write three steps"),
+        ("key = { nodes = 'a' }", "remove, rotate"),
         ("pause = { nodes = 'a', for = '3s' }", "resume"),
         ("crash = 'a'\n[step]", "[[step]]"),
         (

@@ -2,6 +2,7 @@
 //! force-leave.
 
 use villein_core::command::{Command, Question};
+use villein_core::rotation::Timing;
 use villein_core::types::Name;
 use villein_core::wire::Filter;
 use villein_core::{Amount, Run};
@@ -9,7 +10,7 @@ use villein_core::{Amount, Run};
 use super::Names;
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value};
-use crate::scenario::{HostId, Inquiry, KeyOperation, Verb};
+use crate::scenario::{HostId, Inquiry, KeyOperation, Rotate, Verb};
 
 /// Maximum number of events per step.
 const COUNT_MAX: i64 = 100_000;
@@ -153,20 +154,37 @@ pub(super) fn change_tags(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
 
 pub(super) fn key(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     let nodes = names.nodes(table)?;
-    if let Some((_, value)) = table.entries().iter().find(|(key, _)| key == "rotate") {
-        return Err(
-            value.error("key has no rotate; write three steps, with install, use and remove")
-        );
-    }
     let mut operations = Vec::new();
     operations.extend(table.text("install")?.map(KeyOperation::Install));
     operations.extend(table.text("use")?.map(KeyOperation::Use));
     operations.extend(table.text("remove")?.map(KeyOperation::Remove));
     operations.extend(table.flag("list", false)?.then_some(KeyOperation::List));
+    if let Some(key) = table.text("rotate")? {
+        operations.push(KeyOperation::Rotate(rotate(table, key)?));
+    }
+    let copy_to = table.read("copy_to", |value| names.list(&value, "copy_to"))?;
+    operations.extend(copy_to.map(KeyOperation::CopyTo));
+    let follows_advice = table.flag("follow_advice", false)?;
+    operations.extend(follows_advice.then_some(KeyOperation::FollowAdvice));
     match <[_; 1]>::try_from(operations) {
         Ok([operation]) => Ok(Verb::Key { nodes, operation }),
         Err(_) => Err(table.error(
-            "key needs one of install, use, remove (each with the key's name) and list = true",
+            "key needs one of install, use, remove, rotate (each with the key's name), list = true, \
+             copy_to and follow_advice = true",
         )),
     }
+}
+
+fn rotate(table: &Table<'_>, key: String) -> Parsed<Rotate> {
+    let timing = Timing {
+        patience: table
+            .duration("patience")?
+            .unwrap_or(Timing::DEFAULT.patience),
+        grace: table.duration("grace")?.unwrap_or(Timing::DEFAULT.grace),
+    };
+    Ok(Rotate {
+        key,
+        timing,
+        interrupt_after: table.duration("interrupt_after")?,
+    })
 }

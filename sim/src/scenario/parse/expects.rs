@@ -17,7 +17,7 @@ use crate::scenario::{
 };
 use crate::units::{Seconds, TimeExt, duration};
 
-const KINDS: [&str; 16] = [
+const KINDS: [&str; 17] = [
     "sees",
     "addresses",
     "never",
@@ -34,6 +34,7 @@ const KINDS: [&str; 16] = [
     "delivered",
     "tags_agree",
     "traffic",
+    "can_decrypt",
 ];
 
 const STATUSES: [(&str, Standing); 7] = [
@@ -214,12 +215,15 @@ fn what(kind: &str, value: &Value<'_>, names: &Names) -> Parsed<Vec<Expectation>
         }
         "logs" => texts(value, Counted::Logs)?,
         "replies" => replies(value)?,
-        "in_order" | "converged" | "delivered" | "tags_agree" if !value.flag()? => {
+        "in_order" | "converged" | "delivered" | "tags_agree" | "can_decrypt"
+            if !value.flag()? =>
+        {
             return Err(value.error(format!("{kind} must be true")));
         }
         "in_order" => Expectation::Ordered,
         "converged" => Expectation::Converged,
         "tags_agree" => Expectation::TagsAgree,
+        "can_decrypt" => Expectation::CanDecrypt,
         "delivered" => Expectation::Delivered,
         "answers" => value.whole(|table| {
             let (min, max) = counts(table)?;

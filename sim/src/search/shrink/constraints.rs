@@ -223,7 +223,9 @@ fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<Action> {
             all(ActionKind::Event)
         }
         Verb::Run { .. } if is_text => all(ActionKind::Run),
-        Verb::Key { .. } if is_text || matches!(expected, Expectation::Keys(_)) => {
+        Verb::Key { .. }
+            if is_text || matches!(expected, Expectation::Keys(_) | Expectation::CanDecrypt) =>
+        {
             all(ActionKind::Key)
         }
         Verb::Event { .. } | Verb::Run { .. } | Verb::Key { .. } => Vec::new(),

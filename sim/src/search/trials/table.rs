@@ -164,6 +164,7 @@ fn concerns(verb: &Verb, what: &Expectation) -> bool {
             Verb::Heal(_) | Verb::Plug(_) | Verb::Resume(_),
             Expectation::Delivered
             | Expectation::Keys(_)
+            | Expectation::CanDecrypt
             | Expectation::Count {
                 what: Counted::Received { .. },
                 ..
@@ -180,7 +181,7 @@ fn concerns(verb: &Verb, what: &Expectation) -> bool {
             matches!(verb, Verb::Event { .. } | Verb::Run { .. })
                 || matches!(verb.command(), Some(Command::Query { .. }))
         }
-        (_, Expectation::Keys(_)) => {
+        (_, Expectation::Keys(_) | Expectation::CanDecrypt) => {
             matches!(verb, Verb::Key { operation, .. } if *operation != KeyOperation::List)
         }
         // These can be about other members than the nodes that they act on.

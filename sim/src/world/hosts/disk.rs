@@ -110,6 +110,11 @@ impl Host {
         self.disk.fault
     }
 
+    /// Sets the keys with which the next process starts.
+    pub(crate) fn replace_keyring(&mut self, keys: Vec<Key>) {
+        self.disk.keys = Some(keys);
+    }
+
     /// Erases the disk, which also ends its fault.
     pub(crate) fn erase_disk(&mut self) {
         self.recorded_queries.clear();

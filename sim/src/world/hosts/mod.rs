@@ -256,6 +256,11 @@ impl Host {
             .chain(former.filter(move |&it| Some(it) != primary))
     }
 
+    /// Returns `true` if the last process has this key, or if any has encrypted with it.
+    pub(crate) fn has_had(&self, key: &Key) -> bool {
+        self.keys.contains(key) || self.former_keys.contains(key)
+    }
+
     /// Records whether the last input has changed the keys.
     pub(crate) fn note_keys(&mut self, now: Time) {
         if let Some(node) = &self.node

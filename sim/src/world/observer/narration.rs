@@ -159,8 +159,13 @@ impl Observer<'_> {
         let text = line.text.clone();
         self.record_as(schedule, Entry::Reply { host, text }, Some(line.folded()));
         if let Some(text) = line.remark {
-            self.record(schedule, Entry::Remark { host, text });
+            self.record_remark(schedule, host, text);
         }
+    }
+
+    /// Adds a line to the timeline that neither expectations nor snapshots see.
+    pub(crate) fn record_remark(&mut self, schedule: &Schedule, host: HostId, text: String) {
+        self.record(schedule, Entry::Remark { host, text });
     }
 
     /// Keeps the start of a process with this name as evidence, or without one, the end.
