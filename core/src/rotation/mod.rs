@@ -6,6 +6,7 @@
 //! | File | Job |
 //! |---|---|
 //! | `procedure.rs` | The state machine |
+//! | `history.rs` | What each member has confirmed, and the signs of a rival rotation |
 //! | `report.rs` | What the operator is told |
 //! | `roster.rs` | Which members are alive, and how the others have gone |
 //! | `status.rs` | The keys of each member at one time |
@@ -14,6 +15,8 @@
 
 mod procedure;
 
+mod history;
+
 mod report;
 
 mod roster;
@@ -21,5 +24,5 @@ mod roster;
 mod status;
 
 pub use procedure::{Action, Input, Request, Rotation, Timing};
-pub use report::{Failure, Notice, Risk, Rotated, Step};
+pub use report::{Failure, Notice, Risk, Rotated, Sign, Step};
 pub use status::{Answer, KeyReply, KeyStatus, KeyText, Leftover, fingerprint};

@@ -3,9 +3,11 @@
 //! A member cannot read packets under a key that it lacks, so a wrong order splits the cluster:
 //!
 //! 1. Install the new key, until every member has saved it.
-//! 2. Stop if a member is failed, because it would return without the key.
+//! 2. Stop if a member is failed, because it would return without the key. Wait for members that have
+//!    just left without it, and then go back to 1.
 //! 3. Make it the primary key, until every member encrypts with it.
-//! 4. Wait for `grace`, and remove all other keys, unless a failed member may still use one.
+//! 4. Wait for `grace`, and remove all other keys, unless a failed member may still use one. A member
+//!    that has just left between 1 and 3 would return with the old primary key, so it is waited for too.
 //! 5. Fail if a member has failed or vanished meanwhile, because it may keep an old key. If all live
 //!    members had only the new key at the start, only warn: configuration management repeats the
 //!    command while hosts are down.
@@ -16,6 +18,12 @@
 //! A status shows only the keys in memory, where a change applies even if it cannot be saved. But
 //! each change writes the whole keyring file, and is confirmed only if that succeeds. So a step ends
 //! only if all members have confirmed the last change, and the installation is never skipped.
+//!
+//! Invariants:
+//! - Each change directly follows a status that shows no rival (`history.rs`).
+//! - A key is removed only if each live or failed member has confirmed the switch.
+//! - Hosts that the rotation goes on without are named before the switch, and before each removal.
+//! - All waits for restarts together take at most [`RESTART_WAIT_MAX`], or the patience if that is shorter.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -23,14 +31,16 @@ use core::cmp::Reverse;
 use core::mem;
 use core::time::Duration;
 
+use super::history::History;
 use super::report::{Failure, Notice, Risk, Rotated, Step};
 use super::roster::{Presence, Roster};
 use super::status::{KeyReply, KeyStatus, KeyText};
 use crate::api::event::Status;
 use crate::api::open::Contact;
-use crate::base::limits::KEYS_LISTED_MAX;
+use crate::base::limits::{KEYS_LISTED_MAX, RESTART_WAIT_MAX};
 use crate::base::time::Time;
 use crate::base::types::Name;
+use crate::node::Absentees;
 use crate::wire::keyring::Key;
 
 /// Delay before members that did not respond are asked again, and between two reads of the member list.
@@ -82,8 +92,8 @@ pub enum Action {
 pub enum Input {
     /// The rotation starts, or a wait has ended.
     Tick,
-    /// The reply to [`Request::Status`].
-    Status(KeyStatus),
+    /// The reply to [`Request::Status`]. An agent of 0.2.5 or older reports no absentees.
+    Status(KeyStatus, Absentees),
     /// The reply to another request.
     Changed(KeyReply),
     /// The agent has not passed the request on, for this reason.
@@ -102,11 +112,24 @@ enum Phase {
     Starting,
     /// A step is repeated until all members have confirmed it.
     Changing(Attempts),
+    /// These members have left before they confirmed the step, and may be restarting.
+    Awaiting(Absence),
     /// Packets under the old key may still arrive.
     Grace {
         until: Time,
     },
     Removing(Pass),
+    /// The next status begins a pass.
+    BetweenPasses {
+        last_progress: Time,
+    },
+}
+
+struct Absence {
+    members: Vec<Name>,
+    step: Step,
+    began: Time,
+    until: Time,
 }
 
 struct Attempts {
@@ -118,8 +141,8 @@ struct Attempts {
 
 /// One attempt to remove each of the keys that a status has shown.
 struct Pass {
-    keys: BTreeSet<KeyText>,
     untried: VecDeque<KeyText>,
+
     /// The end of the last pass that has removed a key.
     last_progress: Time,
 }
@@ -137,6 +160,10 @@ pub struct Rotation {
     now: Time,
     phase: Phase,
     roster: Roster,
+    history: History,
+    absentees: Absentees,
+    /// The time that is left for the waits for restarts.
+    restart_wait: Duration,
     /// The latest status, and the one at the end of the installation.
     status: KeyStatus,
     before_switch: KeyStatus,
@@ -145,7 +172,10 @@ pub struct Rotation {
     /// Whether all live members have answered the first status with only the new key.
     was_finished: Option<bool>,
     has_had_grace: bool,
-    removed: BTreeSet<KeyText>,
+    /// The keys that this rotation has set out to remove.
+    old_keys: BTreeSet<KeyText>,
+    /// The most of them that were gone after a pass. A key seems to be gone while its member is silent.
+    most_removed: usize,
     /// The absent hosts that a notice has named.
     named: BTreeSet<Name>,
     notices: Vec<Notice>,
@@ -176,12 +206,16 @@ impl Rotation {
             now: Time::ZERO,
             phase: Phase::Starting,
             roster: Roster::default(),
+            history: History::default(),
+            absentees: Absentees::default(),
+            restart_wait: timing.patience.min(RESTART_WAIT_MAX),
             status: KeyStatus::default(),
             before_switch: KeyStatus::default(),
             last_change: None,
             was_finished: None,
             has_had_grace: false,
-            removed: BTreeSet::new(),
+            old_keys: BTreeSet::new(),
+            most_removed: 0,
             named: BTreeSet::new(),
             notices,
         })
@@ -215,13 +249,22 @@ impl Rotation {
     fn record(&mut self, input: Input) -> Result<Event, Failure> {
         match input {
             Input::Tick => Ok(Event::Tick),
-            Input::Status(mut status) => {
+            Input::Status(mut status, absentees) => {
                 for name in self.roster.with(Presence::Alive) {
                     status.expect(name);
                 }
                 self.was_finished
                     .get_or_insert_with(|| status.has_only(&self.key));
+                if let Some((member, sign)) = self.history.on_status(&status, &self.key) {
+                    return Err(Failure::Rival {
+                        member,
+                        sign,
+                        primaries: status.primaries(),
+                        members: status.asked(),
+                    });
+                }
                 self.status = status;
+                self.absentees = absentees;
                 Ok(Event::Status)
             }
             Input::Changed(reply) => {
@@ -246,12 +289,14 @@ impl Rotation {
         match (mem::replace(&mut self.phase, Phase::Starting), event) {
             (Phase::Starting, _) => Ok(self.begin(Step::Install)),
             (Phase::Changing(attempts), Event::Status) => self.check_step(attempts),
-            (Phase::Changing(attempts), Event::Tick) => Ok(self.attempt(attempts)),
-            (phase @ Phase::Changing(_), Event::Changed) => Ok(Next::Ask(Request::Status, phase)),
-            (Phase::Grace { until }, _) => self.wait_for_packets(until),
-            (Phase::Removing(pass), Event::Status) => self.end_pass(pass),
-            (Phase::Removing(pass), Event::Changed) => Ok(self.remove_next(pass)),
-            (Phase::Removing(pass), Event::Tick) => self.begin_pass(pass.last_progress),
+            (Phase::Changing(attempts), Event::Changed) => Ok(self.after_attempt(attempts)),
+            (Phase::Awaiting(absence), _) => Ok(self.wait_for_restarts(absence)),
+            (Phase::Grace { until }, _) => Ok(self.wait_for_packets(until)),
+            (Phase::Removing(pass), Event::Status) => self.remove_next(pass),
+            (Phase::BetweenPasses { last_progress }, Event::Status) => {
+                self.begin_pass(last_progress)
+            }
+            (phase, Event::Tick | Event::Changed) => Ok(Next::Ask(Request::Status, phase)),
         }
     }
 
@@ -276,13 +321,14 @@ impl Rotation {
             return Err(Failure::Unencrypted);
         }
         if self.behind(step).is_empty() && self.status.error().is_none() && self.is_saved() {
+            self.history.on_confirmed(step, &self.status);
             return match step {
                 Step::Install => self.after_install(),
                 Step::Switch => self.after_switch(),
                 Step::Save => self.finish(),
             };
         }
-        if attempts.count > 0 && self.now.since(attempts.began) >= self.timing.patience {
+        if attempts.count > 0 && !self.has_patience(&attempts) {
             let last_error = || self.last_change.as_ref()?.error.as_deref();
             return Err(Failure::Incomplete {
                 step,
@@ -291,10 +337,11 @@ impl Rotation {
                 refusal: self.refusals().first().cloned(),
             });
         }
-        if attempts.count > 0 {
-            return Ok(Next::Wait(RETRY_DELAY, Phase::Changing(attempts)));
-        }
         Ok(self.attempt(attempts))
+    }
+
+    fn has_patience(&self, attempts: &Attempts) -> bool {
+        self.now.since(attempts.began) < self.timing.patience
     }
 
     fn attempt(&mut self, mut attempts: Attempts) -> Next {
@@ -304,11 +351,12 @@ impl Rotation {
             remaining => Notice::Changing {
                 step,
                 remaining,
-                members: self.status.asked(),
+                members: self.status.asked().max(remaining as u64),
             },
         };
-        // Members refuse at once, so the same line would be printed every second.
-        if attempts.last_notice.as_ref() != Some(&notice) || self.refusals().is_empty() {
+        // Without a silent member, the same line would be printed every second.
+        let was_quick = self.is_saved() || !self.refusals().is_empty();
+        if attempts.last_notice.as_ref() != Some(&notice) || !was_quick {
             self.notices.push(notice.clone());
         }
         attempts.last_notice = Some(notice);
@@ -320,9 +368,31 @@ impl Rotation {
         Next::Ask(request, Phase::Changing(attempts))
     }
 
+    fn after_attempt(&mut self, attempts: Attempts) -> Next {
+        // A reply does not name the members that have confirmed, but the last status was just before it.
+        let asked = self.last_change.as_ref().map(|it| it.asked);
+        if self.is_saved()
+            && self.status.error().is_none()
+            && asked == Some(self.status.answers().count() as u64)
+        {
+            self.history.on_confirmed(attempts.step, &self.status);
+        }
+        // The pause comes before the status, because that must be fresh when the change is repeated.
+        let may_repeat = !self.is_saved() || attempts.count > 1;
+        if may_repeat && self.has_patience(&attempts) {
+            return Next::Wait(RETRY_DELAY, Phase::Changing(attempts));
+        }
+        Next::Ask(Request::Status, Phase::Changing(attempts))
+    }
+
     /// Returns the members whose status does not show the effect of a step.
     fn behind(&self, step: Step) -> Vec<Name> {
         match step {
+            // The agent has not asked the suspects that it does not list, but the switch would lock them out.
+            Step::Install if !self.status.not_using(&self.key).is_empty() => {
+                let lacking = self.status.lacking(&self.key, self.is_saved());
+                [lacking, self.absentees.suspects.clone()].concat()
+            }
             Step::Install | Step::Save => self.status.lacking(&self.key, self.is_saved()),
             Step::Switch => self.status.not_using(&self.key),
         }
@@ -338,47 +408,79 @@ impl Rotation {
     fn after_install(&mut self) -> Result<Next, Failure> {
         if !self.status.not_using(&self.key).is_empty() {
             check_none(self.roster.with(Presence::Missing), Risk::LacksNewKey)?;
+            if let Some(wait) = self.await_restarts(Step::Install) {
+                return Ok(wait);
+            }
             self.name_absent();
         }
         self.before_switch = self.status.clone();
-        Ok(self.begin(Step::Switch))
+        self.check_step(self.attempts(Step::Switch))
+    }
+
+    /// Begins to wait for the members that have just left before `step`, if there are any and time remains.
+    fn await_restarts(&mut self, step: Step) -> Option<Next> {
+        let just_left = self.absentees.just_left.iter();
+        let awaited = just_left.filter(|(name, _)| {
+            self.roster.has_left(name) && self.history.missed_step(name) == Some(step)
+        });
+        let (mut members, ages): (Vec<Name>, Vec<Duration>) = awaited.cloned().unzip();
+        let time = RESTART_WAIT_MAX
+            .saturating_sub(ages.into_iter().min()?)
+            .min(self.restart_wait);
+        if time.is_zero() {
+            return None;
+        }
+        members.sort();
+        self.notices.push(Notice::Awaiting(members.clone(), time));
+        Some(self.wait_for_restarts(Absence {
+            members,
+            step,
+            began: self.now,
+            until: self.now + time,
+        }))
+    }
+
+    /// Repeats the step as soon as one member is back, because that member may leave again.
+    fn wait_for_restarts(&mut self, absence: Absence) -> Next {
+        if self.now < absence.until && absence.members.iter().all(|it| self.roster.has_left(it)) {
+            return self.pause_until(absence.until, Phase::Awaiting(absence));
+        }
+        self.restart_wait = self
+            .restart_wait
+            .saturating_sub(self.now.since(absence.began));
+        self.last_change = None;
+        self.begin(absence.step)
+    }
+
+    /// Waits in short steps, so that the roster sees how members go.
+    fn pause_until(&self, until: Time, phase: Phase) -> Next {
+        Next::Wait(RETRY_DELAY.min(until.since(self.now)), phase)
     }
 
     fn after_switch(&mut self) -> Result<Next, Failure> {
-        if self.has_had_grace || self.status.others(&self.key).is_empty() {
+        let grace = self.timing.grace;
+        if self.has_had_grace || grace.is_zero() || self.status.others(&self.key).is_empty() {
             return self.begin_pass(self.now);
         }
         self.has_had_grace = true;
-        if !self.timing.grace.is_zero() {
-            self.notices.push(Notice::Grace(self.timing.grace));
-        }
-        self.wait_for_packets(self.now + self.timing.grace)
+        self.notices.push(Notice::Grace(grace));
+        Ok(self.wait_for_packets(self.now + grace))
     }
 
-    fn wait_for_packets(&mut self, until: Time) -> Result<Next, Failure> {
+    fn wait_for_packets(&self, until: Time) -> Next {
         if self.now < until {
-            return Ok(Next::Wait(
-                RETRY_DELAY.min(until.since(self.now)),
-                Phase::Grace { until },
-            ));
+            return self.pause_until(until, Phase::Grace { until });
         }
-        let missing = self.roster.with(Presence::Missing);
-        check_none(
-            missing.filter(|it| !self.status.covers(it)),
-            Risk::UsesOldKey,
-        )?;
-        // A member that has returned during the wait may have missed the switch.
-        if !self
-            .roster
-            .with(Presence::Alive)
-            .all(|it| self.status.covers(it))
-        {
-            return Ok(self.begin(Step::Switch));
-        }
-        self.begin_pass(self.now)
+        Next::Ask(
+            Request::Status,
+            Phase::BetweenPasses {
+                last_progress: self.now,
+            },
+        )
     }
 
-    /// Begins to remove the other keys, starting with the former primary key.
+    /// Begins to remove the other keys, starting with the former primary key. The newest key comes
+    /// last, because it may be that of a rival that a truncated list has hidden.
     ///
     /// A member may report invented keys that cannot be removed, so one failure does not stop the
     /// removal of other keys. Keys that do not fit into a member's response appear once earlier
@@ -391,42 +493,66 @@ impl Rotation {
                 Ok(self.begin(Step::Save))
             };
         }
-        let keys = self.status.others(&self.key);
-        let mut by_use = Vec::from_iter(keys.iter().cloned());
-        by_use.sort_by_cached_key(|it| Reverse(self.before_switch.usage(it)));
-        by_use.truncate(KEYS_PER_PASS);
-        Ok(self.remove_next(Pass {
-            keys,
-            untried: by_use.into(),
+        let mut keys = Vec::from_iter(self.status.others(&self.key));
+        keys.sort_by_cached_key(|it| {
+            (Reverse(self.before_switch.usage(it)), self.status.place(it))
+        });
+        keys.truncate(KEYS_PER_PASS);
+        self.remove_next(Pass {
+            untried: keys.into(),
             last_progress,
-        }))
+        })
     }
 
-    fn remove_next(&mut self, mut pass: Pass) -> Next {
+    fn remove_next(&mut self, mut pass: Pass) -> Result<Next, Failure> {
+        // Another command with the same key may have removed some.
+        pass.untried.retain(|it| !self.status.with(it).is_empty());
         let Some(key) = pass.untried.pop_front() else {
-            return Next::Ask(Request::Status, Phase::Removing(pass));
+            return self.end_pass(&pass);
         };
+        let may_use_it = |name: &Name| self.history.missed_step(name).is_some();
+        let missing = self.roster.with(Presence::Missing);
+        check_none(missing.filter(|it| may_use_it(it)), Risk::UsesOldKey)?;
+        // A member that has joined or returned meanwhile may have missed the switch.
+        if self.status.answers().any(|(name, _)| may_use_it(name)) {
+            return self.check_step(self.attempts(Step::Switch));
+        }
+        if let Some(wait) = self.await_restarts(Step::Switch) {
+            return Ok(wait);
+        }
+        self.name_absent();
         self.notices.push(Notice::Removing {
             remaining: self.status.with(&key).len(),
             members: self.status.asked(),
         });
-        Next::Ask(Request::Remove(key), Phase::Removing(pass))
+        self.old_keys.extend(self.status.others(&self.key));
+        Ok(Next::Ask(Request::Remove(key), Phase::Removing(pass)))
     }
 
-    fn end_pass(&mut self, pass: Pass) -> Result<Next, Failure> {
-        let before = self.removed.len();
-        let others = self.status.others(&self.key);
-        self.removed.extend(pass.keys.difference(&others).cloned());
-        let removed = self.removed.len();
+    fn end_pass(&mut self, pass: &Pass) -> Result<Next, Failure> {
+        let removed = self.removed();
         // The limit ends the rotation even if a member keeps inventing new keys.
-        if (removed > before && removed <= KEYS_LISTED_MAX) || self.status.has_only(&self.key) {
+        let has_progress = removed > self.most_removed && removed <= KEYS_LISTED_MAX;
+        self.most_removed = self.most_removed.max(removed);
+        if has_progress || self.status.has_only(&self.key) {
             return self.begin_pass(self.now);
         }
-        if self.now.since(pass.last_progress) + RETRY_DELAY >= self.timing.patience {
+        let last_progress = pass.last_progress;
+        if self.now.since(last_progress) + RETRY_DELAY >= self.timing.patience {
             let members = self.status.leftovers(&self.key);
             return Err(Failure::Leftovers { removed, members });
         }
-        Ok(Next::Wait(RETRY_DELAY, Phase::Removing(pass)))
+        Ok(Next::Wait(
+            RETRY_DELAY,
+            Phase::BetweenPasses { last_progress },
+        ))
+    }
+
+    /// Returns the number of old keys that no member reports any more.
+    fn removed(&self) -> usize {
+        self.old_keys
+            .difference(&self.status.others(&self.key))
+            .count()
     }
 
     fn finish(&mut self) -> Result<Next, Failure> {
@@ -436,12 +562,12 @@ impl Rotation {
             }
             result => result?,
         }
-        if !self.removed.is_empty() {
+        if !self.old_keys.is_empty() {
             self.name_absent();
         }
         Ok(Next::Done(Rotated {
             members: self.status.asked(),
-            removed: self.removed.len(),
+            removed: self.removed(),
         }))
     }
 
@@ -459,10 +585,19 @@ impl Rotation {
 
     /// Names each host that the rotation goes on without, once.
     fn name_absent(&mut self) {
-        let left = self.roster.with(Presence::Left);
-        let left = Vec::from_iter(left.filter(|&it| self.named.insert(it.clone())).cloned());
+        let mut is_new = |name: &&Name| self.named.insert((*name).clone());
+        let left = Vec::from_iter(
+            self.roster
+                .with(Presence::Left)
+                .filter(&mut is_new)
+                .cloned(),
+        );
+        let unseen = Vec::from_iter(self.absentees.unseen.iter().filter(is_new).cloned());
         if !left.is_empty() {
             self.notices.push(Notice::NotRunning(left));
+        }
+        if !unseen.is_empty() {
+            self.notices.push(Notice::Unseen(unseen));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! What a rotation tells its operator. Scripts read these texts.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,6 +11,9 @@ use super::status::Leftover;
 use crate::api::open::Contact;
 use crate::base::escape::{Breaks, escape_bytes};
 use crate::base::types::Name;
+
+/// How to bring back a host that is locked out.
+const COPY_KEYRING: &str = "copy another member's keyring file to it and restart it";
 
 /// A change that every member must have made before the rotation goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,8 +78,12 @@ pub enum Notice {
     Message(Name, Vec<u8>),
     /// The agent's reason for refusing a removal.
     Refused(Vec<u8>),
+    /// These members may be restarting, and get this time to return.
+    Awaiting(Vec<Name>, Duration),
     /// These members have left.
     NotRunning(Vec<Name>),
+    /// The agent knows these hosts only from its snapshot.
+    Unseen(Vec<Name>),
     /// A problem that does not fail a rotation which had nothing left to do.
     Tolerated(Failure),
 }
@@ -84,13 +92,14 @@ impl Notice {
     /// Returns the hosts that it names, because they may lack a key.
     pub fn absent(&self) -> &[Name] {
         match self {
-            Self::NotRunning(hosts) => hosts,
+            Self::NotRunning(hosts) | Self::Unseen(hosts) => hosts,
             Self::Tolerated(failure) => failure.absent(),
             Self::NoLiveTarget
             | Self::Started { .. }
             | Self::CheckingSaved
             | Self::Changing { .. }
             | Self::Grace(_)
+            | Self::Awaiting(..)
             | Self::Removing { .. }
             | Self::Message(..)
             | Self::Refused(_) => &[],
@@ -127,6 +136,9 @@ impl fmt::Display for Notice {
                 "Not running: {}. Before starting them, copy another member's keyring file to them",
                 list(hosts)
             ),
+Self::Unseen(hosts) => write!(f, "Not seen since this agent started: {}. Before starting them, copy another member's keyring \
+                 file to them", list(hosts)),
+Self::Awaiting(members, time) => write!(f, "Waiting up to {}s for members that have just left and may be restarting: {}", time.as_millis().div_ceil(1_000), list(members)),
             Self::Tolerated(failure) => failure.fmt(f),
         }
     }
@@ -184,6 +196,15 @@ impl fmt::Display for Risk {
     }
 }
 
+/// What a member has shown of a rival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sign {
+    /// It has a key that it lacked before.
+    NewKey,
+    /// It has used this rotation's key, and now uses another.
+    SwitchedAway,
+}
+
 /// Why a rotation has stopped. Live members still have all keys that they need to continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
@@ -206,6 +227,17 @@ pub enum Failure {
     },
     /// These members have failed or vanished.
     Missing(Risk, Vec<Name>),
+    /// Somebody else is changing the keys.
+    Rival {
+        /// The first member that has shown it.
+        member: Name,
+        /// What that member has shown.
+        sign: Sign,
+        /// The number of members that use each key, by its fingerprint.
+        primaries: BTreeMap<Vec<u8>, usize>,
+        /// The number of live members.
+        members: u64,
+    },
     /// The patience has ended during the removals.
     Leftovers {
         /// The number of keys that were removed.
@@ -229,6 +261,7 @@ impl Failure {
             | Self::Unencrypted
             | Self::Refused(_)
             | Self::Incomplete { .. }
+            | Self::Rival { .. }
             | Self::Leftovers { .. } => &[],
         }
     }
@@ -275,13 +308,48 @@ impl fmt::Display for Failure {
                          \"Keys that the agent can't save\" in the manual"
                     )?;
                 }
+                if *step == Step::Switch && !members.is_empty() {
+                    advise_old_key(f)?;
+                }
                 Ok(())
             }
-            Self::Missing(risk, members) => write!(
-                f,
-                "{risk}: {}. Repeat the command once they are back, or after removing them with 'serf force-leave'",
-                list(members)
-            ),
+            Self::Missing(risk, members) => {
+                write!(
+                    f,
+                    "{risk}: {}. Repeat the command once they are back, or after removing them with \
+                     'serf force-leave'",
+                    list(members)
+                )?;
+                match risk {
+                    Risk::UsesOldKey => advise_old_key(f),
+                    // An earlier rotation may have locked the member out, too.
+                    Risk::LacksNewKey | Risk::KeepsOldKey => {
+                        write!(f, ". If one of them runs but cannot rejoin, {COPY_KEYRING}")
+                    }
+                }
+            }
+            Self::Rival {
+                member,
+                sign,
+                primaries,
+                members,
+            } => {
+                let sign = match sign {
+                    Sign::NewKey => "has got another new key",
+                    Sign::SwitchedAway => "has switched to another key",
+                };
+                let in_use = primaries
+                    .iter()
+                    .map(|(key, count)| format!("{} on {count} of {members} members", shown(key)));
+                write!(
+                    f,
+                    "stopped because another rotation seems to be running: {} {sign}. In use at that time: key {}. \
+                     Once the other commands have ended, run one rotation from one host, which also removes the \
+                     leftover keys",
+                    shown(member.as_bytes()),
+                    Vec::from_iter(in_use).join(", key ")
+                )
+            }
             Self::Leftovers { removed, members } => {
                 let members = members
                     .iter()
@@ -307,6 +375,15 @@ impl fmt::Display for Leftover {
             Self::Unknown => f.write_str("no answer"),
         }
     }
+}
+
+/// Adds the advice for a member that has missed the switch, while the others still have the old key.
+fn advise_old_key(f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    write!(
+        f,
+        ". If one of them runs but cannot rejoin, it lacks the new key. Then run 'serf keys -use' with the old \
+         key, which 'serf keys -list' shows, or {COPY_KEYRING}, and repeat the command"
+    )
 }
 
 /// Returns a member's text in a form that is safe for a terminal.

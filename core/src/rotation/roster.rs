@@ -37,6 +37,10 @@ impl Roster {
         }
     }
 
+    pub(super) fn has_left(&self, name: &Name) -> bool {
+        self.0.get(name) == Some(&Presence::Left)
+    }
+
     pub(super) fn with(&self, presence: Presence) -> impl Iterator<Item = &Name> {
         let found = self.0.iter().filter(move |(_, it)| **it == presence);
         found.map(|(name, _)| name)

@@ -131,9 +131,19 @@ impl KeyStatus {
         self.names(|answer| answer.keys().first().is_none_or(|first| first != key))
     }
 
-    /// Returns `true` if this member was asked.
-    pub(super) fn covers(&self, name: &Name) -> bool {
-        self.members.contains_key(name)
+    /// Returns the fingerprints of the primary keys, each with the number of members that use it.
+    pub(super) fn primaries(&self) -> BTreeMap<Vec<u8>, usize> {
+        let mut counts = BTreeMap::new();
+        for key in self.members.values().filter_map(|it| it.keys().first()) {
+            *counts.entry(fingerprint(key)).or_default() += 1;
+        }
+        counts
+    }
+
+    /// Returns the last place of `key` in any keyring. A member appends the keys that it installs.
+    pub(super) fn place(&self, key: &[u8]) -> Option<usize> {
+        let place = |answer: &Answer| answer.keys().iter().position(|it| it == key);
+        self.members.values().filter_map(place).max()
     }
 
     /// Counts a member that has appeared since the request as one that has not responded.

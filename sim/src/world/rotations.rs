@@ -9,10 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use villein_core::node::Absentees;
 use villein_core::rotation::{
     Action, Failure, Input, KeyReply, KeyStatus, Request, Rotated, Rotation,
 };
-use villein_core::{Command, Key, KeyRequest, Name, Reply, RequestId, Stimulus, Time, snapshot};
+use villein_core::{
+    Command, Key, KeyRequest, Name, Node, Reply, RequestId, Stimulus, Time, snapshot,
+};
 
 use crate::check::Broken;
 use crate::describe::reply::{ReplyLine, RotationEnd};
@@ -174,7 +177,12 @@ impl World<'_> {
             if let State::Asking(asked, request) = &client.state
                 && (client.host, *asked) == (host, id)
             {
-                client.state = State::Listing(self.schedule.now(), input(request, reply));
+                let absentees = self.hosts[host]
+                    .core()
+                    .map(Node::absentees)
+                    .unwrap_or_default();
+                client.state =
+                    State::Listing(self.schedule.now(), input(request, reply, absentees));
                 self.schedule
                     .push_for(host, Duration::ZERO, ProcessEvent::Rotation(number));
             }
@@ -315,7 +323,7 @@ fn key_request(request: &Request) -> KeyRequest {
 }
 
 /// Returns what the command line would make of a reply.
-fn input(request: &Request, reply: &Reply) -> Input {
+fn input(request: &Request, reply: &Reply, absentees: Absentees) -> Input {
     let Reply::Keys(outcome) = reply else {
         return failed(request, words::answer(reply));
     };
@@ -331,7 +339,7 @@ fn input(request: &Request, reply: &Reply) -> Input {
     let rings = outcome.rings.clone().into_iter();
     let rings = rings.map(|(name, keys)| (name, Some(keys.into_iter().map(Into::into).collect())));
     let silent = outcome.missing.iter().map(|name| (name.clone(), None));
-    Input::Status(KeyStatus::new(reply, rings.chain(silent)))
+    Input::Status(KeyStatus::new(reply, rings.chain(silent)), absentees)
 }
 
 /// Returns the reply to a request that has reached no member.
@@ -341,7 +349,7 @@ fn failed(request: &Request, error: String) -> Input {
         ..KeyReply::default()
     };
     if *request == Request::Status {
-        Input::Status(KeyStatus::new(reply, []))
+        Input::Status(KeyStatus::new(reply, []), Absentees::default())
     } else {
         Input::Changed(reply)
     }

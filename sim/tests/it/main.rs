@@ -33,6 +33,7 @@ mod rehearsal;
 mod releases;
 mod replay;
 mod report;
+mod rotations;
 mod sampling;
 mod scenarios;
 mod serve;

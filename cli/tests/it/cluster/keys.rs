@@ -88,6 +88,11 @@ fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
     assert!(shown < 30, "{status}");
     let words = format!("  truncated key list response, showing first {shown} of 30 keys\n");
     assert!(status.ends_with(&words), "{status}");
+    let list = one.run(&["keys", "-list"]);
+    assert!(
+        list.code == Some(0) && list.stderr.contains(words.trim()),
+        "{list}"
+    );
 
     let text = one.ask(&["keys", "-rotate", NEW, "-grace", "0s", "-patience", "0s"]);
     assert_eq!(
@@ -343,4 +348,39 @@ fn keys_are_read_from_standard_input() {
         assert!(!run.to_string().contains(NEW), "{run}");
         assert_eq!(keyring(&folder, "keyring"), keys, "{run}");
     }
+}
+
+#[test]
+fn a_rotation_waits_for_a_member_that_has_just_left_and_then_names_it() {
+    let ([one, _two, three], _folder) = keyed(net!());
+    three.ask(&["leave"]);
+    one.wait_for_members("n1 alive, n2 alive, n3 left");
+    let run = one.run(&[
+        "keys",
+        "-rotate",
+        NEW,
+        "-grace=0s",
+        "-patience=2s",
+        "-format=json",
+    ]);
+    assert_eq!(run.code, Some(0), "{run}");
+    for text in ["Waiting up to 2s", "Not running: n3."] {
+        assert!(run.stderr.contains(text), "{run}");
+    }
+}
+
+#[test]
+fn a_rotation_names_the_hosts_that_only_the_snapshot_has() {
+    let (net, folder) = (net!(), Folder::new());
+    let two = Agent::start(net, 12, "n2", &["-encrypt", OLD]);
+    let snapshot = folder.write("snapshot", &format!("alive: n3 {}:7946\n", net.ip(13)));
+    let flags = ["-encrypt", OLD, "-snapshot", &snapshot, "-join", &two.ip];
+    let one = Agent::start(net, 11, "n1", &flags);
+    wait_for_members([&one, &two], "n1 alive, n2 alive");
+    let text = one.ask(&["keys", "-rotate", NEW, "-grace=0s"]);
+    let (before_switch, _) = text.split_once("Switching").expect("it switches");
+    assert!(
+        before_switch.contains("Not seen since this agent started: n3."),
+        "{text}"
+    );
 }

@@ -79,7 +79,6 @@ fn only_removal() -> Vec<Step> {
         both(),
         done("install-key"),
         both(),
-        both(),
         done("remove-key"),
         status(&[NEW], &[NEW]),
     ]
@@ -107,13 +106,8 @@ fn a_member_that_fails_or_vanishes_fails_the_rotation() {
 fn a_failed_member_is_only_a_warning_if_the_rotation_was_finished_before() {
     let rotate_from = |first_status: Step| {
         let finished = || status(&[NEW], &[NEW]);
-        let steps = vec![
-            first_status,
-            keys("install-key", Value::Nil),
-            finished(),
-            finished(),
-        ];
-        rotate(with_lists(steps, &["failed"; 3]))
+        let steps = vec![first_status, keys("install-key", Value::Nil), finished()];
+        rotate(with_lists(steps, &["failed"; 2]))
     };
     let repeated = rotate_from(status(&[NEW], &[NEW]));
     assert_eq!(repeated.code, Some(0), "{repeated}");
@@ -132,7 +126,7 @@ fn a_failed_member_is_only_a_warning_if_the_rotation_was_finished_before() {
 #[test]
 fn the_old_key_is_kept_for_a_member_that_has_missed_the_switch() {
     let mut steps = only_removal();
-    steps.truncate(3);
+    steps.truncate(2);
     let ring = || Value::Array(vec![text(NEW), text(OLD)]);
     steps.push(keys("key-status", map([("n1", ring()), ("n2", ring())])));
     let shown = failure(rotate(with_lists(steps, &["failed"])));
@@ -185,14 +179,15 @@ fn without_patience_each_step_is_tried_once() {
 fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
     let done = |command| keys(command, Value::Nil);
     let steps = vec![
-        status(&[OLD, NEW], &[INVENTED, NEW]),
+        status(&[OLD, NEW], &[INVENTED, NO_KEY, NEW]),
         done("install-key"),
-        status(&[OLD, NEW], &[INVENTED, NEW]),
-        status(&[OLD, NEW], &[INVENTED, NEW]),
+        status(&[OLD, NEW], &[INVENTED, NO_KEY, NEW]),
         done("use-key"),
         status(&[NEW, OLD], &[NEW, NO_KEY, INVENTED]),
         done("remove-key"),
+        status(&[NEW], &[NEW, NO_KEY, INVENTED]),
         done("remove-key"),
+        status(&[NEW], &[NEW, NO_KEY, INVENTED]),
         Step::with(
             "remove-key",
             Answer::Reply {
@@ -210,7 +205,7 @@ fn a_member_that_invents_keys_does_not_keep_the_old_one_in_use() {
     );
     let shown = failure(run);
     assert_eq!(
-        *bodies[7].field("Key"),
+        *bodies[6].field("Key"),
         text(OLD),
         "the former primary key comes first"
     );
@@ -226,10 +221,9 @@ fn a_switch_or_a_removal_that_is_not_saved_fails_the_rotation() {
     let all = |keys: &[&str]| status(keys, keys);
     let installed = |ring| [all(ring), keys("install-key", Value::Nil), all(ring)];
     let mut switch = Vec::from(installed(&[OLD, NEW]));
-    switch.extend([all(&[OLD, NEW]), unsaved("use-key"), all(&[NEW, OLD])]);
+    switch.extend([unsaved("use-key"), all(&[NEW, OLD])]);
     let mut removal = Vec::from(installed(&[NEW, OLD]));
     removal.extend([
-        all(&[NEW, OLD]),
         unsaved("remove-key"),
         all(&[NEW]),
         all(&[NEW]),
@@ -243,5 +237,29 @@ fn a_switch_or_a_removal_that_is_not_saved_fails_the_rotation() {
         );
         let shown = failure(run);
         assert!(shown.contains(problem), "{shown}");
+    }
+}
+
+#[test]
+fn a_rival_stops_the_rotation_before_the_next_removal() {
+    for (n3, sign) in [
+        (&[NEW, INVENTED, NO_KEY][..], "n3 has got another new key"),
+        (&[INVENTED, NEW], "n3 has switched to another key"),
+    ] {
+        let all = || status(&[NEW, OLD, INVENTED], &[NEW, OLD, INVENTED]);
+        let done = |command| keys(command, Value::Nil);
+        let steps = vec![
+            all(),
+            done("install-key"),
+            all(),
+            done("remove-key"),
+            status(&[NEW, INVENTED], n3),
+        ];
+        let shown = failure(rotate(with_lists(steps, &[])));
+        assert!(
+            shown.contains(sign) && shown.contains("from one host"),
+            "{shown}"
+        );
+        assert!(!shown.contains(NEW) && !shown.contains(INVENTED), "{shown}");
     }
 }

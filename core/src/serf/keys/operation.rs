@@ -84,10 +84,21 @@ impl KeyOperation {
     pub(in crate::serf) fn retry(&self, ctx: &Ctx<'_>) -> Option<(Duration, Filter)> {
         let left = self.until.since(ctx.now);
         let names = names_that_fit(&self.missing, ctx.config.serf.query_bytes);
-        if names.is_empty() || left.is_zero() {
+        if names.is_empty() || left.is_zero() || self.is_superseded(ctx) {
             return None;
         }
         Some((left, Filter::Nodes(names)))
+    }
+
+    /// Returns `true` if this node has made the switch, and then a later one. A retry would undo that on
+    /// other members, perhaps just when the key is being removed.
+    fn is_superseded(&self, ctx: &Ctx<'_>) -> bool {
+        let KeyRequest::Use(key) = &self.request else {
+            return false;
+        };
+        let has_refused = self.outcome.messages.contains_key(&ctx.config.name);
+        let primary = ctx.keyring.keys().next();
+        !has_refused && primary.is_some_and(|it| it.as_bytes() != &**key)
     }
 
     /// Adds a member's response to the outcome.

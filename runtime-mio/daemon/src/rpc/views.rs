@@ -12,7 +12,7 @@ use villein::internal::os::local_time::rfc3339;
 use villein_core::command::KeyOutcome;
 use villein_core::coordinate::Coordinate;
 use villein_core::event::{Event, MemberInfo};
-use villein_core::node::MemberView;
+use villein_core::node::{Absentees, MemberView};
 use villein_core::time::nanos;
 use villein_core::wire::Encoding;
 use villein_core::{Diagnosis, Finding, Name, Node, Status, SwimState};
@@ -178,7 +178,7 @@ pub(crate) fn coordinate(coordinate: Coordinate) -> rpc::Coordinate {
 }
 
 /// Converts the result of a key operation. Includes only what the operation asked for.
-pub(crate) fn keys(outcome: KeyOutcome, operation: KeyOperation) -> rpc::KeyReport {
+pub(crate) fn keys(outcome: KeyOutcome, operation: KeyOperation, node: &Node) -> rpc::KeyReport {
     let mut report = rpc::KeyReport {
         nodes: outcome.nodes.into(),
         errors: outcome.errors.into(),
@@ -208,8 +208,25 @@ pub(crate) fn keys(outcome: KeyOutcome, operation: KeyOperation) -> rpc::KeyRepo
             rings.push((name.as_bytes().to_vec(), None));
         }
         report.rings = Some(rings);
+        let Absentees {
+            just_left,
+            unseen,
+            suspects,
+        } = node.absentees();
+        for (name, age) in just_left {
+            report
+                .just_left
+                .get_or_insert_default()
+                .push((name.as_bytes().to_vec(), nanos(age)));
+        }
+        report.unseen = (!unseen.is_empty()).then(|| names(&unseen));
+        report.suspects = (!suspects.is_empty()).then(|| names(&suspects));
     }
     report
+}
+
+pub(crate) fn names(names: &[Name]) -> Vec<Vec<u8>> {
+    names.iter().map(|name| name.as_bytes().to_vec()).collect()
 }
 
 /// Converts an event for a stream. Returns `None` if streams do not show it.

@@ -131,6 +131,9 @@ structures! {
     /// Result of a key operation.
     #[derive(Eq)]
     KeyReport {
+        /// The members that have left by themselves in the last minute, with the nanoseconds since. Only
+        /// `key-status` sets this field, if there are any.
+        6 b"JustLeft" just_left: Option<Vec<(Vec<u8>, u64)>> = present(|reader| map(reader, Reader::uint)) => omit_none,
         /// Number of nodes that have each key. `None` if no keys were requested.
         0 b"Keys" keys: Option<Vec<(Vec<u8>, u64)>> = unless_nil(|reader| map(reader, Reader::uint)),
         /// Messages by node.
@@ -144,6 +147,12 @@ structures! {
         /// The keys of each node, primary first; `None` for a node that did not respond. Only
         /// `key-status` sets this field.
         5 b"Rings" rings: Option<Rings> = present(rings) => omit_none,
+        /// The members that the agent does not list yet, because they were suspected when it joined. Only
+        /// `key-status` sets this field, if there are any.
+        8 b"Suspects" suspects: Option<Vec<Vec<u8>>> = present(|names| names.list(text)) => omit_none,
+        /// The hosts that the agent's snapshot listed as alive, and that it has not seen since. Only
+        /// `key-status` sets this field, if there are any.
+        7 b"Unseen" unseen: Option<Vec<Vec<u8>>> = present(|names| names.list(text)) => omit_none,
     }
 
     /// A network coordinate.

@@ -51,7 +51,11 @@ const COMMANDS: [(&str, &[&str]); 6] = [
         "rotate to the same key",
         &["keys", "-rotate", KEY, "-grace=1s"],
     ),
-    ("rotate", &["keys", "-rotate", OTHER_KEY, "-grace=1s"]),
+    // The patience also limits the wait for a member that has just left.
+    (
+        "rotate",
+        &["keys", "-rotate", OTHER_KEY, "-grace=1s", "-patience=10s"],
+    ),
     ("rotate again", &["keys", "-rotate", OTHER_KEY, "-grace=1s"]),
 ];
 

@@ -15,7 +15,7 @@ use villein_core::{Loss, Missed, Name, Note, RunUpdate};
 
 use crate::context::{Context, Pending};
 use crate::rpc::clients::Clients;
-use crate::rpc::views;
+use crate::rpc::views::{self, names};
 use crate::rpc_protocol::{
     self as rpc, Body, QueryRecord, Request, RunRecord, RunSelection, texts,
 };
@@ -82,7 +82,7 @@ impl Clients {
                 };
                 rpc::Reply {
                     error,
-                    body: Body::Keys(views::keys(*outcome, *operation)),
+                    body: Body::Keys(views::keys(*outcome, *operation, context.node)),
                 }
             }
             Reply::Why(diagnosis) => rpc::Reply::with(Body::Why(views::diagnosis(*diagnosis))),
@@ -199,10 +199,6 @@ impl Clients {
             self.rpc.publish(&gap, None, context.logger);
         }
     }
-}
-
-fn names(names: &[Name]) -> Vec<Vec<u8>> {
-    names.iter().map(|name| name.as_bytes().to_vec()).collect()
 }
 
 /// Logs a failed command as upstream does (cli.md 8), and returns the error text for its client.

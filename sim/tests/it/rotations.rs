@@ -1,0 +1,218 @@
+//! `serf keys -rotate` in scenarios.
+
+use super::{assert_output, expects, joined, run, steps};
+
+const ROTATE: &str = "key = { nodes = 'a', rotate = 'second' }";
+const ALL_ROTATED: &str = "at = '*'\nkeys = ['second']";
+
+/// Runs four nodes, which must meet the expectations. The report must have the `texts`.
+#[track_caller]
+fn check(until: &str, actions: &[(&str, &str)], expected: &[&str], texts: &[&str]) {
+    let more = format!(
+        "encrypt = true\nkeyring_file = true\nretry_join = {{ targets = ['a', 'b'], interval = '2s' }}\n{}{}",
+        steps(actions),
+        expects(expected)
+    );
+    assert_output(
+        &run(&joined("a b c d", until, &more), "--timeline=full"),
+        0,
+        texts,
+    );
+}
+
+/// Expects the result of the rotation at `a` between two times, in seconds.
+fn ends(from: u32, by: u32, result: &str) -> String {
+    format!(
+        "at = 'a'\nfrom = '{from}s'\nby = '{by}s'\nreplies = {{ exactly = 'keys rotate second: {result}' }}"
+    )
+}
+
+#[test]
+fn a_healthy_cluster_is_rotated_after_the_grace_period() {
+    let texts = ["4 members have only this key; 1 other key was removed"];
+    check(
+        "20s",
+        &[("1s", ROTATE)],
+        &[&ends(11, 20, "done"), ALL_ROTATED],
+        &texts,
+    );
+}
+
+#[test]
+fn a_rebooting_host_is_waited_for_whenever_it_leaves() {
+    for tenths in (85..110).step_by(2) {
+        let leaves = format!("{tenths}00ms");
+        let actions = [
+            (&*leaves, "leave = 'd'"),
+            ("10s", ROTATE),
+            ("50s", "restart = 'd'"),
+        ];
+        check(
+            "80s",
+            &actions,
+            &["at = 'a'\nkeys = ['second']", "can_decrypt = true"],
+            &[],
+        );
+    }
+}
+
+#[test]
+fn the_wait_ends_a_minute_after_the_leave_or_with_the_patience() {
+    let impatient = "key = { nodes = 'a', rotate = 'second', patience = '5s' }";
+    for (rotate, end) in [(ROTATE, 71), (impatient, 45)] {
+        let expected = ends(end, end + 8, "done, 1 absent (d)");
+        check(
+            "80s",
+            &[("1s", "leave = 'd'"), ("30s", rotate)],
+            &[&expected],
+            &["may be restarting: d"],
+        );
+    }
+}
+
+#[test]
+fn a_forced_leave_is_not_waited_for() {
+    let actions = [
+        ("1s", "crash = 'd'"),
+        ("15s", "force_leave = { nodes = 'b', target = 'd' }"),
+        ("20s", ROTATE),
+    ];
+    check("40s", &actions, &[&ends(30, 40, "done, 1 absent (d)")], &[]);
+}
+
+#[test]
+fn a_member_that_leaves_after_the_switch_is_not_waited_for() {
+    let actions = [("1s", ROTATE), ("6s", "leave = 'd'"), ("20s", ROTATE)];
+    check(
+        "25s",
+        &actions,
+        &[&ends(11, 19, "done, 1 absent (d)"), &ends(20, 25, "done")],
+        &[],
+    );
+}
+
+#[test]
+fn a_member_that_fails_during_the_wait_prevents_the_switch() {
+    let actions = [
+        ("1s", "leave = 'd'"),
+        ("5s", ROTATE),
+        ("10s", "crash = 'c'"),
+        ("30s", "restart = 'd'"),
+    ];
+    check(
+        "50s",
+        &actions,
+        &["keys = ['first', 'second']"],
+        &["could not rejoin without it: c."],
+    );
+}
+
+#[test]
+fn an_agent_that_joins_during_a_partition_does_not_lock_out_the_suspects() {
+    let actions = [
+        ("1s", "crash = 'a'"),
+        ("20s", "cut = [['a', 'b'], ['c', 'd']]"),
+        ("28s", "restart = 'a'"),
+        ("29s", ROTATE),
+    ];
+    check(
+        "90s",
+        &actions,
+        &[&ends(29, 90, "failed"), "can_decrypt = true"],
+        &[],
+    );
+}
+
+#[test]
+fn either_advice_brings_back_a_host_that_is_locked_out() {
+    for remedy in ["use = 'first'", "follow_advice = true"] {
+        let remedy = format!("key = {{ nodes = 'a', {remedy} }}");
+        let actions = [
+            ("1s", "leave = 'd'"),
+            ("70s", ROTATE),
+            ("75s", "restart = 'd'"),
+            ("160s", &remedy),
+            ("200s", ROTATE),
+        ];
+        check(
+            "230s",
+            &actions,
+            &[&ends(70, 160, "failed, 1 absent (d)"), ALL_ROTATED],
+            &["'serf keys -use'"],
+        );
+    }
+}
+
+#[test]
+fn a_rotation_continues_an_interrupted_one() {
+    for key in ["second", "other"] {
+        for after in ["300ms", "700ms", "5s"] {
+            let first =
+                format!("key = {{ nodes = 'b', rotate = '{key}', interrupt_after = '{after}' }}");
+            let expected = [&ends(7, 30, "done"), ALL_ROTATED];
+            check(
+                "30s",
+                &[("1s", &first), ("7s", ROTATE)],
+                &expected,
+                &[": interrupted"],
+            );
+        }
+    }
+}
+
+#[test]
+fn one_rotation_cleans_up_after_ten_rounds_of_rivals() {
+    let mut rivals = Vec::new();
+    for round in 0..10 {
+        for host in ["a", "b", "c"] {
+            let step = format!("key = {{ nodes = '{host}', rotate = '{host}{round}' }}");
+            rivals.push((format!("{}s", 1 + round * 30), step));
+        }
+    }
+    let mut actions = Vec::from_iter(rivals.iter().map(|(at, step)| (&**at, &**step)));
+    actions.push(("340s", ROTATE));
+    let expected = ["never_events = ['member-failed']", ALL_ROTATED];
+    // Only a truncated list lets rivals get as far as the switch.
+    let texts = [
+        "In use at that time: key first on 4 of 4",
+        "has switched to another key",
+    ];
+    check("420s", &actions, &expected, &texts);
+}
+
+#[test]
+fn a_switch_is_not_retried_after_a_later_one() {
+    let actions = [
+        ("1s", "key = { nodes = 'a', install = 'second' }"),
+        ("10s", "link = { from = 'd', to = 'a', block = 'udp' }"),
+        ("10s", "key = { nodes = 'a', use = 'second' }"),
+        ("11s", "key = { nodes = 'b', use = 'first' }"),
+    ];
+    check("15s", &actions, &["keys = ['first', 'second']"], &[]);
+}
+
+#[test]
+fn a_rotation_ends_if_its_agent_crashes_or_stays_frozen() {
+    for fault in ["crash = 'a'", "pause = 'a'"] {
+        check(
+            "20s",
+            &[("1s", ROTATE), ("6s", fault)],
+            &[&ends(5, 20, "failed")],
+            &[],
+        );
+    }
+}
+
+#[test]
+fn can_decrypt_names_a_node_that_lacks_a_key() {
+    let more = format!(
+        "encrypt = true\n{}{}",
+        steps(&[("1s", ROTATE), ("20s", "restart = 'b'")]),
+        expects(&["can_decrypt = true"])
+    );
+    assert_output(
+        &run(&joined("a b", "21s", &more), ""),
+        1,
+        &["a lacks the primary key of b"],
+    );
+}
