@@ -178,9 +178,13 @@ class Host:
         """Gives a command, and records its reply. There is none if the process ends first."""
         observer = self.site.observer
         self.is_ending |= step.verb == "leave"
+        reply: str | None
         try:
             async with self.connect() as rpc:
-                reply = await give(rpc, self.site.scenario, step)
+                if "rotate" in step.keys:
+                    reply = await self.rotate(step.keys)
+                else:
+                    reply = await give(rpc, self.site.scenario, step)
         except Refused as error:
             observer.log(self.name, f"error: {step.verb}: {error}")
             reply = "refused"
@@ -189,6 +193,19 @@ class Host:
         if reply:
             observer.log(self.name, f"reply: {step.verb}: {reply}")
             observer.record(Layer.REPLY, self.name, step.verb, reply)
+
+    async def rotate(self, keys: Table) -> str:
+        """Runs the real command, because the procedure is not a part of the agent."""
+        words = [self.site.serf, "keys", f"-rotate={agent_config.key(keys['rotate'])}"]
+        words += [f"-{it}={keys[it]}" for it in ("patience", "grace") if it in keys]
+        with self.site.network.inside(self.name):
+            process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
+        try:
+            output, _ = await asyncio.to_thread(process.communicate)
+        finally:
+            process.kill()
+        self.site.observer.log(self.name, output)
+        return "done" if process.returncode == 0 else "failed"
 
     async def join(self, targets: list[str]) -> None:
         if targets:

@@ -154,6 +154,7 @@ class Scenario:
     def check_step(self, step: Step) -> None:
         refuse({step.verb} - NETWORK_VERBS - HOST_VERBS - COMMAND_VERBS)
         refuse(step.keys.keys() & {"stay", "groups", "wait_for_restart"})
+        refuse(step.keys.keys() & {"interrupt_after", "copy_to", "follow_advice"})
         if step.verb == "link":
             refuse(step.keys.keys() - LINK_KEYS)
             if self.has_slow_links() and re.search("[~+]", step.keys.get("delay", "")):

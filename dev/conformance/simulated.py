@@ -19,6 +19,8 @@ def result(verb: str, text: str) -> str | None:
         return found[0]
     if found := re.match(r"(\d+) ack.*?(\d+) answer", text):
         return f"{found[1]} acks, {found[2]} answers"
+    if verb == "key" and (found := re.match("done|failed", text)):
+        return found[0]
     if verb == "run" and text.startswith("error"):
         return "refused"
     if verb == "run":

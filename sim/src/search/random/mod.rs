@@ -1,6 +1,6 @@
 //! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`), load
 //! (`load.rs`, `restarts.rs`), rollouts (`rollout.rs`), joins (`discovery.rs`), short outages
-//! (`outages.rs`) or slow links (`slow_links.rs`). Each of the others
+//! (`outages.rs`), key rotations (`rotations.rs`) or slow links (`slow_links.rs`). Each of the others
 //! has a phase of faults and then a calm phase, in which every fault has ended and the cluster must
 //! converge.
 //!
@@ -24,6 +24,7 @@ mod operations;
 mod outages;
 mod restarts;
 mod rollout;
+mod rotations;
 mod slow_links;
 mod traffic;
 mod untimely;
@@ -181,7 +182,7 @@ struct RandomScenario {
 }
 
 /// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load, a rollout, a join,
-/// short outages, slow links or an untimely message, even ones any combination of faults.
+/// short outages, key rotations, slow links or an untimely message, even ones any combination of faults.
 pub fn scenario(seed: u64) -> String {
     if seed % 16 == 11 {
         return discovery::scenario(seed);
@@ -197,6 +198,9 @@ pub fn scenario(seed: u64) -> String {
     }
     if seed % 32 == 17 {
         return slow_links::scenario(seed);
+    }
+    if seed % 32 == 21 {
+        return rotations::scenario(seed);
     }
     if seed % 64 == 25 {
         return untimely::scenario(seed);
