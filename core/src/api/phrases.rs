@@ -7,8 +7,8 @@
 //!
 //! The writer may be an older release or HashiCorp's agent, so the words must not change.
 //!
-//! Three texts belong to larger types, and have their readers beside those: `wire::says_no_key`,
-//! `JoinErrors::has_closed_stream` and `log::MemberLine`.
+//! Four texts belong to larger types, and have their readers beside those: `wire::says_no_key`,
+//! `keyring::says_full`, `JoinErrors::has_closed_stream` and `log::MemberLine`.
 
 use alloc::format;
 use alloc::string::{String, ToString};

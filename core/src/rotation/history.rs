@@ -6,7 +6,7 @@
 //!
 //! That is enough for new keys. A rotation removes only keys that were there before it installed its own.
 //! If one of them is a rival's, that rival began earlier, and so sees this rotation's key appear. A truncated
-//! list hides new keys, and then only a switch gives a rival away.
+//! list hides new keys, so there any switch to another key than the rotation's counts as a rival.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -19,8 +19,8 @@ use crate::base::types::Name;
 pub(super) struct History {
     /// The last complete list of each member.
     keys: BTreeMap<Name, Vec<KeyText>>,
-    /// The members that have had the new key as their primary one.
-    users: BTreeSet<Name>,
+    /// The last known primary key of each member.
+    primaries: BTreeMap<Name, KeyText>,
     /// The members that have saved the installation, and those that have saved the switch.
     installed: BTreeSet<Name>,
     switched: BTreeSet<Name>,
@@ -33,9 +33,12 @@ impl History {
             let Some(primary) = answer.keys().first() else {
                 continue;
             };
-            if primary == new_key {
-                self.users.insert(name.clone());
-            } else if self.users.contains(name) {
+            let is_truncated = matches!(answer, Answer::Truncated { .. });
+            if let Some(before) = self.primaries.insert(name.clone(), primary.clone())
+                && *primary != before
+                && primary != new_key
+                && (before == new_key || is_truncated)
+            {
                 return Some((name.clone(), Sign::SwitchedAway));
             }
             if let Some(before) = self.keys.get(name)
@@ -54,11 +57,12 @@ impl History {
     }
 
     /// Records that all members of a status have confirmed a step.
-    pub(super) fn on_confirmed(&mut self, step: Step, status: &KeyStatus) {
+    pub(super) fn on_confirmed(&mut self, step: Step, status: &KeyStatus, new_key: &[u8]) {
         let names = || status.answers().map(|(name, _)| name.clone());
         self.installed.extend(names());
         if step == Step::Switch {
-            self.users.extend(names());
+            self.primaries
+                .extend(names().map(|name| (name, new_key.to_vec())));
             self.switched.extend(names());
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! A member cannot read packets under a key that it lacks, so a wrong order splits the cluster:
 //!
-//! 1. Install the new key, until every member has saved it.
+//! 1. Install the new key, until every member has saved it. If a keyring is full, first remove a key
+//!    that no member uses.
 //! 2. Stop if a member is failed, because it would return without the key. Wait for members that have
 //!    just left without it, and then go back to 1.
 //! 3. Make it the primary key, until every member encrypts with it.
@@ -21,8 +22,8 @@
 //!
 //! Invariants:
 //! - Each change directly follows a status that shows no rival (`history.rs`).
-//! - A key is removed only if each live or failed member has confirmed the switch.
-//! - Hosts that the rotation goes on without are named before the switch, and before each removal.
+//! - Except to make room, a key is removed only if each live or failed member has confirmed the switch.
+//! - Hosts that the rotation goes on without are named before the change that can lock them out.
 //! - All waits for restarts together take at most [`RESTART_WAIT_MAX`], or the patience if that is shorter.
 
 use alloc::collections::{BTreeSet, VecDeque};
@@ -41,11 +42,11 @@ use crate::base::limits::{KEYS_LISTED_MAX, RESTART_WAIT_MAX};
 use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::node::Absentees;
-use crate::wire::keyring::Key;
+use crate::wire::keyring::{Key, says_full};
 
 /// Delay before members that did not respond are asked again, and between two reads of the member list.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of keys in one pass of removals. A response has room for about 20 keys.
+/// Maximum number of keys in one pass of removals. A response has room for about 17 keys.
 const KEYS_PER_PASS: usize = 32;
 
 /// The times that the operator has chosen.
@@ -112,6 +113,8 @@ enum Phase {
     Starting,
     /// A step is repeated until all members have confirmed it.
     Changing(Attempts),
+    /// A key is being removed from a full keyring.
+    MakingRoom(Attempts),
     /// These members have left before they confirmed the step, and may be restarting.
     Awaiting(Absence),
     /// Packets under the old key may still arrive.
@@ -263,6 +266,9 @@ impl Rotation {
                         members: status.asked(),
                     });
                 }
+                for (name, _) in &absentees.just_left {
+                    self.roster.add_left(name);
+                }
                 self.status = status;
                 self.absentees = absentees;
                 Ok(Event::Status)
@@ -290,6 +296,10 @@ impl Rotation {
             (Phase::Starting, _) => Ok(self.begin(Step::Install)),
             (Phase::Changing(attempts), Event::Status) => self.check_step(attempts),
             (Phase::Changing(attempts), Event::Changed) => Ok(self.after_attempt(attempts)),
+            (Phase::MakingRoom(attempts), _) => {
+                self.last_change = None;
+                Ok(Next::Ask(Request::Status, Phase::Changing(attempts)))
+            }
             (Phase::Awaiting(absence), _) => Ok(self.wait_for_restarts(absence)),
             (Phase::Grace { until }, _) => Ok(self.wait_for_packets(until)),
             (Phase::Removing(pass), Event::Status) => self.remove_next(pass),
@@ -321,7 +331,7 @@ impl Rotation {
             return Err(Failure::Unencrypted);
         }
         if self.behind(step).is_empty() && self.status.error().is_none() && self.is_saved() {
-            self.history.on_confirmed(step, &self.status);
+            self.history.on_confirmed(step, &self.status, &self.key);
             return match step {
                 Step::Install => self.after_install(),
                 Step::Switch => self.after_switch(),
@@ -337,7 +347,25 @@ impl Rotation {
                 refusal: self.refusals().first().cloned(),
             });
         }
+        if let Some(key) = self.key_to_evict()? {
+            self.notices.push(Notice::MakingRoom);
+            self.old_keys.insert(key.clone());
+            return Ok(Next::Ask(Request::Remove(key), Phase::MakingRoom(attempts)));
+        }
         Ok(self.attempt(attempts))
+    }
+
+    /// Returns a key to remove if a keyring is full. Each rotation that a rival stops leaves one behind.
+    fn key_to_evict(&self) -> Result<Option<KeyText>, Failure> {
+        let Some((name, _)) = self.refusals().iter().find(|(_, it)| says_full(it)) else {
+            return Ok(None);
+        };
+        // A failed or silent member may use any key.
+        check_none(self.roster.with(Presence::Missing), Risk::UsesAnyKey)?;
+        if self.status.answers().any(|(_, it)| it.keys().is_empty()) {
+            return Ok(None);
+        }
+        Ok(self.status.spare_key(name, &self.key).cloned())
     }
 
     fn has_patience(&self, attempts: &Attempts) -> bool {
@@ -375,7 +403,8 @@ impl Rotation {
             && self.status.error().is_none()
             && asked == Some(self.status.answers().count() as u64)
         {
-            self.history.on_confirmed(attempts.step, &self.status);
+            self.history
+                .on_confirmed(attempts.step, &self.status, &self.key);
         }
         // The pause comes before the status, because that must be fresh when the change is repeated.
         let may_repeat = !self.is_saved() || attempts.count > 1;
@@ -411,7 +440,7 @@ impl Rotation {
             if let Some(wait) = self.await_restarts(Step::Install) {
                 return Ok(wait);
             }
-            self.name_absent();
+            self.name_absent(Step::Install);
         }
         self.before_switch = self.status.clone();
         self.check_step(self.attempts(Step::Switch))
@@ -515,12 +544,13 @@ impl Rotation {
         check_none(missing.filter(|it| may_use_it(it)), Risk::UsesOldKey)?;
         // A member that has joined or returned meanwhile may have missed the switch.
         if self.status.answers().any(|(name, _)| may_use_it(name)) {
+            self.last_change = None;
             return self.check_step(self.attempts(Step::Switch));
         }
         if let Some(wait) = self.await_restarts(Step::Switch) {
             return Ok(wait);
         }
-        self.name_absent();
+        self.name_absent(Step::Switch);
         self.notices.push(Notice::Removing {
             remaining: self.status.with(&key).len(),
             members: self.status.asked(),
@@ -563,7 +593,15 @@ impl Rotation {
             result => result?,
         }
         if !self.old_keys.is_empty() {
-            self.name_absent();
+            self.name_absent(Step::Switch);
+            let left = self.roster.with(Presence::Left);
+            let switched = Vec::from_iter(
+                left.filter(|it| self.history.missed_step(it).is_none())
+                    .cloned(),
+            );
+            if !switched.is_empty() {
+                self.notices.push(Notice::MissedRemoval(switched));
+            }
         }
         Ok(Next::Done(Rotated {
             members: self.status.asked(),
@@ -583,15 +621,12 @@ impl Rotation {
         self.last_change.as_ref().map_or(&[], |it| &it.messages)
     }
 
-    /// Names each host that the rotation goes on without, once.
-    fn name_absent(&mut self) {
+    /// Names each absent host that has missed `step` or an earlier one, once.
+    fn name_absent(&mut self, step: Step) {
         let mut is_new = |name: &&Name| self.named.insert((*name).clone());
-        let left = Vec::from_iter(
-            self.roster
-                .with(Presence::Left)
-                .filter(&mut is_new)
-                .cloned(),
-        );
+        let has_missed = |name: &&Name| self.history.missed_step(name).is_some_and(|it| it <= step);
+        let left = self.roster.with(Presence::Left).filter(has_missed);
+        let left = Vec::from_iter(left.filter(&mut is_new).cloned());
         let unseen = Vec::from_iter(self.absentees.unseen.iter().filter(is_new).cloned());
         if !left.is_empty() {
             self.notices.push(Notice::NotRunning(left));

@@ -16,7 +16,7 @@ use crate::base::types::Name;
 const COPY_KEYRING: &str = "copy another member's keyring file to it and restart it";
 
 /// A change that every member must have made before the rotation goes on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// Installs the new key.
     Install,
@@ -65,6 +65,8 @@ pub enum Notice {
         /// The number of live members.
         members: u64,
     },
+    /// A removal is sent, because a keyring is full.
+    MakingRoom,
     /// The grace period begins.
     Grace(Duration),
     /// A removal is sent.
@@ -80,9 +82,11 @@ pub enum Notice {
     Refused(Vec<u8>),
     /// These members may be restarting, and get this time to return.
     Awaiting(Vec<Name>, Duration),
-    /// These members have left.
+    /// These members have left after the switch.
+    MissedRemoval(Vec<Name>),
+    /// These members have left before the switch.
     NotRunning(Vec<Name>),
-    /// The agent knows these hosts only from its snapshot.
+    /// The agent knows of these hosts, but has not seen them since its start.
     Unseen(Vec<Name>),
     /// A problem that does not fail a rotation which had nothing left to do.
     Tolerated(Failure),
@@ -92,12 +96,13 @@ impl Notice {
     /// Returns the hosts that it names, because they may lack a key.
     pub fn absent(&self) -> &[Name] {
         match self {
-            Self::NotRunning(hosts) | Self::Unseen(hosts) => hosts,
+            Self::NotRunning(hosts) | Self::Unseen(hosts) | Self::MissedRemoval(hosts) => hosts,
             Self::Tolerated(failure) => failure.absent(),
             Self::NoLiveTarget
             | Self::Started { .. }
             | Self::CheckingSaved
             | Self::Changing { .. }
+            | Self::MakingRoom
             | Self::Grace(_)
             | Self::Awaiting(..)
             | Self::Removing { .. }
@@ -111,23 +116,34 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoLiveTarget => f.write_str(
-                "no other live member is at any of the agent's join targets. If the cluster is split, \
-                 the other part misses the new key",
+                "no other live member is at any of the agent's join targets. If the cluster \
+                 is split, the other part misses the new key",
             ),
             Self::Started { fingerprint } => write!(
                 f,
                 "Rotating to key {fingerprint} (fingerprint); if this is interrupted, repeat the command"
             ),
             Self::CheckingSaved => f.write_str("Checking that all members have saved their keys"),
-            Self::Changing { step, remaining, members } => {
-                write!(f, "{}: {remaining} of {members} members remaining", step.doing())
+            Self::Changing {
+                step,
+                remaining,
+                members,
+            } => {
+                write!(
+                    f,
+                    "{}: {remaining} of {members} members remaining",
+                    step.doing()
+                )
             }
             Self::Grace(time) => write!(
                 f,
                 "Keeping the old key for {time:?} so that packets in flight can be decrypted"
             ),
             Self::Removing { remaining, members } => {
-                write!(f, "Removing an old key: {remaining} of {members} members remaining")
+                write!(
+                    f,
+                    "Removing an old key: {remaining} of {members} members remaining"
+                )
             }
             Self::Message(name, text) => write!(f, "{}: {}", shown(name.as_bytes()), shown(text)),
             Self::Refused(why) => f.write_str(&shown(why)),
@@ -136,9 +152,25 @@ impl fmt::Display for Notice {
                 "Not running: {}. Before starting them, copy another member's keyring file to them",
                 list(hosts)
             ),
-Self::Unseen(hosts) => write!(f, "Not seen since this agent started: {}. Before starting them, copy another member's keyring \
-                 file to them", list(hosts)),
-Self::Awaiting(members, time) => write!(f, "Waiting up to {}s for members that have just left and may be restarting: {}", time.as_millis().div_ceil(1_000), list(members)),
+            Self::Unseen(hosts) => write!(
+                f,
+                "Not seen since this agent started: {}. Before starting them, copy another member's \
+                 keyring file to them",
+                list(hosts)
+            ),
+            Self::MissedRemoval(members) => write!(
+                f,
+                "Not running: {}. They have the new key, but may keep an old one. Repeat the command \
+                 once they are back",
+                list(members)
+            ),
+            Self::Awaiting(members, time) => write!(
+                f,
+                "Waiting up to {}s for members that have just left and may be restarting: {}",
+                time.as_millis().div_ceil(1_000),
+                list(members)
+            ),
+            Self::MakingRoom => f.write_str("Removing an unused key to make room for the new one"),
             Self::Tolerated(failure) => failure.fmt(f),
         }
     }
@@ -172,6 +204,8 @@ impl fmt::Display for Rotated {
 /// What may be wrong with the keys of a member that has failed or vanished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Risk {
+    /// It may use the key that would make room in a full keyring.
+    UsesAnyKey,
     /// It may have missed the installation.
     LacksNewKey,
     /// It may have missed the switch.
@@ -183,6 +217,9 @@ pub enum Risk {
 impl fmt::Display for Risk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::UsesAnyKey => {
+                "a keyring is full, and no key can be removed, because failed members may encrypt with it"
+            }
             Self::LacksNewKey => {
                 "the new key is installed but not in use yet, because failed members could not rejoin without it"
             }
@@ -201,7 +238,7 @@ impl fmt::Display for Risk {
 pub enum Sign {
     /// It has a key that it lacked before.
     NewKey,
-    /// It has used this rotation's key, and now uses another.
+    /// It has switched to another key than this rotation's.
     SwitchedAway,
 }
 
@@ -275,7 +312,8 @@ impl fmt::Display for Failure {
                 "the agent is {}, and reaches no other member, so a new key could lock it out. Repeat the \
                  command once one answers. If the others are gone for good, run 'serf force-leave -prune NAME' \
                  for each that the log names as failed. If that does not help, as with dead join targets, \
-                 change the key with -install, -use and -remove",
+                 change the key with -install, -use and -remove. But if this host has missed a rotation, \
+                 {COPY_KEYRING}",
                 if *contact == Contact::CutOff {
                     "cut off"
                 } else {
@@ -323,7 +361,7 @@ impl fmt::Display for Failure {
                 match risk {
                     Risk::UsesOldKey => advise_old_key(f),
                     // An earlier rotation may have locked the member out, too.
-                    Risk::LacksNewKey | Risk::KeepsOldKey => {
+                    Risk::UsesAnyKey | Risk::LacksNewKey | Risk::KeepsOldKey => {
                         write!(f, ". If one of them runs but cannot rejoin, {COPY_KEYRING}")
                     }
                 }
@@ -382,7 +420,7 @@ fn advise_old_key(f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write!(
         f,
         ". If one of them runs but cannot rejoin, it lacks the new key. Then run 'serf keys -use' with the old \
-         key, which 'serf keys -list' shows, or {COPY_KEYRING}, and repeat the command"
+         key, which 'serf keys -list -fingerprints' shows, or {COPY_KEYRING}, and repeat the command"
     )
 }
 

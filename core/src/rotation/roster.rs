@@ -37,6 +37,11 @@ impl Roster {
         }
     }
 
+    /// Adds a member that has left before the agent could list it.
+    pub(super) fn add_left(&mut self, name: &Name) {
+        self.0.entry(name.clone()).or_insert(Presence::Left);
+    }
+
     pub(super) fn has_left(&self, name: &Name) -> bool {
         self.0.get(name) == Some(&Presence::Left)
     }

@@ -140,6 +140,13 @@ impl KeyStatus {
         counts
     }
 
+    /// Returns a key of this member, other than `new_key`, that no member encrypts with. It is the last such
+    /// key that the member lists, because recent primary keys come first.
+    pub(super) fn spare_key(&self, name: &Name, new_key: &[u8]) -> Option<&KeyText> {
+        let mut keys = self.members.get(name)?.keys().iter();
+        keys.rfind(|it| *it != new_key && self.usage(it).as_primary == 0)
+    }
+
     /// Returns the last place of `key` in any keyring. A member appends the keys that it installs.
     pub(super) fn place(&self, key: &[u8]) -> Option<usize> {
         let place = |answer: &Answer| answer.keys().iter().position(|it| it == key);

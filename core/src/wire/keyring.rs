@@ -36,6 +36,11 @@ pub const TAG_BYTES: usize = 16;
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
+/// Returns `true` if a member's message is that of [`KeyError::Full`].
+pub(crate) fn says_full(message: &[u8]) -> bool {
+    message == alloc::format!("{}", KeyError::Full).as_bytes()
+}
+
 /// A key of 16, 24 or 32 bytes for AES-128, AES-192 or AES-256. It is compared in constant time and
 /// overwritten when dropped.
 #[derive(Clone)]

@@ -4,7 +4,7 @@
 //! agent is frozen for too long.
 //!
 //! Safety rule: if a rotation has removed a key and succeeds, it has named each host that its agent knew
-//! and that has never had the new key.
+//! and that has never had the new key, unless a step prunes that host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -243,8 +243,15 @@ impl World<'_> {
         let key = self.hosts.key(&client.rotate.key);
         let holders = self.hosts.iter().filter(|it| it.has_had(&key));
         let holders = BTreeSet::from_iter(holders.map(|it| it.name()));
+        let is_pruned = |name: &Name| {
+            let prune = Command::ForceLeave {
+                node: name.clone(),
+                prune: true,
+            };
+            self.scenario.has_verb(|it| it.command() == Some(&prune))
+        };
         let mut unnamed = client.known.difference(&client.named);
-        if let Some(name) = unnamed.find(|it| !holders.contains(it)) {
+        if let Some(name) = unnamed.find(|it| !holders.contains(it) && !is_pruned(it)) {
             let broken = Broken {
                 rule: "a successful rotation names the hosts that lack its key",
                 seen: format!("{name} was not named"),

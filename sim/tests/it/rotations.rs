@@ -72,12 +72,80 @@ fn the_wait_ends_a_minute_after_the_leave_or_with_the_patience() {
 
 #[test]
 fn a_forced_leave_is_not_waited_for() {
+    for (end, operator) in [
+        ("crash = 'd'", "b"),
+        ("leave = 'd'", "a"),
+        ("leave = 'd'", "b"),
+    ] {
+        let force = format!("force_leave = {{ nodes = '{operator}', target = 'd' }}");
+        let actions = [("1s", end), ("15s", &force), ("20s", ROTATE)];
+        check("40s", &actions, &[&ends(30, 40, "done, 1 absent (d)")], &[]);
+    }
+}
+
+#[test]
+fn an_agent_that_has_missed_a_leave_waits_too() {
     let actions = [
-        ("1s", "crash = 'd'"),
-        ("15s", "force_leave = { nodes = 'b', target = 'd' }"),
+        ("5s", "leave = 'a'"),
+        ("15s", "leave = 'd'"),
+        ("18s", "restart = 'a'"),
         ("20s", ROTATE),
+        ("45s", "restart = 'd'"),
     ];
-    check("40s", &actions, &[&ends(30, 40, "done, 1 absent (d)")], &[]);
+    check("70s", &actions, &[ALL_ROTATED], &["may be restarting: d"]);
+}
+
+#[test]
+fn a_leave_that_the_agent_has_missed_is_named_after_the_minute_too() {
+    let actions = [
+        ("5s", "leave = 'a'"),
+        ("15s", "leave = 'd'"),
+        ("18s", "restart = 'a'"),
+        ("90s", ROTATE),
+    ];
+    check(
+        "110s",
+        &actions,
+        &[&ends(100, 110, "done, 1 absent (d)")],
+        &[],
+    );
+}
+
+/// Like `check`, in a cluster that has this many keys after 65 s.
+#[track_caller]
+fn check_with_keys(count: usize, actions: &[(&str, &str)], expected: &[&str], texts: &[&str]) {
+    let install = |it| format!("key = {{ nodes = 'a', install = 'k{it}' }}");
+    let installs = Vec::from_iter((1..count).map(|it| (format!("{it}s"), install(it))));
+    let installs = Vec::from_iter(installs.iter().map(|(at, step)| (&**at, &**step)));
+    check("150s", &[&installs, actions].concat(), expected, texts);
+}
+
+#[test]
+fn a_rotation_makes_room_in_a_full_keyring_unless_a_member_is_failed() {
+    let texts = ["to make room", "64 other keys were removed"];
+    check_with_keys(64, &[("70s", ROTATE)], &[ALL_ROTATED], &texts);
+    let actions = [("70s", "crash = 'd'"), ("90s", ROTATE)];
+    check_with_keys(
+        64,
+        &actions,
+        &[&ends(90, 100, "failed")],
+        &["may encrypt with it: d."],
+    );
+}
+
+#[test]
+fn any_other_switch_is_a_rival_if_the_lists_are_cut() {
+    let actions = [
+        ("65s", "leave = 'd'"),
+        ("70s", ROTATE),
+        ("80s", "key = { nodes = 'b', use = 'k24' }"),
+    ];
+    check_with_keys(
+        25,
+        &actions,
+        &[&ends(80, 150, "failed")],
+        &["key k24 on 3 of 3"],
+    );
 }
 
 #[test]
@@ -87,7 +155,7 @@ fn a_member_that_leaves_after_the_switch_is_not_waited_for() {
         "25s",
         &actions,
         &[&ends(11, 19, "done, 1 absent (d)"), &ends(20, 25, "done")],
-        &[],
+        &["d. They have the new key, but may keep an old one"],
     );
 }
 

@@ -77,7 +77,17 @@ impl Serf {
     /// Handles a gossiped leave intent. Returns `true` if it is new.
     pub(super) fn on_gossiped_leave(&mut self, ctx: &mut Ctx<'_>, intent: &Intent) -> bool {
         ctx.log(Log::Message("messageLeaveType", intent.node.clone()));
-        self.on_leave_intent(ctx, intent, intent.ltime)
+        // A member's own intent is gossiped before its `dead` message, so a much later one is an operator's.
+        let is_late = ctx.table.named(&intent.node).is_some_and(|it| {
+            it.status == Status::Left
+                && ctx.now.since(it.status_since) >= ctx.config.serf.broadcast_timeout
+        });
+        let is_new = self.on_leave_intent(ctx, intent, intent.ltime);
+        if is_new && (is_late || intent.prune) {
+            ctx.evidence
+                .record_forced_leave(ctx.now, intent.node.clone());
+        }
+        is_new
     }
 
     /// Handles a gossiped join intent. Returns `true` if it is new.
@@ -119,6 +129,9 @@ impl Serf {
             // the intent prunes the member, stop that, and remove the member from the snapshot.
             if prune && self.contacts.on_prune(node) {
                 ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
+            }
+            if prune {
+                ctx.evidence.forget_unknown_leaver(node);
             }
             // This node may already have pruned the member. A peer that hears of the prune late
             // gossips the same leave again. So count only a leave after the prune as new (U-21).

@@ -305,6 +305,8 @@ impl Serf {
             prune,
         };
         ctx.clock.increment();
+        ctx.evidence
+            .record_forced_leave(ctx.now, intent.node.clone());
         self.on_leave_intent(ctx, &intent, intent.ltime);
         if ctx.table.has_live_others() {
             ctx.broadcast_intent(

@@ -150,7 +150,7 @@ structures! {
         /// The members that the agent does not list yet, because they were suspected when it joined. Only
         /// `key-status` sets this field, if there are any.
         8 b"Suspects" suspects: Option<Vec<Vec<u8>>> = present(|names| names.list(text)) => omit_none,
-        /// The hosts that the agent's snapshot listed as alive, and that it has not seen since. Only
+        /// The hosts that the agent knows of, but has not seen since its start. Only
         /// `key-status` sets this field, if there are any.
         7 b"Unseen" unseen: Option<Vec<Vec<u8>>> = present(|names| names.list(text)) => omit_none,
     }

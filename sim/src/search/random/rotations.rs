@@ -12,16 +12,19 @@ use crate::scenario::writer::ScenarioWriter;
 const BEGIN: u64 = 30_000;
 /// Time in which a command ends once the faults have ended, including its wait for absent hosts.
 const COMMAND_ENDS: u64 = 100_000;
+/// Time to remove a full keyring, if many queries wait for a lost response.
+const CLEANS_UP: u64 = 240_000;
 /// Time for hosts to find their cluster again.
 const SETTLES: u64 = 45_000;
-/// The host that follows the advice. It is a join target, and only a loss of power restarts it.
+/// The host that follows the advice. It is a join target, and no random fault ends its process.
 const OPERATOR: [&str; 1] = ["n1"];
 /// The host that may join during a rotation.
 const NEWCOMER: &str = "z";
 
 type Situation = fn(&mut Rehearsal);
 
-const SITUATIONS: [(&str, Situation); 6] = [
+const SITUATIONS: [(&str, Situation); 7] = [
+    ("a rotation after a reboot", Rehearsal::own_reboot),
     ("a rotation during reboots", Rehearsal::reboots),
     ("a rotation after a power loss", Rehearsal::power_loss),
     ("rival rotations", Rehearsal::rivals),
@@ -121,6 +124,18 @@ impl Rehearsal {
         self.expect_success(OPERATOR[0], "second");
     }
 
+    /// The agent of the command has missed the leave of a host that is still rebooting.
+    fn own_reboot(&mut self) {
+        self.writer.on(10_000, "leave", OPERATOR);
+        self.writer
+            .on(10_000 + self.draw.below(10_000), "leave", "n3");
+        self.writer.on(BEGIN - 5_000, "restart", OPERATOR);
+        self.writer
+            .on(BEGIN + self.draw.below(30_000), "restart", "n3");
+        self.rotate(BEGIN, OPERATOR[0], "second", "");
+        self.expect_success(OPERATOR[0], "second");
+    }
+
     fn power_loss(&mut self) {
         self.writer
             .with(15_000, "crash", &self.names, "power = true");
@@ -131,14 +146,14 @@ impl Rehearsal {
         self.rotate(BEGIN, OPERATOR[0], "second", "");
     }
 
-    /// After ten rounds, the leftover keys no longer fit into a response.
+    /// After ten rounds, the leftover keys no longer fit into a response, or even into a keyring.
     fn rivals(&mut self) {
         let options = self
             .draw
             .one_of(&["", "", ", grace = \"1s\"", ", grace = \"0s\""]);
         let is_cron = self.draw.chance(50);
         for round in 0..self.draw.one_of(&[1, 1, 1, 10]) {
-            for host in ["n1", "n2", "n3"] {
+            for host in &self.names.clone() {
                 let offset = if is_cron {
                     self.draw.below(50)
                 } else {
@@ -258,6 +273,6 @@ impl Rehearsal {
         self.expect_success(OPERATOR[0], "last");
         self.writer.expect("keys = [\"last\"]");
         self.writer.expect("converged = true");
-        at + SETTLES + COMMAND_ENDS
+        at + SETTLES + CLEANS_UP
     }
 }
