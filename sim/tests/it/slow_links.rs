@@ -336,6 +336,21 @@ fn near_neighbours_do_not_hide_a_narrow_uplink() {
 }
 
 #[test]
+fn the_first_payloads_do_not_fill_a_deep_queue() {
+    let step = "run = { nodes = 'far', name = 'deploy', payload = { bytes = 60_000 } }";
+    let more = format!(
+        "{DEPLOY}{}[uplink]\nnodes = 'far'\nup = '128kbit/s'\nqueue = 128_000\n{}{}",
+        distance("20ms"),
+        steps(&[("45s", step)]),
+        expects(&[
+            "at = 'far'\nreplies = { exactly = 'run deploy: 20 ok' }",
+            "never_events = ['member-failed']",
+        ]),
+    );
+    met(&play(&joined("n1..n19 far", "170s", &more)));
+}
+
+#[test]
 fn a_long_distance_beside_a_short_one_is_not_taken_for_a_queue() {
     let more = format!(
         "profile = 'wan'\n{DEPLOY}[[link]]\nfrom = 'a'\nboth = true\ndelay = '550ms'\n\

@@ -20,8 +20,9 @@ use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::state::round_trips::Sample;
 
-/// The payloads that are sent at once: at first, and while the uplink is congested.
-const PAYLOADS_AT_FIRST: usize = 4;
+/// The payloads that are sent at once: at first, and while the uplink is congested. The first ones cannot be
+/// called back, and four of them queue up for so long at 128 kbit/s that this node is declared failed.
+const PAYLOADS_AT_FIRST: usize = 2;
 const PAYLOADS_IF_CONGESTED: usize = 1;
 /// A queue of this length makes probes fail, and shows that the link is narrow.
 const LONG_QUEUE: Duration = Duration::from_secs(1);
