@@ -48,6 +48,9 @@ use crate::wire::keyring::{Key, says_full};
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of keys in one pass of removals. A response has room for about 17 keys.
 const KEYS_PER_PASS: usize = 32;
+/// A rotation that a failed member will stop adds no key to this many. Cron may repeat it for a day, and
+/// HashiCorp's agent crashes when it lists 20 keys.
+const MANY_KEYS: usize = 16;
 
 /// The times that the operator has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +142,8 @@ struct Attempts {
     step: Step,
     began: Time,
     count: u32,
+    /// The pause after the last attempt. It was begun for another attempt, so it does not end the patience.
+    pause: Duration,
     last_notice: Option<Notice>,
 }
 
@@ -319,6 +324,7 @@ impl Rotation {
             step,
             began: self.now,
             count: 0,
+            pause: Duration::ZERO,
             last_notice: None,
         }
     }
@@ -330,6 +336,12 @@ impl Rotation {
         if self.status.is_unencrypted() {
             return Err(Failure::Unencrypted);
         }
+        if step == Step::Install
+            && self.status.with(&self.key).is_empty()
+            && self.status.most_keys() >= MANY_KEYS
+        {
+            check_none(self.roster.with(Presence::Missing), Risk::UsesAnyKey)?;
+        }
         if self.behind(step).is_empty() && self.status.error().is_none() && self.is_saved() {
             self.history.on_confirmed(step, &self.status, &self.key);
             return match step {
@@ -338,7 +350,15 @@ impl Rotation {
                 Step::Save => self.finish(),
             };
         }
-        if attempts.count > 0 && !self.has_patience(&attempts) {
+        // Even without patience, room is made once, and one attempt follows that.
+        if (attempts.count == 1 || self.has_patience(&attempts))
+            && let Some(key) = self.key_to_evict()?
+        {
+            self.notices.push(Notice::MakingRoom);
+            self.old_keys.insert(key.clone());
+            return Ok(Next::Ask(Request::Remove(key), Phase::MakingRoom(attempts)));
+        }
+        if attempts.count > 0 && self.last_change.is_some() && !self.has_patience(&attempts) {
             let last_error = || self.last_change.as_ref()?.error.as_deref();
             return Err(Failure::Incomplete {
                 step,
@@ -346,11 +366,6 @@ impl Rotation {
                 error: self.status.error().or_else(last_error).map(Into::into),
                 refusal: self.refusals().first().cloned(),
             });
-        }
-        if let Some(key) = self.key_to_evict()? {
-            self.notices.push(Notice::MakingRoom);
-            self.old_keys.insert(key.clone());
-            return Ok(Next::Ask(Request::Remove(key), Phase::MakingRoom(attempts)));
         }
         Ok(self.attempt(attempts))
     }
@@ -369,7 +384,7 @@ impl Rotation {
     }
 
     fn has_patience(&self, attempts: &Attempts) -> bool {
-        self.now.since(attempts.began) < self.timing.patience
+        self.now.since(attempts.began) < self.timing.patience.saturating_add(attempts.pause)
     }
 
     fn attempt(&mut self, mut attempts: Attempts) -> Next {
@@ -388,6 +403,7 @@ impl Rotation {
             self.notices.push(notice.clone());
         }
         attempts.last_notice = Some(notice);
+        attempts.pause = Duration::ZERO;
         attempts.count = attempts.count.saturating_add(1);
         let request = match step {
             Step::Install | Step::Save => Request::Install(self.key.clone()),
@@ -396,7 +412,7 @@ impl Rotation {
         Next::Ask(request, Phase::Changing(attempts))
     }
 
-    fn after_attempt(&mut self, attempts: Attempts) -> Next {
+    fn after_attempt(&mut self, mut attempts: Attempts) -> Next {
         // A reply does not name the members that have confirmed, but the last status was just before it.
         let asked = self.last_change.as_ref().map(|it| it.asked);
         if self.is_saved()
@@ -409,6 +425,7 @@ impl Rotation {
         // The pause comes before the status, because that must be fresh when the change is repeated.
         let may_repeat = !self.is_saved() || attempts.count > 1;
         if may_repeat && self.has_patience(&attempts) {
+            attempts.pause = RETRY_DELAY;
             return Next::Wait(RETRY_DELAY, Phase::Changing(attempts));
         }
         Next::Ask(Request::Status, Phase::Changing(attempts))

@@ -204,7 +204,7 @@ impl fmt::Display for Rotated {
 /// What may be wrong with the keys of a member that has failed or vanished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Risk {
-    /// It may use the key that would make room in a full keyring.
+    /// It may use any of the many keys that earlier rotations have left.
     UsesAnyKey,
     /// It may have missed the installation.
     LacksNewKey,
@@ -218,7 +218,7 @@ impl fmt::Display for Risk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::UsesAnyKey => {
-                "a keyring is full, and no key can be removed, because failed members may encrypt with it"
+                "no key was added, because there are many already, and failed members may encrypt with any of them"
             }
             Self::LacksNewKey => {
                 "the new key is installed but not in use yet, because failed members could not rejoin without it"
@@ -311,9 +311,9 @@ impl fmt::Display for Failure {
                 f,
                 "the agent is {}, and reaches no other member, so a new key could lock it out. Repeat the \
                  command once one answers. If the others are gone for good, run 'serf force-leave -prune NAME' \
-                 for each that the log names as failed. If that does not help, as with dead join targets, \
-                 change the key with -install, -use and -remove. But if this host has missed a rotation, \
-                 {COPY_KEYRING}",
+                 for each that the log names as failed or previously known. If that does not help, as with \
+                 dead join targets, change the key with -install, -use and -remove. But if this host has \
+                 missed a rotation, {COPY_KEYRING}",
                 if *contact == Contact::CutOff {
                     "cut off"
                 } else {
@@ -372,19 +372,19 @@ impl fmt::Display for Failure {
                 primaries,
                 members,
             } => {
+                let member = shown(member.as_bytes());
                 let sign = match sign {
-                    Sign::NewKey => "has got another new key",
-                    Sign::SwitchedAway => "has switched to another key",
+                    Sign::NewKey => format!("another new key has appeared on {member}"),
+                    Sign::SwitchedAway => format!("{member} has switched to another key"),
                 };
                 let in_use = primaries
                     .iter()
                     .map(|(key, count)| format!("{} on {count} of {members} members", shown(key)));
                 write!(
                     f,
-                    "stopped because another rotation seems to be running: {} {sign}. In use at that time: key {}. \
+                    "stopped because another rotation seems to be running: {sign}. In use at that time: key {}. \
                      Once the other commands have ended, run one rotation from one host, which also removes the \
                      leftover keys",
-                    shown(member.as_bytes()),
                     Vec::from_iter(in_use).join(", key ")
                 )
             }

@@ -11,6 +11,10 @@ use crate::api::phrases::{NoKeyring, TruncatedKeys};
 use crate::base::types::Name;
 use crate::wire::keyring::Key;
 
+/// Only this many keys at the start of a full keyring may make room. The end has the newest keys, to which a
+/// rival may be switching. That rival would not stop, because it sees no key appear.
+const EVICTABLE_KEYS: usize = 16;
+
 /// A key in base64, as a member reports it. It may be invalid.
 pub type KeyText = Vec<u8>;
 
@@ -141,10 +145,16 @@ impl KeyStatus {
     }
 
     /// Returns a key of this member, other than `new_key`, that no member encrypts with. It is the last such
-    /// key that the member lists, because recent primary keys come first.
+    /// key among the first [`EVICTABLE_KEYS`], because recent primary keys come first.
     pub(super) fn spare_key(&self, name: &Name, new_key: &[u8]) -> Option<&KeyText> {
-        let mut keys = self.members.get(name)?.keys().iter();
+        let mut keys = self.members.get(name)?.keys().iter().take(EVICTABLE_KEYS);
         keys.rfind(|it| *it != new_key && self.usage(it).as_primary == 0)
+    }
+
+    /// Returns the length of the longest list of keys.
+    pub(super) fn most_keys(&self) -> usize {
+        let lengths = self.members.values().map(|it| it.keys().len());
+        lengths.max().unwrap_or(0)
     }
 
     /// Returns the last place of `key` in any keyring. A member appends the keys that it installs.
@@ -232,4 +242,17 @@ impl Answer {
 pub fn fingerprint(key: &[u8]) -> Vec<u8> {
     Key::from_base64(&String::from_utf8_lossy(key))
         .map_or_else(|_| key.to_vec(), |key| key.fingerprint().into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_keys_never_make_room() {
+        let name = Name::new("a");
+        let ring = Vec::from_iter((0..64).map(|it| KeyText::from([it])));
+        let status = KeyStatus::new(KeyReply::default(), [(name.clone(), Some(ring))]);
+        assert_eq!(status.spare_key(&name, b"new"), Some(&KeyText::from([15])));
+    }
 }

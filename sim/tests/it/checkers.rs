@@ -739,7 +739,7 @@ fn a_mistake_in_a_scenario_says_where_and_what_would_be_right() {
         (
             "[[step]]\nat = \"1s\"\nkey = { nodes = [\"a\"], install = \"x\", list = true }",
             7,
-            "key needs one of install, use, remove, rotate (each with the key's name), list = true",
+            "key needs exactly one of install, use, remove, rotate (each with the key's name), list = true",
         ),
         (
             "[[step]]\nat = \"1s\"\nevent = { nodes = [\"a\"], nam = \"x\" }",

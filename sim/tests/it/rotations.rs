@@ -111,6 +111,79 @@ fn a_leave_that_the_agent_has_missed_is_named_after_the_minute_too() {
     );
 }
 
+#[test]
+fn a_host_that_left_before_the_agent_restarted_is_named_unless_it_is_pruned() {
+    let prune = "force_leave = { nodes = 'a', target = 'd', prune = true }";
+    let restart = [
+        ("5s", "leave = 'd'"),
+        ("70s", "stop = 'a'"),
+        ("72s", "restart = 'a'"),
+        ("80s", ROTATE),
+    ];
+    check("95s", &restart, &[&ends(90, 95, "done, 1 absent (d)")], &[]);
+    let pruned = [&restart[..], &[("75s", prune)]].concat();
+    check("95s", &pruned, &[&ends(90, 95, "done")], &[]);
+}
+
+#[test]
+fn a_leave_that_the_agent_has_missed_can_be_forced_too() {
+    for (operator, prune, result) in [("b", false, "done, 1 absent (d)"), ("a", true, "done")] {
+        let force =
+            format!("force_leave = {{ nodes = '{operator}', target = 'd', prune = {prune} }}");
+        let actions = [
+            ("5s", "leave = 'a'"),
+            ("15s", "leave = 'd'"),
+            ("18s", "restart = 'a'"),
+            ("25s", &force),
+            ("55s", ROTATE),
+        ];
+        check("70s", &actions, &[&ends(65, 70, result)], &[]);
+    }
+}
+
+#[test]
+fn a_forgotten_host_is_not_named_by_an_agent_that_has_missed_its_leave() {
+    let actions = [
+        (
+            "1s",
+            "tags = { nodes = 'd', set = { forget_after = '10s' } }",
+        ),
+        ("5s", "leave = 'a'"),
+        ("15s", "leave = 'd'"),
+        ("18s", "restart = 'a'"),
+        ("90s", ROTATE),
+    ];
+    check("110s", &actions, &[&ends(100, 110, "done")], &[]);
+}
+
+#[test]
+fn a_pruned_suspect_does_not_delay_the_switch() {
+    let actions = [
+        ("1s", "crash = 'a'"),
+        ("20s", "cut = [['a', 'b', 'c'], ['d']]"),
+        ("23s", "restart = 'a'"),
+        (
+            "24s",
+            "force_leave = { nodes = 'a', target = 'd', prune = true }",
+        ),
+        ("26s", ROTATE),
+    ];
+    check("40s", &actions, &[&ends(36, 40, "done")], &[]);
+}
+
+#[test]
+fn a_pause_is_followed_by_an_attempt_even_if_the_patience_ends_in_it() {
+    let actions = [
+        ("1s", "disk_full = 'd'"),
+        (
+            "1s",
+            "key = { nodes = 'a', rotate = 'second', patience = '1s' }",
+        ),
+        ("2.2s", "disk_freed = 'd'"),
+    ];
+    check("20s", &actions, &[ALL_ROTATED], &[]);
+}
+
 /// Like `check`, in a cluster that has this many keys after 65 s.
 #[track_caller]
 fn check_with_keys(count: usize, actions: &[(&str, &str)], expected: &[&str], texts: &[&str]) {
@@ -129,8 +202,21 @@ fn a_rotation_makes_room_in_a_full_keyring_unless_a_member_is_failed() {
         64,
         &actions,
         &[&ends(90, 100, "failed")],
-        &["may encrypt with it: d."],
+        &["may encrypt with any of them: d."],
     );
+}
+
+#[test]
+fn room_is_made_without_patience_too() {
+    let impatient = "key = { nodes = 'a', rotate = 'second', patience = '0s' }";
+    check_with_keys(64, &[("70s", impatient)], &[ALL_ROTATED], &[]);
+}
+
+#[test]
+fn rotations_that_a_failed_member_stops_do_not_pile_up_keys() {
+    let actions = [("70s", "crash = 'd'"), ("90s", ROTATE)];
+    check_with_keys(15, &actions, &[], &["the new key is installed but"]);
+    check_with_keys(16, &actions, &[], &["no key was added"]);
 }
 
 #[test]

@@ -243,7 +243,10 @@ fn a_switch_or_a_removal_that_is_not_saved_fails_the_rotation() {
 #[test]
 fn a_rival_stops_the_rotation_before_the_next_removal() {
     for (n3, sign) in [
-        (&[NEW, INVENTED, NO_KEY][..], "n3 has got another new key"),
+        (
+            &[NEW, INVENTED, NO_KEY][..],
+            "another new key has appeared on n3",
+        ),
         (&[INVENTED, NEW], "n3 has switched to another key"),
     ] {
         let all = || status(&[NEW, OLD, INVENTED], &[NEW, OLD, INVENTED]);

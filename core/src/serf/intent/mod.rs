@@ -78,10 +78,12 @@ impl Serf {
     pub(super) fn on_gossiped_leave(&mut self, ctx: &mut Ctx<'_>, intent: &Intent) -> bool {
         ctx.log(Log::Message("messageLeaveType", intent.node.clone()));
         // A member's own intent is gossiped before its `dead` message, so a much later one is an operator's.
-        let is_late = ctx.table.named(&intent.node).is_some_and(|it| {
-            it.status == Status::Left
-                && ctx.now.since(it.status_since) >= ctx.config.serf.broadcast_timeout
-        });
+        let left_at = match ctx.table.named(&intent.node) {
+            Some(member) => (member.status == Status::Left).then_some(member.status_since),
+            None => ctx.evidence.unknown_leave(&intent.node),
+        };
+        let is_late =
+            left_at.is_some_and(|it| ctx.now.since(it) >= ctx.config.serf.broadcast_timeout);
         let is_new = self.on_leave_intent(ctx, intent, intent.ltime);
         if is_new && (is_late || intent.prune) {
             ctx.evidence
@@ -131,7 +133,7 @@ impl Serf {
                 ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
             }
             if prune {
-                ctx.evidence.forget_unknown_leaver(node);
+                ctx.evidence.forget_reported_left(node);
             }
             // This node may already have pruned the member. A peer that hears of the prune late
             // gossips the same leave again. So count only a leave after the prune as new (U-21).

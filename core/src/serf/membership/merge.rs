@@ -130,6 +130,7 @@ impl Serf {
             // and this leave must not apply to it. Buffer a join instead, which makes all intents
             // up to `ltime` stale.
             self.on_join_intent(ctx, node, ltime);
+            ctx.evidence.record_reported_left(node);
             return;
         };
         // During a partition, an operator on the peer's side may have forced a healthy member to

@@ -166,10 +166,14 @@ pub(super) fn key(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
     operations.extend(copy_to.map(KeyOperation::CopyTo));
     let follows_advice = table.flag("follow_advice", false)?;
     operations.extend(follows_advice.then_some(KeyOperation::FollowAdvice));
+    if operations.is_empty() {
+        // A misspelled key gets a better hint.
+        table.finish()?;
+    }
     match <[_; 1]>::try_from(operations) {
         Ok([operation]) => Ok(Verb::Key { nodes, operation }),
         Err(_) => Err(table.error(
-            "key needs one of install, use, remove, rotate (each with the key's name), list = true, \
+            "key needs exactly one of install, use, remove, rotate (each with the key's name), list = true, \
              copy_to and follow_advice = true",
         )),
     }
