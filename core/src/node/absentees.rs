@@ -8,6 +8,7 @@ use crate::api::event::Status;
 use crate::base::limits;
 use crate::base::types::Name;
 use crate::node::Node;
+use crate::state::leavers::Leaver;
 
 /// The hosts that a change of keys misses, apart from the failed members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,19 +32,21 @@ impl Node {
         let listed = by_themselves
             .filter_map(|&slot| self.table.find(slot))
             .map(|it| (it.name(), it.status_since));
-        // These left before this node joined. A push/pull has such members only briefly.
-        let unlisted = self.evidence.unknown_leavers().filter(|&(name, _)| {
-            let removal = self.table.past.removals.get(name);
-            self.table.slot(name).is_none() && !removal.is_some_and(|it| it.is_prune)
-        });
+        let unlisted = self
+            .unlisted_leavers()
+            .filter_map(|(name, leaver)| Some((name, leaver.left_at()?)));
         let just_left = listed
             .chain(unlisted)
             .filter(|&(name, at)| !self.evidence.was_forced_since(name, at))
             .map(|(name, at)| (name.clone(), self.now.since(at)))
             .filter(|(_, age)| *age < limits::RESTART_WAIT_MAX);
+        let left_before_join = self
+            .unlisted_leavers()
+            .filter(|&(name, leaver)| self.would_list(name, leaver))
+            .map(|(name, _)| name);
         let unseen = contacts
             .alive_in_snapshot()
-            .chain(self.left_before_start())
+            .chain(left_before_join)
             .filter(|it| self.status(it) == Status::None);
         let (_, longest) = self.config.swim.suspicion_times(self.table.known() as u64);
         let since = self.now.earlier(longest);
@@ -57,15 +60,28 @@ impl Node {
         }
     }
 
-    /// Returns the hosts that this node would list as left, had it run for longer.
-    ///
-    /// The removals alone would include hosts that left months ago. The reports of peers alone would
-    /// include hosts with the tag `forget_after`, long after the peers have forgotten them.
-    fn left_before_start(&self) -> impl Iterator<Item = &Name> {
-        let is_young = self.now.since(self.evidence.started()) < self.config.serf.tombstone_timeout;
-        self.evidence.reported_left().filter(move |it| {
-            let removal = self.table.past.removals.get(it);
-            is_young && removal.is_some_and(|it| !it.is_prune)
+    /// Returns the members that only peers have reported as left, unless they are pruned.
+    fn unlisted_leavers(&self) -> impl Iterator<Item = (&Name, Leaver)> {
+        self.evidence.leavers.iter().filter(|&(name, _)| {
+            let removal = self.table.past.removals.get(name);
+            self.table.slot(name).is_none() && !removal.is_some_and(|it| it.is_prune)
         })
+    }
+
+    /// Returns `true` if this node would still list a member as left, had it seen the leave.
+    fn would_list(&self, name: &Name, leaver: Leaver) -> bool {
+        let timeout = self.config.serf.tombstone_timeout;
+        match leaver {
+            Leaver::Recent {
+                reported_at,
+                forget_after,
+            } => self.now.since(reported_at) < forget_after.unwrap_or(timeout).min(timeout),
+            // Its tags are unknown, but a member with `forget_after` leaves no removal.
+            Leaver::Earlier => {
+                self.now.since(self.evidence.started()) < timeout
+                    && self.table.past.removals.get(name).is_some()
+            }
+            Leaver::Pruned => false,
+        }
     }
 }

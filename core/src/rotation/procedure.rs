@@ -49,7 +49,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of keys in one pass of removals. A response has room for about 17 keys.
 const KEYS_PER_PASS: usize = 32;
 /// A rotation that a failed member will stop adds no key to this many. Cron may repeat it for a day, and
-/// HashiCorp's agent crashes when it lists 20 keys.
+/// HashiCorp's agent can crash when it lists more.
 const MANY_KEYS: usize = 16;
 
 /// The times that the operator has chosen.
@@ -261,8 +261,9 @@ impl Rotation {
                 for name in self.roster.with(Presence::Alive) {
                     status.expect(name);
                 }
-                self.was_finished
-                    .get_or_insert_with(|| status.has_only(&self.key));
+                if self.was_finished.is_none() {
+                    self.on_first_status(&status)?;
+                }
                 if let Some((member, sign)) = self.history.on_status(&status, &self.key) {
                     return Err(Failure::Rival {
                         member,
@@ -294,6 +295,14 @@ impl Rotation {
             }
             Input::Refused(why) => Err(Failure::Refused(why)),
         }
+    }
+
+    fn on_first_status(&mut self, status: &KeyStatus) -> Result<(), Failure> {
+        self.was_finished = Some(status.has_only(&self.key));
+        if status.with(&self.key).is_empty() && status.most_keys() >= MANY_KEYS {
+            check_none(self.roster.with(Presence::Missing), Risk::UsesAnyKey)?;
+        }
+        Ok(())
     }
 
     fn advance(&mut self, event: Event) -> Result<Next, Failure> {
@@ -335,12 +344,6 @@ impl Rotation {
         let step = attempts.step;
         if self.status.is_unencrypted() {
             return Err(Failure::Unencrypted);
-        }
-        if step == Step::Install
-            && self.status.with(&self.key).is_empty()
-            && self.status.most_keys() >= MANY_KEYS
-        {
-            check_none(self.roster.with(Presence::Missing), Risk::UsesAnyKey)?;
         }
         if self.behind(step).is_empty() && self.status.error().is_none() && self.is_saved() {
             self.history.on_confirmed(step, &self.status, &self.key);

@@ -8,6 +8,7 @@
 //! | The timers of both layers, and their order | `timer.rs`, `timers.rs` |
 //! | How long an answer takes | `round_trips.rs` |
 //! | Past faults, for `serf why` | `evidence.rs` |
+//! | Members that left before this node joined | `leavers.rs` |
 //! | What survives a restart or an upgrade | `snapshot_lines.rs`, `stable.rs` |
 //!
 //! A timer with nothing to do is not armed, so a single idle node never wakes up.
@@ -18,6 +19,7 @@ pub(crate) mod defects;
 pub(crate) mod digest;
 mod drops;
 pub(crate) mod evidence;
+pub(crate) mod leavers;
 pub(crate) mod members;
 pub(crate) mod query_queue;
 pub(crate) mod queues;

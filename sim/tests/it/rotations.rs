@@ -142,18 +142,18 @@ fn a_leave_that_the_agent_has_missed_can_be_forced_too() {
 }
 
 #[test]
-fn a_forgotten_host_is_not_named_by_an_agent_that_has_missed_its_leave() {
-    let actions = [
-        (
-            "1s",
-            "tags = { nodes = 'd', set = { forget_after = '10s' } }",
-        ),
-        ("5s", "leave = 'a'"),
-        ("15s", "leave = 'd'"),
-        ("18s", "restart = 'a'"),
-        ("90s", ROTATE),
-    ];
-    check("110s", &actions, &[&ends(100, 110, "done")], &[]);
+fn an_agent_that_has_missed_a_leave_names_the_host_until_it_is_forgotten() {
+    for (time, result) in [("10s", "done"), ("1h", "done, 1 absent (d)")] {
+        let tag = format!("tags = {{ nodes = 'd', set = {{ forget_after = '{time}' }} }}");
+        let actions = [
+            ("1s", &*tag),
+            ("5s", "leave = 'a'"),
+            ("15s", "leave = 'd'"),
+            ("18s", "restart = 'a'"),
+            ("90s", ROTATE),
+        ];
+        check("110s", &actions, &[&ends(100, 110, result)], &[]);
+    }
 }
 
 #[test]

@@ -32,6 +32,7 @@ use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::intent::removals::record_removal_of;
 use crate::state::ctx::Ctx;
+use crate::state::leavers::Leaver;
 use crate::state::members::{Member, Table};
 use crate::wire::{Intent, SerfMessage};
 
@@ -80,7 +81,11 @@ impl Serf {
         // A member's own intent is gossiped before its `dead` message, so a much later one is an operator's.
         let left_at = match ctx.table.named(&intent.node) {
             Some(member) => (member.status == Status::Left).then_some(member.status_since),
-            None => ctx.evidence.unknown_leave(&intent.node),
+            None => ctx
+                .evidence
+                .leavers
+                .get(&intent.node)
+                .and_then(Leaver::left_at),
         };
         let is_late =
             left_at.is_some_and(|it| ctx.now.since(it) >= ctx.config.serf.broadcast_timeout);
@@ -133,7 +138,7 @@ impl Serf {
                 ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
             }
             if prune {
-                ctx.evidence.forget_reported_left(node);
+                ctx.evidence.leavers.record(node, Leaver::Pruned);
             }
             // This node may already have pruned the member. A peer that hears of the prune late
             // gossips the same leave again. So count only a leave after the prune as new (U-21).

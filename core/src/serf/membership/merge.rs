@@ -20,6 +20,7 @@ use crate::serf::Serf;
 use crate::serf::events::END;
 use crate::serf::intent::{IntentKind, Listed, broadcast_join};
 use crate::state::ctx::Ctx;
+use crate::state::leavers::Leaver;
 use crate::state::members::{Member, OrderedLookup};
 use crate::wire::{Clocks, Digest, Intent, NodeState, SerfState};
 
@@ -130,7 +131,7 @@ impl Serf {
             // and this leave must not apply to it. Buffer a join instead, which makes all intents
             // up to `ltime` stale.
             self.on_join_intent(ctx, node, ltime);
-            ctx.evidence.record_reported_left(node);
+            ctx.evidence.leavers.record(node, Leaver::Earlier);
             return;
         };
         // During a partition, an operator on the peer's side may have forced a healthy member to

@@ -84,7 +84,7 @@ impl Serf {
             declared::notify(ctx, &self.contacts, slot, self.queries.seen().time());
         }
         ctx.table.past.inherited.remove(&name);
-        ctx.evidence.forget_unknown_leaver(&name);
+        ctx.evidence.leavers.on_return(&name);
         // A member that returns from its snapshot sends no join intent. Without this, a peer that
         // still has the removal would apply it to the member's next failure.
         if let Some(removal) = ctx.table.past.removals.remove(&name)
