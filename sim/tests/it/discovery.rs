@@ -134,6 +134,31 @@ fn a_further_dial_brings_the_missed_events_of_a_member_from_the_snapshot() {
 }
 
 #[test]
+fn a_new_member_without_events_does_not_cost_the_missed_ones_of_a_partition() {
+    let text = "[cluster]\nnodes = ['new', 'near', 'far', 'fresh']\nstart = 'apart'\n\
+        [[node]]\nname = ['new', 'fresh']\ndown = true\n\
+        [[node]]\nname = 'new'\nsnapshot = true\nretry_join = { targets = ['near', 'fresh'] }\n"
+        .to_owned()
+        + &steps(&[
+            ("0s", "join = { nodes = 'near', targets = 'far' }"),
+            ("2s", "restart = 'new'"),
+            ("10s", "event = { nodes = 'far', name = 'handled' }"),
+            ("15s", "crash = 'new'"),
+            ("15s", "cut = [['far'], ['new', 'near', 'fresh']]"),
+            ("20s", "event = { nodes = 'far', name = 'missed' }"),
+            ("40s", "link = { to = 'fresh', delay = '50ms' }"),
+            ("40s", "restart = { nodes = ['fresh', 'new'], join = [] }"),
+            ("60s", "heal = 'all'"),
+        ])
+        + &expects(&[&handles("handled", 1), &handles("missed", 1)]);
+    // The seed decides whether a fetch or a push/pull brings the event.
+    for seed in 0..10 {
+        let run = format!("[run]\nedition = 2\nseed = {seed}\nuntil = '120s'\n");
+        met(&play(&(run + &text)));
+    }
+}
+
+#[test]
 fn a_slow_name_replays_no_events_after_a_restart_from_a_snapshot() {
     // The agent's own group has had an event, or none.
     for (like, sender) in [("villein", "far"), ("villein", "near"), ("serf-0.9", "far")] {

@@ -369,7 +369,7 @@ impl Delivery<'_> {
         } else if is_retry_join {
             match self
                 .history
-                .on_further_dial(ctx, self.contacts, state, is_blank)
+                .on_further_dial(ctx, self.contacts, state, is_blank, has_newer_clock)
             {
                 Found::Nothing => (),
                 Found::Informant(name) => informant = Some(name),
