@@ -31,6 +31,11 @@ pub fn of(tags: &Tags) -> Option<Duration> {
     parse(tags.get(TAG)?)
 }
 
+/// Returns a configured timeout for a member with this limit.
+pub(crate) fn shortened(timeout: Duration, limit: Option<Duration>) -> Duration {
+    limit.map_or(timeout, |limit| limit.min(timeout))
+}
+
 /// Displays the warning about an invalid value.
 pub struct Invalid<'a>(pub &'a [u8]);
 

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::api::event::Status;
+use crate::api::forget_after::shortened;
 use crate::base::limits;
 use crate::base::types::Name;
 use crate::node::Node;
@@ -75,7 +76,7 @@ impl Node {
             Leaver::Recent {
                 reported_at,
                 forget_after,
-            } => self.now.since(reported_at) < forget_after.unwrap_or(timeout).min(timeout),
+            } => self.now.since(reported_at) < shortened(timeout, forget_after),
             // Its tags are unknown, but a member with `forget_after` leaves no removal.
             Leaver::Earlier => {
                 self.now.since(self.evidence.started()) < timeout

@@ -134,10 +134,10 @@ impl Serf {
         else {
             // This node may still be trying to reconnect to the member (`contacts/former.rs`). If
             // the intent prunes the member, stop that, and remove the member from the snapshot.
-            if prune && self.contacts.on_prune(node) {
-                ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
-            }
             if prune {
+                if self.contacts.on_prune(node) {
+                    ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
+                }
                 ctx.evidence.leavers.record(node, Leaver::Pruned);
             }
             // This node may already have pruned the member. A peer that hears of the prune late

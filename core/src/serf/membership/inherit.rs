@@ -317,7 +317,7 @@ impl Serf {
         } = failed;
         let name = alive.node.clone();
         let limit = forget_after::of(&tags::decode(&alive.meta));
-        let timeout = reap::shortened(ctx.config.serf.reconnect_timeout, limit);
+        let timeout = forget_after::shortened(ctx.config.serf.reconnect_timeout, limit);
         let remaining = timeout.checked_sub(age)?;
         if ctx.table.slot(&name).is_some()
             || !self.may_be_failed(ctx, &name, ltime)

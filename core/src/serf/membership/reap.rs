@@ -24,6 +24,7 @@ use core::time::Duration;
 
 use crate::api::config::Config;
 use crate::api::event::{MemberEventKind, Status};
+use crate::api::forget_after::shortened;
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -191,11 +192,6 @@ fn member_expiries(table: &Table, config: &Config) -> impl Iterator<Item = Expir
         limited(serf.reconnect_timeout),
     )
     .chain(left)
-}
-
-/// Returns a configured timeout for a member with this tag.
-pub(in crate::serf) fn shortened(timeout: Duration, forget_after: Option<Duration>) -> Duration {
-    forget_after.map_or(timeout, |limit| limit.min(timeout))
 }
 
 /// Returns each member with the time at which its status is `timeout` old.
