@@ -134,27 +134,42 @@ fn a_further_dial_brings_the_missed_events_of_a_member_from_the_snapshot() {
 }
 
 #[test]
-fn a_new_member_without_events_does_not_cost_the_missed_ones_of_a_partition() {
-    let text = "[cluster]\nnodes = ['new', 'near', 'far', 'fresh']\nstart = 'apart'\n\
+fn a_new_member_at_a_further_target_does_not_cost_the_events_of_a_partition() {
+    let cluster = "[run]\nedition = 2\nuntil = '120s'\n\
+        [cluster]\nnodes = ['new', 'near', 'far', 'fresh']\nstart = 'apart'\n\
         [[node]]\nname = ['new', 'fresh']\ndown = true\n\
-        [[node]]\nname = 'new'\nsnapshot = true\nretry_join = { targets = ['near', 'fresh'] }\n"
-        .to_owned()
-        + &steps(&[
-            ("0s", "join = { nodes = 'near', targets = 'far' }"),
-            ("2s", "restart = 'new'"),
-            ("10s", "event = { nodes = 'far', name = 'handled' }"),
-            ("15s", "crash = 'new'"),
-            ("15s", "cut = [['far'], ['new', 'near', 'fresh']]"),
-            ("20s", "event = { nodes = 'far', name = 'missed' }"),
-            ("40s", "link = { to = 'fresh', delay = '50ms' }"),
-            ("40s", "restart = { nodes = ['fresh', 'new'], join = [] }"),
-            ("60s", "heal = 'all'"),
-        ])
-        + &expects(&[&handles("handled", 1), &handles("missed", 1)]);
-    // The seed decides whether a fetch or a push/pull brings the event.
-    for seed in 0..10 {
-        let run = format!("[run]\nedition = 2\nseed = {seed}\nuntil = '120s'\n");
-        met(&play(&(run + &text)));
+        [[node]]\nname = 'new'\nsnapshot = true\nretry_join = { targets = ['near', 'fresh.example'] }\n";
+    let handled = ("10s", "event = { nodes = 'far', name = 'handled' }");
+    let other = (
+        "35s",
+        "event = { nodes = 'fresh', name = 'other', count = 2 }",
+    );
+    for (events, heal_at) in [
+        (&[][..], "45s"),
+        (&[handled], "45s"),
+        (&[handled, other], "60s"),
+    ] {
+        let text = cluster.to_owned()
+            + &steps(events)
+            + &steps(&[
+                ("0s", "join = { nodes = 'near', targets = 'far' }"),
+                ("2s", "restart = 'new'"),
+                ("15s", "crash = 'new'"),
+                ("15s", "cut = [['far'], ['new', 'near', 'fresh']]"),
+                (
+                    "20s",
+                    "event = { nodes = 'far', name = 'missed', count = 5 }",
+                ),
+                ("30s", "restart = { nodes = 'fresh', join = [] }"),
+                (
+                    "30s",
+                    "dns = { 'fresh.example' = { answer = ['fresh'], after = '2s' } }",
+                ),
+                ("40s", "restart = { nodes = 'new', join = [] }"),
+                (heal_at, "heal = 'all'"),
+            ])
+            + &expects(&[&handles("other", 0), &handles("missed", 5)]);
+        met(&play(&text));
     }
 }
 

@@ -367,9 +367,10 @@ impl Delivery<'_> {
         if is_first || past != Past::Deliver {
             merge = Merge::History;
         } else if is_retry_join {
+            let has_new_events = self.events.log().lacks_any(&state.events);
             match self
                 .history
-                .on_further_dial(ctx, self.contacts, state, is_blank, has_newer_clock)
+                .on_further_dial(ctx, self.contacts, state, is_blank, has_new_events)
             {
                 Found::Nothing => (),
                 Found::Informant(name) => informant = Some(name),

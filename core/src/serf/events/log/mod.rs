@@ -390,6 +390,20 @@ impl EventLog {
         event.ltime >= self.floor() && !self.entries.contains_key(&event.id())
     }
 
+    /// Returns `true` if an event of a push/pull would be accepted as new.
+    pub(in crate::serf) fn lacks_any(&self, times: &[EventsAt]) -> bool {
+        let is_new = |ltime, fired: &Fired| {
+            self.is_new(&Logged {
+                ltime,
+                fired: fired.clone(),
+                coalesce: None,
+            })
+        };
+        times
+            .iter()
+            .any(|at| at.events.iter().any(|fired| is_new(at.ltime, fired)))
+    }
+
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
