@@ -21,6 +21,9 @@
 //!
 //! The agent itself is in the crate `villein-daemon`.
 
+// These macros panic if the output cannot be written.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 mod pages;
 
 mod commands;
@@ -60,6 +63,10 @@ pub fn pages() -> Vec<Page> {
 
 /// Runs the command given by the process's arguments.
 pub fn main() -> ExitCode {
+    ui::conclude(run())
+}
+
+fn run() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
     if asks_for_version(&words) {
         if let Some(entry) = find_entry(&words[0])
@@ -97,6 +104,7 @@ pub fn main() -> ExitCode {
     if words[..at].iter().any(is_flag) {
         ui::complain(MISPLACED_FLAGS);
         ui::complain(help::command(&(entry.definition)()));
+        ui::complain(format!("Error: put all flags after '{}'", entry.name));
         return ExitCode::FAILURE;
     }
     entry.run(&words[at + 1..])

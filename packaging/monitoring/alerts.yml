@@ -37,6 +37,10 @@ groups:
           or (serf_agent_serf_missed_events_total > 0 unless serf_agent_serf_missed_events_total offset 10m)
         annotations:
           summary: "{{ $labels.instance }} has missed user events: its log has the reason"
+      - alert: SerfReloadFailed
+        expr: serf_agent_agent_reload_successful == 0
+        annotations:
+          summary: "The last reload on {{ $labels.instance }} has failed: its log has the reason"
       - alert: SerfKeyWorn
         expr: serf_agent_serf_key_budget > 50
         annotations:

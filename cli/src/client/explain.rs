@@ -4,18 +4,21 @@
 //! list even while it is cut off. The command's output and exit code stay as they are in Serf.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 
 use villein_core::go_regex::GoRegex;
-use villein_core::{Contact, ranges};
+use villein_core::{Contact, faults, ranges};
 use villein_daemon::rpc_protocol::{Member, Stats};
 
 use super::node_set;
-use crate::output::shown;
+use crate::output::{lossy, shown};
 use crate::rpc::{Client, RpcError, statistic};
 use crate::ui;
 
 /// More unknown names than this are printed as ranges, on one line.
 const UNKNOWN_LISTED_MAX: usize = 3;
+/// Further members at one address are only counted.
+const OWNERS_LISTED_MAX: usize = 5;
 
 /// Names an invalid regular expression on stderr, because agents do not: they close the connection,
 /// or no member matches.
@@ -73,5 +76,23 @@ pub(crate) fn explain_unknown_names(members: &[Member], names: &[Vec<u8>]) {
     }
     for name in unknown {
         ui::complain(format!("No member has the name '{}'", shown(name)));
+        let owners = members.iter().filter(|member| has_address(member, name));
+        let owners = Vec::from_iter(
+            owners.map(|member| format!("'{}' ({})", shown(&member.name), member.read_status())),
+        );
+        if !owners.is_empty() {
+            let owners = faults::list(&owners, OWNERS_LISTED_MAX);
+            ui::hint(format!("that is the address of {owners}. Use the name"));
+        }
+    }
+}
+
+/// Returns `true` if a word is the address of a member, with or without its port.
+fn has_address(member: &Member, word: &[u8]) -> bool {
+    let word = lossy(word);
+    let has_ip = |ip: IpAddr| member.ip() == Some(ip.to_canonical());
+    match word.parse::<SocketAddr>() {
+        Ok(addr) => has_ip(addr.ip()) && member.port == addr.port(),
+        Err(_) => word.trim_matches(['[', ']']).parse().is_ok_and(has_ip),
     }
 }

@@ -21,7 +21,7 @@ use villein_daemon::config::tag_pair;
 use villein_daemon::sys::{self, Signal};
 
 use crate::error::ErrorMessage;
-use crate::mistakes::{Operands, point_out};
+use crate::mistakes::{Operands, point_out, print_warnings};
 use crate::rpc::ConnectError;
 use crate::{args, ui};
 
@@ -41,8 +41,8 @@ pub(crate) enum Failure {
     Error(ErrorMessage),
     /// An error message about the operands, followed by the help text.
     BadOperands(&'static str),
-    /// The flags are invalid or request no operation, so the help text is printed.
-    Usage,
+    /// The flags are invalid or request no operation. The help text is printed, and then the reason.
+    Usage(String),
     /// The error has already been printed.
     Printed,
     /// The command has printed faults of the cluster: exit code 2.
@@ -76,10 +76,12 @@ fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
     let result = match args::parse::<T>(words) {
         Ok((flags, operands)) => flags.run(operands),
         Err(error) => {
-            if let Some(line) = error.line() {
-                ui::complain(line);
-            }
-            Err(Failure::Usage)
+            let Some(line) = error.line() else {
+                ui::print(crate::help::command(&T::command()));
+                return ExitCode::FAILURE;
+            };
+            ui::complain(&line);
+            Err(Failure::Usage(line))
         }
     };
     match result {
@@ -90,14 +92,21 @@ fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
         }
         Err(Failure::Printed) => {}
         Err(Failure::Faults) => return ExitCode::from(2),
-        Err(Failure::Usage) => ui::print(crate::help::command(&T::command())),
+        Err(Failure::Usage(reason)) => print_usage::<T>(words, &reason),
         Err(Failure::BadOperands(complaint)) => {
             ui::print(complaint);
             ui::print("");
-            ui::print(crate::help::command(&T::command()));
+            print_usage::<T>(words, complaint);
         }
     }
     ExitCode::FAILURE
+}
+
+/// Prints the help text as Serf does. That is longer than a screen, so the `reason` follows it.
+fn print_usage<T: ClientCommand>(words: &[OsString], reason: &str) {
+    ui::print(crate::help::command(&T::command()));
+    print_warnings(&T::command(), T::OPERANDS, words);
+    ui::complain(format!("Error: {reason}"));
 }
 
 /// Prints an error and its hint on stderr, for a command whose stdout is only its result.

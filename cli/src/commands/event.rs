@@ -30,6 +30,7 @@ impl ClientCommand for Event {
     const OPERANDS: Operands = Operands::Payload;
 
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
+        ui::tolerate_lost_output();
         let (name, payload) = name_and_payload(operands, "An event name must be specified.")?;
         let shown = name.to_string_lossy().into_owned();
         let event = Request::Event {

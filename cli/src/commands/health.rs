@@ -94,6 +94,8 @@ const NAMES_SHOWN: usize = 3;
 
 /// Runs the command.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
+    // Monitoring systems read the state from the exit code.
+    ui::tolerate_lost_output();
     let mut form = Form::Text;
     let checked = parse(words).and_then(|health| {
         form = health.output.form()?;
@@ -119,6 +121,9 @@ fn parse(words: &[OsString]) -> Result<Health, String> {
                 ui::complain(line);
             }
             ui::complain(help::command(&Health::command()));
+            if let Some(line) = error.line() {
+                ui::complain(format!("Error: {line}"));
+            }
             Err("invalid flags".to_owned())
         }
     }
@@ -232,8 +237,13 @@ impl Health {
         };
         let problem = match received {
             Ok(Ok(answer)) => {
+                let mut verdict = judge(&answer, checks);
+                // This is no warning, because the agent works with its old settings.
+                if statistic(&answer.stats, "reload", "failed").is_some() {
+                    verdict.line += "; the last reload has failed: see the agent's log";
+                }
                 return Ok(HealthReport {
-                    verdict: judge(&answer, checks),
+                    verdict,
                     answer: Some(answer),
                 });
             }

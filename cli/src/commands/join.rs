@@ -30,6 +30,7 @@ const CLOSED: &str = "EOF: the agent there closed the connection. It may have an
 
 impl ClientCommand for Join {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
+        ui::tolerate_lost_output();
         if operands.is_empty() {
             return Err(Failure::BadOperands(
                 "At least one address to join must be specified.",

@@ -37,6 +37,7 @@ pub(crate) struct Leave {
 
 impl ClientCommand for Leave {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
+        ui::tolerate_lost_output();
         let command = Self::command();
         if operands
             .iter()

@@ -32,8 +32,11 @@ impl ClientCommand for Tags {
         Operands::Ignored("Write -set KEY=VALUE or -delete KEY for each tag");
 
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
+        ui::tolerate_lost_output();
         if self.set.is_empty() && self.delete.is_empty() {
-            return Err(Failure::Usage);
+            return Err(Failure::Usage(
+                "nothing to change: use -set or -delete".into(),
+            ));
         }
         if self
             .delete

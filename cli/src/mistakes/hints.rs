@@ -16,6 +16,9 @@ use super::meant_boolean;
 use crate::args::{Flag, is_boolean, names};
 use crate::output::TEXT_OR_JSON;
 
+const RELOAD: &str = "unknown command 'reload'. An agent reloads its configuration on SIGHUP: run \
+    'systemctl reload serf', or 'kill -HUP PID'";
+
 /// Returns the hint for a command line that does not start with one of the commands.
 pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<String> {
     let word = words.first()?.to_string_lossy();
@@ -23,7 +26,11 @@ pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<Strin
         "-version" | "-V" => Some("version"),
         // Consul's name for it.
         "exec" => Some("run"),
-        word if word.is_empty() || word.starts_with('-') => return None,
+        "reload" => return Some(RELOAD.to_owned()),
+        "" | "-h" | "-help" | "--help" => return None,
+        word if word.starts_with('-') => {
+            return Some("write a command first, and its flags after it".to_owned());
+        }
         word => similar(word, commands),
     };
     Some(match meant {

@@ -42,14 +42,19 @@ pub(crate) fn point_out(
     words: &[OsString],
     run: impl FnOnce(&[OsString]) -> ExitCode,
 ) -> ExitCode {
-    for warning in warnings::find(&command(), operands, words) {
-        ui::warn(warning);
-    }
+    print_warnings(&command(), operands, words);
     let code = run(words);
     if code != ExitCode::SUCCESS {
         print_hints(&command(), operands, words);
     }
     code
+}
+
+/// Warns of what is valid on a command line, but probably not meant.
+pub(crate) fn print_warnings(command: &Command, operands: Operands, words: &[OsString]) {
+    for warning in warnings::find(command, operands, words) {
+        ui::warn(warning);
+    }
 }
 
 fn print_hints(command: &Command, operands: Operands, words: &[OsString]) {

@@ -20,6 +20,7 @@
 // parts             Connects the parts with the loop.
 // signals           Decides what a signal does.
 // reload            Reads the configuration again.
+// edits             Tells an edit of the keyring or tags file from the agent's own writes.
 // http              The monitoring server and its pages.
 // ready             Decides whether the agent is ready, and tells systemd.
 // rpc               Serves RPC clients.
@@ -47,6 +48,8 @@ mod parts;
 mod signals;
 
 mod reload;
+
+mod edits;
 
 mod http;
 

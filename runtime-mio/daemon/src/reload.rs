@@ -4,6 +4,9 @@
 //! runs at a time, and any number of signals during it lead to one more. When the result arrives,
 //! the loop replaces the settings that are marked `Reloaded`. If the configuration is
 //! invalid, or the agent is no longer running, nothing changes.
+//!
+//! A reload has *failed* if it could not apply all of those settings. Nobody waits for its result, so
+//! that is an error in the log, and metrics and statistics show it until the next reload.
 
 use std::mem;
 use std::sync::mpsc::TryRecvError;
@@ -16,10 +19,13 @@ use villein::internal::os::background::Background;
 use villein::internal::os::errors::os_error;
 use villein_core::command::{Command, Reply};
 use villein_core::keyring;
+use villein_core::log::Level;
 
 use crate::config::CheckedSettings;
+use crate::config::fingerprints::Fingerprints;
 use crate::config::options::{Reload, Reloader};
 use crate::context::{Context, Ticket};
+use crate::edits::Edits;
 use crate::handler_dispatch::Dispatcher;
 
 /// A configuration that was read, or the problems with it, line by line.
@@ -33,12 +39,15 @@ pub(super) struct Configuration {
     /// Set if a request came during the current read. The files may have changed since, so they are
     /// read once more.
     is_stale: bool,
+    has_failed: bool,
+    pub(super) edits: Edits,
 }
 
 impl Configuration {
     pub(super) fn new(
         reloader: Option<Reloader>,
         settings: CheckedSettings,
+        state_files: Fingerprints,
         waker: Arc<Waker>,
     ) -> Self {
         let reloader = reloader.map(|reloader| Arc::new(Mutex::new(reloader)));
@@ -47,6 +56,8 @@ impl Configuration {
             reloader,
             reading: Background::new("reload", waker),
             is_stale: false,
+            has_failed: false,
+            edits: Edits::new(state_files),
         }
     }
 
@@ -59,11 +70,12 @@ impl Configuration {
                 "==> The configuration is still being read; it will be read once more after that"
             ));
         }
+        self.edits.on_read_start();
         if let Some(reloader) = self.reloader.clone()
             && let Err(error) = self.reading.start(move || read(&reloader))
         {
             let problem = format!("No thread to read the configuration: {}", os_error(&error));
-            return print_failure(&[problem], logger);
+            return self.refuse(&[problem], logger);
         }
         logger.print(format_args!("==> Reloading configuration..."));
     }
@@ -82,7 +94,7 @@ impl Configuration {
         }
         match read {
             Ok(reload) => self.apply(reload, context, dispatcher),
-            Err(problems) => print_failure(&problems, context.logger),
+            Err(problems) => self.refuse(&problems, context.logger),
         }
         if mem::take(&mut self.is_stale) {
             self.reload(context.logger);
@@ -90,8 +102,17 @@ impl Configuration {
     }
 
     fn apply(&mut self, reload: Reload, context: &mut Context<'_>, dispatcher: &mut Dispatcher) {
-        for warning in reload.warnings {
-            context.logger.print(format_args!("==> {warning}"));
+        self.has_failed = false;
+        let edits = self
+            .edits
+            .warnings(&reload.state_files, context.node, &self.settings);
+        for warning in reload.warnings.iter().chain(&edits) {
+            context
+                .logger
+                .print_problem(Level::Warn, format_args!("==> {warning}"));
+        }
+        for error in &reload.errors {
+            self.fail(error, context.logger);
         }
         let changed = if reload.changed.is_empty() {
             "nothing".to_owned()
@@ -103,7 +124,7 @@ impl Configuration {
         ));
         match reload.log_level {
             Ok(level) => context.logger.set_level(level),
-            Err(problem) => context.logger.print(format_args!("==> {problem}")),
+            Err(problem) => self.fail(&problem, context.logger),
         }
         let known = mem::take(&mut self.settings.event_handlers);
         self.settings.reload(reload.settings);
@@ -111,6 +132,31 @@ impl Configuration {
         if let Some(tags) = reload.tags {
             context.command(Ticket::Reload, Command::ReplaceTags(tags));
         }
+    }
+
+    /// Handles the result of setting the tags of a reload.
+    pub(super) fn on_tags_reply(&mut self, reply: &Reply, logger: &mut Logger) {
+        if let Reply::Failed(error) = reply {
+            self.fail(&format!("Failed to update tags: {error}"), logger);
+        }
+    }
+
+    /// Reports a configuration of which nothing is applied.
+    fn refuse(&mut self, problems: &[String], logger: &mut Logger) {
+        for problem in problems {
+            self.fail(problem, logger);
+        }
+        self.fail("Failed to reload configs", logger);
+    }
+
+    fn fail(&mut self, problem: &str, logger: &mut Logger) {
+        self.has_failed = true;
+        logger.print_problem(Level::Err, format_args!("==> {problem}"));
+    }
+
+    /// Returns `true` if the last reload has failed.
+    pub(super) const fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     pub(super) const fn settings(&self) -> &CheckedSettings {
@@ -125,20 +171,4 @@ fn read(reloader: &Mutex<Reloader>) -> ReadResult {
     // the next thread.
     keyring::wipe_stack();
     result
-}
-
-/// Logs why the tags of a reload could not be set.
-pub(super) fn on_tags_reply(context: &mut Context<'_>, reply: &Reply) {
-    if let Reply::Failed(error) = reply {
-        context
-            .logger
-            .print(format_args!("==> Failed to update tags: {error}"));
-    }
-}
-
-fn print_failure(problems: &[String], logger: &mut Logger) {
-    for problem in problems {
-        logger.print(format_args!("==> {problem}"));
-    }
-    logger.print(format_args!("==> Failed to reload configs"));
 }

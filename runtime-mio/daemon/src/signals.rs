@@ -7,11 +7,13 @@
 //! | SIGHUP | Reloads the configuration (`reload.rs`) |
 //! | SIGUSR1 | Dumps the metrics (`metrics/collect.rs`) |
 //!
-//! Until the start-up has ended, the first three keep their default action and kill the process.
-//! While the agent leaves or waits for its last handlers, any of them stops it at once.
+//! Until the start-up has ended, SIGINT and SIGTERM keep their default action and kill the process.
+//! SIGHUP waits until then, because the configuration may have changed after the agent has read it.
+//! While the agent leaves or waits for its last handlers, any of the three stops it at once.
 
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mio::Waker;
 use villein::internal::driver::context::Asker;
@@ -35,6 +37,8 @@ pub(super) struct SignalSource {
     is_enabled: bool,
     waker: Arc<Waker>,
     signals: Option<Signals>,
+    /// Set by a SIGHUP that has come before [`Self::handle_all`].
+    early_hangup: Arc<AtomicBool>,
     /// The signals from a [`SignalSender`].
     sent: Arc<Watched<Vec<Signal>>>,
 }
@@ -55,11 +59,12 @@ impl SignalSender {
 }
 
 impl SignalSource {
-    pub(super) fn new(is_enabled: bool, waker: Arc<Waker>) -> Self {
+    pub(super) fn new(is_enabled: bool, early_hangup: Arc<AtomicBool>, waker: Arc<Waker>) -> Self {
         Self {
             is_enabled,
             waker,
             signals: None,
+            early_hangup,
             sent: Arc::default(),
         }
     }
@@ -89,6 +94,9 @@ impl SignalSource {
             && let Err(error) = signals.listen_to_all()
         {
             logger.error(format_args!("agent: signals are not handled: {error}"));
+        }
+        if self.early_hangup.load(Ordering::SeqCst) {
+            self.sender().send(Signal::Hangup);
         }
     }
 

@@ -152,6 +152,10 @@ impl<P: Parts> Driver<P> {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         loop {
             if self.logger.is_broken() {
+                // Only the syslog can still get this.
+                self.logger.error(format_args!(
+                    "agent: the reader of the output has closed its pipe, exiting"
+                ));
                 return Exit::BrokenPipe;
             }
             if let Stage::Stopping(end) = self.stage
@@ -253,6 +257,7 @@ impl<P: Parts> Driver<P> {
         }
         while let Some((id, result)) = self.files.take() {
             self.parts.measure_persisted(id, now);
+            self.parts.on_write_end(id, result.is_ok());
             self.feed(now, Stimulus::Persisted { id, result });
         }
         self.network

@@ -43,13 +43,16 @@ impl<P: Parts> Driver<P> {
                     result: Err(error),
                 }),
             },
-            Output::Persist { id, record } => match self.files.keep(id, *record) {
-                Ok(()) => None,
-                Err(error) => Some(Stimulus::Persisted {
-                    id,
-                    result: Err(error),
-                }),
-            },
+            Output::Persist { id, record } => {
+                self.parts.on_write(id, &record);
+                self.files.keep(id, *record).err().map(|error| {
+                    self.parts.on_write_end(id, false);
+                    Stimulus::Persisted {
+                        id,
+                        result: Err(error),
+                    }
+                })
+            }
             Output::Event(event) => return self.on_event(&event),
             Output::Reply { id, reply } => return self.on_reply(id, *reply),
             Output::Log(log) => {
@@ -132,6 +135,10 @@ impl<P: Parts> Driver<P> {
         self.stage = match reason {
             ShutdownReason::RetryJoinExhausted => Stage::Stopping(End::ABRUPT),
             ShutdownReason::NameConflict => {
+                // Upstream's lines about this are only warnings.
+                self.logger.error(format_args!(
+                    "agent: another member has won the vote on this agent's name, exiting"
+                ));
                 self.logger.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
                 self.logger
                     .warn(format_args!("agent: Serf shutdown detected, quitting"));

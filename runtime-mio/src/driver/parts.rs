@@ -14,7 +14,7 @@ use std::time::Duration;
 use mio::{Registry, Waker};
 use villein_core::command::Reply;
 use villein_core::event::Event;
-use villein_core::io::PersistId;
+use villein_core::io::{Persist, PersistId};
 use villein_core::{Node, Note, Output, Time};
 
 use crate::driver::context::Context;
@@ -121,6 +121,12 @@ pub trait Parts {
 
     /// Ends the parts. This is the only function that may wait.
     fn finish(&mut self, _timeout: Duration) {}
+
+    /// Tells of a record that is about to be written.
+    fn on_write(&mut self, _id: PersistId, _record: &Persist) {}
+
+    /// Tells whether a record has been written.
+    fn on_write_end(&mut self, _id: PersistId, _has_succeeded: bool) {}
 
     /// Measures how the core has handled its last input.
     fn measure_core(&mut self, _node: &Node, _at: Time, _clock: &Clock) {}

@@ -76,7 +76,7 @@ pub trait Format: Send {
     fn entry(&self, entry: &Entry<'_>) -> String;
 
     /// Returns the output for a message to the terminal, such as `==> Serf agent running!`.
-    fn message(&self, text: &str) -> String {
+    fn message(&self, _level: Level, text: &str) -> String {
         format!("{text}\n")
     }
 }
@@ -97,6 +97,15 @@ pub trait Mirror: Send {
 
     /// Waits until all lines are sent, for `remaining` at most.
     fn finish(&mut self, stamp: &Stamp, remaining: &dyn Fn() -> Duration);
+}
+
+/// Returns the lines of a message to the terminal, without what only arranges them there: arrows,
+/// indents and empty lines.
+pub fn bare_lines(message: &str) -> impl Iterator<Item = &str> {
+    let lines = message.lines();
+    lines
+        .map(|line| line.trim_start_matches("==>").trim())
+        .filter(|line| !line.is_empty())
 }
 
 /// Truncates a line to `bytes`, and appends how many bytes were removed.

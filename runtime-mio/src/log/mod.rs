@@ -31,7 +31,7 @@ use villein_core::escape::{Breaks, LogText};
 use villein_core::log::{Level, Log, WithReason};
 
 use crate::limits::{LOG_GATED_BYTES_MAX, OUTPUT_END_MAX};
-use crate::log::format::{Entry, Format, Mirror, Plain};
+use crate::log::format::{Entry, Format, Mirror, Plain, bare_lines};
 use crate::log::outlet::{Outlet, Sink};
 use crate::log::pace::{Limiter, Pace, RateLimit};
 use crate::log::recent::RecentLines;
@@ -263,6 +263,26 @@ impl Logger {
 
     /// Passes a line that the rate limit has admitted to all its destinations.
     fn write(&mut self, level: Level, text: fmt::Arguments<'_>, record: Option<&Log>) {
+        let Some(output) = self.keep_and_mirror(level, text, record) else {
+            return;
+        };
+        let Some(buffer) = &mut self.startup_buffer else {
+            return self.put(&output);
+        };
+        if buffer.text.len() + output.len() > LOG_GATED_BYTES_MAX {
+            buffer.dropped += 1;
+        } else {
+            buffer.text.push_str(&output);
+        }
+    }
+
+    /// Passes a line to the memory and the mirror. Returns its output, unless its level is too low.
+    fn keep_and_mirror(
+        &mut self,
+        level: Level,
+        text: fmt::Arguments<'_>,
+        record: Option<&Log>,
+    ) -> Option<String> {
         let now = self.timestamp.update();
         let entry = Entry::new(
             &mut self.line_buffer,
@@ -274,26 +294,30 @@ impl Logger {
         );
         self.recent.push(level, entry.line());
         if level < self.level {
-            return;
+            return None;
         }
         if let Some(mirror) = &mut self.mirror {
             mirror.send(level, &self.timestamp.zone.stamp(now), &text.to_string());
         }
-        let output = self.format.entry(&entry);
-        let Some(buffer) = &mut self.startup_buffer else {
-            return self.put(&output);
-        };
-        if buffer.text.len() + output.len() > LOG_GATED_BYTES_MAX {
-            buffer.dropped += 1;
-        } else {
-            buffer.text.push_str(&output);
-        }
+        Some(self.format.entry(&entry))
     }
 
     /// Prints a message for the terminal. It is not a log line and is not kept in memory.
     pub fn print(&mut self, text: fmt::Arguments<'_>) {
-        let output = self.format.message(&text.to_string());
+        let output = self.format.message(Level::Info, &text.to_string());
         self.put(&output);
+    }
+
+    /// Prints a problem that Serf reports only on the terminal. The output has it in Serf's form. Those
+    /// who watch the memory or the mirror instead get it as lines of the log.
+    pub fn print_problem(&mut self, level: Level, text: fmt::Arguments<'_>) {
+        let text = text.to_string();
+        let output = self.format.message(level, &text);
+        self.put(&output);
+        for line in bare_lines(&text) {
+            let line = LogText(format_args!("{line}"), Breaks::None);
+            self.keep_and_mirror(level, format_args!("agent: {line}"), None);
+        }
     }
 
     /// Stops holding back log output. Writes the held-back lines first.

@@ -3,28 +3,34 @@
 
 mod flags;
 mod listing;
+mod messages;
 #[cfg(test)]
 mod tests;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use villein::internal::driver::options::Exit;
 use villein_core::log::Level;
 use villein_daemon::Daemon;
 use villein_daemon::config::{
-    self, AgentConfig, CommandLine, Origin, Refusal, StartPlan, StateFiles,
+    self, AgentConfig, CommandLine, Origin, Refusal, StartLog, StartPlan, StateFiles,
 };
 use villein_daemon::sys::{self, die_of_broken_pipe, first_process, raise_descriptor_limit};
 
 pub(crate) use self::flags::command;
 use self::flags::{Arguments, Check};
+use self::messages::Messages;
 use crate::args::FlagError;
 use crate::mistakes::{Operands, point_out};
 use crate::{help, ui};
 
 /// Loads the configuration and runs the agent.
 pub(crate) fn run_command(words: &[OsString]) -> ExitCode {
+    // An agent can run without its log, and the exit code of a check is about the configuration.
+    ui::tolerate_lost_output();
     if let Some(code) = first_process::run_below() {
         return code;
     }
@@ -39,27 +45,36 @@ fn load_and_run(words: &[OsString]) -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return refuse_flags(&error),
     };
+    // A check is a command like any other: SIGHUP ends it, and it prints plain text.
+    let is_check = check.is_some();
+    let early_hangup = if is_check {
+        Arc::default()
+    } else {
+        sys::catch_hangup()
+    };
+    let messages_to = |log| Messages(if is_check { StartLog::default() } else { log });
     let mut config = match AgentConfig::load(&command_line) {
         Ok(config) => config,
-        Err(refusal) => return fail(&refusal),
+        Err(refusal) => return messages_to(StartLog::of_flags(&command_line.flags)).fail(&refusal),
     };
+    let messages = &messages_to(StartLog::new(&config.checked));
     for warning in &config.warnings {
-        ui::print(format!("==> {warning}"));
+        messages.show(Level::Warn, warning);
     }
     if check == Some(Check::Reload) {
-        return check_reload(&config);
+        return check_reload(&config, messages);
     }
-    let (plan, stored) = match prepare(&mut config) {
+    let (plan, stored) = match prepare(&mut config, messages) {
         Ok(prepared) => prepared,
         Err(refusal) => {
-            show_notes(&config.notes);
-            return fail(&refusal.explain(&config.origins));
+            messages.show_notes(&config.notes);
+            return messages.fail(&refusal.explain(&config.origins));
         }
     };
     if check == Some(Check::Start) {
-        check_start(config, &plan, stored)
+        check_start(config, &plan, stored, messages)
     } else {
-        run(config, plan, stored, command_line)
+        run(config, plan, stored, command_line, early_hangup, messages)
     }
 }
 
@@ -81,15 +96,18 @@ fn refuse_flags(error: &FlagError) -> ExitCode {
 }
 
 /// Checks the settings and reads the files with tags and keys. The tags become those of `config`.
-fn prepare(config: &mut AgentConfig) -> Result<(StartPlan, StateFiles), Refusal> {
+fn prepare(
+    config: &mut AgentConfig,
+    messages: &Messages,
+) -> Result<(StartPlan, StateFiles), Refusal> {
     let plan = config::plan(config)?;
     for notice in &plan.notices {
-        ui::print(format!("==> {notice}"));
+        messages.show(Level::Info, notice);
     }
     // HashiCorp's agent finds the remaining errors after it has printed this line. Without an error,
     // the daemon prints it.
-    let stored =
-        config::check_serf(config).inspect_err(|_| ui::print("==> Starting Serf agent..."))?;
+    let stored = config::check_serf(config)
+        .inspect_err(|_| messages.show(Level::Info, "Starting Serf agent..."))?;
     Ok((plan, stored))
 }
 
@@ -99,25 +117,28 @@ fn run(
     plan: StartPlan,
     mut stored: StateFiles,
     command_line: CommandLine,
+    early_hangup: Arc<AtomicBool>,
+    messages: &Messages,
 ) -> ExitCode {
     let (settings, origins) = (&config.settings, config.origins.clone());
     let mut notes = config.notes.clone();
     notes.extend(config::check_state_files(settings));
     // The log appears only after the start-up join, and not at all if that fails.
     if !settings.start_join.is_empty() {
-        show_notes(&notes);
+        messages.show_notes(&notes);
     }
     stored
         .lines
         .extend(notes.iter().map(|note| (Level::Warn, note.clone())));
     raise_descriptor_limit();
     let public = config::without_secrets(settings);
-    let options = config::start_options(config, plan, stored, command_line);
+    let mut options = config::start_options(config, plan, stored, command_line);
+    options.daemon.early_hangup = early_hangup;
     let daemon = match Daemon::start(options) {
         Ok(daemon) => daemon,
         Err(error) => {
-            show_notes(&notes);
-            let code = fail(&Refusal::of_start(&error, &public).explain(&origins));
+            messages.show_notes(&notes);
+            let code = messages.fail(&Refusal::of_start(&error, &public).explain(&origins));
             if let Some(hint) = config::port_in_use(&error) {
                 ui::hint(hint);
             }
@@ -132,18 +153,23 @@ fn run(
 }
 
 /// Prints what a running agent would say about the files.
-fn check_reload(config: &AgentConfig) -> ExitCode {
-    show_notes(&config.notes);
-    show_notes(&config::check_warnings(config));
+fn check_reload(config: &AgentConfig, messages: &Messages) -> ExitCode {
+    messages.show_notes(&config.notes);
+    messages.show_notes(&config::check_warnings(config));
     match config::check_reload(config) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(refusal) => fail(&refusal.explain(&config.origins)),
+        Err(refusal) => messages.fail(&refusal.explain(&config.origins)),
     }
 }
 
 /// Prints the settings with their origins, what will fail on this host, and what would prevent a
 /// start. Fails only for the latter.
-fn check_start(config: AgentConfig, plan: &StartPlan, stored: StateFiles) -> ExitCode {
+fn check_start(
+    config: AgentConfig,
+    plan: &StartPlan,
+    stored: StateFiles,
+    messages: &Messages,
+) -> ExitCode {
     let node = config::check_node(&config, plan);
     let mut warnings = config::check_warnings(&config);
     if let Ok(chosen) = &node {
@@ -161,7 +187,7 @@ fn check_start(config: AgentConfig, plan: &StartPlan, stored: StateFiles) -> Exi
             notes.push(line);
         }
     }
-    show_notes(&notes);
+    messages.show_notes(&notes);
     if stored.tags.is_some() {
         let source = settings.tags_file.to_string_lossy().into_owned();
         origins.insert("tags", Origin { source, line: None });
@@ -173,13 +199,15 @@ fn check_start(config: AgentConfig, plan: &StartPlan, stored: StateFiles) -> Exi
             origins.insert("advertise", Origin { source, line: None });
         }
         Ok(None) => {}
-        Err(error) => return fail(&Refusal::of_start(&error, &settings).explain(&origins)),
+        Err(error) => {
+            return messages.fail(&Refusal::of_start(&error, &settings).explain(&origins));
+        }
     }
     ui::print(listing::listing(&settings, &origins, checked.profile));
-    show_notes(&warnings);
+    messages.show_notes(&warnings);
     let problems = config::check_host(&settings, &checked.start_join, plan);
     for problem in &problems {
-        ui::print(format!("==> {problem}"));
+        messages.show(Level::Err, problem);
     }
     if !problems.is_empty() {
         return ExitCode::FAILURE;
@@ -187,32 +215,4 @@ fn check_start(config: AgentConfig, plan: &StartPlan, stored: StateFiles) -> Exi
     // This goes to stderr, because scripts read the settings from stdout.
     ui::complain("OK: the configuration is valid");
     ExitCode::SUCCESS
-}
-
-/// Prints the warnings that an agent writes to its log.
-fn show_notes(notes: &[String]) {
-    for note in notes {
-        ui::print(format!("==> Warning: {note}"));
-    }
-}
-
-/// Prints why the agent does not start, with advice if the system has denied it a file.
-fn fail(refusal: &Refusal) -> ExitCode {
-    ui::print(format!("==> {refusal}"));
-    if refusal.is_access_denied()
-        && let Some(user) = sys::unprivileged_user()
-    {
-        let unit = if sys::HAS_SYSTEMD {
-            ", or set User= in the unit of systemd"
-        } else {
-            ""
-        };
-        ui::print(format!(
-            "    The agent runs as the user {user}. Use 'chown {user}' for the file{unit}"
-        ));
-    }
-    if let Some(hint) = refusal.hint {
-        ui::hint(hint);
-    }
-    ExitCode::FAILURE
 }

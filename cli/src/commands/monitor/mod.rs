@@ -47,6 +47,9 @@ impl ClientCommand for Monitor {
                 StreamRecord::Log(line) => ui::print(line),
                 StreamRecord::Event(fields) => ui::print(event_block(&fields)),
             }
+            if ui::has_lost_output() {
+                return Err(Failure::Printed);
+            }
         }
         Err(Failure::Error(AGENT_GONE.into()))
     }

@@ -109,6 +109,7 @@ fn execute(words: &[OsString]) -> Result<(), ErrorMessage> {
     if args.watch {
         exit_on_interrupt(0)?;
         watch(&args.rpc, client, poller, view, format);
+        return Ok(());
     }
     if view.is_partial {
         ui::warn(
@@ -153,14 +154,14 @@ fn statuses(list: Option<&str>) -> Result<Vec<&'static str>, String> {
     list.split([',', '|']).map(parse).collect()
 }
 
-/// Prints the view again and again. It reconnects if the agent is lost, because the maintenance
-/// that is being watched may restart this agent too.
-fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format: Format) -> ! {
+/// Prints the view again and again, as long as it can. It reconnects if the agent is lost, because the
+/// maintenance that is being watched may restart this agent too.
+fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format: Format) {
     let mut screen = Screen::new(format);
     screen.show(Ok(first));
     let mut client = Some(client);
     let mut pause = WATCH_INTERVAL;
-    loop {
+    while !ui::has_lost_output() {
         #[expect(
             clippy::disallowed_methods,
             reason = "the screen is redrawn at intervals"

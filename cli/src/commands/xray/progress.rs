@@ -1,5 +1,6 @@
 //! The progress of a scan or a test of links, on standard error if that is a terminal.
 
+use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use crate::client::stopwatch;
@@ -24,7 +25,7 @@ impl Progress {
 
     pub(super) fn show(&mut self, done: usize, all: usize, what: &str) {
         if self.began.elapsed() >= PROGRESS_AFTER && ui::can_show_progress() {
-            eprint!("\r{done} of {all} {what}\x1b[K");
+            _ = write!(io::stderr(), "\r{done} of {all} {what}\x1b[K");
             self.is_shown = true;
         }
     }
@@ -33,7 +34,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.is_shown {
-            eprint!("\r\x1b[K");
+            _ = write!(io::stderr(), "\r\x1b[K");
         }
     }
 }

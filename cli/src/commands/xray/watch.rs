@@ -64,7 +64,7 @@ pub(super) fn watch(
     let flag = Arc::clone(&stop);
     let signals = [Signal::Interrupt, Signal::Terminate];
     crate::client::on_signal(&signals, move || flag.store(true, Ordering::Relaxed))?;
-    let must_stop = || stop.load(Ordering::Relaxed);
+    let must_stop = || stop.load(Ordering::Relaxed) || ui::has_lost_output();
 
     let picture = super::confirmed(&mut survey);
     let mut printed = Printed::default();

@@ -1,6 +1,7 @@
 //! A full disk, then a read-only one. The agent stays a member, logs the failure once, and recovers
 //! by itself.
 
+use rustix::process::Signal;
 use villein_testing::{KEY, THIRD_KEY, wait_until};
 
 use crate::support::namespaces::SmallDisk;
@@ -43,6 +44,12 @@ fn assert_refused(agent: &Agent, why: &str) {
         let text = refused(agent, words);
         assert!(text.contains(why), "{words:?}: {text}");
     }
+    // The keys in use now differ from the file, although nobody has edited it.
+    let output = &agent.process.output;
+    let from = output.text().len();
+    agent.process.signal(Signal::HUP);
+    output.wait_until("the reload", |text| text[from..].contains("reloaded"));
+    assert!(!output.text().contains("edited"), "{}", output.text());
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod container;
 mod disk;
+mod failures;
 mod kept;
 mod metrics;
 mod monitoring;

@@ -9,7 +9,7 @@ use villein_testing::{Folder, PATIENCE, poll};
 use crate::support::process::{Agent, Process, Program, wait_for_members};
 
 /// Returns the status and the body of a page.
-fn get(agent: &Agent, path: &str) -> (String, String) {
+pub(super) fn get(agent: &Agent, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect((&*agent.ip, 7374)).expect("connects");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", agent.ip).expect("writes");
     let mut response = String::new();

@@ -1,5 +1,7 @@
 //! Common mistakes on the command line, and the warnings and hints that they get.
 
+use std::process::Command;
+
 use villein_testing::{Folder, KEY};
 
 use crate::support::process::{Agent, three};
@@ -82,11 +84,40 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("keys -use=-", 1, "pass one key"),
         ("completion csh", 1, "bash, zsh or fish"),
         ("memebers", 127, "unknown command 'memebers'"),
+        ("reload", 127, "systemctl reload serf"),
+        ("-rpc-addr 127.0.0.1:1 members", 127, "write a command first"),
+        (&format!("force-leave {}", agent.ip), 0, "the address of 'n1' (alive)"),
+        (&format!("force-leave {}:7946", agent.ip), 0, "the address of 'n1' (alive)"),
         ("help rnu", 127, "'serf run'"),
     ];
     for (line, code, hint) in rows {
         let run = run(&agent, line);
         assert!(run.code == Some(code) && run.stderr.contains(hint), "{run}");
+    }
+}
+
+#[test]
+fn a_usage_error_comes_after_the_help_text() {
+    #[rustfmt::skip]
+    let rows = [
+        ("query load -tag role=web", "-tag is not read as a flag here"),
+        ("query", "Error: A query name must be specified"),
+        ("keys -rotate", "Error: flag needs an argument: -rotate"),
+        ("keys -rotate=", "Error: no operation"),
+        ("keys list", "Did you mean -list?"),
+        ("members -o json", "Error: flag provided but not defined: -o"),
+        ("tags", "Error: nothing to change"),
+        ("health -o", "Error: flag provided but not defined: -o"),
+        ("-detailed members", "Error: put all flags after 'members'"),
+    ];
+    for (line, error) in rows {
+        let mut shell = Command::new("sh");
+        let script = format!("\"$0\" {line} 2>&1 | tail -n 3");
+        let shell = shell.args(["-c", &script, env!("CARGO_BIN_EXE_serf")]);
+        let screen = String::from_utf8(shell.output().unwrap().stdout).unwrap();
+        assert!(screen.contains(error), "{line}: {screen}");
+        let run = serf(&Vec::from_iter(line.split(' ')));
+        assert!(run.stderr.contains(error), "{run}");
     }
 }
 

@@ -55,9 +55,14 @@ pub(crate) fn without_help(text: &str) -> &str {
     &text[..end]
 }
 
-/// Returns standard error without hints and warnings, which HashiCorp's Serf does not print.
+/// Returns standard error without the hints, warnings and repeated errors that HashiCorp's Serf does not
+/// print.
 pub(crate) fn without_hints(stderr: &str) -> String {
-    let is_hint = |line: &str| line.starts_with("Hint: ") || line.starts_with("Warning: ");
+    let is_hint = |line: &str| {
+        ["Hint: ", "Warning: ", "Error: "]
+            .iter()
+            .any(|it| line.starts_with(it))
+    };
     stderr
         .split_inclusive('\n')
         .filter(|line| !is_hint(line))

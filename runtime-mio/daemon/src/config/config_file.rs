@@ -554,10 +554,26 @@ mod tests {
             ("event-handler", "event_handlers"),
             ("join", "start_join"),
             ("snapshot", "snapshot_path"),
-            ("probe_interval", "gossip.probe_interval"),
         ] {
             let hint = format!("1: unknown key \"{key}\" (did you mean \"{meant}\"?)");
             assert_eq!(hints(format!("{{\"{key}\": 1}}").as_bytes()), [hint]);
+        }
+    }
+
+    #[test]
+    fn a_misplaced_key_is_told_where_it_belongs() {
+        let outside = r#"it belongs at the top level: move it out of "gossip""#;
+        let inside = r#"it belongs in the object "gossip": "gossip": { "probe_interval": ... }"#;
+        for (text, key, place) in [
+            (r#"{"gossip": {"KEY": "1h"}}"#, "reconnect_timeout", outside),
+            (r#"{"gossip": {"KEY": "1h"}}"#, "Retry_Interval", outside),
+            (r#"{"gossip": {"KEY": {}}}"#, "mdns", outside),
+            (r#"{"KEY": "1s"}"#, "probe_interval", inside),
+            (r#"{"KEY": "1s"}"#, "gossip.probe_interval", inside),
+            (r#"{"mdns": {"KEY": "1s"}}"#, "probe_interval", inside),
+        ] {
+            let hint = format!("1: unknown key \"{key}\" ({place})");
+            assert_eq!(hints(text.replace("KEY", key).as_bytes()), [hint]);
         }
     }
 

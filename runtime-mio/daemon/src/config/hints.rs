@@ -90,10 +90,7 @@ fn of_entry(
     let has_key =
         |setting: &Setting| setting.object() == object && setting.name().eq_ignore_ascii_case(key);
     let Some(setting) = Setting::all().find(has_key) else {
-        let hint = match meant(object, key) {
-            Some(key) => format!(" (did you mean \"{key}\"?)"),
-            None => String::new(),
-        };
+        let hint = for_unknown_key(object, key).map_or_else(String::new, |it| format!(" ({it})"));
         return vec![file.note(entry.line, format!("unknown key \"{key}\"{hint}"))];
     };
     if let Some(used) = used_spelling(&setting, siblings)
@@ -153,26 +150,41 @@ fn used_spelling<'e, 't>(setting: &Setting, entries: &'e [Entry<'t>]) -> Option<
     })
 }
 
-/// Returns the key that was probably meant: the key for a flag of that name (`start_join` for
-/// `join`), a similarly spelled key, or a key that belongs in another object.
-fn meant(object: &str, key: &str) -> Option<String> {
+/// Says what was probably meant by an unknown key of `object`: the key for a flag of that name
+/// (`start_join` for `join`), the same key in another object, or a similarly spelled key.
+fn for_unknown_key(object: &str, key: &str) -> Option<String> {
+    let suggest = |name: &str| format!("did you mean \"{name}\"?");
     let wrong = key.to_ascii_lowercase().replace('-', "_");
     let in_object = Vec::from_iter(Setting::all().filter(|setting| setting.object() == object));
     for setting in &in_object {
         let flag = setting.flag_name().replace('-', "_");
-        if flag == wrong || flag == format!("{object}_{wrong}") {
-            return Some(setting.name().to_owned());
+        if flag == wrong || flag == format!("{object}_{wrong}") || setting.name() == wrong {
+            return Some(suggest(setting.name()));
         }
+    }
+    if let Some(place) = right_place(object, &wrong) {
+        return Some(place);
     }
     let mut known = Vec::from_iter(in_object.iter().map(Setting::name));
     if object.is_empty() {
         known.extend(OBJECTS);
     }
-    if let Some(similar) = nearest(&wrong, known) {
-        return Some(similar.to_owned());
+    nearest(&wrong, known).map(suggest)
+}
+
+/// Says where a key belongs that is valid, but not in `object`. It may be a path such as
+/// `gossip.probe_interval`, as the manual writes it.
+fn right_place(object: &str, key: &str) -> Option<String> {
+    let top_level = || format!("it belongs at the top level: move it out of \"{object}\"");
+    if OBJECTS.contains(&key) && !object.is_empty() {
+        return Some(top_level());
     }
-    let elsewhere = Setting::all().find(|setting| setting.name() == wrong)?;
-    Some(elsewhere.path())
+    let setting = Setting::all().find(|it| it.name() == key || it.path() == key)?;
+    let name = setting.name();
+    Some(match setting.object() {
+        "" => top_level(),
+        home => format!("it belongs in the object \"{home}\": \"{home}\": {{ \"{name}\": ... }}"),
+    })
 }
 
 /// Returns an example of a valid value if the `written` one is invalid.

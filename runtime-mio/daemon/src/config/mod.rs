@@ -8,8 +8,9 @@
 //! | Merging all sources into [`Settings`] | `load.rs`, `merge.rs` |
 //! | Parsing each value into [`CheckedSettings`] | `parse.rs`, `checked.rs` |
 //! | Checking them against the host | `plan.rs`, `interfaces.rs`, `token.rs` |
-//! | The files with tags and keys | `state_files.rs` |
+//! | The files with tags and keys | `state_files.rs`, `fingerprints.rs` |
 //! | The options of the start, and those of each reload | `options.rs`, `start.rs`, `banner.rs`, `reloader.rs` |
+//! | The messages of a start that has no log yet | `start_log.rs` |
 //! | What `serf agent -check` adds | `host.rs` |
 //! | The checks that need no host, for the simulator | `elsewhere.rs` |
 //! | Errors, how to fix them, and "did you mean" | `refusal.rs`, `remedies.rs`, `nearest.rs` |
@@ -31,6 +32,7 @@ mod command_line;
 pub mod config_file;
 mod distinct_files;
 mod elsewhere;
+pub mod fingerprints;
 pub mod hints;
 mod host;
 mod ignored;
@@ -46,6 +48,7 @@ mod refusal;
 mod reloader;
 mod remedies;
 mod start;
+mod start_log;
 pub mod state_files;
 mod table;
 #[cfg(test)]
@@ -67,6 +70,7 @@ pub use refusal::{Refusal, port_in_use};
 pub use reloader::without_secrets;
 pub use remedies::target_problem;
 pub use start::start_options;
+pub use start_log::StartLog;
 pub use state_files::StateFiles;
 pub use table::{Mark, OBJECTS, Setting};
 pub use token::TokenFile;

@@ -1,12 +1,15 @@
 //! Start options and reloadable settings of the daemon.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use villein::internal::log::outlet::Sink;
 use villein_core::log::Level;
 use villein_core::types::Tags;
 
 use crate::config::CheckedSettings;
+use crate::config::fingerprints::Fingerprints;
 use crate::log::syslog::Syslog;
 use crate::mdns::MdnsOptions;
 
@@ -36,6 +39,10 @@ pub struct DaemonOptions {
     /// Set to handle the signals of the process, and to report the state to systemd. At most one
     /// agent per process may set this.
     pub signals: bool,
+    /// Set by a SIGHUP during the start. The agent then reloads as soon as it runs.
+    pub early_hangup: Arc<AtomicBool>,
+    /// The content of the keyring file and the tags file at the start.
+    pub state_files: Fingerprints,
     /// Reads the configuration again on SIGHUP. `None` if there is no configuration to read.
     pub reload: Option<Reloader>,
     /// Output for the measurements that SIGUSR1 requests, normally standard error.
@@ -55,6 +62,8 @@ impl DaemonOptions {
             first_log_lines: Vec::new(),
             banner: String::new(),
             signals: false,
+            early_hangup: Arc::default(),
+            state_files: Fingerprints::new(),
             reload: None,
             dump: Box::new(io::stderr()),
             syslog: None,
@@ -86,6 +95,10 @@ pub type Reloader = Box<dyn FnMut() -> Result<Reload, Vec<String>> + Send>;
 pub struct Reload {
     /// Warnings about the configuration.
     pub warnings: Vec<String>,
+    /// Errors about single settings, which keep their old values.
+    pub errors: Vec<String>,
+    /// The content of the keyring file and the tags file, which a reload does not apply.
+    pub state_files: Fingerprints,
     /// The new log level, or the error message for an invalid one. The old level then stays in
     /// effect.
     pub log_level: Result<Level, String>,

@@ -1,5 +1,6 @@
 //! Loads the configuration again, and finds what has changed.
 
+use std::ffi::OsString;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
 use std::sync::mpsc;
@@ -9,15 +10,18 @@ use villein::internal::driver::options::StartError as DriverError;
 use villein_core::keyring;
 
 use super::command_line::CommandLine;
+use super::fingerprints::Fingerprints;
 use super::host::{check_host, check_node};
 use super::load::AgentConfig;
 use super::plan::{check_serf, check_tags, plan};
 use super::refusal::Refusal;
-use super::state_files::TAGS_TWICE;
+use super::state_files::{StateFiles, TAGS_TWICE};
 use super::{Mark, Setting, Settings, Slot};
 use crate::config::options::{Reload, Reloader};
 use crate::error::StartError;
 use crate::limits::START_CHECK_MAX;
+
+const NEXT_START_FAILS: &str = "The next start would fail: ";
 
 /// Returns a copy of the settings that may stay in memory, because it has no keys and tokens.
 pub fn without_secrets(settings: &Settings) -> Settings {
@@ -84,8 +88,10 @@ pub(super) fn reloader(
         if !waiting.is_empty() {
             warnings.extend(warning_of_next_start(config.clone()));
         }
+        let state_files = read_state_files(settings, &started, &mut warnings);
+        let mut errors = Vec::new();
         if has_tags_file && !settings.tags.is_empty() {
-            warnings.push(format!("Failed to update tags: {TAGS_TWICE}"));
+            errors.push(format!("Failed to update tags: {TAGS_TWICE}"));
         }
         // A value that is refused must not be listed as changed.
         let log_level = match config.invalid.check(&["log_level"]) {
@@ -114,10 +120,61 @@ pub(super) fn reloader(
             log_level,
             settings: config.checked,
             warnings,
+            errors,
+            state_files,
             tags,
             changed,
         })
     })
+}
+
+/// Reads the keyring file and the tags file that both this start and the next one use. Adds a warning
+/// for a file that would make the next start fail.
+fn read_state_files(
+    settings: &Settings,
+    started: &Settings,
+    warnings: &mut Vec<String>,
+) -> Fingerprints {
+    let kept = |path: &OsString, at_start: &OsString| {
+        let is_readable_again = path == at_start && !is_stream(path.as_ref());
+        if is_readable_again {
+            path.clone()
+        } else {
+            OsString::new()
+        }
+    };
+    // Each is read by itself, so that an error in one does not hide an edit of the other.
+    let keyring = Settings {
+        keyring_file: kept(&settings.keyring_file, &started.keyring_file),
+        ..Settings::default()
+    };
+    let tags = Settings {
+        tags_file: kept(&settings.tags_file, &started.tags_file),
+        ..Settings::default()
+    };
+    let mut fingerprints = Fingerprints::new();
+    for settings in [keyring, tags] {
+        match StateFiles::read(&settings) {
+            Ok(stored) => fingerprints.extend(stored.fingerprints()),
+            Err(refusal) => {
+                let warning = format!("{NEXT_START_FAILS}{refusal}");
+                // The checks of the next start may have found it already.
+                if !warnings.iter().any(|it| it.starts_with(&warning)) {
+                    warnings.push(warning);
+                }
+            }
+        }
+    }
+    fingerprints
+}
+
+/// Returns `true` for a file such as a pipe. Reading it would block, or take its content from the next
+/// start.
+fn is_stream(path: &Path) -> bool {
+    path != "/dev/null"
+        && path
+            .metadata()
+            .is_ok_and(|it| !it.is_file() && !it.is_dir())
 }
 
 /// Returns a warning unless the next start would succeed. The checks look up names, and a name server
@@ -133,7 +190,7 @@ fn warning_of_next_start(mut config: AgentConfig) -> Option<String> {
     match receiver.recv_timeout(START_CHECK_MAX) {
         Ok(result) => result
             .err()
-            .map(|problem| format!("The next start would fail: {problem}")),
+            .map(|problem| format!("{NEXT_START_FAILS}{problem}")),
         Err(_) => {
             Some("The next start was not checked in time: run 'serf agent -check' first".into())
         }
@@ -143,13 +200,6 @@ fn warning_of_next_start(mut config: AgentConfig) -> Option<String> {
 /// Makes the checks of `serf agent -check`.
 fn check_next_start(config: &mut AgentConfig) -> Result<(), Refusal> {
     let settings = &mut config.settings;
-    // Reading a pipe would block, or take its content from the next start.
-    let is_stream = |path: &Path| {
-        path != "/dev/null"
-            && path
-                .metadata()
-                .is_ok_and(|it| !it.is_file() && !it.is_dir())
-    };
     for path in [&mut settings.keyring_file, &mut settings.tags_file] {
         if is_stream(path.as_ref()) {
             path.clear();
@@ -203,7 +253,7 @@ mod tests {
     }
 
     /// Starts with the first file and reloads each of the others. Returns the changed settings and
-    /// the warnings of each reload.
+    /// the warnings and errors of each reload.
     fn reloads(files: &[&str], kept_tags: Option<Tags>) -> Vec<(String, Vec<String>)> {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.json");
@@ -215,10 +265,9 @@ mod tests {
         let mut reload = reloader(words, &started, has_tags_file);
         let reloaded = files[1..].iter().map(|file| {
             std::fs::write(&path, file).unwrap();
-            let Reload {
-                changed, warnings, ..
-            } = reload().unwrap();
-            (changed.join(" "), warnings)
+            let reload = reload().unwrap();
+            let problems = [reload.warnings, reload.errors].concat();
+            (reload.changed.join(" "), problems)
         });
         reloaded.collect()
     }

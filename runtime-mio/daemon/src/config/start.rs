@@ -27,6 +27,7 @@ pub fn start_options(
     command_line: CommandLine,
 ) -> Options {
     let mut node = node_config(&config, &plan);
+    let state_files = stored.fingerprints();
     node.keys = stored.keys;
     let reload = reloader(command_line, &config.with_commands(), stored.tags.is_some());
     let mut settings = config.checked;
@@ -57,6 +58,7 @@ pub fn start_options(
         first_log_lines: stored.lines,
         banner,
         signals: true,
+        state_files,
         reload: Some(reload),
         syslog: plan.syslog,
         ..DaemonOptions::new(settings)

@@ -12,6 +12,7 @@ use villein_core::keyring::{Key, decode_base64};
 use villein_core::log::Level;
 use villein_core::types::Tags;
 
+use super::fingerprints::{Fingerprint, Fingerprints, StateFile};
 use super::refusal::Refusal;
 use super::remedies;
 use crate::config::Settings;
@@ -42,6 +43,18 @@ impl StateFiles {
             stored.read_keyring_file(settings).map_err(failed)?;
         }
         Ok(stored)
+    }
+
+    /// Returns the fingerprints of the files that were read.
+    pub(super) fn fingerprints(&self) -> Fingerprints {
+        let mut fingerprints = Fingerprints::new();
+        if !self.keys.is_empty() {
+            fingerprints.insert(StateFile::Keyring, Fingerprint::of_keys(&self.keys));
+        }
+        if let Some(tags) = &self.tags {
+            fingerprints.insert(StateFile::Tags, Fingerprint::of_tags(tags));
+        }
+        fingerprints
     }
 
     fn read_tags_file(&mut self, settings: &Settings) -> Result<(), Refusal> {

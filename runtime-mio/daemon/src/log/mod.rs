@@ -6,7 +6,7 @@
 mod json;
 pub(crate) mod syslog;
 
-use villein::internal::log::format::{Entry, Format, Plain};
+use villein::internal::log::format::{Entry, Format, Plain, bare_lines};
 use villein::internal::os::clock::Clock;
 use villein_core::log::Level;
 
@@ -21,6 +21,7 @@ pub enum LogFormat {
 }
 
 /// The form of the daemon's standard output.
+#[derive(Default)]
 pub(crate) struct OutputFormat {
     pub(crate) format: LogFormat,
     /// Set to begin each log line with its priority, such as `<4>`, which systemd's journal removes
@@ -41,20 +42,19 @@ impl Format for OutputFormat {
         }
     }
 
-    fn message(&self, text: &str) -> String {
-        if self.format == LogFormat::Text {
-            return Plain.message(text);
+    fn message(&self, level: Level, text: &str) -> String {
+        let output = match self.format {
+            LogFormat::Text => Plain.message(level, text),
+            LogFormat::Json => bare_lines(text)
+                .map(|line| json::line(Clock::wall(), level, line, None))
+                .collect(),
+        };
+        // The journal takes a line without a priority for information.
+        if self.has_priorities && level > Level::Info {
+            with_priority(level, &output)
+        } else {
+            output
         }
-        let now = Clock::wall();
-        let mut output = String::new();
-        for line in text.lines() {
-            // Arrows, indents and empty lines only arrange the text for a terminal.
-            let line = line.trim_start_matches("==>").trim();
-            if !line.is_empty() {
-                output += &json::line(now, Level::Info, line, None);
-            }
-        }
-        output
     }
 }
 

@@ -67,6 +67,11 @@ impl Metrics {
         self.telemetry.gauge(now, name, to_float(value as u64));
     }
 
+    /// Records whether the last reload has failed.
+    pub(crate) const fn set_reload_failed(&mut self, has_failed: bool) {
+        self.telemetry.has_reload_failed = has_failed;
+    }
+
     /// Records what the core measured while it handled the last input.
     pub(crate) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
         use Metric::{Counter, Sample};

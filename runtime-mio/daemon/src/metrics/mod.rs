@@ -80,6 +80,7 @@ pub(crate) struct Telemetry {
     total: Option<Interval>,
     /// Set if Prometheus wants a metric for each member.
     pub(crate) lists_members: bool,
+    has_reload_failed: bool,
     sinks: Option<Sinks>,
     /// The host name, for the names of gauges.
     host: String,
@@ -102,6 +103,7 @@ impl Telemetry {
                 Some(Interval::total())
             },
             lists_members: settings.metrics_members,
+            has_reload_failed: false,
             sinks: Sinks::start(settings),
             host: gethostname::gethostname().to_string_lossy().into_owned(),
             origin: 0,
@@ -278,6 +280,8 @@ impl Telemetry {
                 self.gauge(now, name, value);
             }
         }
+        let has_succeeded = u8::from(!self.has_reload_failed);
+        self.gauge(now, "agent.reload.successful", has_succeeded.into());
         let stats = node.stats();
         self.gauge(now, "memberlist.health.score", stats.health_score.into());
         let live = stats.members - stats.failed - stats.left;

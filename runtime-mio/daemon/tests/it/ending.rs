@@ -8,6 +8,7 @@ use villein::internal::driver::options::Exit;
 use villein_core::config::RetryJoin;
 use villein_core::log::Level;
 use villein_core::types::JoinTarget;
+use villein_daemon::config::fingerprints::Fingerprints;
 use villein_daemon::sys::Signal;
 use villein_daemon::{CheckedSettings, Daemon, Reload};
 use villein_testing::{Folder, Output};
@@ -253,6 +254,8 @@ fn a_hangup_takes_over_what_can_change_and_says_what_cannot() {
     let mut reloads = vec![
         Err(vec!["Error decoding 'x.json': EOF".to_owned()]),
         Ok(Reload {
+            errors: Vec::new(),
+            state_files: Fingerprints::new(),
             changed: Vec::new(),
             warnings: vec!["Deprecation warning: 'Role' has been replaced with 'Tags'".to_owned()],
             log_level: Err(
@@ -263,6 +266,8 @@ fn a_hangup_takes_over_what_can_change_and_says_what_cannot() {
             settings: CheckedSettings::default(),
         }),
         Ok(Reload {
+            errors: Vec::new(),
+            state_files: Fingerprints::new(),
             changed: Vec::new(),
             warnings: vec!["read again".to_owned()],
             log_level: Ok(Level::Err),

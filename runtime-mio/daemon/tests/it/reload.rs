@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use villein::internal::driver::options::Exit;
 use villein_core::log::Level;
+use villein_daemon::config::fingerprints::Fingerprints;
 use villein_daemon::sys::Signal;
 use villein_daemon::{CheckedSettings, EventScript, Reload};
 use villein_testing::{Folder, PATIENCE};
@@ -23,6 +24,8 @@ fn an_agent_goes_on_while_its_configuration_cannot_be_read() {
             answers.recv_timeout(PATIENCE).expect("the disk answers");
             let warnings = vec![format!("read {number}")];
             Ok(Reload {
+                errors: Vec::new(),
+                state_files: Fingerprints::new(),
                 changed: Vec::new(),
                 warnings,
                 log_level: Ok(Level::Info),

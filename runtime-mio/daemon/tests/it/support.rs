@@ -10,6 +10,7 @@ use villein_core::Config;
 use villein_core::config::Profile;
 use villein_core::log::Level;
 use villein_core::types::JoinTarget;
+use villein_daemon::config::fingerprints::Fingerprints;
 use villein_daemon::sys::Signal;
 use villein_daemon::{
     CheckedSettings, Daemon, DaemonOptions, EventScript, Options, Reload, SignalSender, StartError,
@@ -54,6 +55,8 @@ pub(crate) fn with_handlers(options: &mut Options, scripts: &[&str]) {
 /// Returns the result of a successful reload.
 pub(crate) fn reloaded(settings: CheckedSettings) -> Result<Reload, Vec<String>> {
     Ok(Reload {
+        errors: Vec::new(),
+        state_files: Fingerprints::new(),
         changed: Vec::new(),
         warnings: vec!["read again".to_owned()],
         log_level: Ok(Level::Debug),

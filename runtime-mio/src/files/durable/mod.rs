@@ -9,6 +9,7 @@
 //! incomplete.
 
 mod copy;
+mod output;
 mod real;
 
 use std::ffi::OsString;
@@ -20,6 +21,7 @@ use crate::os::errors::os_error;
 use crate::os::sys::files::{is_pinned, link_loop};
 
 pub use self::copy::write_like;
+pub use self::output::{OutputFile, write_output};
 pub(crate) use self::real::RealDisk;
 
 /// The file operations that durable writes need. [`RealDisk`] performs them; the tests have a disk

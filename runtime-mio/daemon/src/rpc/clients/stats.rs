@@ -20,7 +20,12 @@ use crate::rpc_protocol::{Pairs, Stats};
 const SHOWN_MAX: usize = 5;
 
 /// Returns all sections of the statistics.
-pub(crate) fn sections(node: &Node, scripts: &[EventScript], load: &Load<'_>) -> Stats {
+pub(crate) fn sections(
+    node: &Node,
+    scripts: &[EventScript],
+    load: &Load<'_>,
+    has_reload_failed: bool,
+) -> Stats {
     let stats = node.stats();
     let config = node.config();
     let mut sections: Stats = vec![
@@ -41,6 +46,10 @@ pub(crate) fn sections(node: &Node, scripts: &[EventScript], load: &Load<'_>) ->
         ("pauses", pauses(node)),
         ("catching_up", catching_up(node)),
         ("troubles", troubles(node)),
+        (
+            "reload",
+            pairs(has_reload_failed.then_some(("failed", "true"))),
+        ),
         ("running_handlers", running_handlers(load)),
         ("failed_handlers", pairs(load.failed.clone())),
     ] {

@@ -42,7 +42,7 @@ impl Signals {
     }
 
     /// Installs the handlers for SIGINT, SIGTERM and SIGHUP. Until then these signals end the
-    /// process.
+    /// process, apart from SIGHUP after [`catch_hangup`].
     pub(crate) fn listen_to_all(&self) -> io::Result<()> {
         [SIGINT, SIGTERM, SIGHUP]
             .into_iter()
@@ -53,6 +53,14 @@ impl Signals {
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Signal> {
         self.0.pending().filter_map(signal_of)
     }
+}
+
+/// Keeps SIGHUP from ending the process. Returns a flag that it sets instead.
+pub fn catch_hangup() -> Arc<AtomicBool> {
+    let has_come = Arc::default();
+    // This fails only for a signal that cannot be caught.
+    _ = flag::register(SIGHUP, Arc::clone(&has_come));
+    has_come
 }
 
 fn signal_of(number: i32) -> Option<Signal> {

@@ -10,7 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 
 pub use process::{detach, shell_assignment, shell_variable};
-pub use signals::{die_of_broken_pipe, ignores_hangup, on_signal};
+pub use signals::{catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal};
 use socket2::Socket;
 
 /// Whether services usually run under systemd.

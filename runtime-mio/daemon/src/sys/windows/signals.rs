@@ -5,6 +5,7 @@
 //! after about 5 s. Tokio's handler never returns, which leaves that time for an orderly exit.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::task::{Context, Poll};
 use std::{future, io, thread};
@@ -89,6 +90,11 @@ pub fn on_signal(
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let wait = move || runtime.block_on(forever);
     thread::Builder::new().spawn(wait).map(drop)
+}
+
+/// Returns a flag that is never set, because there is no SIGHUP.
+pub fn catch_hangup() -> Arc<AtomicBool> {
+    Arc::default()
 }
 
 /// Returns `false`, because there is no SIGHUP.

@@ -60,6 +60,11 @@ pub fn is_public(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0)
 }
 
+/// Returns `true` if a file has further names, which a rename would separate from it.
+pub(crate) fn has_hard_links(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.nlink() > 1)
+}
+
 /// Creates a file for appending. Fails if it exists.
 pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     OpenOptions::new()

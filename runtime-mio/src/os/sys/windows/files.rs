@@ -34,6 +34,11 @@ pub const fn is_public(_path: &Path) -> bool {
     false
 }
 
+/// Returns `false`, because the standard library does not tell.
+pub(crate) const fn has_hard_links(_path: &Path) -> bool {
+    false
+}
+
 // A Windows handle in append mode cannot truncate. So the next three functions use an ordinary
 // handle, and keep its position at the end of the file.
 
