@@ -1,9 +1,14 @@
 //! The program `sim`.
 
+// These macros panic if the output cannot be written.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
+
+use crate::commands::console;
 
 mod commands;
 
@@ -72,9 +77,18 @@ fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
 }
 
 fn main() -> ExitCode {
-    let args = Args::try_parse()
-        .unwrap_or_else(|error| explain_single_dash(&error).unwrap_or(error).exit());
-    let result = match args.command {
+    console::conclude(match Args::try_parse() {
+        Ok(args) => execute(args.command),
+        Err(error) if error.use_stderr() => explain_single_dash(&error).unwrap_or(error).exit(),
+        Err(help) => {
+            _ = console::attempt(|| help.print());
+            ExitCode::SUCCESS
+        }
+    })
+}
+
+fn execute(command: Command) -> ExitCode {
+    let result = match command {
         Command::Init(init) => init.execute(),
         Command::Run(run) => run.execute(),
         Command::Serve(serve) => serve.execute(),
@@ -88,9 +102,8 @@ fn main() -> ExitCode {
         Command::Completion(completion) => Ok(completion.execute(Args::command())),
         Command::Scenario => Ok(commands::scenario::execute()),
     };
-    // Every command has the exit code 2 for bad usage.
     result.unwrap_or_else(|error| {
-        eprint!("{}", villein_sim::escaped_lines(error.lines()));
-        ExitCode::from(2)
+        console::complain(villein_sim::escaped_lines(error.lines()));
+        ExitCode::from(console::ERROR)
     })
 }

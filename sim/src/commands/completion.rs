@@ -5,6 +5,8 @@ use std::process::ExitCode;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
+use super::console;
+
 /// Wraps the generated function, which offers flags and placeholders where a file belongs. Without any
 /// word, bash offers files itself, and also quotes them and descends into directories.
 const BASH_FILES: &str = r#"
@@ -38,9 +40,9 @@ impl Completion {
         // clap_complete would panic if it wrote to a closed pipe.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut sim, "sim", &mut script);
-        super::print(&String::from_utf8_lossy(&script));
+        console::print(&String::from_utf8_lossy(&script));
         if self.shell == Shell::Bash {
-            super::print(BASH_FILES);
+            console::print(BASH_FILES);
         }
         ExitCode::SUCCESS
     }

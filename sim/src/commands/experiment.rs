@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::builder::PossibleValuesParser;
 
+use super::console;
 use super::progress::Progress;
 use villein_sim::measure::experiment::{
     Band, Figures, Model, PARTS, Part, Plan, ROWS, RecoveryPlan, ResultStore, Row, SIZES, SwimPlan,
@@ -195,7 +196,7 @@ impl Why {
             } else {
                 why::scenario(seed)
             };
-            super::print(&scenario);
+            console::print(&scenario);
             return ExitCode::SUCCESS;
         }
         let seeds = self.seeds.start.into()..self.seeds.end.into();
@@ -224,9 +225,9 @@ fn print_tables(
     let progress = Progress::new(runs, what);
     let tables = measure(&stop, &|done| progress.reach(done));
     progress.finish();
-    super::print(&tables);
+    console::print(&tables);
     if stop.load(Ordering::Relaxed) {
-        eprintln!("interrupted: the tables contain the {what} so far");
+        console::complain_line(format!("interrupted: the tables contain the {what} so far"));
     }
     ExitCode::SUCCESS
 }
@@ -270,10 +271,12 @@ impl Lifeguard {
                 "nothing was measured: {name} has no run of {names} with --repetitions {start}..{end} --model {model}"
             ));
         }
-        super::print(&format!("model of the anomaly: {model}\n\n{}", text(&rows)));
+        console::print(&format!("model of the anomaly: {model}\n\n{}", text(&rows)));
         let bands = acceptance(&rows);
         if bands.is_empty() {
-            eprintln!("no results were checked: the reference has no range for these runs");
+            console::complain_line(
+                "no results were checked: the reference has no range for these runs",
+            );
         }
         Ok(super::exit_code(bands.iter().all(Band::is_met)))
     }
@@ -305,7 +308,7 @@ impl Lifeguard {
         })?;
         progress.finish();
         if stop.load(Ordering::Relaxed) {
-            eprintln!("interrupted; the same command continues");
+            console::complain_line("interrupted; the same command continues");
         }
         Ok(())
     }

@@ -1,23 +1,27 @@
 //! `sim run --junit`: writes the results in the XML format that CI systems display.
 
-use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use quick_xml::Writer;
 use quick_xml::events::{BytesDecl, BytesText, Event};
+use villein::internal::files::durable::OutputFile;
 use villein_sim::escaped;
 
 use super::file_result::{FileResult, Status};
 
-/// The file of a report. It is emptied before the run, so that no old result can pass for a new one.
+const UNFINISHED: &str = "sim has ended before it wrote its results";
+
+/// The file of a report. It reports an error during the run, so that no old result can pass for a new
+/// one if `sim` is killed.
 pub(super) struct JunitFile<'a> {
     path: &'a Path,
-    file: File,
+    file: OutputFile,
 }
 
 impl<'a> JunitFile<'a> {
-    pub(super) fn create(path: &'a Path) -> Result<Self, String> {
+    /// Checks the file, and replaces an old report by one with an error for `scenario`.
+    pub(super) fn create(path: &'a Path, scenario: &Path) -> Result<Self, String> {
         // With `--junit tests/*`, the value is one of the user's files.
         let extension = path.extension().unwrap_or_default();
         if ["toml", "snap", "json"]
@@ -30,20 +34,26 @@ impl<'a> JunitFile<'a> {
             ));
         }
         let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        match directory.and_then(|()| File::create(path)) {
-            Ok(file) => Ok(Self { path, file }),
-            Err(error) => Err(super::unwritable(path, &error)),
+        let file = directory.and_then(|()| OutputFile::check(path));
+        let file = file.map_err(|error| super::unwritable(path, &error))?;
+        let junit = Self { path, file };
+        if !junit.file.is_stream() {
+            let unfinished = FileResult::default().with_error(UNFINISHED.to_owned());
+            junit.write(&[scenario.to_owned()], &[unfinished], "")?;
         }
+        Ok(junit)
     }
 
     /// Writes a test case for each file. `changes` precedes the report of each failure.
     pub(super) fn write(
-        self,
+        &self,
         files: &[PathBuf],
         results: &[FileResult],
         changes: &str,
     ) -> Result<(), String> {
-        write_suite(BufWriter::new(self.file), files, results, changes)
+        let mut xml = Vec::new();
+        write_suite(&mut xml, files, results, changes)
+            .and_then(|()| self.file.write(&xml))
             .map_err(|error| super::unwritable(self.path, &error))
     }
 }
@@ -81,8 +91,7 @@ fn write_suite(
             })?;
             Ok(())
         })?;
-    writeln!(xml.get_mut())?;
-    xml.get_mut().flush()
+    writeln!(xml.get_mut())
 }
 
 fn write_case(

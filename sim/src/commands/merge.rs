@@ -13,6 +13,7 @@ use villein_sim::search::line;
 use villein_sim::search::merge::{Gap, Merger};
 use villein_sim::search::sweep::{keep, play};
 
+use super::console;
 use super::sweep::{command, failure_text, seeds, totals_text};
 use crate::Format;
 
@@ -52,19 +53,19 @@ impl Merge {
         let failures = self.keep_failures(&merger, &origin.build)?;
         if self.format == Format::Json {
             for played in merger.played() {
-                super::print(&format!("{}\n", line::write(played, &origin)));
+                console::print(&format!("{}\n", line::write(played, &origin)));
             }
             let mut last = tally.json();
             if !gaps.is_empty() {
                 let gap = |gap: &Gap| json!({ "seeds": gap.count, "command": remedy(gap) });
                 last["missing"] = gaps.iter().map(gap).collect();
             }
-            super::print(&format!("{last}\n"));
-            eprint!("{}", gaps_text(&gaps, &origin.seeds));
+            console::print(&format!("{last}\n"));
+            console::complain(gaps_text(&gaps, &origin.seeds));
         } else {
             let totals = totals_text(&tally, None);
             let gaps = gaps_text(&gaps, &origin.seeds);
-            super::print(&format!("{totals}{failures}{gaps}"));
+            console::print(&format!("{totals}{failures}{gaps}"));
         }
         Ok(match tally.failed.is_empty() {
             true if !gaps.is_empty() => ExitCode::from(2),
@@ -86,7 +87,7 @@ impl Merge {
                     merger.read(&path.display().to_string(), BufReader::new(file))?
                 };
                 for warning in warnings {
-                    eprintln!("warning: {warning}");
+                    console::complain_line(format!("warning: {warning}"));
                 }
             }
         }
@@ -108,9 +109,9 @@ impl Merge {
                 })?;
                 text += &failure_text(seed, failure, &self.out);
             } else {
-                eprintln!(
+                console::complain_line(format!(
                     "warning: seed {seed}: scenario not written, because this build runs it differently. Merge with the sim that ran it ({build})"
-                );
+                ));
                 text += &format!("seed {seed}: {failure}\n");
             }
         }

@@ -1,19 +1,24 @@
 //! The subcommands of the `sim` binary, and what they share. The doc comments of their option
 //! structs are the text of `--help`.
 
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use villein::internal::files::durable::write_output;
+use villein::internal::os::clock::Clock;
+use villein_core::Time;
 use villein_daemon::sys::{Signal, on_signal};
 use villein_sim::scenario::Scenario;
 
 pub(crate) mod completion;
+pub(crate) mod console;
 pub(crate) mod experiment;
 mod file_result;
 pub(crate) mod init;
@@ -35,13 +40,27 @@ pub(crate) mod sweep;
 pub(crate) mod tune;
 mod turns;
 
-/// Returns a flag that Ctrl-C sets. If the signal handler cannot be installed, Ctrl-C ends the
-/// program as usual.
+/// The exit code after a second Ctrl-C, which a shell also shows for SIGINT.
+const INTERRUPTED: i32 = 130;
+/// Signals within this time count as one, because `timeout` sends each twice.
+const SAME_INTERRUPT: Duration = Duration::from_millis(100);
+
+/// Returns a flag that Ctrl-C sets. A second Ctrl-C ends the program, because a seed can take long. If
+/// the signal handler cannot be installed, the first one does.
 fn interrupted() -> Arc<AtomicBool> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
-    let _ = on_signal(&[Signal::Interrupt], move |_| {
-        flag.store(true, Ordering::SeqCst)
+    let mut since_first = None::<Clock>;
+    let _ = on_signal(&[Signal::Interrupt], move |_| match &since_first {
+        None => {
+            since_first = Some(Clock::start());
+            flag.store(true, Ordering::SeqCst);
+            console::complain_line(
+                "finishing the runs in progress; press Ctrl-C again to stop at once",
+            );
+        }
+        Some(clock) if clock.now().since(Time::ZERO) < SAME_INTERRUPT => {}
+        Some(_) => std::process::exit(INTERRUPTED),
     });
     stop
 }
@@ -90,9 +109,10 @@ fn report_path() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
-/// Writes to stdout. Errors are ignored, because a reader may close the pipe early.
-fn print(text: &str) {
-    let _ = std::io::stdout().write_all(text.as_bytes());
+/// Writes a file that the user has asked for. A failure leaves the old content.
+fn write_file(path: &Path, text: &str) -> Result<(), String> {
+    write_output(path, text)
+        .map_err(|error| format!("{}: cannot be written: {error}", path.display()))
 }
 
 /// Returns the exit code 0 if everything has passed, and 1 otherwise.

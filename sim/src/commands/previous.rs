@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use villein_sim::scenario::{Change, Scenario, changes, check_deployable, replaced_configs};
 use villein_sim::{escaped, escaped_lines};
 
+use super::console;
 use super::file_result::{FileResult, Status};
 
 /// Refuses files that cannot be the deployed ones. The rollout would otherwise blame the edit for them.
@@ -41,8 +42,8 @@ pub(super) fn compare(
         configs.extend(replaced_configs(&path.to_string_lossy(), &text, settings));
     }
     if configs.is_empty() {
-        eprintln!(
-            "warning: --previous has no effect, because no scenario file has a [[node]] with previous = true"
+        console::complain_line(
+            "warning: --previous has no effect, because no scenario file has a [[node]] with previous = true",
         );
         return None;
     }

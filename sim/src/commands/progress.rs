@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::console;
+
 /// Interval between two progress lines if stderr is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(30);
 
@@ -42,13 +44,13 @@ impl Progress {
         let silent = self.elapsed() - *last_line;
         if self.bar.is_hidden() && silent >= LINE_EVERY {
             *last_line += silent;
-            eprintln!("{done} of {} {}", self.length, self.what);
+            console::complain_line(format!("{done} of {} {}", self.length, self.what));
         }
     }
 
     /// Prints a line without disturbing the bar.
     pub(crate) fn print(&self, text: &str) {
-        self.bar.suspend(|| eprintln!("{text}"));
+        self.bar.suspend(|| console::complain_line(text));
     }
 
     /// Returns the time since the command began.

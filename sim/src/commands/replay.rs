@@ -2,7 +2,7 @@
 //! that they show. The replay itself is in `replay/`.
 
 use std::cell::Cell;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use villein_sim::replay::listing::{Line, list};
 use villein_sim::replay::{Difference, End, Plan, Replayed, Segment, replay, segments};
 use villein_sim::{Seconds, printable, report};
 
+use super::console;
 use super::progress::Progress;
 use crate::Format;
 
@@ -93,7 +94,9 @@ impl Replay {
             return Err(other_build.to_string());
         }
         for process in skipped {
-            eprintln!("skipped   {process}. Pass its segments alone to list their inputs");
+            console::complain_line(format!(
+                "skipped   {process}. Pass its segments alone to list their inputs"
+            ));
         }
         let incident = Incident::new(&processes, self.from, self.to)?;
         let is_asked = self.paths.len() > 1 || self.from.or(self.to).is_some();
@@ -101,13 +104,13 @@ impl Replay {
             .as_ref()
             .filter(|incident| is_asked || !incident.is_empty())
         {
-            super::print(&match self.format {
+            console::print(&match self.format {
                 Format::Text => incident.text(),
                 Format::Json => incident.json(),
             });
         }
         for process in &processes {
-            super::print(&match self.format {
+            console::print(&match self.format {
                 Format::Text => self.text(process),
                 Format::Json => self.json(process),
             });
@@ -144,7 +147,7 @@ impl Replay {
                 json!({ "kind": "input", "t_ns": nanos(*since), "stimulus": input }),
             ),
         };
-        super::print(&match self.format {
+        console::print(&match self.format {
             Format::Text => format!("{text}\n"),
             Format::Json => format!("{json}\n"),
         });
@@ -154,21 +157,17 @@ impl Replay {
     fn write_files(&self, incident: Option<&Incident<'_>>) -> Result<(), String> {
         let incident =
             || incident.ok_or("the recordings have no input, so there is no incident to write");
-        let write = |path: &Path, text: &str| {
-            std::fs::write(path, text)
-                .map_err(|error| format!("{}: cannot be written: {error}", path.display()))
-        };
         if let Some(path) = &self.report {
             let words = Vec::from_iter(
                 std::env::args_os()
                     .skip(1)
                     .map(|word| word.to_string_lossy().into_owned()),
             );
-            write(
+            super::write_file(
                 path,
                 &incident()?.page(report::command(words.iter().map(String::as_str)))?,
             )?;
-            super::print(&match self.format {
+            console::print(&match self.format {
                 Format::Text => format!("report    {}\n", path.display()),
                 Format::Json => format!(
                     "{}\n",
@@ -182,7 +181,7 @@ impl Replay {
                 tried,
                 repeated,
             } = incident()?.rehearsal()?;
-            write(path, &text)?;
+            super::write_file(path, &text)?;
             let path = path.to_string_lossy();
             let result = match tried {
                 0 => "too long to try here; --from and --to select a shorter time".to_owned(),
@@ -190,7 +189,7 @@ impl Replay {
                     format!("{repeated} of {tried} seeds reproduce the reports of the real agents")
                 }
             };
-            super::print(&match self.format {
+            console::print(&match self.format {
                 Format::Text => format!("scenario  {path}: {result}\n"),
                 Format::Json => format!(
                     "{}\n",

@@ -2,10 +2,12 @@
 
 use std::process::ExitCode;
 
+use super::console;
+
 pub(crate) const REFERENCE: &str = include_str!("../../SCENARIOS.md");
 
 pub(crate) fn execute() -> ExitCode {
-    super::print(REFERENCE);
+    console::print(REFERENCE);
     ExitCode::SUCCESS
 }
 

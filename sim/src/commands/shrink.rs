@@ -7,6 +7,8 @@ use indicatif::ProgressBar;
 use villein_sim::scenario::Scenario;
 use villein_sim::search::shrink::{ShrinkError, shrink};
 
+use super::console;
+
 /// Reduce a failing scenario to the smallest one that fails in the same way.
 ///
 /// Removes steps, nodes and settings, and shortens the run, as long as the same invariant or
@@ -48,27 +50,26 @@ impl Shrink {
         });
         bar.finish_and_clear();
         match (shrunk, &self.out) {
-            (Ok(shrunk), None) => super::print(&shrunk),
+            (Ok(shrunk), None) => console::print(&shrunk),
             (Ok(shrunk), Some(path)) => {
-                std::fs::write(path, &shrunk)
-                    .map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
+                super::write_file(path, &shrunk)?;
                 let after = Scenario::parse(&path.display().to_string(), &shrunk);
                 let before = Scenario::parse_with(&file, &text, &settings);
                 if let (Ok(before), Ok(after)) = (before, after) {
-                    eprintln!(
+                    console::complain_line(format!(
                         "wrote {}: kept {} of {} nodes and {} of {} steps",
                         path.display(),
                         after.nodes.len(),
                         before.nodes.len(),
                         after.steps.len(),
                         before.steps.len()
-                    );
+                    ));
                 }
             }
             (Err(ShrinkError::Passes), _) => {
-                eprintln!(
+                console::complain_line(format!(
                     "{file}: the scenario does not fail with this seed, so there is nothing to shrink"
-                );
+                ));
                 return Ok(ExitCode::FAILURE);
             }
             (Err(ShrinkError::Scenario(error)), _) => return Err(error.to_string()),

@@ -11,6 +11,7 @@ use villein_sim::scenario::Scenario;
 use villein_sim::snapshots::{self, FailedRun, Taken};
 use villein_sim::{escaped, escaped_lines};
 
+use super::console;
 use super::file_result::FileResult;
 
 const FILE_BYTES_MAX: usize = 32 << 20;
@@ -43,7 +44,7 @@ pub(super) fn conclude(
         }
     };
     for warning in &taken[0].warnings {
-        eprintln!("{}", escaped(&format!("{}: {warning}", scenario.file)));
+        console::complain_line(escaped(&format!("{}: {warning}", scenario.file)));
     }
     match mode {
         Some(mode) => compare(mode, path, scenario, taken),
@@ -141,8 +142,7 @@ fn compare(
                 "{name}: would exceed the limit of {most} MiB: use expectations instead"
             ));
         }
-        std::fs::write(&file, &other.text)
-            .map_err(|error| format!("{name}: cannot be written: {error}"))?;
+        super::write_file(&file, &other.text)?;
         return passed("wrote");
     }
     Ok(difference(scenario, &name, stored.as_deref(), taken, other))

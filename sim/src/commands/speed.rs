@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use villein_sim::measure::speed::{json, measure, text};
 
+use super::console;
 use super::progress::Progress;
 use crate::Format;
 
@@ -41,7 +42,7 @@ impl Speed {
             speeds.push(speed.map_err(|error| error.to_string())?);
         }
         progress.finish();
-        super::print(&match self.format {
+        console::print(&match self.format {
             Format::Text => text(&speeds),
             Format::Json => json(&speeds),
         });

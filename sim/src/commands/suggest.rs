@@ -9,6 +9,7 @@ use villein_sim::scenario::Scenario;
 use villein_sim::search::suggest::{Suggestion, Survey, phases, usual_seeds};
 use villein_sim::{Seconds, escaped};
 
+use super::console;
 use super::notation;
 use super::progress::Progress;
 
@@ -63,8 +64,8 @@ pub(super) fn print(
         }
     }
     bar.finish();
-    super::print(&text);
-    let tell = |line: &str| eprintln!("{}", escaped(&format!("{}: {line}", scenario.file)));
+    console::print(&text);
+    let tell = |line: &str| console::complain_line(escaped(&format!("{}: {line}", scenario.file)));
     quiet.retain(|phase| scenario.steps.iter().any(|it| it.at == phase.start));
     for phase in quiet {
         let [step, next] = [phase.start, phase.end].map(|at| survey.title(at));

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use villein_sim::escaped;
 
+use super::console;
 use super::file_result::{FileResult, Status};
 
 /// Returns the files among `paths`, and the scenarios in the directories. A directory without any is
@@ -61,7 +62,7 @@ pub(super) fn warn_of_orphans(paths: &[PathBuf]) -> Result<(), String> {
                 file.display(),
                 file.with_extension("toml").display()
             );
-            eprintln!("{}", escaped(&warning));
+            console::complain_line(escaped(&warning));
         }
     }
     Ok(())

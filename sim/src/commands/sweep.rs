@@ -12,6 +12,7 @@ use villein_daemon::sys::on_signal;
 use villein_sim::search::line::{self, Origin};
 use villein_sim::search::sweep::{Plan, Played, Shard, Tally, sweep};
 
+use super::console;
 use super::progress::Progress;
 use crate::Format;
 
@@ -93,14 +94,17 @@ impl Sweep {
         );
         let swept = sweep(&plan, &stop, &|played: &Played, known: &Tally| {
             if let Some(origin) = &origin {
-                super::print(&format!("{}\n", line::write(played, origin)));
+                console::print(&format!("{}\n", line::write(played, origin)));
             }
             if let Some(failure) = &played.failure {
                 progress.print(&format!("seed {} failed: {failure}", played.seed));
             }
             progress.reach(known.played);
             let is_late = |limit| progress.elapsed() >= limit;
-            if self.fail_fast && played.failure.is_some() || self.time_limit.is_some_and(is_late) {
+            if self.fail_fast && played.failure.is_some()
+                || self.time_limit.is_some_and(is_late)
+                || console::loss().is_some()
+            {
                 stop.store(true, Ordering::Relaxed);
             }
         });
@@ -124,7 +128,7 @@ impl Sweep {
 
     fn report(&self, tally: &Tally, took: Duration) {
         if self.format == Format::Json {
-            return super::print(&format!("{}\n", tally.json()));
+            return console::print(&format!("{}\n", tally.json()));
         }
         let mut text = totals_text(tally, Some(took));
         for (seed, failure) in &tally.failed {
@@ -134,7 +138,7 @@ impl Sweep {
             let command = command(&(next..self.seeds.end), self.shard);
             text += &format!("interrupted; to continue: {command}\n");
         }
-        super::print(&text);
+        console::print(&text);
     }
 }
 

@@ -12,6 +12,7 @@ use villein_sim::measure::tune::{
 use villein_sim::scenario::ScenarioError;
 use villein_sim::{Chance, Delay};
 
+use super::console;
 use super::progress::Progress;
 use crate::Format;
 
@@ -84,7 +85,7 @@ impl Tune {
         for plan in &plans {
             let warnings = plan.scenario().map_err(problem)?.idle_settings();
             for warning in warnings {
-                eprintln!("{warning}");
+                console::complain_line(&warning);
             }
         }
         let stop = super::interrupted();
@@ -97,7 +98,7 @@ impl Tune {
         }
         progress.finish();
         let all = Vec::from_iter(plans.iter().zip(&found));
-        super::print(&match self.format {
+        console::print(&match self.format {
             Format::Text => text(&all),
             Format::Json => all
                 .iter()
@@ -105,10 +106,10 @@ impl Tune {
                 .collect(),
         });
         if stop.load(Ordering::Relaxed) {
-            eprintln!("interrupted: the table contains the measurements so far");
+            console::complain_line("interrupted: the table contains the measurements so far");
         } else if matches!(&found[..], [one, other] if one == other) {
-            eprintln!(
-                "warning: B has exactly the results of A, so its settings have no effect here"
+            console::complain_line(
+                "warning: B has exactly the results of A, so its settings have no effect here",
             );
         }
         Ok(ExitCode::SUCCESS)

@@ -7,6 +7,8 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
 
+use super::console::Stdout;
+
 /// The number of jobs that have ended.
 #[derive(Default)]
 struct Ended(Mutex<usize>, Condvar);
@@ -42,11 +44,11 @@ impl Drop for Turn<'_> {
 impl Write for &Turn<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.wait();
-        io::stdout().write(bytes)
+        Stdout.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stdout().flush()
+        Stdout.flush()
     }
 }
 

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::Write as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use villein::internal::files::durable::write_output;
 use villein_core::Time;
 
 use crate::faults::Faults;
@@ -189,9 +189,7 @@ pub fn keep(out: &Path, played: &Played) -> std::io::Result<()> {
         return Ok(());
     };
     std::fs::create_dir_all(out)?;
-    let mut file = std::fs::File::create(out.join(format!("seed-{}.toml", played.seed)))?;
-    for line in failure.lines() {
-        writeln!(file, "# {line}")?;
-    }
-    file.write_all(random::scenario(played.seed).as_bytes())
+    let comment = String::from_iter(failure.lines().map(|line| format!("# {line}\n")));
+    let path = out.join(format!("seed-{}.toml", played.seed));
+    write_output(&path, comment + &random::scenario(played.seed))
 }

@@ -23,6 +23,7 @@ mod hints;
 mod incident;
 mod init;
 mod limits;
+mod lost_output;
 mod manual;
 mod merge;
 mod mistakes;

@@ -130,7 +130,7 @@ fn alive() -> Box<[u8]> {
 
 /// Records a run in which b joins and fails, with a user event and an undecodable packet. Returns
 /// the segments.
-fn eventful(directory: &Path, run: u64) -> Vec<PathBuf> {
+pub(crate) fn eventful(directory: &Path, run: u64) -> Vec<PathBuf> {
     let mut life = Life::begin(directory, run);
     life.feed(Time::ZERO, Stimulus::Tick);
     life.until(second(1));

@@ -12,10 +12,8 @@ mod cluster;
 mod scenarios;
 mod tags;
 
-use std::fs::File;
-use std::io::Write as _;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 
@@ -26,6 +24,7 @@ use villein_sim::{escaped_lines, snapshots};
 use self::cluster::Cluster;
 use self::scenarios::{MESSAGES, ROLLOUT, TEMPLATES, Template};
 use super::progress::Progress;
+use crate::commands::console;
 
 /// The seeds of the printed command.
 const CHECKED_SEEDS: Range<u64> = 0..5;
@@ -114,8 +113,10 @@ impl Init {
         });
         match result {
             Ok(test) => {
-                create(&path, &test.scenario)?;
-                create(&snapshot, &test.snapshot)?;
+                super::write_file(&path, &test.scenario)?;
+                // The next run would keep a scenario that lacks its snapshot.
+                super::write_file(&snapshot, &test.snapshot)
+                    .inspect_err(|_| _ = std::fs::remove_file(&path))?;
                 print([format!("wrote     {name}")]);
                 if template.name == MESSAGES.name {
                     print_unchecked_tags(cluster);
@@ -242,11 +243,5 @@ fn print_unchecked_tags(cluster: &Cluster) {
 }
 
 fn print(lines: impl IntoIterator<Item: AsRef<str>>) {
-    super::print(&escaped_lines(lines));
-}
-
-fn create(path: &Path, text: &str) -> Result<(), String> {
-    File::create_new(path)
-        .and_then(|mut file| file.write_all(text.as_bytes()))
-        .map_err(|error| format!("{}: cannot be written: {error}", path.display()))
+    console::print(&escaped_lines(lines));
 }

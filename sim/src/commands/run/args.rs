@@ -15,8 +15,8 @@ use crate::commands::{self, previous, snapshot, suite};
 /// and when each expectation fails. `sim help scenario` describes the format.
 ///
 /// Exit codes: 0 all expectations are met; 1 an expectation, an invariant or a snapshot check failed; 2
-/// wrong usage or scenario; 3 the two runs differ; 101 the core panicked. With several scenarios, the
-/// highest code is returned. Failures under --against do not count.
+/// wrong usage or scenario, or a failed write; 3 the two runs differ; 101 the core panicked. With several
+/// scenarios, the highest code is returned. Failures under --against do not count.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   sim run --example > incident.toml

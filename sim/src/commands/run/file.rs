@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use villein::internal::files::durable::{OutputFile, write_output};
 use villein_core::Time;
 use villein_sim::play::{Collectors, Plays, panic_message, play_collecting};
 use villein_sim::report::html::{self, Ending};
@@ -16,6 +17,7 @@ use villein_sim::search::trials::{self, trials};
 use villein_sim::{Seconds, snapshots};
 
 use super::args::{Format, RunArgs, Timeline, run_flags};
+use crate::commands::console;
 use crate::commands::file_result::{FileResult, Status};
 use crate::commands::progress::Progress;
 use crate::commands::turns::Turn;
@@ -119,7 +121,7 @@ impl RunArgs {
         };
         turn.wait();
         if stop.load(Ordering::SeqCst) {
-            eprintln!("interrupted: no snapshot was taken");
+            console::complain_line("interrupted: no snapshot was taken");
             return Ok(FileResult::new(1, "interrupted"));
         }
         let mut result = snapshot::conclude(self.snapshot, path, scenario, &taken)?;
@@ -170,7 +172,7 @@ impl RunArgs {
         if self.format == Format::Json {
             let mut records = trials::json(&results, &seeds);
             result.last_record = records.pop();
-            commands::print(&String::from_iter(records.iter().map(json_line)));
+            console::print(&String::from_iter(records.iter().map(json_line)));
         }
         result
     }
@@ -226,14 +228,14 @@ impl RunArgs {
                 Ok(outcome) => Ending::Played(outcome),
                 Err(panic) => Ending::Panicked(panic_message(panic.as_ref())),
             };
-            if let Err(error) = std::fs::write(path, html::page(scenario, seed, history, ending)) {
+            if let Err(error) = write_output(path, html::page(scenario, seed, history, ending)) {
                 return Ok(result.with_error(unwritable(path, &error)));
             }
         }
         Ok(result)
     }
 
-    /// Creates the history for `--report`, if that is set. It also opens the file, so that a bad
+    /// Creates the history for `--report`, if that is set. It also checks the file, so that a bad
     /// path is reported before the run.
     fn history(&self, scenario: &Scenario) -> Result<Option<History>, String> {
         let Some(path) = &self.report else {
@@ -253,12 +255,7 @@ impl RunArgs {
                 path.display()
             ));
         }
-        let open = std::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path);
-        open.map_err(|error| unwritable(path, &error))?;
+        OutputFile::check(path).map_err(|error| unwritable(path, &error))?;
         Ok(Some(history))
     }
 }

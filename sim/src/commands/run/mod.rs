@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use villein_sim::report::{self, json_line};
 
 use self::args::{Format, run_flags};
+use crate::commands::console;
 use crate::commands::file_result::{FileResult, Status};
 use crate::commands::junit::JunitFile;
 use crate::commands::{self, previous, suite, turns};
@@ -23,7 +24,7 @@ const EXAMPLE: &str = include_str!("example.toml");
 impl RunArgs {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
         if self.example {
-            commands::print(EXAMPLE);
+            console::print(EXAMPLE);
             return Ok(ExitCode::SUCCESS);
         }
         // A single seed has no partial results, so Ctrl-C ends the process as usual.
@@ -32,7 +33,10 @@ impl RunArgs {
         } else {
             Arc::default()
         };
-        let junit = self.junit.as_deref().map(JunitFile::create).transpose();
+        let junit = self.junit.as_deref();
+        let junit = junit
+            .map(|path| JunitFile::create(path, &self.files[0]))
+            .transpose();
         let junit = junit.map_err(|error| self.refuse(error, None))?;
         let files = match self.find_files() {
             Ok(files) => files,
@@ -51,7 +55,7 @@ impl RunArgs {
     fn refuse(&self, error: String, junit: Option<JunitFile<'_>>) -> String {
         let result = FileResult::default().with_error(error.clone());
         if self.format == Format::Json {
-            commands::print(&json_line(&result.record(&self.files[0])));
+            console::print(&json_line(&result.record(&self.files[0])));
         }
         match junit.map(|file| file.write(&self.files[..1], &[result], "")) {
             Some(Err(unwritten)) => format!("{error}\n{unwritten}"),
@@ -68,12 +72,12 @@ impl RunArgs {
         match self.format {
             Format::Json => {
                 for change in &changes {
-                    commands::print(&json_line(&previous::record(change)));
+                    console::print(&json_line(&previous::record(change)));
                 }
             }
-            Format::Text if !self.suggest => commands::print(&text),
+            Format::Text if !self.suggest => console::print(&text),
             // Standard output is meant for a file.
-            Format::Text | Format::Snapshot => eprint!("{text}"),
+            Format::Text | Format::Snapshot => console::complain(&text),
         }
         text
     }
@@ -104,7 +108,7 @@ impl RunArgs {
                 Status::NotRun => false,
             };
             if has_summary && ends_paragraph {
-                commands::print("\n");
+                console::print("\n");
             }
             // Reports can be large, and only JUnit needs those of failures again.
             if self.junit.is_none() || result.status() == Status::Passed {
@@ -114,9 +118,9 @@ impl RunArgs {
         });
         if has_summary {
             if !self.previous.is_empty() {
-                commands::print(&previous::conclusion(&results));
+                console::print(&previous::conclusion(&results));
             }
-            commands::print(&suite::summary(files, &results));
+            console::print(&suite::summary(files, &results));
         }
         results
     }
@@ -136,15 +140,17 @@ impl RunArgs {
     fn print_result(&self, file: &Path, result: &FileResult) {
         match self.format {
             Format::Json => {
-                commands::print(&json_line(&result.record(file)));
+                console::print(&json_line(&result.record(file)));
                 if let Some(last) = &result.last_record {
-                    commands::print(&json_line(last));
+                    console::print(&json_line(last));
                 }
             }
             // A printed snapshot is often redirected to a file, where an error would go unnoticed.
-            Format::Snapshot if result.status() != Status::Passed => eprint!("{}", result.report),
-            Format::Text | Format::Snapshot => commands::print(&result.report),
+            Format::Snapshot if result.status() != Status::Passed => {
+                console::complain(&result.report)
+            }
+            Format::Text | Format::Snapshot => console::print(&result.report),
         }
-        eprint!("{}", result.errors);
+        console::complain(&result.errors);
     }
 }

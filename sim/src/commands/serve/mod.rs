@@ -29,6 +29,8 @@ use self::file::File;
 use self::http::{Refusal, Reply, Request, Status, Token};
 use self::jobs::{Job, Jobs};
 
+use crate::commands::console;
+
 mod connections;
 mod edit;
 mod file;
@@ -82,8 +84,11 @@ impl Serve {
             jobs: Jobs::default(),
         };
         let token = Token::new()?;
-        super::print(&format!("http://{address}/{token}/\n"));
-        eprintln!("Open this address in a browser. Ctrl-C stops the server.");
+        console::print(&format!("http://{address}/{token}/\n"));
+        if console::loss().is_some() {
+            return Err("nobody can open the editor without its address".to_owned());
+        }
+        console::complain_line("Open this address in a browser. Ctrl-C stops the server.");
         let Err(error) = connections::serve(listener, &token, &|request| site.answer(request));
         Err(format!("cannot wait for connections: {error}"))
     }
