@@ -40,7 +40,7 @@ groups:
       - alert: SerfReloadFailed
         expr: serf_agent_agent_reload_successful == 0
         annotations:
-          summary: "The last reload on {{ $labels.instance }} has failed: its log has the reason"
+          summary: "The last reload on {{ $labels.instance }} failed: its log has the reason"
       - alert: SerfKeyWorn
         expr: serf_agent_serf_key_budget > 50
         annotations:

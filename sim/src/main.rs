@@ -77,6 +77,7 @@ fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
 }
 
 fn main() -> ExitCode {
+    villein_daemon::sys::survive_file_size_limit();
     console::conclude(match Args::try_parse() {
         Ok(args) => execute(args.command),
         Err(error) if error.use_stderr() => explain_single_dash(&error).unwrap_or(error).exit(),

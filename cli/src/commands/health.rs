@@ -240,7 +240,7 @@ impl Health {
                 let mut verdict = judge(&answer, checks);
                 // This is no warning, because the agent works with its old settings.
                 if statistic(&answer.stats, "reload", "failed").is_some() {
-                    verdict.line += "; the last reload has failed: see the agent's log";
+                    verdict.line += "; the last reload failed: see the agent's log";
                 }
                 return Ok(HealthReport {
                     verdict,

@@ -29,7 +29,7 @@ pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<Strin
         "reload" => return Some(RELOAD.to_owned()),
         "" | "-h" | "-help" | "--help" => return None,
         word if word.starts_with('-') => {
-            return Some("write a command first, and its flags after it".to_owned());
+            return Some("put the command before its flags".to_owned());
         }
         word => similar(word, commands),
     };

@@ -309,15 +309,14 @@ impl Logger {
     }
 
     /// Prints a problem that Serf reports only on the terminal. The output has it in Serf's form. Those
-    /// who watch the memory or the mirror instead get it as lines of the log.
+    /// who watch the memory or the mirror instead get it as one line of the log.
     pub fn print_problem(&mut self, level: Level, text: fmt::Arguments<'_>) {
         let text = text.to_string();
         let output = self.format.message(level, &text);
         self.put(&output);
-        for line in bare_lines(&text) {
-            let line = LogText(format_args!("{line}"), Breaks::None);
-            self.keep_and_mirror(level, format_args!("agent: {line}"), None);
-        }
+        let line = Vec::from_iter(bare_lines(&text)).join(" ");
+        let line = LogText(format_args!("{line}"), Breaks::None);
+        self.keep_and_mirror(level, format_args!("agent: {line}"), None);
     }
 
     /// Stops holding back log output. Writes the held-back lines first.

@@ -33,7 +33,7 @@ fn sim(dir: &TempDir, line: &str) -> Command {
 
 /// Runs `sim` so that every write to a regular file fails. Returns its exit code.
 fn without_space(dir: &TempDir, line: &str) -> Option<i32> {
-    let script = format!("trap '' XFSZ; ulimit -f 0; exec \"$0\" {line}");
+    let script = format!("ulimit -f 0; exec \"$0\" {line}");
     let mut shell = Command::new("sh");
     let shell = shell.args(["-c", &script, SIM]).current_dir(dir);
     shell.output().unwrap().status.code()
@@ -177,6 +177,14 @@ fn a_report_to_standard_output_is_written_in_place() {
     let file = File::create(dir.path().join("out")).unwrap();
     assert!(sim(&dir, line).stdout(file).status().unwrap().success());
     assert_eq!(read(&dir, "out"), piped);
+    let status = sim(&dir, line).stdout(closed_pipe()).status();
+    assert!(status.unwrap().success());
+
+    let run = "\"$0\" run ok.toml --junit /dev/fd/3";
+    let mut shell = Command::new("sh");
+    let shell = shell.args(["-c", &format!("exec 3>out; {run}; {run}"), SIM]);
+    assert!(shell.current_dir(&dir).output().unwrap().status.success());
+    assert_eq!(read(&dir, "out").matches("<testsuites>").count(), 1);
 }
 
 #[test]

@@ -29,8 +29,6 @@ use crate::{help, ui};
 
 /// Loads the configuration and runs the agent.
 pub(crate) fn run_command(words: &[OsString]) -> ExitCode {
-    // An agent can run without its log, and the exit code of a check is about the configuration.
-    ui::tolerate_lost_output();
     if let Some(code) = first_process::run_below() {
         return code;
     }
@@ -45,7 +43,11 @@ fn load_and_run(words: &[OsString]) -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return refuse_flags(&error),
     };
-    // A check is a command like any other: SIGHUP ends it, and it prints plain text.
+    // An agent can run without its log, and `-check-reload` must not keep it from a reload.
+    if check != Some(Check::Start) {
+        ui::tolerate_lost_output();
+    }
+    // SIGHUP ends a check like any other command, and a check prints plain text.
     let is_check = check.is_some();
     let early_hangup = if is_check {
         Arc::default()
@@ -55,7 +57,9 @@ fn load_and_run(words: &[OsString]) -> ExitCode {
     let messages_to = |log| Messages(if is_check { StartLog::default() } else { log });
     let mut config = match AgentConfig::load(&command_line) {
         Ok(config) => config,
-        Err(refusal) => return messages_to(StartLog::of_flags(&command_line.flags)).fail(&refusal),
+        Err(refusal) => {
+            return messages_to(StartLog::of_invalid(&command_line.flags)).fail(&refusal);
+        }
     };
     let messages = &messages_to(StartLog::new(&config.checked));
     for warning in &config.warnings {

@@ -75,6 +75,8 @@ fn a_reload_names_an_edited_keyring_or_tags_file() {
         assert_eq!(edited(), [&keyring]);
         assert!(reload(&agent).contains("The next start would fail"));
     }
+    folder.write("tags", &format!(r#"{{"a": "{:0600}"}}"#, 0));
+    assert!(reload(&agent).contains("would fail: Encoded length of tags"));
 }
 
 #[test]
@@ -91,7 +93,7 @@ fn a_failed_reload_is_an_error_until_the_next_one_succeeds() {
         let page = get(&agent, "/metrics").1;
         let is_up = page.contains("serf_agent_agent_reload_successful 1");
         assert_ne!(is_up, page.contains("serf_agent_agent_reload_successful 0"));
-        assert_ne!(is_up, agent.ask(&["health"]).contains("reload has failed"));
+        assert_ne!(is_up, agent.ask(&["health"]).contains("reload failed"));
         is_up
     };
     assert!(has_succeeded());
@@ -128,7 +130,12 @@ fn the_reason_for_a_failed_start_is_an_error_in_json() {
         let agent = Agent::launch(Program::Ours, net, host, "n1", &[JSON, flag]);
         let log = agent.process.end_with(1);
         assert!(messages(&log, "err").contains(reason), "{log}");
+        assert_eq!(log.matches(r#""level":"err""#).count(), 1, "{log}");
     }
+    let folder = Folder::new();
+    let path = folder.write("c.json", r#"{"nosuch": 1, "log_format": "json"}"#);
+    let (_, log) = Agent::refused(net, 11, "n1", &["-config-file", &path]);
+    assert!(messages(&log, "err").contains("unknown key"), "{log}");
 }
 
 #[test]
@@ -149,6 +156,8 @@ fn failed_starts_and_reloads_reach_the_syslog() {
     };
     start("-keyring-file=/nosuch").end_with(1);
     wait_for_error("/nosuch");
+    start("-event-handler=bogus=x").end_with(1);
+    wait_for_error("Invalid event script");
     start("-join=127.0.0.2").end_with(1);
     wait_for_error("connection refused");
     let flag = format!("-config-file={}", host.folder.write("c.json", "{}"));

@@ -20,7 +20,8 @@ enum Loss {
 
 /// `IP` stands for the address of the agent.
 const LINES: &[(&str, Loss)] = &[
-    ("agent -check -bind=127.0.0.1", Loss::Succeeds),
+    ("agent -check -bind=127.0.0.1", Loss::Fails),
+    ("agent -check-reload -role=web", Loss::Succeeds),
     ("completion bash", Loss::Fails),
     ("demo", Loss::Fails),
     ("event deploy", Loss::Succeeds),

@@ -85,7 +85,7 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("completion csh", 1, "bash, zsh or fish"),
         ("memebers", 127, "unknown command 'memebers'"),
         ("reload", 127, "systemctl reload serf"),
-        ("-rpc-addr 127.0.0.1:1 members", 127, "write a command first"),
+        ("-rpc-addr 127.0.0.1:1 members", 127, "put the command before"),
         (&format!("force-leave {}", agent.ip), 0, "the address of 'n1' (alive)"),
         (&format!("force-leave {}:7946", agent.ip), 0, "the address of 'n1' (alive)"),
         ("help rnu", 127, "'serf run'"),

@@ -568,6 +568,11 @@ mod tests {
             (r#"{"gossip": {"KEY": "1h"}}"#, "reconnect_timeout", outside),
             (r#"{"gossip": {"KEY": "1h"}}"#, "Retry_Interval", outside),
             (r#"{"gossip": {"KEY": {}}}"#, "mdns", outside),
+            (
+                r#"{"gossip": {"KEY": []}}"#,
+                "join",
+                &format!(r#"{outside}, and name it "start_join""#),
+            ),
             (r#"{"KEY": "1s"}"#, "probe_interval", inside),
             (r#"{"KEY": "1s"}"#, "gossip.probe_interval", inside),
             (r#"{"mdns": {"KEY": "1s"}}"#, "probe_interval", inside),

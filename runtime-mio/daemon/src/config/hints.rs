@@ -173,16 +173,20 @@ fn for_unknown_key(object: &str, key: &str) -> Option<String> {
 }
 
 /// Says where a key belongs that is valid, but not in `object`. It may be a path such as
-/// `gossip.probe_interval`, as the manual writes it.
+/// `gossip.probe_interval`, as the manual writes it, or the name of a flag.
 fn right_place(object: &str, key: &str) -> Option<String> {
     let top_level = || format!("it belongs at the top level: move it out of \"{object}\"");
     if OBJECTS.contains(&key) && !object.is_empty() {
         return Some(top_level());
     }
-    let setting = Setting::all().find(|it| it.name() == key || it.path() == key)?;
+    let is_meant = |it: &Setting| {
+        it.name() == key || it.path() == key || it.flag_name().replace('-', "_") == key
+    };
+    let setting = Setting::all().find(|it| !key.is_empty() && is_meant(it))?;
     let name = setting.name();
     Some(match setting.object() {
-        "" => top_level(),
+        "" if name == key => top_level(),
+        "" => format!("{}, and name it \"{name}\"", top_level()),
         home => format!("it belongs in the object \"{home}\": \"{home}\": {{ \"{name}\": ... }}"),
     })
 }

@@ -149,15 +149,16 @@ fn read_state_files(
         ..Settings::default()
     };
     let tags = Settings {
+        protocol: settings.protocol,
         tags_file: kept(&settings.tags_file, &started.tags_file),
         ..Settings::default()
     };
     let mut fingerprints = Fingerprints::new();
     for settings in [keyring, tags] {
-        match StateFiles::read(&settings) {
-            Ok(stored) => fingerprints.extend(stored.fingerprints()),
-            Err(refusal) => {
-                let warning = format!("{NEXT_START_FAILS}{refusal}");
+        match read_as_at_start(settings) {
+            Ok(read) => fingerprints.extend(read),
+            Err(problem) => {
+                let warning = format!("{NEXT_START_FAILS}{problem}");
                 // The checks of the next start may have found it already.
                 if !warnings.iter().any(|it| it.starts_with(&warning)) {
                     warnings.push(warning);
@@ -166,6 +167,16 @@ fn read_state_files(
         }
     }
     fingerprints
+}
+
+/// Reads and checks the files that these settings name.
+fn read_as_at_start(mut settings: Settings) -> Result<Fingerprints, String> {
+    let stored = StateFiles::read(&settings).map_err(|refusal| refusal.to_string())?;
+    let fingerprints = stored.fingerprints();
+    settings.tags = stored.tags.unwrap_or_default();
+    check_tags(&settings)
+        .map_err(|problem| format!("{problem} ({})", settings.tags_file.display()))?;
+    Ok(fingerprints)
 }
 
 /// Returns `true` for a file such as a pipe. Reading it would block, or take its content from the next

@@ -11,11 +11,16 @@ use villein::internal::os::local_time::Zone;
 use villein_core::log::Level;
 
 use super::command_line::Flags;
+use super::config_file::{self, Sources};
+use super::json_file::JsonFile;
 use super::merge::Source as _;
 use super::{CheckedSettings, Settings};
 use crate::log::OutputFormat;
 use crate::log::syslog::{SYSLOG_PATHS, Syslog, SyslogQueue};
 use crate::sys;
+
+/// The settings that decide where the messages go.
+const KEYS: [&str; 3] = ["log_format", "enable_syslog", "syslog_facility"];
 
 /// Where the messages of a start go. The default is plain text, and no syslog.
 #[derive(Default)]
@@ -32,14 +37,29 @@ impl StartLog {
                 format: settings.log_format,
                 has_priorities: sys::is_output_to_journal(),
             },
-            syslog_facility: (settings.enable_syslog).then(|| settings.syslog_facility.clone()),
+            syslog_facility: settings
+                .enable_syslog
+                .then(|| settings.syslog_facility.clone()),
         }
     }
 
-    /// Follows the flags alone, for an agent whose configuration cannot be loaded.
-    pub fn of_flags(flags: &Flags) -> Self {
-        let mut settings = Settings::default();
-        // An invalid flag is the error that is about to be reported.
+    /// Follows what can still be read of a configuration that cannot be loaded. Errors are ignored here,
+    /// because one of them is about to be reported.
+    pub fn of_invalid(flags: &Flags) -> Self {
+        let mut settings = Settings::defaults().unwrap_or_default();
+        let paths = flags.config_paths.iter();
+        for path in paths.flat_map(|path| config_file::files_of(path)) {
+            let text = config_file::read(&path, Sources::Files).unwrap_or_default();
+            let file = JsonFile::new("", &text);
+            for entry in file.entries(&file.text) {
+                if KEYS.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
+                    let alone = format!("{{\"{}\": {}}}", entry.key, entry.value);
+                    _ = config_file::merge(&JsonFile::new("", alone.as_bytes()), &mut settings);
+                }
+            }
+        }
+        let mut flags = flags.clone();
+        flags.values.retain(|key, _| KEYS.contains(key));
         _ = flags.merge_into(&mut settings);
         Self::new(&CheckedSettings::parse(&settings).0)
     }

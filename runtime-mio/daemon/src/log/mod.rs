@@ -43,14 +43,25 @@ impl Format for OutputFormat {
     }
 
     fn message(&self, level: Level, text: &str) -> String {
+        let is_problem = level > Level::Info;
         let output = match self.format {
             LogFormat::Text => Plain.message(level, text),
+            // An alert shows one record, which must have the whole reason.
+            LogFormat::Json if is_problem => {
+                let lines = Vec::from_iter(bare_lines(text));
+                json::line(
+                    Clock::wall(),
+                    level,
+                    &format!("agent: {}", lines.join("\n")),
+                    None,
+                )
+            }
             LogFormat::Json => bare_lines(text)
                 .map(|line| json::line(Clock::wall(), level, line, None))
                 .collect(),
         };
         // The journal takes a line without a priority for information.
-        if self.has_priorities && level > Level::Info {
+        if self.has_priorities && is_problem {
             with_priority(level, &output)
         } else {
             output

@@ -5,18 +5,19 @@
 //!
 //! | File | Write |
 //! |---|---|
-//! | A device, a pipe or an open descriptor such as `/dev/stdout` | appends |
-//! | It has hard links, is a mount point, or its directory accepts no new file | overwrites in place |
+//! | A device, a pipe, standard output or standard error | appends |
+//! | It has hard links, or is another open descriptor such as `/dev/fd/3` | overwrites in place |
+//! | It is a mount point, its directory accepts no new file, or its owner or group would change | overwrites in place |
 //! | It is write-protected | fails, although a rename would succeed |
 
 #![expect(clippy::disallowed_methods, reason = "only commands call it")]
 
-use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{Disk as _, DurableError, LINKS_MAX, Operation, RealDisk, parent, write_beside};
+use super::{Attributes, Disk as _, LINKS_MAX, Operation, RealDisk, parent, write_beside};
 use crate::os::sys::files::{has_hard_links, link_loop};
 
 /// The mode of a new file, before the umask applies.
@@ -24,9 +25,16 @@ const NEW_FILE_MODE: u32 = 0o666;
 
 /// An output of a command.
 pub struct OutputFile {
-    /// The final target of any symbolic links, unless this is a stream.
     path: PathBuf,
-    is_stream: bool,
+    method: Method,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Append,
+    Overwrite,
+    /// Overwrites if a rename turns out to be impossible.
+    Rename,
 }
 
 impl OutputFile {
@@ -36,50 +44,50 @@ impl OutputFile {
     /// # Errors
     /// Returns the system's error.
     pub fn check(path: &Path) -> io::Result<Self> {
-        let is_special = fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir());
-        let Some(target) = follow_to_file(path)?.filter(|_| !is_special) else {
+        if fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()) {
             return Ok(Self {
                 path: path.to_owned(),
-                is_stream: true,
+                method: Method::Append,
             });
-        };
+        }
+        let target = follow_links(path)?;
         // Opening the original path lets the kernel refuse a link that it does not trust.
         match File::options().write(true).open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                File::create_new(&target)?;
-                fs::remove_file(&target)?;
+                let probe = temporary_beside(&target);
+                File::create(&probe)?;
+                _ = fs::remove_file(&probe);
             }
             opened => drop(opened?),
         }
+        let method = match descriptor(&target) {
+            // The command prints there too.
+            Some(1 | 2) => Method::Append,
+            // Its owner would not see a file that is renamed into its place.
+            Some(_) => Method::Overwrite,
+            None if has_hard_links(&target) => Method::Overwrite,
+            None => Method::Rename,
+        };
         Ok(Self {
             path: target,
-            is_stream: false,
+            method,
         })
     }
 
     /// Returns `true` if a write adds to the earlier ones instead of replacing them.
-    pub const fn is_stream(&self) -> bool {
-        self.is_stream
+    pub fn is_stream(&self) -> bool {
+        self.method == Method::Append
     }
 
     /// Replaces the content.
     ///
     /// # Errors
-    /// Returns the system's error.
+    /// Returns the system's error. A pipe whose reader has closed it is none.
     pub fn write(&self, content: &[u8]) -> io::Result<()> {
-        let path = &self.path;
-        if self.is_stream {
-            return File::options().append(true).open(path)?.write_all(content);
-        }
-        if has_hard_links(path) {
-            return overwrite(path, content);
-        }
-        match replace(path, content) {
-            Ok(()) => Ok(()),
-            Err(error) if matches!(error.operation, Operation::Write | Operation::Sync) => {
-                Err(error.source)
-            }
-            Err(_) => overwrite(path, content),
+        match self.method {
+            Method::Append => append(&self.path, content),
+            Method::Rename if try_rename(&self.path, content)? => Ok(()),
+            Method::Rename | Method::Overwrite => overwrite(&self.path, content),
         }
     }
 }
@@ -92,38 +100,58 @@ pub fn write_output(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     OutputFile::check(path)?.write(content.as_ref())
 }
 
-/// Follows symbolic links to a file, which need not exist. Returns `None` if they lead through an open
-/// descriptor, whose owner would not see a file that is renamed into its place.
-fn follow_to_file(path: &Path) -> io::Result<Option<PathBuf>> {
+/// Follows symbolic links up to an open descriptor, or to a file, which need not exist.
+fn follow_links(path: &Path) -> io::Result<PathBuf> {
     let mut place = path.to_owned();
     for _ in 0..LINKS_MAX {
-        let directory = parent(&place);
-        let is_descriptor = fs::canonicalize(directory).is_ok_and(|it| {
-            it == Path::new("/dev/fd") || (it.starts_with("/proc") && it.ends_with("fd"))
-        });
-        if is_descriptor {
-            return Ok(None);
-        }
         match fs::read_link(&place) {
-            Ok(to) => place = directory.join(to),
-            Err(_) => return Ok(Some(place)),
+            Ok(to) if descriptor(&place).is_none() => place = parent(&place).join(to),
+            Ok(_) | Err(_) => return Ok(place),
         }
     }
     Err(link_loop())
 }
 
-/// Writes a temporary file, and renames it.
-fn replace(path: &Path, content: &[u8]) -> Result<(), DurableError> {
-    // It is hidden from patterns such as `tests/*`, and two commands may write at the same time.
-    let mut name = OsString::from(".");
-    name.push(path.file_name().unwrap_or_default());
-    name.push(format!(".{}.new", std::process::id()));
-    let temporary = &path.with_file_name(name);
-    let old = Operation::Stat.on(path, RealDisk.attributes(path))?;
+/// Returns the number of the open descriptor that a path names, if it does.
+fn descriptor(path: &Path) -> Option<u32> {
+    let number = path.file_name()?.to_str()?.parse().ok()?;
+    let directory = fs::canonicalize(parent(path)).ok()?;
+    (directory == Path::new("/dev/fd") || directory.starts_with("/proc")).then_some(number)
+}
+
+/// Returns an unused name in the same directory, which patterns such as `tests/*` do not match.
+fn temporary_beside(path: &Path) -> PathBuf {
+    static COUNT: AtomicU64 = AtomicU64::new(0);
+    let number = COUNT.fetch_add(1, Ordering::Relaxed);
+    parent(path).join(format!(".villein-{}-{number}.new", std::process::id()))
+}
+
+fn append(path: &Path, content: &[u8]) -> io::Result<()> {
+    match File::options().append(true).open(path)?.write_all(content) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written,
+    }
+}
+
+/// Writes a temporary file, and renames it. Returns `false` if the file cannot be replaced in this way.
+fn try_rename(path: &Path, content: &[u8]) -> io::Result<bool> {
+    let temporary = &temporary_beside(path);
+    let old = RealDisk.attributes(path)?;
+    let keeps_access = || {
+        let access = |it: Attributes| (it.mode, it.uid, it.gid);
+        let new = RealDisk.attributes(temporary).ok().flatten();
+        old.is_none() || old.map(access) == new.map(access)
+    };
     let like = old.map(|old| (old, path));
-    write_beside(&mut RealDisk, temporary, content, like, NEW_FILE_MODE)
-        .and_then(|()| Operation::Rename.on(path, RealDisk.rename(temporary, path)))
-        .inspect_err(|_| _ = RealDisk.remove(temporary))
+    let result = match write_beside(&mut RealDisk, temporary, content, like, NEW_FILE_MODE) {
+        Ok(()) if keeps_access() && fs::rename(temporary, path).is_ok() => return Ok(true),
+        Err(error) if matches!(error.operation, Operation::Write | Operation::Sync) => {
+            Err(error.source)
+        }
+        Ok(()) | Err(_) => Ok(false),
+    };
+    _ = fs::remove_file(temporary);
+    result
 }
 
 /// Writes in place. The part that needs new space goes first, so that a full disk leaves the old content.

@@ -25,7 +25,9 @@ pub use kernel::HAS_SYSTEMD;
 pub(crate) use kernel::bind_multicast;
 pub use process::{detach, shell_assignment, shell_variable};
 use rustix::process::geteuid;
-pub use signals::{catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal};
+pub use signals::{
+    catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal, survive_file_size_limit,
+};
 
 /// The features that this system lacks, each with the message for its users.
 pub const UNSUPPORTED: &[(super::Feature, &str)] = &[];

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use mio::{Interest, Registry, Token, Waker};
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::consts::{
+    SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ,
+};
 use signal_hook::flag;
 use signal_hook_mio::v1_0::Signals as Pipe;
 use villein::internal::os::threads::{self, DEFAULT_STACK_BYTES};
@@ -61,6 +63,13 @@ pub fn catch_hangup() -> Arc<AtomicBool> {
     // This fails only for a signal that cannot be caught.
     _ = flag::register(SIGHUP, Arc::clone(&has_come));
     has_come
+}
+
+/// Makes a write beyond `ulimit -f` fail like one to a full disk, instead of ending the process before it
+/// can clean up.
+pub fn survive_file_size_limit() {
+    // This fails only for a signal that cannot be caught.
+    _ = flag::register(SIGXFSZ, Arc::default());
 }
 
 fn signal_of(number: i32) -> Option<Signal> {

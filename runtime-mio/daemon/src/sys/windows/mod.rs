@@ -10,7 +10,9 @@ use std::io;
 use std::net::SocketAddr;
 
 pub use process::{detach, shell_assignment, shell_variable};
-pub use signals::{catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal};
+pub use signals::{
+    catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal, survive_file_size_limit,
+};
 use socket2::Socket;
 
 /// Whether services usually run under systemd.

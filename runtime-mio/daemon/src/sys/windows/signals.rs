@@ -97,6 +97,9 @@ pub fn catch_hangup() -> Arc<AtomicBool> {
     Arc::default()
 }
 
+/// Does nothing, because there is no such limit.
+pub const fn survive_file_size_limit() {}
+
 /// Returns `false`, because there is no SIGHUP.
 pub const fn ignores_hangup() -> bool {
     false
