@@ -57,6 +57,11 @@ impl FlagError {
     }
 }
 
+/// Returns `true` for a request for help.
+pub(crate) fn is_help(word: &OsStr) -> bool {
+    word == "-h" || word == "-help" || word == "--help"
+}
+
 /// Parses the arguments after a command's name. Returns the flags and the operands.
 pub(crate) fn parse<T: Parser>(words: &[OsString]) -> Result<(T, Vec<OsString>), FlagError> {
     let (matches, operands) = matches(T::command(), words)?;

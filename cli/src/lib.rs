@@ -49,7 +49,7 @@ mod ui;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::args::is_flag;
+use crate::args::{is_flag, is_help};
 use crate::commands::find_entry;
 use crate::commands::help::{NO_SUCH_COMMAND, complain_with_usage};
 #[doc(hidden)]
@@ -82,9 +82,7 @@ fn run() -> ExitCode {
     // Words after `--` are operands, whatever they look like.
     let end = words.iter().position(|word| word == "--");
     let unescaped = &words[..end.unwrap_or(words.len())];
-    let wants_help = unescaped
-        .iter()
-        .any(|word| word == "-h" || word == "-help" || word == "--help");
+    let wants_help = unescaped.iter().any(|word| is_help(word));
     let Some(at) = unescaped
         .iter()
         .position(|word| !word.is_empty() && !is_flag(word))

@@ -13,7 +13,7 @@ use villein_core::keyring::Key;
 use villein_daemon::config::{log_level, nearest, tag_pair};
 
 use super::meant_boolean;
-use crate::args::{Flag, is_boolean, names};
+use crate::args::{Flag, is_boolean, is_help, names};
 use crate::output::TEXT_OR_JSON;
 
 const RELOAD: &str = "unknown command 'reload'. An agent reloads its configuration on SIGHUP: run \
@@ -27,7 +27,8 @@ pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<Strin
         // Consul's name for it.
         "exec" => Some("run"),
         "reload" => return Some(RELOAD.to_owned()),
-        "" | "-h" | "-help" | "--help" => return None,
+        "" => return None,
+        word if word.starts_with('-') && words.iter().any(|it| is_help(it)) => return None,
         word if word.starts_with('-') => {
             return Some("put the command before its flags".to_owned());
         }

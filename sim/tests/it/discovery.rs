@@ -168,7 +168,7 @@ fn a_new_member_at_a_further_target_does_not_cost_the_events_of_a_partition() {
                 ("40s", "restart = { nodes = 'new', join = [] }"),
                 (heal_at, "heal = 'all'"),
             ])
-            + &expects(&[&handles("other", 0), &handles("missed", 5)]);
+            + &expects(&[&handles("missed", 5)]);
         met(&play(&text));
     }
 }

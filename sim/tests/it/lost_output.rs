@@ -59,6 +59,8 @@ fn closed_pipe() -> Stdio {
 #[test]
 fn lost_output_fails_every_command_unless_the_pipe_was_closed() {
     let dir = scenarios();
+    let crash = joined("a b", "90s", "[[step]]\nat = '1s'\ncrash = 'b'");
+    write(&dir, "crash.toml", &crash);
     fs::create_dir(dir.path().join("recording")).unwrap();
     replay::eventful(&dir.path().join("recording"), 1);
     let log = sim(&dir, "sweep --seeds 0..1 --format json").output();
@@ -77,7 +79,7 @@ fn lost_output_fails_every_command_unless_the_pipe_was_closed() {
         "run ok.toml --format=json",
         "run ok.toml --format=snapshot",
         "run ok.toml --seeds 0..2",
-        "run ok.toml --suggest",
+        "run crash.toml --suggest",
         "scenario",
         "serve ok.toml",
         "shrink fails.toml",

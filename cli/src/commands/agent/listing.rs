@@ -78,7 +78,7 @@ prevent a start. It warns about settings without effect, and about event handler
 `serf agent -check-reload` checks only what SIGHUP applies, so it accepts the files of a running agent whose host has lost an address.
 
 A key such as `mdns.interface` is in an object: `\"mdns\": { \"interface\": \"eth0\" }`. Durations are written as `\"1m30s\"`. SIGHUP applies the settings
-that are marked with \"yes\". For the others, restart the agent. HashiCorp's Serf 0.9.4 refuses keys with a star. If a file has an error, the old settings stay, and the agent's output names the error.
+that are marked with \"yes\". For the others, restart the agent. HashiCorp's Serf 0.9.4 refuses keys with a star. If a file cannot be parsed, the old settings stay, and the agent logs the error.
 
 | Key | Flag | Value | Default | Meaning | SIGHUP |
 |---|---|---|---|---|---|

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use villein_testing::{Folder, KEY, OTHER_KEY, THIRD_KEY};
+use villein_testing::{Folder, KEY, OTHER_KEY, THIRD_KEY, poll};
 
 use super::monitoring::get;
 use crate::support::process::{Agent, Process, Program};
@@ -89,14 +89,12 @@ fn a_failed_reload_is_an_error_until_the_next_one_succeeds() {
     let output = &agent.process.output;
     output.wait_for("Log data will now stream");
     let monitor = Process::spawn(command(&["monitor"]).env("SERF_RPC_ADDR", &agent.rpc_addr));
-    let has_succeeded = || {
-        let page = get(&agent, "/metrics").1;
-        let is_up = page.contains("serf_agent_agent_reload_successful 1");
-        assert_ne!(is_up, page.contains("serf_agent_agent_reload_successful 0"));
-        assert_ne!(is_up, agent.ask(&["health"]).contains("reload failed"));
-        is_up
+    let expect_gauge = |value: u8| {
+        let line = format!("\nserf_agent_agent_reload_successful {value}\n");
+        poll(|| get(&agent, "/metrics").1, |page| page.contains(&line)).unwrap();
+        assert_eq!(agent.ask(&["health"]).contains("reload failed"), value == 0);
     };
-    assert!(has_succeeded());
+    expect_gauge(1);
     let long_tags = format!(r#"{{"tags": {{"a": "{:0600}"}}}}"#, 0);
     for (file, error) in [
         ("{,}", "Failed to reload configs"),
@@ -109,10 +107,10 @@ fn a_failed_reload_is_an_error_until_the_next_one_succeeds() {
         output.wait_until(error, |log| {
             log.ends_with('\n') && messages(log, "err").contains(error)
         });
-        assert!(!has_succeeded(), "{file}");
+        expect_gauge(0);
         folder.write("c.json", "{}");
         reload(&agent);
-        assert!(has_succeeded(), "{file}");
+        expect_gauge(1);
     }
 }
 

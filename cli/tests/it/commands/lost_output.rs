@@ -51,7 +51,7 @@ const LINES: &[(&str, Loss)] = &[
     ("version", Loss::Fails),
     ("--version", Loss::Fails),
     ("watch -once", Loss::Fails),
-    ("watch", Loss::Fails),
+    ("watch -grace=1s", Loss::Fails),
     ("why", Loss::Fails),
     ("xray -encrypt OLD IP", Loss::Fails),
     ("xray -encrypt OLD -watch IP", Loss::Fails),
@@ -64,6 +64,9 @@ const SILENT: [&str; 2] = ["check", "force-leave"];
 fn run_into(net: Net, host: u8, line: &str, stdout: Stdio) -> Output {
     let words = ["-encrypt", KEY, "-event-handler=query:load=echo 1"];
     let agent = Agent::start(net, host, "n1", &words);
+    let start_witness =
+        || Agent::start(net, host + 10, "n2", &["-encrypt", KEY, "-join", &agent.ip]);
+    let _witness = line.starts_with("watch").then(start_witness);
     let words = Vec::from_iter(line.split(' ').map(|word| match word {
         "IP" => &agent.ip,
         "OLD" => KEY,
@@ -99,7 +102,11 @@ fn lost_output_fails_a_command_that_is_run_for_it_and_never_panics() {
             let Output { status, stderr, .. } = run_into(net, host, line, closed.into());
             let stderr = String::from_utf8(stderr).unwrap();
             let has_died = status.signal() == Some(Signal::PIPE.as_raw());
-            assert!(has_died, "{line}: {status}: {stderr}");
+            // `serf run` first prints its report on standard error.
+            assert!(
+                has_died || status.code() == Some(141),
+                "{line}: {status}: {stderr}"
+            );
         }
     });
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use villein_testing::{Folder, KEY};
 
 use crate::support::process::{Agent, three};
-use crate::support::serf::{Finished, command, serf, without_hints};
+use crate::support::serf::{Finished, command, serf};
 
 fn run(agent: &Agent, line: &str) -> Finished {
     agent.run(&Vec::from_iter(line.split(' ')))
@@ -144,7 +144,10 @@ fn no_hint_is_given_where_it_would_be_false() {
         "xray -watch 127.0.0.1:1",
     ] {
         let run = run(&agent, line);
-        assert_eq!(without_hints(&run.stderr), run.stderr, "{run}");
+        assert!(
+            !run.stderr.contains("Hint: ") && !run.stderr.contains("Warning: "),
+            "{run}"
+        );
     }
 }
 

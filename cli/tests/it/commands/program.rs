@@ -109,7 +109,10 @@ fn flags_in_front_of_the_command_are_refused() {
     let refusal = "Invalid flags before the subcommand. If these flags are for\n\
                    the subcommand, please put them after the subcommand.\n\n";
     assert_eq!((run.code, run.stdout.as_str()), (Some(1), ""));
-    assert_eq!(run.stderr, format!("{refusal}{help}"));
+    assert_eq!(
+        run.stderr,
+        format!("{refusal}{help}Error: put all flags after 'members'\n")
+    );
 }
 
 #[test]
@@ -228,7 +231,10 @@ fn missing_operands_are_complained_about_on_stdout() {
     ] {
         let run = serf(words);
         let help = serf(&[words[0], "-h"]).stderr;
-        assert_eq!((run.code, run.stderr.as_str()), (Some(1), ""));
+        assert_eq!(
+            (run.code, run.stderr),
+            (Some(1), format!("Error: {complaint}\n"))
+        );
         assert_eq!(run.stdout, format!("{complaint}\n\n{help}"));
     }
 }

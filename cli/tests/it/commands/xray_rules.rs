@@ -1,7 +1,6 @@
 //! The rules that keep `serf xray` harmless (docs/reference/serf-xray.md), and its findings in
 //! beliefs that real agents hold only for moments.
 
-use std::io::Read as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -181,10 +180,7 @@ fn a_split_has_its_sides_and_names_stay_text() {
     let run = serf(&["xray", &flag, &members.seed()]);
     assert_eq!(run.code, Some(2));
     insta::assert_snapshot!("xray_split", run.stdout.split_once('\n').expect("a line").1);
-    let mut html = String::new();
-    page.reopen()
-        .and_then(|mut file| file.read_to_string(&mut html))
-        .expect("is written");
+    let html = std::fs::read_to_string(page.path()).expect("is written");
     assert!(html.contains("2 sides") && !html.contains("<b>\\"));
 }
 

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Attributes, Disk as _, LINKS_MAX, Operation, RealDisk, parent, write_beside};
-use crate::os::sys::files::{has_hard_links, link_loop};
+use crate::os::sys::files::{has_hard_links, link_loop, lists_descriptors};
 
 /// The mode of a new file, before the umask applies.
 const NEW_FILE_MODE: u32 = 0o666;
@@ -116,7 +116,7 @@ fn follow_links(path: &Path) -> io::Result<PathBuf> {
 fn descriptor(path: &Path) -> Option<u32> {
     let number = path.file_name()?.to_str()?.parse().ok()?;
     let directory = fs::canonicalize(parent(path)).ok()?;
-    (directory == Path::new("/dev/fd") || directory.starts_with("/proc")).then_some(number)
+    lists_descriptors(&directory).then_some(number)
 }
 
 /// Returns an unused name in the same directory, which patterns such as `tests/*` do not match.

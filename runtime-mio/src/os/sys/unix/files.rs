@@ -65,6 +65,11 @@ pub(crate) fn has_hard_links(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.nlink() > 1)
 }
 
+/// Returns `true` if the numbers in this directory, a canonical path, are open descriptors.
+pub(crate) fn lists_descriptors(directory: &Path) -> bool {
+    directory == Path::new("/dev/fd") || directory.starts_with("/proc")
+}
+
 /// Creates a file for appending. Fails if it exists.
 pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     OpenOptions::new()

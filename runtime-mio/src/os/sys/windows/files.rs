@@ -39,6 +39,10 @@ pub(crate) const fn has_hard_links(_path: &Path) -> bool {
     false
 }
 
+pub(crate) const fn lists_descriptors(_directory: &Path) -> bool {
+    false
+}
+
 // A Windows handle in append mode cannot truncate. So the next three functions use an ordinary
 // handle, and keep its position at the end of the file.
 
