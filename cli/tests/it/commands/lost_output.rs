@@ -18,7 +18,8 @@ enum Loss {
     Succeeds,
 }
 
-/// `IP` stands for the address of the agent.
+/// `IP` stands for the address of the agent. Without `-once`, `watch` logs a failed write and tries
+/// again, so it has no exit code to check.
 const LINES: &[(&str, Loss)] = &[
     ("agent -check -bind=127.0.0.1", Loss::Fails),
     ("agent -check-reload -role=web", Loss::Succeeds),
@@ -51,7 +52,6 @@ const LINES: &[(&str, Loss)] = &[
     ("version", Loss::Fails),
     ("--version", Loss::Fails),
     ("watch -once", Loss::Fails),
-    ("watch -grace=1s", Loss::Fails),
     ("why", Loss::Fails),
     ("xray -encrypt OLD IP", Loss::Fails),
     ("xray -encrypt OLD -watch IP", Loss::Fails),
