@@ -11,6 +11,7 @@ permissions:
 jobs:
   stress-names:
     runs-on: ubuntu-latest
+    timeout-minutes: 5
     outputs:
       names: ${{ steps.list.outputs.names }}
     steps:
