@@ -52,6 +52,21 @@ enum Format {
     Json,
 }
 
+/// Returns the command line as text.
+fn words() -> Vec<String> {
+    Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))
+}
+
+/// Improves the error for the flags of an agent after `sim init`.
+fn explain_agent_flags(error: &clap::Error) -> Option<clap::Error> {
+    let words = words();
+    if error.kind() != ErrorKind::UnknownArgument || words.get(1)? != "init" {
+        return None;
+    }
+    let advice = commands::init::agent_flags::advice(&words)?;
+    Some(clap::Error::raw(ErrorKind::UnknownArgument, advice))
+}
+
 /// Improves the error for a flag with one dash, as `serf` takes them. clap reads `-seed` as `-s`.
 fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
     let unknown = |error: &clap::Error| {
@@ -59,8 +74,7 @@ fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
         (error.kind() == ErrorKind::UnknownArgument).then(|| flag.to_string())
     };
     let short = unknown(error).filter(|flag| flag.starts_with('-') && flag.len() == 2)?;
-    let mut words =
-        Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let mut words = words();
     let word = words.iter_mut().find(|word| {
         word.starts_with(&short) && word.chars().nth(2).is_some_and(char::is_alphabetic)
     })?;
@@ -80,7 +94,10 @@ fn main() -> ExitCode {
     villein_daemon::sys::survive_file_size_limit();
     console::conclude(match Args::try_parse() {
         Ok(args) => execute(args.command),
-        Err(error) if error.use_stderr() => explain_single_dash(&error).unwrap_or(error).exit(),
+        Err(error) if error.use_stderr() => explain_agent_flags(&error)
+            .or_else(|| explain_single_dash(&error))
+            .unwrap_or(error)
+            .exit(),
         Err(help) => {
             _ = console::attempt(|| help.print());
             ExitCode::SUCCESS

@@ -307,8 +307,11 @@ fn run(
     warnings.extend(scenario.missing_faults(&played.faults));
     warnings.extend(scenario.idle_settings());
     warnings.extend(scenario.doubts.iter().cloned());
+    warnings.extend(scenario.vacuous_expectations());
+    warnings.extend(seen.warnings);
     if !seen.unmet.is_empty() {
         warnings.extend(scenario.changed_key());
+        warnings.extend(scenario.unread_tags_file());
         warnings.extend(still_apart(scenario, &played.links));
     }
     Outcome {

@@ -76,6 +76,8 @@ pub struct FailedRun {
     pub seed: u64,
     /// Its first failure, in one line.
     pub summary: String,
+    /// The line of its first unmet expectation.
+    pub line: Option<usize>,
     /// What `sim run` prints for it.
     pub report: String,
     /// The code with which `sim run` exits.
@@ -112,6 +114,7 @@ pub fn take(
     let outcome = outcome.map_err(|_| FailedRun {
         seed,
         summary: "the core panicked".to_owned(),
+        line: None,
         report: report::panicked(scenario, seed) + "\n",
         exit_code: 101,
     })?;
@@ -119,6 +122,7 @@ pub fn take(
         return Err(FailedRun {
             seed,
             summary: report::summary(scenario, &outcome),
+            line: outcome.unmet.first().map(|unmet| unmet.line),
             report: report::text(scenario, &outcome),
             exit_code: outcome.verdict.exit_code(),
         });

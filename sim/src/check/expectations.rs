@@ -17,7 +17,9 @@ use villein_core::{Command, Reply, RequestId, Time};
 use super::Mismatch;
 use crate::describe::reply::ReplyLine;
 use crate::describe::words::printable;
-use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, TrafficUnit};
+use crate::scenario::{
+    Counted, Expect, Expectation, HostId, Scenario, Standing, TrafficUnit, Warning,
+};
 
 /// An expectation that is not met.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,6 +206,10 @@ pub(crate) struct Judge<'a> {
     windows: Windows,
     pub(crate) unmet: Vec<Unmet>,
     pub(crate) met: usize,
+    /// Warnings about met expectations that have checked less than they seem to.
+    pub(crate) warnings: Vec<Warning>,
+    /// The hosts whose last process has shut itself down.
+    pub(crate) shut_down: BTreeSet<HostId>,
     /// `true` if an expectation forbids a standing that [`Standing::is_brief`].
     pub(crate) forbids_brief_status: bool,
     /// `true` if an expectation limits the traffic. Otherwise no packet has to visit them.
@@ -227,6 +233,8 @@ impl<'a> Judge<'a> {
             hosts_by_name: scenario.places(),
             unmet: Vec::new(),
             met: 0,
+            warnings: Vec::new(),
+            shut_down: BTreeSet::new(),
             forbids_brief_status: scenario.expects.iter().any(|expect| {
                 matches!(&expect.what, Expectation::NeverSees(sees)
                     if sees.iter().any(|(_, standing)| standing.is_brief()))
@@ -248,6 +256,7 @@ impl<'a> Judge<'a> {
 
     /// Records that a process runs on a host.
     pub(crate) fn on_running(&mut self, now: Time, host: HostId) {
+        self.shut_down.remove(&host);
         for index in open(&self.windows, now) {
             self.watches[index].on_running(host);
         }
@@ -472,6 +481,7 @@ impl<'a> Judge<'a> {
 
     /// Records that a node asks to be stopped.
     pub(crate) fn on_shutdown(&mut self, now: Time, host: HostId) {
+        self.shut_down.insert(host);
         let describe = || Mismatch::ShutDown(self.names[host.index()].to_string());
         for index in open(&self.windows, now) {
             let watch = &mut self.watches[index];

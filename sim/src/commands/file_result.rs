@@ -2,6 +2,7 @@
 //! exit code all come from it, so that none of them can miss a failure.
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -24,6 +25,9 @@ pub(super) struct FileResult {
     pub(super) report: String,
     /// The lines for standard error, in every format.
     pub(super) errors: String,
+    /// The line of the first expectation that has failed.
+    pub(super) line: Option<usize>,
+    pub(super) took: Duration,
     /// How a snapshot differs.
     pub(super) diff: Option<String>,
     /// The command that repeats a failure.
@@ -43,7 +47,7 @@ impl FileResult {
 
     /// Adds an error of the user, such as an invalid scenario or an unwritable file.
     pub(super) fn with_error(mut self, error: String) -> Self {
-        self.errors += &villein_sim::escaped_lines([&error]);
+        self.errors += &villein_sim::escaped_lines(error.lines());
         self.exit_code = Some(2);
         self.message = error;
         self

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use quick_xml::Writer;
 use quick_xml::events::{BytesDecl, BytesText, Event};
@@ -39,31 +40,56 @@ impl<'a> JunitFile<'a> {
         let junit = Self { path, file };
         if !junit.file.is_stream() {
             let unfinished = FileResult::default().with_error(UNFINISHED.to_owned());
-            junit.write(&[scenario.to_owned()], &[unfinished], "")?;
+            junit.write(&Suite::of(&[scenario.to_owned()], &[unfinished]))?;
         }
         Ok(junit)
     }
 
-    /// Writes a test case for each file. `changes` precedes the report of each failure.
-    pub(super) fn write(
-        &self,
-        files: &[PathBuf],
-        results: &[FileResult],
-        changes: &str,
-    ) -> Result<(), String> {
+    /// Writes a test case for each file.
+    pub(super) fn write(&self, suite: &Suite<'_>) -> Result<(), String> {
         let mut xml = Vec::new();
-        write_suite(&mut xml, files, results, changes)
+        write_suite(&mut xml, suite)
             .and_then(|()| self.file.write(&xml))
             .map_err(|error| super::unwritable(self.path, &error))
     }
 }
 
-fn write_suite(
-    out: impl Write,
-    files: &[PathBuf],
-    results: &[FileResult],
-    changes: &str,
-) -> io::Result<()> {
+/// What a report says.
+pub(super) struct Suite<'a> {
+    pub(super) files: &'a [PathBuf],
+    pub(super) results: &'a [FileResult],
+    /// It precedes the report of each failure.
+    pub(super) changes: &'a str,
+    /// The warnings that an edit adds.
+    pub(super) warnings: &'a str,
+    pub(super) took: Duration,
+}
+
+impl<'a> Suite<'a> {
+    /// Returns the suite of files that have not run.
+    pub(super) const fn of(files: &'a [PathBuf], results: &'a [FileResult]) -> Self {
+        Self {
+            files,
+            results,
+            changes: "",
+            warnings: "",
+            took: Duration::ZERO,
+        }
+    }
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{}.{:03}", time.as_secs(), time.subsec_millis())
+}
+
+fn write_suite(out: impl Write, suite: &Suite<'_>) -> io::Result<()> {
+    let &Suite {
+        files,
+        results,
+        changes,
+        warnings,
+        took,
+    } = suite;
     let count = |status| {
         results
             .iter()
@@ -77,6 +103,7 @@ fn write_suite(
         ("failures", &count(Status::Failed)),
         ("errors", &count(Status::Invalid)),
         ("skipped", &count(Status::NotRun)),
+        ("time", &seconds(took)),
     ];
     let mut xml = Writer::new_with_indent(out, ' ', 2);
     xml.write_event(Event::Decl(BytesDecl::new("1.0", Some("UTF-8"), None)))?;
@@ -86,6 +113,10 @@ fn write_suite(
             suite.write_inner_content(|xml| {
                 for (file, result) in files.iter().zip(results) {
                     write_case(xml, file, result, changes)?;
+                }
+                if !warnings.is_empty() {
+                    xml.create_element("system-err")
+                        .write_text_content(BytesText::new(&valid(warnings)))?;
                 }
                 Ok(())
             })?;
@@ -101,8 +132,17 @@ fn write_case(
     changes: &str,
 ) -> io::Result<()> {
     let name = valid(&escaped(&file.to_string_lossy()));
-    let attributes = [("classname", "sim"), ("name", &name), ("file", &name)];
-    let case = xml.create_element("testcase").with_attributes(attributes);
+    let (time, line) = (seconds(result.took), result.line.map(|it| it.to_string()));
+    let attributes = [
+        ("classname", "sim"),
+        ("name", &name),
+        ("file", &name),
+        ("time", &time),
+    ];
+    let case = xml
+        .create_element("testcase")
+        .with_attributes(attributes)
+        .with_attributes(line.as_deref().map(|line| ("line", line)));
     let element = match result.status() {
         Status::Passed => return case.write_empty().map(drop),
         Status::Failed => "failure",

@@ -18,6 +18,7 @@ use villein_daemon::sys::{Signal, on_signal};
 use villein_sim::scenario::Scenario;
 
 pub(crate) mod completion;
+mod configs;
 pub(crate) mod console;
 pub(crate) mod experiment;
 mod file_result;

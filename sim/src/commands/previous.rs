@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use villein_sim::scenario::{Change, Scenario, changes, check_deployable, replaced_configs};
+use villein_sim::scenario::{Change, Scenario, added_warnings, changes, check_deployable};
 use villein_sim::{escaped, escaped_lines};
 
+use super::configs::Listing;
 use super::console;
 use super::file_result::{FileResult, Status};
 
@@ -25,37 +26,66 @@ pub(super) fn check(previous: &[PathBuf]) -> Result<(), String> {
     })
 }
 
+/// How an edit differs from the deployed configuration.
+#[derive(Default)]
+pub(super) struct Edit {
+    pub(super) changes: Vec<Change>,
+    /// The warnings of the agent that are new.
+    warnings: Vec<String>,
+}
+
+impl Edit {
+    /// Returns the lines about those warnings, or nothing.
+    pub(super) fn warnings(&self) -> String {
+        if self.warnings.is_empty() {
+            return String::new();
+        }
+        let lines = self.warnings.iter().map(|warning| format!("  {warning}"));
+        "The edit makes the agent warn:\n".to_owned() + &escaped_lines(lines)
+    }
+}
+
 /// Compares `previous` with each configuration that it replaces in the scenarios. Returns `None` if
 /// there is none, or if one is invalid, which the run of its scenario reports.
 pub(super) fn compare(
     previous: &[PathBuf],
-    scenarios: &[PathBuf],
+    scenarios: &[Listing<'_>],
     settings: &[String],
-) -> Option<Vec<Change>> {
+) -> Option<Edit> {
     if previous.is_empty() {
         return None;
     }
-    let mut configs = BTreeSet::new();
-    // A pipe can be read only once.
-    for path in scenarios.iter().filter(|it| it.is_file()) {
-        let text = Scenario::read(path).unwrap_or_default();
-        configs.extend(replaced_configs(&path.to_string_lossy(), &text, settings));
-    }
+    let lists = scenarios.iter().flat_map(|it| &it.lists);
+    let configs = BTreeSet::from_iter(lists.filter(|it| it.is_replaced).map(|it| &it.paths));
     if configs.is_empty() {
         console::complain_line(
             "warning: --previous has no effect, because no scenario file has a [[node]] with previous = true",
         );
         return None;
     }
-    let mut all = Vec::new();
-    for current in &configs {
-        for change in changes(previous, current).ok()? {
-            if !all.contains(&change) {
-                all.push(change);
-            }
+    let mut exercised = BTreeSet::new();
+    for Listing { path, .. } in scenarios {
+        let text = Scenario::read(path).unwrap_or_default();
+        let parsed = Scenario::parse_rollout(&path.to_string_lossy(), &text, settings, previous);
+        exercised.extend(parsed.iter().flat_map(Scenario::exercised_settings));
+    }
+    let mut edit = Edit::default();
+    for current in configs {
+        add_new(
+            &mut edit.changes,
+            changes(previous, current, &exercised).ok()?,
+        );
+        add_new(&mut edit.warnings, added_warnings(previous, current));
+    }
+    Some(edit)
+}
+
+fn add_new<T: PartialEq>(all: &mut Vec<T>, items: Vec<T>) {
+    for item in items {
+        if !all.contains(&item) {
+            all.push(item);
         }
     }
-    Some(all)
 }
 
 pub(super) fn text(changes: &[Change]) -> String {
@@ -76,7 +106,7 @@ pub(super) fn text(changes: &[Change]) -> String {
     }
     if !untested.is_empty() {
         lines.push(format!(
-            "No simulation can test the values of these, so review them yourself: {}",
+            "No scenario tests the values of these, so review them yourself: {}",
             untested.join(", ")
         ));
     }
@@ -84,16 +114,30 @@ pub(super) fn text(changes: &[Change]) -> String {
 }
 
 /// Repeats the first failure of each scenario, because people read a long CI log from its end.
-pub(super) fn conclusion(results: &[FileResult]) -> String {
-    let failed = results.iter().filter(|it| it.status() == Status::Failed);
-    let failures = escaped_lines(failed.map(|it| format!("  {}", it.message)));
+pub(super) fn conclusion(
+    files: &[PathBuf],
+    results: &[FileResult],
+    scenarios: &[Listing<'_>],
+) -> String {
+    let results = files.iter().zip(results);
+    let mut failed = results.filter(|(_, it)| it.status() == Status::Failed);
+    let failures = escaped_lines(failed.clone().map(|(_, it)| format!("  {}", it.message)));
     if failures.is_empty() {
         return failures;
     }
+    let is_rollout = |file: &PathBuf| {
+        let mut listings = scenarios.iter().filter(|it| it.path == file);
+        listings.any(|it| it.lists.iter().any(|list| list.is_replaced))
+    };
+    let about_rollout = if failed.any(|(file, _)| is_rollout(file)) {
+        "If all hosts switch at once, omit --previous.\n"
+    } else {
+        ""
+    };
     format!(
         "What has failed:\n{failures}\
          If you intend this, update a snapshot that differs, and edit an expectation that is not met.\n\
-         If all hosts switch at once, omit --previous.\n\n"
+         {about_rollout}\n"
     )
 }
 

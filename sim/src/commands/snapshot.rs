@@ -38,6 +38,7 @@ pub(super) fn conclude(
         Err(failed) => {
             return Ok(FileResult {
                 report: failed.report.clone(),
+                line: failed.line,
                 repeat: Some(repeat(scenario, failed.seed)),
                 ..FileResult::new(failed.exit_code, &failed.summary)
             });

@@ -20,7 +20,7 @@ pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
         };
         if found.is_empty() {
             return Err(format!(
-                "{}: no *.toml files in this directory",
+                "{}: no *.toml files in this directory; `sim init` writes scenarios for an agent's configuration",
                 path.display()
             ));
         }

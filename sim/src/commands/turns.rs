@@ -3,9 +3,14 @@
 //! Each job waits for its [`Turn`] before it prints or writes anything. So results do not pile up
 //! behind a slow job, and a job that needs the whole machine waits before it starts.
 
+use std::cell::Cell;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
+use std::time::Duration;
+
+use villein::internal::os::clock::Clock;
+use villein_core::Time;
 
 use super::console::Stdout;
 
@@ -17,6 +22,9 @@ struct Ended(Mutex<usize>, Condvar);
 pub(super) struct Turn<'a> {
     pub(super) index: usize,
     ended: &'a Ended,
+    /// Measures the time since the start of the job.
+    clock: Clock,
+    waited: Cell<Duration>,
 }
 
 impl Turn<'_> {
@@ -27,7 +35,17 @@ impl Turn<'_> {
     pub(super) fn wait(&self) {
         let Ended(count, changed) = self.ended;
         let count = count.lock().expect("nothing panics under this lock");
+        let before = self.clock.now();
         drop(changed.wait_while(count, |ended| *ended < self.index));
+        self.waited.update(|it| it + self.clock.now().since(before));
+    }
+
+    /// Returns the time of the job so far, without its waits for other jobs.
+    pub(super) fn time_worked(&self) -> Duration {
+        self.clock
+            .now()
+            .since(Time::ZERO)
+            .saturating_sub(self.waited.get())
     }
 }
 
@@ -66,7 +84,12 @@ pub(super) fn run<R: Send>(
     let work = || {
         let indices = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         for index in indices.take_while(|&index| index < count) {
-            let turn = Turn { index, ended };
+            let turn = Turn {
+                index,
+                ended,
+                clock: Clock::start(),
+                waited: Cell::default(),
+            };
             let result = job(&turn);
             turn.wait();
             results.lock().expect("no push panics").push(result);

@@ -35,14 +35,12 @@ impl<'a, W: Write> JsonReport<'a, W> {
             entries: 0,
             held: Vec::new(),
         };
-        let mut first = json!({
+        let first = json!({
             "t_ns": 0, "kind": "run", "scenario": scenario.file, "title": scenario.title, "seed": seed,
             "nodes": scenario.nodes.len(), "profile": scenario.profile.to_string(), "start": start(scenario.start),
             "encrypt": scenario.nodes.iter().all(|node| node.key.is_some()), "until_ns": scenario.until.as_nanos(),
+            "edition": scenario.edition.number,
         });
-        if scenario.edition.is_named {
-            first["edition"] = scenario.edition.number.into();
-        }
         report.line(&first);
         report
     }

@@ -206,11 +206,7 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         models => format!(" ({models} like {})", Like::Serf.name()),
     };
     let start = formation(scenario.start);
-    let edition = if scenario.edition.is_named {
-        format!(", edition {}", scenario.edition.number)
-    } else {
-        String::new()
-    };
+    let edition = scenario.edition.number;
     let profile = if scenario
         .nodes
         .iter()
@@ -221,7 +217,7 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         "mixed profiles".to_owned()
     };
     format!(
-        "{}{like}, {profile}, {start}, {sealed}, until {}{edition}",
+        "{}{like}, {profile}, {start}, {sealed}, until {}, edition {edition}",
         counted(count, "node"),
         Seconds::at(scenario.until),
     )

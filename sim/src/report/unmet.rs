@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::{Name, Status, Time};
+use villein_core::{Command, Name, Status, Time};
 
 use super::bars::{self, Fault, Scope};
 use super::{outages, run_command, sending};
@@ -129,8 +129,12 @@ impl<'a> Context<'a> {
     }
 
     fn lines(&self) -> Vec<String> {
-        if let Some(hint) = self.missing_at() {
-            return vec![format!("  {hint}")];
+        let hints = [self.missing_at(), self.missing_handler()]
+            .into_iter()
+            .flatten();
+        let hints = Vec::from_iter(hints.map(|hint| format!("  {hint}")));
+        if !hints.is_empty() {
+            return hints;
         }
         let mut lines = Vec::new();
         let nodes = self.hosts.iter().map(|&host| self.node(host));
@@ -189,6 +193,28 @@ impl<'a> Context<'a> {
         Some(format!(
             "Every node is checked, including {node}, which {reason}. Add at = [...] with the nodes to check."
         ))
+    }
+
+    /// Returns a hint if the expectation needs responses to a query that no node can answer.
+    fn missing_handler(&self) -> Option<String> {
+        let Expectation::Count { what, .. } = &self.scenario.expects[self.unmet.index].what else {
+            return None;
+        };
+        let name = match (what, self.sent.first().and_then(|it| it.verb.command())) {
+            (Counted::Answers(name), _) => name.clone(),
+            // Such a text is about the responses, and not only about the acks.
+            (Counted::Replies { text, .. }, Some(Command::Query(query)))
+                if text.contains("answer") && !text.contains(" 0 answers") =>
+            {
+                String::from_utf8_lossy(&query.name).into_owned()
+            }
+            _ => return None,
+        };
+        (self.unmet.missing && !self.scenario.has_handler(&name)).then(|| {
+            format!(
+                "No node has a handler for the query {name:?}, so none responds. Add answers = {{ {name:?} = \"ok\" }} to [cluster] or a [[node]]."
+            )
+        })
     }
 
     /// Returns the name of a node, with those of its settings that can keep it from the others.

@@ -1,6 +1,6 @@
 //! The paths of `agent_config` in a scenario's text, which need not be a valid scenario.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item, Value};
 
@@ -34,12 +34,20 @@ pub(crate) fn relocate(document: &mut DocumentMut, file: &Path, out: Option<&Pat
 /// `None` if its directory does not exist.
 pub fn relative_to(path: &Path, out: Option<&Path>) -> Option<PathBuf> {
     let folder = |file: &Path| file.with_file_name(".").canonicalize().ok();
-    // The last name may be a link that a deployment switches, so it stays.
-    let path = match path.file_name() {
-        Some(name) => folder(path)?.join(name),
-        None => path.canonicalize().ok()?,
-    };
     let base = out.and_then(folder).unwrap_or_default();
+    if !path.exists() && folder(path).is_none() {
+        return None;
+    }
+    // A link may be one that a deployment switches, so it stays unless it leads towards the scenario.
+    let mut typed = PathBuf::new();
+    for part in std::path::absolute(path).ok()?.components() {
+        typed.push(part);
+        match typed.canonicalize() {
+            Ok(real) if part == Component::ParentDir || base.starts_with(&real) => typed = real,
+            Ok(_) | Err(_) => {}
+        }
+    }
+    let path = typed;
     if path == base {
         return Some(".".into());
     }

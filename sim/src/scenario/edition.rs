@@ -18,8 +18,6 @@ use villein_core::config::{Coalesce, Wire};
 #[derive(Debug)]
 pub(crate) struct Edition {
     pub(crate) number: u32,
-    /// Whether the header of a report has that number.
-    pub(crate) is_named: bool,
 
     /// The defaults of three settings of a node.
     pub(crate) wire: Wire,
@@ -103,7 +101,6 @@ pub(crate) struct ShutdownLimits {
 pub(crate) static EDITIONS: [Edition; 2] = [
     Edition {
         number: 1,
-        is_named: false,
         wire: Wire::Native,
         coalesce: None,
         persist: true,
@@ -126,7 +123,6 @@ pub(crate) static EDITIONS: [Edition; 2] = [
     },
     Edition {
         number: 2,
-        is_named: true,
         wire: Wire::Auto,
         coalesce: Some(Coalesce::AGENT),
         persist: false,

@@ -27,6 +27,7 @@ mod parse;
 mod step;
 mod steps;
 mod uplink;
+mod vacuous;
 mod warning;
 pub(crate) mod writer;
 
@@ -34,6 +35,8 @@ pub(crate) use addresses::{Address, addr, host_at, mapped, mapped_host};
 use agent_config::AgentConfig;
 #[cfg(feature = "cli")]
 pub use agent_config::changes::{Change, changes, check_deployable};
+#[cfg(feature = "cli")]
+pub use agent_config::warnings::{added_warnings, agent_warnings};
 pub use edition::Concurrency;
 pub(crate) use edition::{EDITIONS, Edition, ShutdownLimits};
 pub use expect::{Counted, Expect, Expectation, Standing, TrafficUnit};
@@ -41,12 +44,13 @@ pub(crate) use link::LinkProperty;
 pub use link::{Block, Link, LinkRule, Stateful};
 pub(crate) use node::{config, entropy, gossip_addr, key, key_names, model_draw, seed};
 pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
+pub use parse::{ConfigList, config_lists, effective};
 pub use parse::{Problem, ScenarioError};
-pub use parse::{effective, replaced_configs};
 pub use step::{Answer, DiskFault, Inquiry, KeyOperation, Rotate, Series, Step};
 pub(crate) use step::{HostFault, Lasting, Rolling, Turn, Verb, across, one_way};
 pub use steps::Steps;
 pub(crate) use uplink::{Direction, Uplink, UplinkRule};
+pub use vacuous::Vacuity;
 pub(crate) use warning::WarningGroup;
 pub use warning::{Doubt, NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
 
@@ -167,6 +171,10 @@ pub struct Scenario {
     /// The way in which the cluster forms.
     pub start: Start,
     join_ports: JoinPorts,
+    /// The keys of `agent_config` for which each host has a value of its own.
+    per_host: BTreeSet<&'static str>,
+    /// `true` if nodes with the same `discover` name find each other.
+    has_mdns: bool,
     /// `true` if a process gets the files of the last one with its name, whichever host that ran on.
     pub disk_follows_name: bool,
     /// The nodes.
@@ -361,12 +369,7 @@ impl Scenario {
     /// As for [`Scenario::read`].
     pub fn read_up_to(path: &Path, bytes_max: usize) -> Result<String, ScenarioError> {
         let file = path.display().to_string();
-        let wrong = |line, problem: String| ScenarioError {
-            file: file.clone(),
-            line,
-            problem: problem.into(),
-            settings: Box::default(),
-        };
+        let wrong = |line, problem: String| ScenarioError::new(file.clone(), line, problem);
         let bytes = read_bounded(path, bytes_max)
             .map_err(|error| wrong(0, format!("cannot be read: {error}")))?;
         let text = utf8(&bytes).map_err(|(line, problem)| wrong(line, problem.to_owned()))?;

@@ -14,7 +14,7 @@ use villein_core::settings::Tunable;
 
 use super::{
     Block, Counted, Expect, Expectation, HostId, KeyOperation, Like, NodeSpec, Scenario, Standing,
-    Verb, key_names,
+    Vacuity, Verb, key_names,
 };
 use crate::faults::Faults;
 use crate::units::{Seconds, join};
@@ -46,6 +46,15 @@ pub enum Warning {
     UnusableConfig(String),
     /// A run has failed, and the nodes with the files of `--previous` have another key.
     KeyChanged,
+    /// A run has failed, and a query selects by tags that the nodes would get from a `tags_file`.
+    TagsFileUnread,
+    /// An expectation checks less than it seems to.
+    Vacuous {
+        /// Line of the expectation in the scenario file.
+        line: usize,
+        /// What it lacks.
+        reason: Vacuity,
+    },
     /// The first setting needs the second, and no node has both.
     Needs(&'static str, &'static str),
     /// An agent that has to choose its address has started on this host while it was unplugged.
@@ -291,6 +300,11 @@ impl Warning {
                  Change a key with `serf keys -rotate` first. Omit --previous if the cluster has already been rotated, \
                  or if you restart all hosts at once",
             ),
+            Self::TagsFileUnread => f.write_str(
+                "agent_config has a tags_file, which the simulator does not read, so the nodes have no tags. \
+                 Give them in the scenario: add a [[node]] with name = \"*\" and tags = { role = \"web\" }",
+            ),
+            Self::Vacuous { line, reason } => write!(f, "line {line}: {reason}"),
             Self::Needs(setting, other) => write!(f, "{setting} has no effect without {other}"),
             Self::StartWithoutAddress(host) => write!(
                 f,
@@ -557,6 +571,16 @@ impl Scenario {
         let old = self.nodes.iter().find(|it| it.has_previous_config)?;
         let new = self.nodes.iter().find(|it| !it.has_previous_config)?;
         (old.key != new.key).then_some(Warning::KeyChanged)
+    }
+
+    /// Returns a warning if a query selects by tags, and all that a node has would come from its tags file.
+    pub(crate) fn unread_tags_file(&self) -> Option<Warning> {
+        let lacks_tags = |node: &NodeSpec| {
+            let config = node.agent_config.as_ref();
+            node.tags.is_empty() && config.is_some_and(|it| it.config.serf.tags_file)
+        };
+        (self.nodes.iter().any(lacks_tags) && self.filters_by_tags())
+            .then_some(Warning::TagsFileUnread)
     }
 
     /// Returns the nodes that run the model of HashiCorp's agent, and never restart as Villein.

@@ -1,13 +1,14 @@
 //! Decides whether the running nodes agree about the members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::event::Status;
+use villein_core::event::{MemberEventKind, Status};
 use villein_core::node::MemberView;
 use villein_core::types::{GossipAddr, Name};
 
 use crate::check::{Mismatch, Watcher, is_invented};
-use crate::scenario::{HostId, Route};
+use crate::describe::words::first_ten;
+use crate::scenario::{Counted, Expectation, HostId, Route, Standing, Vacuity};
 use crate::world::hosts::Agent;
 use crate::world::state::WorldState;
 
@@ -133,6 +134,64 @@ impl WorldState<'_> {
             }
         }
         None
+    }
+
+    /// Returns why a met expectation says less than it seems to, if the state of the cluster is a reason.
+    /// `shut_down` has the hosts whose process has ended by itself.
+    pub(crate) fn vacuity(
+        &self,
+        what: &Expectation,
+        shut_down: &BTreeSet<HostId>,
+    ) -> Option<Vacuity> {
+        let no_cluster = || {
+            let mut running = self.hosts.nodes();
+            (running.clone().count() > 1 && running.all(|node| node.lists_exactly(1)))
+                .then_some(Vacuity::NoCluster)
+        };
+        // That nodes stay strangers is a fair expectation, but not that strangers do not fail.
+        let is_departure = |standing: Standing| {
+            !matches!(standing, Standing::Status(Status::Alive | Status::None))
+        };
+        match what {
+            Expectation::Converged | Expectation::TagsAgree => self.uncompared(shut_down),
+            Expectation::Delivered => no_cluster().or_else(|| {
+                self.uncompared(shut_down).filter(|it| {
+                    matches!(it, Vacuity::CutApart(_)) && !self.scenario.sends_before_any_cut()
+                })
+            }),
+            Expectation::NeverSees(sees) if sees.iter().all(|it| is_departure(it.1)) => {
+                no_cluster()
+            }
+            Expectation::Count {
+                what: Counted::Members { kind, .. },
+                min: 0,
+                ..
+            } if *kind != MemberEventKind::Join => no_cluster(),
+            _ => None,
+        }
+    }
+
+    /// Returns why an agreement of the running nodes does not show a whole cluster, if there is a reason.
+    fn uncompared(&self, shut_down: &BTreeSet<HostId>) -> Option<Vacuity> {
+        let scenario = self.scenario;
+        let is_expected = |host: &HostId| {
+            let mut expects = scenario.expects.iter();
+            expects
+                .any(|it| matches!(&it.what, Expectation::Shutdown(nodes) if nodes.contains(host)))
+        };
+        let unexpected = shut_down.iter().filter(|host| !is_expected(host));
+        let names = first_ten(unexpected.map(|&host| scenario.name(host)));
+        if !names.is_empty() {
+            return Some(Vacuity::ShutDown(names));
+        }
+        let members = self.members();
+        if let [only] = members[..] {
+            return Some(Vacuity::OneMember(scenario.name(only).to_owned()));
+        }
+        let firsts = BTreeSet::from_iter(self.first_of_partition(&members).into_values());
+        let clusters =
+            BTreeSet::from_iter(firsts.iter().map(|it| &scenario.nodes[it.index()].label));
+        (firsts.len() > clusters.len()).then_some(Vacuity::CutApart(firsts.len()))
     }
 
     /// Returns for each of `members` the first one that it can reach, directly or through others.

@@ -59,7 +59,7 @@ fn files_are_merged_and_the_scenario_wins() {
 fn secrets_and_unused_settings_leave_no_trace() {
     let config = format!(
         r#"{{"encrypt_key": "{KEY}", "rpc_auth": "hush", "interface": "hush0", "tags_file": "/hush", "retry_interval": "5s",
-            "event_handlers": ["hush"], "refused_grace": "2s", "rejoin_after_leave": true}}"#
+            "event_handlers": ["hush"], "refused_grace": "2s", "rejoin_after_leave": true, "snapshot_path": "/hush2"}}"#
     );
     let dir = repository(&config, "");
     for flags in ["--logs=debug", "--seeds 0..2 --against like=serf-0.9"] {

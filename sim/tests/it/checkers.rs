@@ -717,7 +717,7 @@ fn a_mistake_in_a_scenario_says_where_and_what_would_be_right() {
         (
             "[[expect]]\nsees = { a = \"dead\" }",
             6,
-            "invalid value \"dead\" of a; expected: alive, leaving, left, failed, none, absent",
+            "invalid value \"dead\" of a; did you mean \"failed\"? Expected: alive, leaving, left, failed, none, absent",
         ),
         (
             "[[expect]]\nby = \"5s\"",

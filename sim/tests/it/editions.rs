@@ -74,7 +74,7 @@ fn a_node_has_the_settings_of_the_daemon() {
 #[test]
 fn the_header_names_the_edition_and_an_unknown_one_needs_a_newer_sim() {
     let text = joined("a b", "1s", "");
-    assert!(!run(&text, "").1.contains("edition"));
+    assert!(run(&text, "").1.contains(", edition 1\n"));
     assert_eq!(run(&in_edition_2(&text), "--set edition=1"), run(&text, ""));
     assert!(run(&text, "--set edition=2").1.contains(", edition 2\n"));
     let future = text.replace("[run]", "[run]\nedition = 3") + "new_key = 1";

@@ -82,6 +82,12 @@ fn each_scenario_fails_an_expectation_for_some_edit() {
             json!({ "gossip": { "probe_interval": "100ms", "probe_timeout": "80ms" } }),
             "UDP packets",
         ),
+        ("rollout", json!({ "replay_on_join": true }), "earlier"),
+        (
+            "messages",
+            json!({ "tags": {}, "tags_file": "/no/tags" }),
+            "tags_file",
+        ),
         (
             "rollout",
             json!({ "label": "blue" }),
@@ -122,7 +128,7 @@ fn harmless_edits_pass_and_no_secret_is_shown() {
         0,
         &[
             "rpc_auth: changed",
-            "yourself: retry_join, rpc_auth, event_handlers\n",
+            "yourself: tags, retry_join, rpc_auth, event_handlers\n",
         ],
     );
     let mut all = output.1 + &sim(&dir, &format!("{CHECK} --previous old.json --format=json")).1;
@@ -145,7 +151,11 @@ fn an_omitted_scenario_can_be_added_later_and_nothing_is_overwritten() {
     assert_output(
         &sim(&dir, "init --nodes 3"),
         0,
-        &["supply a retry-join", "Set snapshot_path"],
+        &[
+            "No configuration file was named",
+            "Set snapshot_path",
+            "notice no edit",
+        ],
     );
     assert_output(&sim(&dir, CHECK), 0, &["6 of 6"]);
     write(&dir, "tests/idle.toml", "mine");
@@ -167,15 +177,156 @@ fn an_omitted_scenario_can_be_added_later_and_nothing_is_overwritten() {
 }
 
 #[test]
-fn a_file_for_one_host_gets_advice() {
+fn the_file_of_one_host_is_accepted_but_not_a_key_that_an_edit_adds() {
     let dir = tempfile::tempdir().unwrap();
-    write(&dir, "a.json", r#"{"bind": "10.1.2.3"}"#);
-    assert_output(
-        &sim(&dir, "init a.json"),
-        2,
-        &["test only the shared files"],
+    write(
+        &dir,
+        "a.json",
+        r#"{"bind": "10.1.2.3:8000", "retry_join": ["a.example:8000"]}"#,
     );
-    assert!(!dir.path().join("tests").exists());
+    assert_output(&sim(&dir, "init a.json --nodes 3"), 0, &["its own bind."]);
+    for (file, code, wanted) in [
+        (
+            r#"{"bind": "10.9.9.9:8000", "retry_join": ["a.example:8000"]}"#,
+            0,
+            "0..1",
+        ),
+        (
+            r#"{"bind": "10.1.2.3:9000", "retry_join": ["a.example:8000"]}"#,
+            2,
+            "9000",
+        ),
+        (r#"{"bind": "127.0.0.1:8000"}"#, 2, "loopback"),
+        (
+            r#"{"bind": "10.1.2.3", "node_name": "web"}"#,
+            2,
+            "the same name",
+        ),
+        (
+            r#"{"bind": "10.1.2.3", "advertise": "10.1.2.4"}"#,
+            2,
+            "the same address",
+        ),
+    ] {
+        write(&dir, "a.json", file);
+        assert_output(
+            &sim(&dir, "run tests/idle.toml --seeds 0..1"),
+            code,
+            &[wanted],
+        );
+    }
+}
+
+#[test]
+fn a_wildcard_is_not_recorded_as_the_address_of_one_host() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "a.json", r#"{"bind": "0.0.0.0"}"#);
+    assert_output(
+        &sim(&dir, "init a.json --nodes 3"),
+        0,
+        &["supply a retry-join"],
+    );
+    write(&dir, "a.json", r#"{"bind": "10.1.2.3"}"#);
+    assert_output(&sim(&dir, CHECK), 2, &["the same address"]);
+}
+
+#[test]
+fn input_that_cannot_be_used_gets_advice_and_leaves_no_files() {
+    let dir = tempfile::tempdir().unwrap();
+    for (file, flags, wanted) in [
+        (
+            "{}",
+            " -encrypt=hush -retry-join a",
+            "-encrypt is the key \"encrypt_key\"",
+        ),
+        (
+            r#"{"node_name": {{ name }} }"#,
+            "",
+            "render it for one host",
+        ),
+        (r#"{"bind": "127.0.0.1"}"#, "", "loopback"),
+        (
+            r#"{"gossip": {"probe_interval": "200m"}}"#,
+            "",
+            "the unit of probe_interval",
+        ),
+        ("{\n\"event_handlers\": {\"hush\": 1}}", "", "a.json:2"),
+    ] {
+        write(&dir, "a.json", file);
+        let output = sim(&dir, &format!("init a.json{flags}"));
+        assert_output(&output, 2, &[wanted]);
+        assert!(!output.1.contains("hush"), "{}", output.1);
+        assert!(!dir.path().join("tests").exists());
+    }
+    write(&dir, "a.json", r#"{"encrypt_key": "{{ vault_key }}"}"#);
+    assert_output(&sim(&dir, "init a.json"), 2, &["render it for one host"]);
+    write(&dir, "a.json", r#"{"event_handlers": ["echo $X"],}"#);
+    assert!(!sim(&dir, "init a.json").1.contains("template"));
+    assert_output(&sim(&dir, "run a.json"), 2, &["sim init"]);
+}
+
+#[test]
+fn the_agents_warnings_appear_once_and_added_ones_again_at_the_end() {
+    let dir = initialised();
+    edit(
+        &dir,
+        json!({ "retry_interval": "1ms", "event_handlers": ["user:hush"] }),
+    );
+    let (_, output) = sim(&dir, "run tests/idle.toml tests/messages.toml");
+    assert_eq!(
+        output.matches("'RetryInterval' is too low").count(),
+        1,
+        "{output}"
+    );
+    assert!(
+        output.contains("has no '='") && !output.contains("hush"),
+        "{output}"
+    );
+
+    let junit = |previous: &str| {
+        let line =
+            format!("run tests/idle.toml tests/rollout.toml --previous {previous} --junit x.xml");
+        assert_output(&sim(&dir, &line), 0, &[]);
+        std::fs::read_to_string(dir.path().join("x.xml")).unwrap()
+    };
+    assert!(junit("old.json").contains("is too low"));
+    std::fs::copy(
+        dir.path().join("conf/agent.json"),
+        dir.path().join("same.json"),
+    )
+    .unwrap();
+    assert!(!junit("same.json").contains("is too low"));
+}
+
+#[test]
+fn only_hosts_with_the_same_discover_name_find_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    for file in ["a.json", "old.json"] {
+        write(&dir, file, r#"{"discover": "blue"}"#);
+    }
+    assert_output(&sim(&dir, "init a.json --nodes 4"), 0, &[]);
+    let rollout = "run tests/rollout.toml --previous old.json";
+    assert_output(&sim(&dir, rollout), 0, &[]);
+    write(&dir, "a.json", r#"{"discover": "green"}"#);
+    assert_output(&sim(&dir, rollout), 1, &["not met"]);
+}
+
+#[test]
+fn a_changed_setting_is_listed_for_review_unless_a_scenario_of_the_run_exercises_it() {
+    let dir = initialised();
+    edit(
+        &dir,
+        json!({ "query_size_limit": 1100, "reconnect_timeout": "2h" }),
+    );
+    let listed = |files: &str| {
+        let (_, output) = sim(&dir, &format!("run {files} --previous old.json"));
+        let line = output
+            .lines()
+            .find(|line| line.contains("review them yourself"));
+        line.expect(&output).to_owned()
+    };
+    assert!(listed("tests/idle.toml tests/rollout.toml").contains("reconnect_timeout"));
+    assert!(listed("tests").ends_with("yourself: reconnect_timeout"));
 }
 
 #[test]

@@ -178,7 +178,8 @@ fn a_report_to_standard_output_is_written_in_place() {
     assert_eq!(piped.matches("<testsuites>").count(), 1, "{piped}");
     let file = File::create(dir.path().join("out")).unwrap();
     assert!(sim(&dir, line).stdout(file).status().unwrap().success());
-    assert_eq!(read(&dir, "out"), piped);
+    let without_times = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "");
+    assert_eq!(without_times(&read(&dir, "out")), without_times(&piped));
     let status = sim(&dir, line).stdout(closed_pipe()).status();
     assert!(status.unwrap().success());
 

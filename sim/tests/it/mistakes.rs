@@ -1,7 +1,7 @@
 //! Common mistakes in scenarios and commands get a hint that is true.
 
 use super::rehearsal::sim;
-use super::{joined, met, play};
+use super::{assert_output, joined, met, play, run, write};
 
 #[test]
 fn ranges_work_in_nodes_join_targets_and_query_filters() {
@@ -123,5 +123,64 @@ fn a_scenario_in_the_place_of_another_file_is_refused() {
     for line in ["run --report x.toml y.toml", "tune x.toml"] {
         let (code, text) = sim(&joined("a", "1s", ""), line);
         assert!(code == 2 && text.contains("scenario"), "{text}");
+    }
+}
+
+#[test]
+fn one_run_reports_the_independent_mistakes_of_all_tables() {
+    let text = "[run]\nuntil = '9s'\nprofile = 'wan'\n[cluster]\nnodes = ['a', 'b']\nloss = '5%'\n\
+                [[step]]\nat = '1s'\nkill = 'a'\n[[step]]\nat = '2s'\nevent = 'deploy'\n\
+                [[expect]]\nsees = { a = 'dead' }\n";
+    let output = run(text, "");
+    let wanted = [
+        "x.toml:3: unknown key \"profile\" in [run]; it belongs in [cluster]",
+        "x.toml:6: unknown key \"loss\" in [cluster]; it belongs in [link]",
+        "did you mean \"crash\"?",
+        "For example: event = {",
+        "did you mean \"failed\"?",
+    ];
+    assert_output(&output, 2, &wanted);
+    assert_eq!(output.1.lines().count(), wanted.len(), "{}", output.1);
+
+    let many = "[[step]]\nat = '1s'\nkill = 'a'\n".repeat(30);
+    assert_eq!(run(&joined("a b", "9s", &many), "").1.lines().count(), 10);
+}
+
+#[test]
+fn a_query_without_any_handler_is_explained_and_junit_has_its_line() {
+    let script = "[[step]]\nat = '1s'\nquery = { nodes = 'a', name = 'load' }\n\
+                  [[expect]]\nat = 'a'\nanswers = { name = 'load', count = 2 }\n";
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "x.toml", &joined("a b", "9s", script));
+    let output = super::incident::sim(&dir, "run x.toml --junit x.xml");
+    assert_output(
+        &output,
+        1,
+        &["No node has a handler for the query \"load\""],
+    );
+    let xml = std::fs::read_to_string(dir.path().join("x.xml")).unwrap();
+    assert!(
+        xml.contains(" time=\"") && xml.contains(" line=\"11\""),
+        "{xml}"
+    );
+}
+
+#[test]
+fn a_hint_about_a_place_is_given_only_if_it_is_the_likely_fix() {
+    for (more, wanted) in [
+        (
+            "[[expect]]\nevent = { kind = 'user' }",
+            "did you mean \"events\"?",
+        ),
+        ("link = { loss = '5%' }", "a section of its own, [link]"),
+        (
+            "[[step]]\nat = '1s'\nnode = 'a'\nheal = 'all'",
+            "name the nodes in the action",
+        ),
+        ("[[expect]]\nfrom = '9s'\nby = 'x'\nlogs = 'y'", "by"),
+    ] {
+        let output = run(&joined("a b", "9s", more), "");
+        assert_output(&output, 2, &[wanted]);
+        assert_eq!(output.1.lines().count(), 1, "{}", output.1);
     }
 }

@@ -1,7 +1,7 @@
 //! Input that is valid but probably not meant keeps its meaning and exit code, and gets a warning.
 
 use super::incident::sim;
-use super::{joined, run, steps, write};
+use super::{assert_output, expects, joined, run, steps, write};
 
 #[test]
 fn a_range_whose_positions_and_numbers_differ() {
@@ -101,4 +101,85 @@ fn a_step_that_repeats_too_often_names_the_repetition() {
         text.contains("repetition 3 of 5 would be at 40.00s") && text.contains("times = 2"),
         "{text}"
     );
+}
+
+#[test]
+fn an_expectation_that_checks_nothing() {
+    let query = "query = { nodes = 'a', name = 'load' }";
+    for (step, expectation, wanted) in [
+        (
+            "cut = [['a'], ['*']]",
+            "converged = true",
+            "still cut apart",
+        ),
+        (
+            "crash = ['b', 'c']",
+            "converged = true",
+            "only a is a running member",
+        ),
+        ("heal = 'all'", "delivered = true", "no earlier step sends"),
+        (
+            "event = { nodes = 'a', name = 'x' }",
+            "events = { kind = 'user', name = 'y', max = 2 }",
+            "with that name",
+        ),
+        ("heal = 'all'", "tags_agree = true", "no node has any"),
+        ("heal = 'all'", "can_decrypt = true", "no node has a key"),
+        (query, "at = 'a'\nreplies = '3'", "write answers = {"),
+        (
+            query,
+            "at = 'a'\nanswers = { name = 'load', max = 1 }",
+            "no node has a handler",
+        ),
+    ] {
+        let script = steps(&[("1s", step)]) + &expects(&[expectation]);
+        assert_output(
+            &run(&joined("a b c", "60s", &script), ""),
+            0,
+            &["warning", wanted],
+        );
+    }
+    let script = steps(&[
+        (
+            "1s",
+            "every = '1s'\ntimes = 3\nevent = { nodes = 'a', name = 'x{}' }",
+        ),
+        ("8s", "cut = [['a'], ['*']]"),
+    ]) + &expects(&[
+        "by = '7s'\nconverged = true",
+        "delivered = true",
+        "events = { kind = 'user', name = 'x2', max = 1 }",
+    ]);
+    let (_, text) = run(&joined("a b c", "9s", &script), "");
+    assert!(!text.contains("warning"), "{text}");
+}
+
+#[test]
+fn converged_after_the_others_have_given_up_joining() {
+    let script = "[[node]]\nname = 'c'\nretry_join = { targets = 'a', interval = '1s', max = 1 }\n\
+                  [[node]]\nname = 'b'\nretry_join = { targets = 'a' }\n"
+        .to_owned()
+        + &steps(&[("0s", "cut = [['c'], ['*']]"), ("50s", "heal = 'all'")])
+        + &expects(&["converged = true"]);
+    let text = joined("a b c", "60s", &script).replace("joined", "apart");
+    assert_output(&run(&text, ""), 0, &["shut themselves down (c)"]);
+}
+
+#[test]
+fn expectations_about_a_cluster_that_never_formed() {
+    let event = steps(&[("1s", "event = { nodes = 'a', name = 'x' }")]);
+    for (expectation, is_vacuous) in [
+        ("delivered = true", true),
+        ("never_events = ['member-failed']", true),
+        ("never = { sees = { a = 'failed' } }", true),
+        ("at = 'b'\nnever = { sees = { a = 'alive' } }", false),
+    ] {
+        let text = joined("a b", "9s", &(event.clone() + &expects(&[expectation])));
+        let (code, output) = run(&text.replace("joined", "apart"), "");
+        assert_eq!(
+            (code, output.contains("no node knows another")),
+            (0, is_vacuous),
+            "{output}"
+        );
+    }
 }

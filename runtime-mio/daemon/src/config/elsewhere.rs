@@ -5,19 +5,19 @@
 //!
 //! Invariants:
 //! - No file of the configuration is opened, and no name is resolved.
-//! - No error quotes a key, a handler or a command, because CI logs have many readers.
+//! - No error or warning quotes a key, a handler or a command, because CI logs have many readers.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use villein::internal::os::address;
-use villein_core::ConfigError;
+use villein_core::{ConfigError, JoinTarget, forget_after};
 
 use super::host::check_listeners;
 use super::load::{check_interfaces, extract_commands};
 use super::plan::{check_reload, check_serf_settings, invalid_address, unknown_facility};
 use super::state_files::KEYS_TWICE;
-use super::{AgentConfig, Refusal, Settings, distinct_files};
+use super::{AgentConfig, Origin, Origins, Refusal, Settings, distinct_files, remedies};
 use crate::log::syslog::facility_code;
 
 impl AgentConfig {
@@ -28,6 +28,65 @@ impl AgentConfig {
     pub fn check_elsewhere(&self) -> Result<(), Refusal> {
         check(self).map_err(|refusal| refusal.explain(&self.origins))
     }
+}
+
+/// Returns the agent's warnings about handlers, join targets and tags. They give the number of an entry
+/// where the agent quotes it.
+pub(super) fn notes(
+    settings: &Settings,
+    origins: &Origins,
+    handler_origins: &[Option<Origin>],
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (number, (handler, origin)) in
+        (1..).zip(settings.event_handlers.iter().zip(handler_origins))
+    {
+        if remedies::without_equals_sign(handler, None).is_some() {
+            notes.push(format!(
+                "{}Entry {number} of 'event_handlers' has no '=', so it runs for all events and fails: \
+                 write it like user:deploy=./deploy.sh",
+                remedies::place(origin.as_ref())
+            ));
+        }
+    }
+    for (key, targets) in [
+        ("start_join", &settings.start_join),
+        ("retry_join", &settings.retry_join),
+    ] {
+        let place = remedies::place(origins.get(key));
+        for (number, target) in (1..).zip(targets) {
+            if let Some(problem) = problem_without_target(target) {
+                notes.push(format!("{place}Entry {number} of '{key}' {problem}"));
+            }
+        }
+    }
+    let tag = settings.tags.get(forget_after::TAG);
+    if let Some(value) = tag.filter(|value| forget_after::parse(value).is_none()) {
+        let place = remedies::place(origins.get("tags"));
+        notes.push(format!("{place}The tag {}", forget_after::Invalid(value)));
+    }
+    notes
+}
+
+/// Returns what is wrong with a join target, without any part of it.
+fn problem_without_target(target: &str) -> Option<String> {
+    if JoinTarget::command(target).is_some() {
+        return None;
+    }
+    if target.contains("provider=") {
+        let problem = "cannot work, because cloud auto-join is not built in: use exec=COMMAND";
+        return Some(problem.to_owned());
+    }
+    let problem = remedies::malformed(target)?;
+    // The parser's own reason quotes the target.
+    let has_quote = JoinTarget::from(target)
+        .problem()
+        .is_some_and(|reason| problem.ends_with(&reason));
+    Some(if has_quote {
+        "is invalid: write HOST or HOST:PORT".to_owned()
+    } else {
+        problem
+    })
 }
 
 fn check(config: &AgentConfig) -> Result<(), Refusal> {

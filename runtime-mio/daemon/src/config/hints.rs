@@ -102,11 +102,9 @@ fn of_entry(
         );
         return vec![file.note(entry.line, message)];
     }
+    let is_hidden = file.is_confidential && setting.tunable().is_none();
     let invalid = |line: usize, name: &str, example: &str| {
-        let is_hidden = file.is_confidential && setting.tunable().is_none();
-        let example = if is_hidden {
-            "'serf agent -check' shows"
-        } else if is_mentioned(example) {
+        let example = if is_mentioned(example) {
             r#"["exec=COMMAND"]"#
         } else {
             example
@@ -115,7 +113,7 @@ fn of_entry(
         file.note(line, message)
     };
     let mut notes = Vec::new();
-    if let Some(example) = example(&setting, entry.value) {
+    if let Some(example) = example(&setting, entry.value, is_hidden) {
         notes.push(invalid(entry.line, key, &example));
     }
     if setting.is_collection() {
@@ -125,9 +123,11 @@ fn of_entry(
             }
             let name = match element.key.as_str() {
                 "" => key.clone(),
+                // In another setting, what stands in the place of a tag's name may be a command.
+                _ if is_hidden && setting.key != "tags" => key.clone(),
                 tag => format!("{key}.{tag}"),
             };
-            let example = as_text(element.value);
+            let example = as_text(element.value).filter(|_| !is_hidden);
             notes.push(invalid(
                 element.line,
                 &name,
@@ -191,8 +191,9 @@ fn right_place(object: &str, key: &str) -> Option<String> {
     })
 }
 
-/// Returns an example of a valid value if the `written` one is invalid.
-fn example(setting: &Setting, written: &str) -> Option<String> {
+/// Returns an example of a valid value if the `written` one is invalid. With `is_hidden`, the example
+/// contains no part of the written value.
+fn example(setting: &Setting, written: &str, is_hidden: bool) -> Option<String> {
     let value: Value = serde_json::from_str(written).ok()?;
     let mut settings = Settings::default();
     let slot = settings.slot(setting);
@@ -233,6 +234,7 @@ fn example(setting: &Setting, written: &str) -> Option<String> {
         }
         Slot::Tags(_) => (None, "{ \"role\": \"web\" }"),
     };
+    let own = own.filter(|_| !is_hidden);
     Some(own.unwrap_or_else(|| usual.to_owned()))
 }
 

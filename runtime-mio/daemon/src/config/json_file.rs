@@ -167,7 +167,23 @@ impl<'a> JsonFile<'a> {
             Some(cause) => Some(self.note(1, cause)),
             None => error.and_then(|error| self.note_about(error)),
         };
-        note.map(|note| format!("\n{note}")).unwrap_or_default()
+        let mut text = note.map(|note| format!("\n{note}")).unwrap_or_default();
+        // Only the simulator is given the files of a repository, before they are deployed.
+        if self.is_confidential && self.may_be_template(error) {
+            text += "\nIf this file is a template, render it for one host, and name the result";
+        }
+        text
+    }
+
+    /// Returns `true` if a placeholder may have stopped the parser. Handlers often contain a `$`, so
+    /// that counts only at the place of the error.
+    fn may_be_template(&self, error: Option<&serde_json::Error>) -> bool {
+        let byte_at = |error: &serde_json::Error| {
+            let line = self.text.lines().nth(error.line().checked_sub(1)?)?;
+            line.as_bytes().get(error.column().checked_sub(1)?).copied()
+        };
+        error.and_then(byte_at) == Some(b'$')
+            || TEMPLATE_MARKS.iter().any(|it| self.text.contains(it))
     }
 
     /// Returns a message about the line in which the parser stopped.
@@ -285,6 +301,9 @@ impl<'a> JsonFile<'a> {
         }
     }
 }
+
+/// How Jinja, Go, ERB and Terraform begin a placeholder.
+const TEMPLATE_MARKS: [&str; 5] = ["{{", "{%", "{#", "<%", "%{"];
 
 /// Returns the remedy for a constant in the form of Python, YAML or Go.
 fn foreign_constant(word: &str) -> Option<&'static str> {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::checked::{CheckedSettings, Invalid, is_reloaded};
 use super::command_line::{CommandLine, Flags};
 use super::config_file::{self, Sources};
+use super::elsewhere;
 use super::interfaces::interface_exists;
 use super::json_file::JsonFile;
 use super::merge::{Merged, Origin, Origins, Source};
@@ -52,7 +53,7 @@ impl AgentConfig {
     }
 
     /// Reads files that are meant for another host, for the simulator. It checks only the values that
-    /// reach the protocol, and opens no file that they name.
+    /// reach the protocol, and opens no file that they name. All warnings are in `notes`, without secrets.
     ///
     /// # Errors
     /// As for [`Self::load`]. Paths without any file are an error too.
@@ -65,13 +66,19 @@ impl AgentConfig {
             mut settings,
             origins,
             files,
-            notes,
+            handler_origins,
+            mut notes,
             ..
         } = merge_sources(&flags, Sources::Confidential)?;
         if files.is_empty() && !paths.is_empty() {
             return Err(String::from("it has no file whose name ends in .json").into());
         }
-        let warnings = correct(&mut settings);
+        notes.extend(elsewhere::notes(&settings, &origins, &handler_origins));
+        notes.extend(replaced_role(&settings).map(|it| remedies::place(origins.get("role")) + it));
+        for (key, warning) in correct(&mut settings) {
+            let place = remedies::place(origins.get(key));
+            notes.push(place + warning.trim_start_matches("Warning: "));
+        }
         let (checked, invalid) = CheckedSettings::parse(&settings);
         let checks = invalid.check(&["profile", "wire", "label", "user_event_size_limit"]);
         checks.map_err(|refusal| refusal.explain(&origins))?;
@@ -79,7 +86,7 @@ impl AgentConfig {
             settings,
             checked,
             invalid,
-            warnings,
+            warnings: Vec::new(),
             notes,
             origins,
             files,
@@ -102,18 +109,12 @@ impl AgentConfig {
         }
         notes.extend(command_line.notes.iter().cloned());
         notes.extend(remedies::join_targets(&settings, &origins));
-        if let Some(tag) = settings.tags.get(&b"role"[..])
-            && !settings.role.is_empty()
-            && *tag != settings.role
-        {
-            notes.push(
-                "'role' replaces the tag 'role', which has another value: remove one".to_owned(),
-            );
-        }
+        notes.extend(replaced_role(&settings).map(str::to_owned));
         if settings.node_name.is_empty() {
             settings.node_name = gethostname::gethostname().into_encoded_bytes();
         }
-        let warnings = correct(&mut settings);
+        let corrections = correct(&mut settings).into_iter();
+        let warnings = corrections.map(|(_, warning)| warning).collect();
         let (checked, invalid) = CheckedSettings::parse(&settings);
         // From here on these two lists are only shown, and a malformed target may have secrets.
         settings.start_join = checked.start_join.iter().map(ToString::to_string).collect();
@@ -222,26 +223,39 @@ impl Source for FileSource<'_> {
     }
 }
 
-/// Corrects settings that the agent cannot use as they are. Returns warnings.
-fn correct(settings: &mut Settings) -> Vec<String> {
+/// Returns a warning if the deprecated setting `role` overrides a tag.
+fn replaced_role(settings: &Settings) -> Option<&'static str> {
+    let tag = settings.tags.get(&b"role"[..])?;
+    (!settings.role.is_empty() && *tag != settings.role)
+        .then_some("'role' replaces the tag 'role', which has another value: remove one")
+}
+
+/// Corrects settings that the agent cannot use as they are. Returns warnings, each with its key.
+fn correct(settings: &mut Settings) -> Vec<(&'static str, String)> {
     const SECOND: i64 = 1_000_000_000;
     let mut warnings = Vec::new();
     if !settings.role.is_empty() {
-        warnings.push("Deprecation warning: 'Role' has been replaced with 'Tags'".into());
+        let warning = "Deprecation warning: 'Role' has been replaced with 'Tags'";
+        warnings.push(("role", warning.into()));
         settings
             .tags
             .insert(b"role".to_vec(), settings.role.clone());
     }
-    for (name, nanos) in [
-        ("RetryInterval", settings.retry_interval),
-        ("BroadcastTimeout", settings.broadcast_timeout),
+    for (key, name, nanos) in [
+        ("retry_interval", "RetryInterval", settings.retry_interval),
+        (
+            "broadcast_timeout",
+            "BroadcastTimeout",
+            settings.broadcast_timeout,
+        ),
     ] {
         if nanos < SECOND {
-            warnings.push(format!("Warning: '{name}' is too low. Setting to 1s"));
+            warnings.push((key, format!("Warning: '{name}' is too low. Setting to 1s")));
         }
     }
     if settings.rejoin_after_leave && settings.snapshot_path.is_empty() {
-        warnings.push("Warning: 'RejoinAfterLeave' enabled without snapshot file".into());
+        let warning = "Warning: 'RejoinAfterLeave' enabled without snapshot file";
+        warnings.push(("rejoin_after_leave", warning.into()));
     }
     settings.correct_durations();
     warnings

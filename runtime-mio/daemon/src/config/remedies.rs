@@ -102,7 +102,7 @@ pub fn target_problem(target: &str) -> Option<String> {
     ))
 }
 
-fn malformed(target: &str) -> Option<String> {
+pub(super) fn malformed(target: &str) -> Option<String> {
     // The text before a slash is the name of a member.
     let is_network = target
         .split_once('/')
@@ -141,7 +141,7 @@ pub(super) fn line(origin: Option<&Origin>, remedy: &str) -> String {
 }
 
 /// Returns the beginning of a message about a value, such as `agent.json:3: `.
-fn place(origin: Option<&Origin>) -> String {
+pub(super) fn place(origin: Option<&Origin>) -> String {
     origin
         .map(|origin| format!("{origin}: "))
         .unwrap_or_default()

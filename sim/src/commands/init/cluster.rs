@@ -11,6 +11,8 @@ use villein_core::forget_after;
 use villein_core::scale::push_pull_interval;
 use villein_sim::scenario::{NodeSpec, Scenario, config_paths};
 
+use super::{effort, scenarios};
+
 pub(super) struct Cluster {
     /// The paths for `agent_config`.
     configs: Vec<PathBuf>,
@@ -50,6 +52,7 @@ impl Cluster {
             has_join_targets: alone.joins_by_itself(),
             node: alone,
         };
+        effort::check(&cluster, scenarios::longest(&cluster))?;
         // Only several nodes can conflict, and only they get a supplied join.
         cluster.node = node_of(cluster.head("", "apart", 1))?;
         Ok(cluster)
@@ -86,6 +89,14 @@ impl Cluster {
                  retry_join = {{ targets = \"{seeds}\" }}"
             )
         };
+        join += "\n# Nodes with the same discover name find each other.\nmdns = true";
+        let per_host = self.node.per_host_keys();
+        if !per_host.is_empty() {
+            join += &format!(
+                "\n# Each host has a value of its own for these keys.\nper_host = {}",
+                Value::from_iter(per_host)
+            );
+        }
         let ports = self.node.needed_join_ports();
         if !ports.is_empty() {
             let ports = Value::from_iter(
@@ -129,10 +140,13 @@ start = "{start}"
         [nodes(1, middle), nodes(middle + 1, self.count)]
     }
 
-    /// Returns `true` if SIGTERM makes an agent forget the members in its snapshot.
+    /// Returns `true` if SIGTERM makes an agent forget the members in its snapshot, and mDNS does not
+    /// make up for that.
     pub(super) fn forgets_on_sigterm(&self) -> bool {
         let snapshot = self.node.serf.snapshot.as_ref();
-        self.node.leave_on_terminate && snapshot.is_some_and(|it| !it.rejoin_after_leave)
+        self.node.leave_on_terminate
+            && !self.node.discovers()
+            && snapshot.is_some_and(|it| !it.rejoin_after_leave)
     }
 
     /// Returns the shortest time for which a member is suspected before it is reported.

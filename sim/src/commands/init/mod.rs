@@ -8,12 +8,14 @@
 //!   deadlines are shorter.
 //! - No existing file changes.
 
+pub(crate) mod agent_flags;
 mod cluster;
+mod effort;
 mod scenarios;
 mod tags;
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 
@@ -24,7 +26,7 @@ use villein_sim::{escaped_lines, snapshots};
 use self::cluster::Cluster;
 use self::scenarios::{MESSAGES, ROLLOUT, TEMPLATES, Template};
 use super::progress::Progress;
-use crate::commands::console;
+use crate::commands::{configs, console};
 
 /// The seeds of the printed command.
 const CHECKED_SEEDS: Range<u64> = 0..5;
@@ -43,7 +45,7 @@ const LONGER_DEADLINES: [u32; 2] = [200, 400];
   sim init agent.json --nodes 20 --out tests
   sim init deploy/conf.d --nodes 50")]
 pub(crate) struct Init {
-    /// The files or directories that all hosts share, merged as by `serf agent` (default: no settings).
+    /// The files or directories of one host, merged as by `serf agent` (default: no settings).
     #[arg(value_name = "CONFIG")]
     configs: Vec<PathBuf>,
     /// Size of the simulated cluster, from 3 to 200.
@@ -65,7 +67,12 @@ struct Test {
 
 impl Init {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
+        console::complain(configs::unrendered_templates(&self.configs));
+        console::complain(configs::warnings([&*self.configs]));
         let mut cluster = Cluster::read(&self.configs, self.nodes)?;
+        if self.configs.is_empty() {
+            print(["No configuration file was named, so the scenarios test the default settings."]);
+        }
         std::fs::create_dir_all(&self.out)
             .map_err(|error| format!("{}: cannot be created: {error}", self.out.display()))?;
         cluster.locate(&self.path(&ROLLOUT));
@@ -74,7 +81,9 @@ impl Init {
             TEMPLATES.len(),
             self.nodes
         )]);
-        print_assumptions(&cluster);
+        if !self.configs.is_empty() {
+            print_assumptions(&cluster);
+        }
         for template in &TEMPLATES {
             self.add(template, &cluster)?;
         }
@@ -185,12 +194,23 @@ impl Init {
             "Commit the scenarios and their snapshots, and run this in CI:",
             &format!("  {check}"),
         ]);
-        if self.configs.is_empty() || !self.path(&ROLLOUT).exists() {
+        if self.configs.is_empty() {
+            return print([
+                "warning: no configuration file was read, so these scenarios notice no edit of yours.",
+                "To test a file, delete them, and name it: sim init agent.json",
+            ]);
+        }
+        if !self.path(&ROLLOUT).exists() {
             return;
         }
         print(["To catch an edit that splits the cluster during its rollout, such as a new key,"]);
         match &self.configs[..] {
-            [file] if file.is_file() && file.is_relative() => {
+            // `git show` follows no link.
+            [file]
+                if file.is_file()
+                    && file.is_relative()
+                    && !file.ancestors().any(Path::is_symlink) =>
+            {
                 let deployed = quoted(&format!("origin/main:./{}", file.display()));
                 print([
                     "also give it the deployed configuration:",
@@ -205,6 +225,16 @@ impl Init {
 
 /// Says where the scenarios have to test less than usual.
 fn print_assumptions(cluster: &Cluster) {
+    let per_host = cluster.node.per_host_keys();
+    if !per_host.is_empty() {
+        print([
+            &format!(
+                "The scenarios assume that each host has its own {}.",
+                per_host.join(", ")
+            ),
+            "If all hosts share this file, remove those keys from it and from per_host in the scenarios.",
+        ]);
+    }
     if !cluster.has_join_targets {
         print(["The configuration has no join targets, so the scenarios supply a retry-join."]);
     }

@@ -71,6 +71,16 @@ const TRAFFIC_FACTOR: u128 = 3;
 /// Room for the name and the other fields of a message, which count towards its size limit.
 const HEADER_BYTES: usize = 160;
 
+/// Returns a time that no scenario with the usual deadlines exceeds by much.
+pub(super) fn longest(cluster: &Cluster) -> Duration {
+    let time = cluster.deadlines(100);
+    let wait = time
+        .separate
+        .max(SEEDS_LATE)
+        .max(3 * time.detect + 4 * time.spread);
+    Duration::from_secs(wait + time.merge)
+}
+
 fn failures(cluster: &Cluster, time: &Deadlines) -> String {
     let (last, others) = (format!("n{}", cluster.count), nodes(1, cluster.count - 1));
     let stall = Duration::from_millis(cluster.suspicion().as_millis() as u64 * 6 / 1000 * 100);
@@ -418,10 +428,27 @@ never_events = ["member-failed"]
 
 fn rollout(cluster: &Cluster, time: &Deadlines) -> String {
     let ([old, new], count) = (cluster.halves(), cluster.count);
-    let joined = 5 + time.merge;
+    let start = time.spread;
+    let joined = start + time.merge;
     let end = joined + time.spread;
+    let no_replay = if cluster.node.options.replay {
+        String::new()
+    } else {
+        format!(
+            r#"
+# The new hosts must not handle an event from before their start, as they would with replay_on_join.
+[[step]]
+at = "0s"
+event = {{ nodes = "n1", name = "earlier" }}
+
+[[expect]]
+at = "{new}"
+events = {{ kind = "user", name = "earlier", count = 0 }}
+"#
+        )
+    };
     let head = cluster.head(
-        "old and new hosts together: encrypt_key, label, wire",
+        "old and new hosts together: encrypt_key, label, wire, discover, replay_on_join",
         "joined",
         end,
     );
@@ -438,9 +465,9 @@ previous = true
 [[node]]
 name = "{new}"
 down = true
-
+{no_replay}
 [[step]]
-at = "5s"
+at = "{start}s"
 restart = "{new}"
 
 [[expect]]
@@ -460,6 +487,7 @@ at = "{joined}s"
 event = {{ nodes = "n{count}", name = "from-new" }}
 
 [[expect]]
+from = "{joined}s"
 events = {{ kind = "user", count = 2 }}
 "#
     )

@@ -157,7 +157,10 @@ impl RunArgs {
         let (played, failed) = (results[0].played, results[0].failed.len());
         let code = u8::from(failed > 0 || played < count);
         let seed = trials::seed_to_inspect(&results[0]);
+        let mut scored = scenarios[0].expects.iter().zip(&results[0].scores);
+        let unmet = scored.find(|(_, score)| !score.failed.is_empty());
         let mut result = FileResult {
+            line: unmet.map(|(expect, _)| expect.line),
             report: trials::text(&results, &seeds),
             repeat: seed.map(|seed| report::repeat(&scenarios[0], seed)),
             ..FileResult::new(
@@ -210,6 +213,7 @@ impl RunArgs {
                 if json.is_none() || code != 0 {
                     result.report = report::text(scenario, outcome);
                 }
+                result.line = outcome.unmet.first().map(|unmet| unmet.line);
                 result.last_record = json.map(|json| json.end(outcome));
                 result
             }

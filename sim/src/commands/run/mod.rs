@@ -8,12 +8,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use villein::internal::os::clock::Clock;
+use villein_core::Time;
 use villein_sim::report::{self, json_line};
+use villein_sim::scenario::Change;
 
 use self::args::{Format, run_flags};
+use crate::commands::configs::{self, Listing};
 use crate::commands::console;
 use crate::commands::file_result::{FileResult, Status};
-use crate::commands::junit::JunitFile;
+use crate::commands::junit::{JunitFile, Suite};
 use crate::commands::{self, previous, suite, turns};
 
 pub(crate) use self::args::RunArgs;
@@ -42,10 +46,24 @@ impl RunArgs {
             Ok(files) => files,
             Err(error) => return Err(self.refuse(error, junit)),
         };
-        let changes = self.print_changes(&files);
-        let results = self.run_suite(&files, &stop);
+        let listings = configs::find(&files, &self.set);
+        let lists = listings.iter().flat_map(|it| &it.lists);
+        console::complain(configs::warnings(lists.map(|it| &*it.paths)));
+        let edit = previous::compare(&self.previous, &listings, &self.set);
+        let changes = edit.as_ref().map(|it| self.print_changes(&it.changes));
+        let clock = Clock::start();
+        let results = self.run_suite(&files, &listings, &stop);
+        // People read a long log from its end.
+        let warnings = edit.unwrap_or_default().warnings();
+        console::complain(&warnings);
         if let Some(junit) = junit {
-            junit.write(&files, &results, &changes)?;
+            junit.write(&Suite {
+                files: &files,
+                results: &results,
+                changes: &changes.unwrap_or_default(),
+                warnings: &warnings,
+                took: clock.now().since(Time::ZERO),
+            })?;
         }
         let codes = results.iter().map(|it| it.exit_code.unwrap_or(1));
         Ok(ExitCode::from(codes.max().unwrap_or(0)))
@@ -57,21 +75,18 @@ impl RunArgs {
         if self.format == Format::Json {
             console::print(&json_line(&result.record(&self.files[0])));
         }
-        match junit.map(|file| file.write(&self.files[..1], &[result], "")) {
+        match junit.map(|file| file.write(&Suite::of(&self.files[..1], &[result]))) {
             Some(Err(unwritten)) => format!("{error}\n{unwritten}"),
             _ => error,
         }
     }
 
     /// Prints the settings that differ from `--previous`, and returns them as text.
-    fn print_changes(&self, files: &[PathBuf]) -> String {
-        let Some(changes) = previous::compare(&self.previous, files, &self.set) else {
-            return String::new();
-        };
-        let text = previous::text(&changes);
+    fn print_changes(&self, changes: &[Change]) -> String {
+        let text = previous::text(changes);
         match self.format {
             Format::Json => {
-                for change in &changes {
+                for change in changes {
                     console::print(&json_line(&previous::record(change)));
                 }
             }
@@ -83,7 +98,12 @@ impl RunArgs {
     }
 
     /// Runs all files, even after a failure, and prints their results.
-    fn run_suite(&self, files: &[PathBuf], stop: &AtomicBool) -> Vec<FileResult> {
+    fn run_suite(
+        &self,
+        files: &[PathBuf],
+        listings: &[Listing<'_>],
+        stop: &AtomicBool,
+    ) -> Vec<FileResult> {
         let has_summary = files.len() > 1 && self.format == Format::Text;
         // Seeds use all cores by themselves.
         let threads = if self.has_many_seeds() {
@@ -99,6 +119,7 @@ impl RunArgs {
                 self.run_file(file, stop, turn)
                     .unwrap_or_else(|error| self.invalid(file, error))
             };
+            result.took = turn.time_worked();
             turn.wait();
             self.print_result(file, &result);
             let ends_paragraph = match result.status() {
@@ -118,7 +139,7 @@ impl RunArgs {
         });
         if has_summary {
             if !self.previous.is_empty() {
-                console::print(&previous::conclusion(&results));
+                console::print(&previous::conclusion(files, &results, listings));
             }
             console::print(&suite::summary(files, &results));
         }

@@ -1,5 +1,6 @@
 //! Compares two versions of a configuration, for `sim run --previous`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde_json::Value;
@@ -17,7 +18,7 @@ pub struct Change {
     pub setting: String,
     /// The old value and the new one, unless they may have a secret.
     pub values: Option<[String; 2]>,
-    /// `false` if no scenario can notice that the new value is wrong.
+    /// `false` if no scenario would notice that the new value is wrong.
     pub is_testable: bool,
 }
 
@@ -31,18 +32,24 @@ pub fn check_deployable(paths: &[PathBuf]) -> Result<(), String> {
         .map_err(|error| sentences(&error))
 }
 
-/// Returns the differences between two lists of files and directories.
+/// Returns the differences between two lists of files and directories. `exercised` has the names of the
+/// settings that the scenarios depend on.
 ///
 /// # Errors
 /// A file is unreadable or invalid.
-pub fn changes(old: &[PathBuf], new: &[PathBuf]) -> Result<Vec<Change>, String> {
+pub fn changes(
+    old: &[PathBuf],
+    new: &[PathBuf],
+    exercised: &BTreeSet<&str>,
+) -> Result<Vec<Change>, String> {
     let (old, new) = (load(old)?.settings, load(new)?.settings);
     let mut changes = Vec::new();
     for ((setting, old), (_, new)) in old.values().zip(new.values()) {
         if old == new {
             continue;
         }
-        let is_testable = is_testable(&setting, new.is_some());
+        let is_testable =
+            exercised.contains(setting.name()) && is_simulated(&setting, new.is_some());
         let values = [old, new];
         let is_secret = values
             .iter()
@@ -66,11 +73,12 @@ fn shown(setting: &Setting, value: Option<&Value>) -> String {
     }
 }
 
-fn is_testable(setting: &Setting, is_set: bool) -> bool {
+/// Returns `true` if a simulation gets all that matters of the new value.
+fn is_simulated(setting: &Setting, is_set: bool) -> bool {
     let [.., newest] = &EDITIONS;
     match (setting.key, Taken::of(setting, newest)) {
-        // These two are compared between the nodes.
-        ("encrypt_key" | "node_name", _) | (_, Taken::Value) => true,
+        // These are compared between the nodes.
+        ("encrypt_key" | "node_name" | "discover", _) | (_, Taken::Value) => true,
         // Whatever replaces a keyring is assumed to match it.
         ("keyring_file", _) | (_, Taken::Nothing) => false,
         (_, Taken::Presence) => !is_set,

@@ -2,15 +2,15 @@
 //!
 //! Simulated nodes have the names of the scenario, and addresses and a port of the simulator's
 //! choosing. A run would therefore pass with a file that gives all hosts one name, so such files are
-//! refused before it.
+//! refused before it, unless the scenario's `per_host` says that each host has another value there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{AgentConfig, Target};
 use crate::scenario::{JoinPorts, NodeSpec, Scenario, Start, host_at};
 
-const PER_HOST: &str =
-    "Remove it, or move it to a file that each host has for itself, and test only the shared files";
+/// The keys that `per_host` can name.
+pub(in crate::scenario) const PER_HOST_KEYS: [&str; 3] = ["node_name", "bind", "advertise"];
 
 /// The name and the address that some files give to an agent.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub(super) struct Identity {
     pub(super) name: String,
     /// `None` if it depends on the host.
     pub(super) address: Option<FixedAddress>,
+    /// The host in `bind`, if that is a single one's. It matters even if another is advertised.
+    pub(super) bound_host: Option<String>,
     pub(super) chooses_address: bool,
     pub(super) bind_port: u16,
     pub(super) advertised_port: u16,
@@ -46,7 +48,8 @@ pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
         }
         if scenario.nodes.len() > 1 {
             let in_files = |problem| format!("{files}: {problem}");
-            used.add(&node.name, &config.identity).map_err(in_files)?;
+            used.add(&node.name, &config.identity, &scenario.per_host)
+                .map_err(in_files)?;
             check_joins(scenario, node, config).map_err(in_files)?;
         }
     }
@@ -54,6 +57,22 @@ pub(in crate::scenario) fn check(scenario: &Scenario) -> Result<(), String> {
 }
 
 impl NodeSpec {
+    /// Returns the keys of its files whose value is the name or the address of one host.
+    pub fn per_host_keys(&self) -> Vec<&'static str> {
+        let Some(AgentConfig { identity, .. }) = self.agent_config.as_deref() else {
+            return Vec::new();
+        };
+        let address = identity.address.as_ref();
+        let is_set = [
+            !identity.name.is_empty(),
+            identity.bound_host.is_some(),
+            address.is_some_and(|it| it.key == "advertise" && !it.is_loopback),
+        ];
+        let keys = PER_HOST_KEYS.into_iter().zip(is_set);
+        keys.filter_map(|(key, is_set)| is_set.then_some(key))
+            .collect()
+    }
+
     /// Returns the `join_ports` without which agents that all have its files could not join each other.
     pub fn needed_join_ports(&self) -> JoinPorts {
         let mut needed = JoinPorts::new();
@@ -83,13 +102,20 @@ struct Used<'a> {
 }
 
 impl<'a> Used<'a> {
-    fn add(&mut self, node: &'a str, identity: &'a Identity) -> Result<(), String> {
+    fn add(
+        &mut self,
+        node: &'a str,
+        identity: &'a Identity,
+        per_host: &BTreeSet<&str>,
+    ) -> Result<(), String> {
         let name = &identity.name;
         if !name.is_empty()
+            && !per_host.contains("node_name")
             && let Some(other) = self.names.insert(name, node)
         {
             return Err(format!(
-                "node_name gives {other} and {node} the same name, {name:?}, so only one of them could be a member. {PER_HOST}"
+                "node_name gives {other} and {node} the same name, {name:?}, so only one of them could be a member. {}",
+                remedy("node_name")
             ));
         }
         let Some(FixedAddress {
@@ -105,16 +131,26 @@ impl<'a> Used<'a> {
                 "{key} is {host}, on the loopback interface, so no other host could reach the agent. Remove it to use the host's own address"
             ));
         }
-        match self
-            .addresses
-            .insert((host, identity.advertised_port), node)
-        {
+        // The first address that all nodes get as it is written.
+        let (key, host, port) = match &identity.bound_host {
+            _ if !per_host.contains(key) => (*key, host, identity.advertised_port),
+            Some(host) if !per_host.contains("bind") => ("bind", host, identity.bind_port),
+            _ => return Ok(()),
+        };
+        match self.addresses.insert((host, port), node) {
             Some(other) => Err(format!(
-                "{key} gives {other} and {node} the same address, {host}, so only one of them could be reached. {PER_HOST}"
+                "{key} gives {other} and {node} the same address, {host}, so only one of them could be reached. {}",
+                remedy(key)
             )),
             None => Ok(()),
         }
     }
+}
+
+fn remedy(key: &str) -> String {
+    format!(
+        "Remove it. If each host really gets a value of its own there, add it to per_host = [\"{key}\"] in [cluster]"
+    )
 }
 
 /// Checks that each way in which a node joins can reach one of the nodes that it is meant to.

@@ -3,16 +3,20 @@
 //! A scenario with its own copy of the settings would never see a harmful edit of the deployed ones.
 //! The agent's reader merges the files (`read.rs`), so they mean the same here as in production.
 //! `conflicts.rs` checks the names and addresses that a simulation replaces by its own, and
-//! `changes.rs` compares two versions of a configuration.
+//! `changes.rs` compares two versions of a configuration. `coverage.rs` tells which of its settings a
+//! scenario exercises, and `warnings.rs` what the agent would say about them.
 //!
 //! Invariant: no key, handler or command is kept, so that no output can show one.
 
 #[cfg(feature = "cli")]
 pub(super) mod changes;
 pub(super) mod conflicts;
+mod coverage;
 pub(super) mod ignored;
 #[cfg(feature = "agent-config")]
 mod read;
+#[cfg(feature = "cli")]
+pub(super) mod warnings;
 
 use std::time::Duration;
 
@@ -37,8 +41,8 @@ pub(crate) struct AgentConfig {
     identity: Identity,
     pub(super) start_join: Vec<Target>,
     pub(super) retry_join: Vec<Target>,
-    /// `true` if the agent finds others by mDNS.
-    pub(super) discovers: bool,
+    /// The name under which the agent finds others by mDNS.
+    pub(super) discover: Option<String>,
     pub(super) retry_interval: Duration,
     pub(super) retry_max: u32,
     pub(super) rejoin_after_leave: bool,
@@ -49,6 +53,15 @@ pub(crate) struct AgentConfig {
     files: String,
     /// The files and their settings, for the header of a report.
     pub(crate) summary: String,
+}
+
+impl NodeSpec {
+    /// Returns `true` if its files make it find others by mDNS.
+    pub fn discovers(&self) -> bool {
+        self.agent_config
+            .as_ref()
+            .is_some_and(|it| it.discover.is_some())
+    }
 }
 
 /// What is known about a join target without the real network.
@@ -113,6 +126,6 @@ impl AgentConfig {
 
     /// Returns `true` if an agent with these files joins others by itself.
     pub(super) const fn joins(&self) -> bool {
-        !self.start_join.is_empty() || !self.retry_join.is_empty() || self.discovers
+        !self.start_join.is_empty() || !self.retry_join.is_empty() || self.discover.is_some()
     }
 }

@@ -96,7 +96,7 @@ impl AgentConfig {
             key_hash: set.encrypt_key.as_ref().map(|key| hasher.hash_one(key)),
             start_join: targets(&written.start_join),
             retry_join: targets(&written.retry_join),
-            discovers: !set.discover.is_empty(),
+            discover: Some(set.discover.clone()).filter(|name| !name.is_empty()),
             identity,
             retry_interval: set.retry_interval,
             retry_max: set.retry_max(),
@@ -152,6 +152,8 @@ fn identity(settings: &Settings) -> Identity {
     // `check_elsewhere` refuses a malformed address.
     let split = |text: &str| split_gossip_address(text).unwrap_or_default();
     let (bind_host, bind_port) = split(&settings.bind);
+    let is_one_host = !is_unspecified(&bind_host) && !is_loopback(&bind_host);
+    let bound_host = is_one_host.then(|| bind_host.clone());
     // A loopback `bind` is unreachable, whatever is advertised.
     let (key, (host, port)) = if settings.advertise.is_empty() || is_loopback(&bind_host) {
         ("bind", (bind_host, bind_port))
@@ -177,6 +179,7 @@ fn identity(settings: &Settings) -> Identity {
         name: String::from_utf8_lossy(&settings.node_name).into_owned(),
         chooses_address: address.is_none() && settings.interface.is_empty(),
         address,
+        bound_host,
         bind_port,
         advertised_port: port,
     }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use toml::de::DeTable;
 use villein_core::Profile;
 
-use super::Names;
 use super::cluster::cluster_names;
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
+use super::{Names, ROOT};
+use crate::scenario::agent_config::conflicts::PER_HOST_KEYS;
 use crate::scenario::{AgentConfig, Edition};
 
 /// The name, in scenarios, of the key that an encrypted cluster starts with.
@@ -85,24 +86,44 @@ fn lists<'a>(
     Ok((common, lists))
 }
 
-/// Returns the lists of files that `--previous` replaces in a scenario. It reads nothing else, so
-/// the changes can be shown even if one of them makes the scenario invalid.
-pub fn replaced_configs(file: &str, text: &str, settings: &[String]) -> BTreeSet<Vec<PathBuf>> {
+/// The files and directories of some nodes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConfigList {
+    /// Their paths.
+    pub paths: Vec<PathBuf>,
+    /// `true` if `--previous` replaces them.
+    pub is_replaced: bool,
+}
+
+/// Returns the lists of files in a scenario. It reads nothing else, so their changes and warnings can be
+/// shown even if the scenario is invalid.
+pub fn config_lists(file: &str, text: &str, settings: &[String]) -> BTreeSet<ConfigList> {
     let source = Source::new(file, text);
-    let mut replaced = BTreeSet::new();
+    let mut found = BTreeSet::new();
     let Ok(root) = DeTable::parse(text) else {
-        return replaced;
+        return found;
     };
     // The run of the scenario reports its errors.
     _ = with_table(settings, |set| {
-        let root = Table::new(&source, "the scenario", root.span(), root.get_ref());
+        let root = Table::new(&source, ROOT, root.span(), root.get_ref());
         let cluster = root.need("cluster")?.table()?.under(set);
         let (_, lists) = lists(&root, &cluster, &cluster_names(&cluster)?)?;
-        let marked = lists.into_iter().filter(|it| it.previous.is_some());
-        replaced.extend(marked.map(|it| it.paths));
+        found.extend(lists.into_iter().map(|list| ConfigList {
+            is_replaced: list.previous.is_some(),
+            paths: list.paths,
+        }));
         Ok(())
     });
-    replaced
+    found
+}
+
+/// Parses `per_host`.
+pub(super) fn per_host(value: &Value<'_>, edition: &Edition) -> Parsed<BTreeSet<&'static str>> {
+    if !edition.obeys_agent_config {
+        return Err(value.error("per_host needs edition = 2 in [run]"));
+    }
+    let keys = value.texts(|_, item| item.word(&PER_HOST_KEYS.map(|key| (key, key))))?;
+    Ok(keys.into_iter().collect())
 }
 
 /// Reads each list of files once.

@@ -5,7 +5,7 @@
 
 use toml::de::DeValue;
 
-use super::read::{Parsed, Value};
+use super::read::{Parsed, Source, Value};
 use crate::scenario::Verb;
 
 const BUDGET: u64 = 5_000_000;
@@ -24,6 +24,11 @@ pub(super) fn spend(value: &Value<'_>, cost: u64) -> Parsed<()> {
     Err(value.error(format!(
         "the scenario is too large: its repetitions, counts and settings, times their nodes, exceed the limit of {BUDGET}; use fewer of them"
     )))
+}
+
+/// Returns `true` once the budget is exceeded, so that all further values would fail too.
+pub(super) fn is_spent(source: &Source<'_>) -> bool {
+    source.spent.get() > BUDGET
 }
 
 /// Reads the action in `value`, and pays for its repetitions.

@@ -15,10 +15,12 @@ use villein_core::types::{Tags, Versions};
 use super::agent_config::{FIRST_KEY, NodeConfig};
 use super::commands::payload;
 use super::joins::{self, retry_join};
-use super::read::{Parsed, Source, Table, Value};
+use super::read::{Parsed, Problem, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
-use super::{Names, agent_config, expand, expects, moves, pasted, steps, tunables};
+use super::{
+    Names, ROOT, agent_config, expand, expects, misplaced, moves, pasted, steps, tunables,
+};
 use crate::scenario::addresses::PORT;
 use crate::scenario::agent_config::{conflicts, ignored};
 use crate::scenario::link::links;
@@ -49,28 +51,30 @@ pub(crate) fn scenario(
 ) -> Parsed<Scenario> {
     // TOML's parser would keep the line endings in multi-line strings, and so change the run.
     let text = &text.replace("\r\n", "\n");
-    let parse = |wire| {
+    let parse = |text: &str, settings: &[String], wire| {
         let mut source = Source::new(file, text);
         source.readable = readable;
         source.previous = previous;
-        with_table(settings, |set| with_wire(&source, set, wire))
+        source.recovers = true;
+        source.conclude(with_table(settings, |set| with_wire(&source, set, wire)))
     };
     // HashiCorp's agents cannot read the native encoding.
-    let mut parsed = match parse(None) {
+    let parse_file = |settings| match parse(text, settings, None) {
         Ok(scenario) if scenario.has_model() && scenario.edition.wire == Wire::Native => {
-            parse(Some(Wire::Auto))
+            parse(text, settings, Some(Wire::Auto))
         }
         other => other,
     };
-    // An error in a line of the file may be caused by the settings. If so, it names them.
-    if let Err(error) = &mut parsed
-        && error.line > 0
-        && !settings.is_empty()
-        && scenario(file, text, &[], readable, previous).is_ok()
-    {
-        error.settings = settings.into();
-    }
-    parsed
+    parse_file(settings).map_err(|mut error| {
+        // An error in a line of the file may be caused by the settings. If so, it names them.
+        if error.line > 0 && !settings.is_empty() && parse_file(&[]).is_ok() {
+            error.settings = settings.into();
+        }
+        let explain = |it: &mut _| misplaced::explain(it, |text| parse(text, &[], None).err());
+        explain(&mut error);
+        error.others.iter_mut().for_each(explain);
+        error
+    })
 }
 
 /// Parses a scenario with the settings of the command line. `wire` replaces the edition's default.
@@ -80,19 +84,34 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         let span = error.span().unwrap_or(0..0);
         let mut lines = text.trim_start_matches('\u{feff}').lines();
         let line = lines.nth(source.line(&span) - 1).unwrap_or_default();
-        let problem = pasted::problem(line).or_else(|| repeated_section(line));
+        let problem = other_format(source)
+            .or_else(|| pasted::problem(line))
+            .or_else(|| repeated_section(line));
         source.error(&span, problem.as_deref().unwrap_or_else(|| error.message()))
     })?;
-    let root = Table::new(source, "the scenario", root.span(), root.get_ref());
+    let root = Table::new(source, ROOT, root.span(), root.get_ref());
     let run = root.need("run")?.table()?.named("[run]").under(set);
     // First, because a newer edition may have keys that are unknown here.
     let edition = edition(&run)?;
+    for section in ["cluster", "node", "link", "uplink", "step", "expect"] {
+        root.take(section);
+    }
+    root.finish()?;
+    let title = run.text("title")?.unwrap_or_default();
+    let seed = run.number("seed", 0, i64::MAX)?.unwrap_or(1);
+    let plays = run.number("plays", 1, 2)?.unwrap_or(2);
+    let until = run.recover(run.need("until").and_then(|value| value.parsed(time)))?;
+    let logs = run.read("logs", |value| logs(&value))?.flatten();
+    run.text("description")?;
+    run.finish()?;
     let section = root.need("cluster")?;
     let cluster = section.table()?.named("[cluster]").under(set);
     // It takes the place of the file's `lifeguard`, so the file's single settings override it.
     let preset = Preset::read(set)?;
     let names = cluster_names(&cluster)?;
-    let (profile, configs) = agent_config::read(&root, &cluster, set, &names, edition)?;
+    let (profile, configs) = source
+        .recover(agent_config::read(&root, &cluster, set, &names, edition))?
+        .unwrap_or_else(|| (Profile::Lan, names.all.iter().map(|_| None).collect()));
     super::budget::copied(&section, names.all.len())?;
     // A deployed agent joins in HashiCorp's encoding, which the other nodes must read too.
     let wire = if configs.iter().any(Option::is_some) {
@@ -116,10 +135,13 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     let join_ports = cluster.read("join_ports", |value| joins::ports(&value))?;
+    let per_host = cluster.read("per_host", |value| agent_config::per_host(&value, edition))?;
+    let has_mdns = cluster.read("mdns", |value| joins::mdns(&value, &nodes, edition))?;
+    let has_mdns = has_mdns.unwrap_or(false);
     cluster.finish()?;
     overrides(&root, &names, preset, edition, &mut nodes)?;
     if edition.obeys_agent_config {
-        joins::apply_agent_configs(&mut nodes);
+        joins::apply_agent_configs(&mut nodes, has_mdns);
     }
     let retry = set.read("retry_join", |value| {
         retry_join(&value, &names, nodes.len())
@@ -151,17 +173,20 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let uplinks = root.read("uplink", |value| uplink::uplinks(&value, &names))?;
     let mut scenario = Scenario {
         file: file.to_owned(),
-        title: run.text("title")?.unwrap_or_default(),
+        title,
         edition,
-        seed: run.number("seed", 0, i64::MAX)?.unwrap_or(1),
-        plays: run.number("plays", 1, 2)?.unwrap_or(2),
-        until: run.need("until")?.parsed(time)?,
-        logs: run.read("logs", |value| logs(&value))?.flatten(),
+        seed,
+        plays,
+        // After a recorded mistake, no step is too late.
+        until: until.unwrap_or(Time::MAX),
+        logs,
         selection: Selection::default(),
         flags: Vec::new(),
         profile,
         start,
         join_ports: join_ports.unwrap_or_default(),
+        per_host: per_host.unwrap_or_default(),
+        has_mdns,
         disk_follows_name: follows.unwrap_or(false),
         nodes,
         link,
@@ -171,11 +196,14 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         expects: Vec::new(),
         doubts: BTreeSet::new(),
     };
-    run.text("description")?;
-    run.finish()?;
+    let mistakes = source.mistakes();
     scenario.steps = steps::steps(&root, &names, &scenario)?;
-    scenario.expects = expects::expects(&root, &names, &scenario)?;
-    root.finish()?;
+    let has_all_steps = source.mistakes() == mistakes && !root.has_failed();
+    scenario.expects = expects::expects(&root, &names, &scenario, has_all_steps)?;
+    // The remaining checks are about the whole scenario, of which parts may be missing.
+    if source.mistakes() > 0 {
+        return Err(source.error_in_line(0, Problem::Consequence));
+    }
     uplink::check_groups(source, &scenario)?;
     moves::assign_addresses(source, &mut scenario)?;
     scenario.doubts = doubtful_names(&scenario);
@@ -190,6 +218,16 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     }
     check(&cluster, &scenario)?;
     Ok(scenario)
+}
+
+/// Explains a syntax error in a file that is JSON, as the configuration of an agent is.
+fn other_format(source: &Source<'_>) -> Option<String> {
+    source.text.trim_start().starts_with('{').then(|| {
+        format!(
+            "this is JSON, but a scenario is TOML; to write scenarios for an agent's configuration, run: sim init {}",
+            source.file
+        )
+    })
 }
 
 /// Explains a syntax error in a line such as the second `[step]`.
@@ -371,18 +409,19 @@ fn names(list: &Value<'_>) -> Parsed<Vec<String>> {
 
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
 fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> Parsed<()> {
-    if let Some(config) = table.take("config") {
+    table.read("config", |config| {
         config.whole(|table| {
             tunables::apply(table, preset, &mut node.swim, &mut node.serf)?;
             tunables::apply_agent_keys(table, node)
-        })?;
-    }
+        })
+    })?;
     files(table, node)?;
-    if let Some(answers) = table.take("answers") {
+    table.read("answers", |answers| {
         for (query, value) in answers.table()?.entries() {
             node.answers.insert(query, answer(&value)?);
         }
-    }
+        Ok(())
+    })?;
     node.like = table.word("like", &Like::ALL)?.unwrap_or(node.like);
     node.wire = table.word("wire", &WIRES)?.unwrap_or(node.wire);
     node.any_address = table.flag("any_address", node.any_address)?;
@@ -394,8 +433,8 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.options.run_handlers = true;
     node.options.reports_handled = node.concurrency.is_some();
     node.options.bind_port = Some(PORT);
-    if let Some(label) = table.take("label") {
-        label.text()?.clone_into(&mut node.label);
+    if let Some(label) = table.text("label")? {
+        node.label = label;
     }
     Ok(())
 }
@@ -410,7 +449,10 @@ fn overrides(
 ) -> Parsed<()> {
     for (gateway, item) in (0..).zip(root.items("node")?) {
         let table = item.table()?.named("[[node]]");
-        let hosts = names.list(&table.need("name")?, "[[node]]")?;
+        let hosts = table
+            .need("name")
+            .and_then(|it| names.list(&it, "[[node]]"));
+        let hosts = names.or_first(&table, hosts)?;
         super::budget::copied(&item, hosts.len())?;
         let retry = table.read("retry_join", |value| retry_join(&value, names, hosts.len()))?;
         let advertise = table.read("advertise", |value| advertised(&value, names))?;
@@ -433,10 +475,10 @@ fn overrides(
             node.balancer = balancer.or(node.balancer);
             node.nat = nat.unwrap_or(node.nat);
             node.drift_ppm = drift.unwrap_or(node.drift_ppm);
-            if let Some(value) = table.take("tags") {
+            if let Some(tags) = table.read("tags", |value| tags(&value))? {
                 let config = node.agent_config.as_ref();
                 node.tags = config.map(|it| it.config.tags.clone()).unwrap_or_default();
-                node.tags.extend(tags(&value)?);
+                node.tags.extend(tags);
             }
             node.key = table.text("key")?.or_else(|| node.key.take());
         }
@@ -493,7 +535,7 @@ fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
 /// Parses the settings for the agent's files.
 fn files(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
     let (serf, config) = (&mut node.serf, node.agent_config.as_ref());
-    if let Some(value) = table.take("snapshot") {
+    table.read("snapshot", |value| {
         let rejoins = if value.is_table() {
             Some(value.whole(|table| table.need("rejoin_after_leave")?.flag())?)
         } else {
@@ -502,7 +544,8 @@ fn files(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
                 .then_some(config.is_some_and(|it| it.rejoin_after_leave))
         };
         serf.snapshot = rejoins.map(|rejoin_after_leave| SnapshotConfig { rejoin_after_leave });
-    }
+        Ok(())
+    })?;
     serf.tags_file = table.flag("tags_file", serf.tags_file)?;
     serf.keyring_file = table.flag("keyring_file", serf.keyring_file)?;
     Ok(())

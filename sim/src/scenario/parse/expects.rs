@@ -10,8 +10,9 @@ use villein_core::event::{MemberEventKind, Status};
 use villein_core::types::Tags;
 
 use super::cluster::tags;
-use super::read::{Parsed, Table, Value, hint};
-use super::{Names, budget};
+use super::hints::{hint, meant};
+use super::read::{Parsed, Table, Value};
+use super::{Names, budget, examples};
 use crate::scenario::{
     Counted, Expect, Expectation, FORGED_NAME, HostId, Scenario, Standing, Step, TrafficUnit, Verb,
 };
@@ -55,77 +56,113 @@ const EVENTS: [(&str, MemberEventKind); 5] = [
     ("member-reap", MemberEventKind::Reap),
 ];
 
-pub(super) fn expects(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Parsed<Vec<Expect>> {
-    let until = scenario.until;
+/// Parses all sections. `has_all_steps` is `false` if a mistake has left out some of the scenario's steps.
+pub(super) fn expects(
+    root: &Table<'_>,
+    names: &Names,
+    scenario: &Scenario,
+    has_all_steps: bool,
+) -> Parsed<Vec<Expect>> {
+    let source = root.source;
     let mut expects = Vec::new();
     for (index, item) in root.items("expect")?.iter().enumerate() {
-        let table = item.table()?.named("[[expect]]");
-        let by = table.time("by")?.unwrap_or(until);
-        let begin = table.time("from")?;
-        let from = begin.unwrap_or(Time::ZERO);
-        for (key, time, limit, end) in [
-            ("by", by, "until", until),
-            ("from", from, "until", until),
-            ("from", from, "by", by),
-        ] {
-            if time > end {
-                let time = time.since_start();
-                let end = end.since_start();
-                return Err(table.error(format!(
-                    "{key} = \"{time:?}\" is later than {limit} = \"{end:?}\""
-                )));
-            }
+        let mistakes = source.mistakes();
+        let section = section(index, item, names, scenario, has_all_steps);
+        expects.extend(source.recover(section)?.into_iter().flatten());
+        source.add_example(mistakes, example_for(item));
+    }
+    Ok(expects)
+}
+
+/// Returns the example of the expectation that a section has, or probably means.
+fn example_for(item: &Value<'_>) -> Option<&'static str> {
+    let mut keys = item.table().ok()?.entries();
+    keys.retain(|(key, _)| !["at", "by", "from"].contains(&key.as_str()));
+    let exact = keys
+        .iter()
+        .find_map(|(key, _)| KINDS.into_iter().find(|kind| kind == key));
+    let kind = exact.or_else(|| keys.iter().find_map(|(key, _)| meant(key, &KINDS)))?;
+    examples::of(examples::EXPECTATIONS, kind)
+}
+
+/// Parses the `[[expect]]` with this index.
+fn section(
+    index: usize,
+    item: &Value<'_>,
+    names: &Names,
+    scenario: &Scenario,
+    has_all_steps: bool,
+) -> Parsed<Vec<Expect>> {
+    let until = scenario.until;
+    let mut expects = Vec::new();
+    let table = item.table()?.named("[[expect]]");
+    let by = table.time("by")?.unwrap_or(until);
+    let begin = table.time("from")?;
+    let from = begin.unwrap_or(Time::ZERO);
+    for (key, time, limit, end) in [
+        ("by", by, "until", until),
+        ("from", from, "until", until),
+        ("from", from, "by", by),
+    ] {
+        if time > end {
+            let time = time.since_start();
+            let end = end.since_start();
+            table.recover::<()>(Err(table.error(format!(
+                "{key} = \"{time:?}\" is later than {limit} = \"{end:?}\""
+            ))))?;
+            break;
         }
-        let at = table.read("at", |value| checked_nodes(&value, names))?;
-        let mut found = KINDS.iter().filter_map(|kind| table.take(kind));
-        let Some(value) = found.next() else {
-            table.finish()?;
-            let known = KINDS.join(", ");
-            return Err(table.error(format!("[[expect]] has no expectation; expected: {known}")));
-        };
-        if let Some(other) = found.next() {
-            return Err(other.error("[[expect]] has two expectations; use one [[expect]] for each"));
+    }
+    let at = table.read("at", |value| checked_nodes(&value, names))?;
+    let mut found = Vec::from_iter(KINDS.iter().filter_map(|kind| table.take(kind))).into_iter();
+    table.finish()?;
+    let Some(value) = found.next() else {
+        let known = KINDS.join(", ");
+        return Err(table.error(format!("[[expect]] has no expectation; expected: {known}")));
+    };
+    if let Some(other) = found.next() {
+        return Err(other.error("[[expect]] has two expectations; use one [[expect]] for each"));
+    }
+    let kind = value.what.as_str();
+    let conditions = what(kind, &value, names)?;
+    let has_window = conditions.iter().any(Expectation::has_window);
+    if !has_window && begin.is_some() {
+        return Err(value.error(format!(
+            "{kind} is checked only once, at \"by\"; remove \"from\""
+        )));
+    }
+    if has_window && from == by && !table.has_failed() {
+        let at = Seconds::at(by);
+        return Err(value.error(format!("the window from {at} to {at} is empty")));
+    }
+    if ["converged", "shutdown", "delivered", "tags_agree"].contains(&kind) && at.is_some() {
+        return Err(value.error(format!("{kind} applies to all nodes; remove \"at\"")));
+    }
+    let line = value.source.line(&value.span);
+    for what in conditions {
+        if let Expectation::Count { what, max: 0, .. } = &what
+            && let Counted::Received { query, name, .. } = what
+            && let Some(name) = name
+            && has_all_steps
+        {
+            can_be_sent(*query, name, &value, &scenario.steps)?;
         }
-        let kind = value.what.as_str();
-        let conditions = what(kind, &value, names)?;
-        let has_window = conditions.iter().any(Expectation::has_window);
-        if !has_window && begin.is_some() {
-            return Err(value.error(format!(
-                "{kind} is checked only once, at \"by\"; remove \"from\""
-            )));
+        if let Expectation::Count { what, .. } = &what
+            && let Counted::Answers(name) = what
+            && has_all_steps
+        {
+            can_be_sent(true, name, &value, &scenario.steps)?;
         }
-        if has_window && from == by {
-            let at = Seconds::at(by);
-            return Err(value.error(format!("the window from {at} to {at} is empty")));
-        }
-        if ["converged", "shutdown", "delivered", "tags_agree"].contains(&kind) && at.is_some() {
-            return Err(value.error(format!("{kind} applies to all nodes; remove \"at\"")));
-        }
-        let line = value.source.line(&value.span);
-        for what in conditions {
-            if let Expectation::Count { what, max: 0, .. } = &what
-                && let Counted::Received { query, name, .. } = what
-                && let Some(name) = name
-            {
-                can_be_sent(*query, name, &value, &scenario.steps)?;
-            }
-            if let Expectation::Count { what, .. } = &what
-                && let Counted::Answers(name) = what
-            {
-                can_be_sent(true, name, &value, &scenario.steps)?;
-            }
-            // It is followed at each node.
-            budget::spend(&value, scenario.nodes.len() as u64)?;
-            expects.push(Expect {
-                line,
-                table: index,
-                from,
-                by,
-                at: at.clone(),
-                what,
-            });
-        }
-        table.finish()?;
+        // It is followed at each node.
+        budget::spend(&value, scenario.nodes.len() as u64)?;
+        expects.push(Expect {
+            line,
+            table: index,
+            from,
+            by,
+            at: at.clone(),
+            what,
+        });
     }
     Ok(expects)
 }
@@ -172,7 +209,7 @@ fn can_be_sent(query: bool, excluded: &str, value: &Value<'_>, steps: &[Step]) -
 
 /// Returns `true` if `name` is `sent` with one of the numbers in place of each `{}`. Reads the
 /// number from the name, because there may be billions of numbers to try.
-fn is_numbered(sent: &str, numbers: &Range<u64>, name: &str) -> bool {
+pub(in crate::scenario) fn is_numbered(sent: &str, numbers: &Range<u64>, name: &str) -> bool {
     let Some((before, _)) = sent.split_once("{}") else {
         return sent == name;
     };
@@ -301,6 +338,18 @@ fn sees(value: &Value<'_>, names: &Names) -> Parsed<(Seen, BTreeMap<HostId, Stan
     let mut sees = Vec::new();
     let mut alone = BTreeMap::new();
     for (name, value) in some_entries(value)? {
+        // A table with a status comes from a name with a dot, which has its own hint.
+        let is_tags = |table: Table<'_>| {
+            table
+                .entries()
+                .iter()
+                .any(|(_, it)| !it.is_table() && it.word(&STATUSES).is_err())
+        };
+        if value.table().is_ok_and(is_tags) && names.find(&name).is_some() {
+            return Err(value.error(format!(
+                "sees takes a status, as in {name} = \"alive\"; to check tags, write tags = {{ {name} = {{ role = \"db\" }} }}"
+            )));
+        }
         let status = value.word(&STATUSES)?;
         let hosts = names.some(&name, &value, "sees")?;
         sees.extend(hosts.into_iter().map(|host| (host, status)));
@@ -358,6 +407,11 @@ fn texts(value: &Value<'_>, what: fn(String) -> Counted) -> Parsed<Expectation> 
 
 /// Parses `replies`, whose table can have `exactly` in the place of `contains`.
 fn replies(value: &Value<'_>) -> Parsed<Expectation> {
+    if let Ok(count) = value.number(0, i64::MAX) {
+        return Err(value.error(format!(
+            "replies takes a string; to count the responses to a query, write answers = {{ name = \"QUERY\", count = {count} }}"
+        )));
+    }
     if !value.is_table() {
         return texts(value, |text| Counted::Replies {
             text,

@@ -20,7 +20,7 @@ pub(super) fn retry_join(
     nodes: usize,
 ) -> Parsed<impl Fn(&mut NodeSpec) + use<>> {
     if !value.is_table() {
-        return Err(value.error("retry_join must be a table, such as { targets = [\"a\"] }"));
+        return Err(value.error("retry_join must be a table, such as { targets = [\"a\"] }, which can also have interval = \"30s\" and max = 3"));
     }
     value.whole(|table| {
         let targets = names.targets(&table.need("targets")?)?;
@@ -75,16 +75,40 @@ pub(super) fn ports(value: &Value<'_>) -> Parsed<JoinPorts> {
     Ok(ports)
 }
 
+/// Parses `mdns`.
+pub(super) fn mdns(value: &Value<'_>, nodes: &[NodeSpec], edition: &Edition) -> Parsed<bool> {
+    if !edition.obeys_agent_config {
+        return Err(value.error("mdns needs edition = 2 in [run]"));
+    }
+    let is_on = value.flag()?;
+    // Each node that uses mDNS gets all such nodes as join targets.
+    let count = nodes.iter().filter(|it| is_on && it.discovers()).count() as u64;
+    budget::spend(value, count * count)?;
+    Ok(is_on)
+}
+
 /// Gives the nodes the joins of their files. Without `join_targets`, those lead to the targets of the
-/// scenario's `retry_join`, or else to the first node with the same label.
-pub(super) fn apply_agent_configs(nodes: &mut [NodeSpec]) {
+/// scenario's `retry_join`, or else to the first node with the same label. With `has_mdns`, `discover`
+/// leads to the nodes with the same name instead.
+pub(super) fn apply_agent_configs(nodes: &mut [NodeSpec], has_mdns: bool) {
+    let mut discoverable = BTreeMap::<String, Vec<JoinTarget>>::new();
+    for (host, node) in (0..).map(HostId).zip(&*nodes) {
+        if let Some(name) = node
+            .agent_config
+            .as_ref()
+            .and_then(|it| it.discover.clone())
+        {
+            let target = addr(host).to_string().as_str().into();
+            discoverable.entry(name).or_default().push(target);
+        }
+    }
     let mut firsts = BTreeMap::new();
     for (host, node) in (0..).map(HostId).zip(nodes) {
         let first = *firsts.entry(node.label.clone()).or_insert(host);
         let Some(config) = &node.agent_config else {
             continue;
         };
-        let targets = match (&node.join_targets, &node.serf.retry_join) {
+        let mut targets = match (&node.join_targets, &node.serf.retry_join) {
             (Some(targets), _) | (None, Some(RetryJoin { targets, .. })) => targets.clone(),
             (None, None) => vec![addr(first).to_string().as_str().into()],
         };
@@ -93,7 +117,17 @@ pub(super) fn apply_agent_configs(nodes: &mut [NodeSpec]) {
         }
         // mDNS is modelled as a retry-join that never gives up.
         let retries = !config.retry_join.is_empty();
-        if (retries || config.discovers) && !node.has_own_retry_join {
+        // An agent whose own retry-join gives up exits, whatever mDNS has found.
+        let may_give_up = retries && config.retry_max > 0;
+        if let Some(name) = config
+            .discover
+            .as_ref()
+            .filter(|_| has_mdns && !may_give_up)
+        {
+            targets.retain(|it| retries && !discoverable[name].contains(it));
+            targets.extend_from_slice(&discoverable[name]);
+        }
+        if (retries || config.discover.is_some()) && !node.has_own_retry_join {
             node.serf.retry_join = Some(RetryJoin {
                 targets,
                 interval: config.retry_interval,

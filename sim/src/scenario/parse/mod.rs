@@ -14,8 +14,12 @@ mod agent_config;
 mod budget;
 mod cluster;
 mod commands;
+mod error;
+mod examples;
 mod expects;
+mod hints;
 mod joins;
+mod misplaced;
 mod moves;
 mod pasted;
 pub(super) mod read;
@@ -24,12 +28,16 @@ mod settings;
 mod steps;
 mod tunables;
 
-pub use agent_config::replaced_configs;
+pub use agent_config::{ConfigList, config_lists};
 pub(super) use cluster::scenario;
-pub use read::{Problem, ScenarioError};
+pub use error::{Problem, ScenarioError};
+pub(super) use expects::is_numbered;
 pub use settings::effective;
 pub(crate) use settings::{key_and_value, settings};
 pub(crate) use steps::ACTIVITIES;
+
+/// What errors call the table of the whole file.
+const ROOT: &str = "the scenario";
 
 /// Maximum number of node names in an error message.
 const NAMES_SHOWN: usize = 20;
@@ -181,9 +189,21 @@ impl Names {
         Ok(hosts)
     }
 
+    /// Returns the `hosts` that a table names. After a recorded mistake, the first node stands in for
+    /// them, so that the other keys are checked.
+    fn or_first(&self, table: &Table<'_>, hosts: Parsed<Vec<HostId>>) -> Parsed<Vec<HostId>> {
+        if self.all.is_empty() {
+            return hosts;
+        }
+        Ok(table.recover(hosts)?.unwrap_or_else(|| vec![HostId(0)]))
+    }
+
     /// Parses the key `nodes` of a table.
     fn nodes(&self, table: &Table<'_>) -> Parsed<Vec<HostId>> {
-        self.list(&table.need("nodes")?, &table.what)
+        let hosts = table
+            .need("nodes")
+            .and_then(|value| self.list(&value, &table.what));
+        self.or_first(table, hosts)
     }
 
     /// Parses join targets. Names and ranges of nodes become addresses. Other words with a dot or colon are

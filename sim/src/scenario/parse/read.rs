@@ -1,89 +1,27 @@
 //! TOML tables and values with their positions, so that every error has the file, the line and a
 //! hint.
+//!
+//! One run should report all independent mistakes of a file. So a [`Source`] can *recover*: it records
+//! the error about a key, and the parser goes on as if the key were missing. The result is then
+//! discarded. Errors about a table as a whole are dropped once one of its keys has failed, because they
+//! may only follow from that.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
 use villein_core::Time;
-use villein_core::escape::{Breaks, LogText};
 
+pub(crate) use super::error::{Parsed, Problem, ScenarioError};
+use super::hints::hint;
 use crate::scenario::{Doubt, Warning};
 use crate::units;
 
-/// A part of a scenario, or the reason why it is invalid.
-pub(crate) type Parsed<T> = Result<T, ScenarioError>;
-
-/// Why a scenario cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScenarioError {
-    /// Path of the file, as given.
-    pub file: String,
-    /// Line number, starting with 1. 0 if the file could not be read.
-    pub line: usize,
-    /// The problem and what would be valid.
-    pub problem: Problem,
-    /// The settings of the command line, if the file is valid without them. Otherwise empty.
-    pub settings: Box<[String]>,
-}
-
-impl ScenarioError {
-    /// Returns the text of the error without its file and line.
-    pub fn message(&self) -> String {
-        if self.settings.is_empty() {
-            self.problem.to_string()
-        } else {
-            format!("{} (with {})", self.problem, self.settings.join(" "))
-        }
-    }
-}
-
-/// The problem of a [`ScenarioError`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Problem {
-    /// A table has a key that it does not take.
-    UnknownKey {
-        /// The key.
-        key: String,
-        /// The table, as errors call it.
-        table: String,
-        /// What may have been meant, beginning with its punctuation.
-        hint: String,
-    },
-    /// Any other problem. These are only printed.
-    Other(String),
-}
-
-impl<T: Into<String>> From<T> for Problem {
-    fn from(text: T) -> Self {
-        Self::Other(text.into())
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownKey { key, table, hint } => {
-                write!(f, "unknown key \"{key}\" in {table}{hint}")
-            }
-            Self::Other(text) => f.write_str(text),
-        }
-    }
-}
-
-impl fmt::Display for ScenarioError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = match self.line {
-            0 => format!("{}: {}", self.file, self.message()),
-            line => format!("{}:{line}: {}", self.file, self.message()),
-        };
-        LogText(format_args!("{text}"), Breaks::None).fmt(f)
-    }
-}
+/// Further mistakes are not recorded, because each one is compared with all others.
+const RECORDED_MAX: usize = 100;
 
 /// The text of a scenario.
 pub(crate) struct Source<'a> {
@@ -95,6 +33,9 @@ pub(crate) struct Source<'a> {
     pub(super) previous: &'a [PathBuf],
     /// The doubtful values so far, each with its line.
     doubts: RefCell<Vec<(usize, Doubt)>>,
+    /// Set to go on after a mistake.
+    pub(super) recovers: bool,
+    mistakes: RefCell<Vec<ScenarioError>>,
     /// The offsets of the line breaks.
     breaks: Vec<usize>,
     /// How much of the budget is used (`budget.rs`).
@@ -109,6 +50,8 @@ impl<'a> Source<'a> {
             readable: None,
             previous: &[],
             doubts: RefCell::new(Vec::new()),
+            recovers: false,
+            mistakes: RefCell::default(),
             breaks: text.match_indices('\n').map(|(offset, _)| offset).collect(),
             spent: Cell::new(0),
         }
@@ -135,11 +78,55 @@ impl<'a> Source<'a> {
     }
 
     pub(crate) fn error_in_line(&self, line: usize, problem: impl Into<Problem>) -> ScenarioError {
-        ScenarioError {
-            file: self.file.to_owned(),
-            line,
-            problem: problem.into(),
-            settings: Box::default(),
+        ScenarioError::new(self.file.to_owned(), line, problem)
+    }
+
+    /// Records an error, and returns `None` in its place. It stays an error if this source does not
+    /// recover, or if it is about another one.
+    pub(crate) fn recover<T>(&self, result: Parsed<T>) -> Parsed<Option<T>> {
+        let error = match result {
+            Ok(value) => return Ok(Some(value)),
+            Err(error) => error,
+        };
+        let mut mistakes = self.mistakes.borrow_mut();
+        let is_exhausted = mistakes.len() >= RECORDED_MAX || super::budget::is_spent(self);
+        if !self.recovers || error.file != self.file || is_exhausted {
+            return Err(error);
+        }
+        // Some tables are read for each node, and a misspelt key is both missing and unknown.
+        let is_same = |known: &ScenarioError| match (&known.problem, &error.problem) {
+            (Problem::UnknownKey { key: one, .. }, Problem::UnknownKey { key: other, .. }) => {
+                one == other
+            }
+            (one, other) => one == other,
+        };
+        let is_known = mistakes
+            .iter()
+            .any(|it| it.line == error.line && is_same(it));
+        if !is_known && error.problem != Problem::Consequence {
+            mistakes.push(error);
+        }
+        Ok(None)
+    }
+
+    /// Returns the number of recorded mistakes.
+    pub(crate) fn mistakes(&self) -> usize {
+        self.mistakes.borrow().len()
+    }
+
+    /// Adds an example to the last mistake in form, unless it is among the first `known` ones.
+    pub(super) fn add_example(&self, known: usize, example: Option<&str>) {
+        let mut mistakes = self.mistakes.borrow_mut();
+        let mut newer = mistakes[known..].iter_mut().rev();
+        _ = example.map(|example| newer.any(|it| it.problem.add_example(example)));
+    }
+
+    /// Returns the recorded mistakes as one error, or else the `result`.
+    pub(super) fn conclude<T>(&self, result: Parsed<T>) -> Parsed<T> {
+        let result = self.recover(result);
+        match (ScenarioError::of_all(self.mistakes.take()), result) {
+            (Some(error), _) | (None, Err(error)) => Err(error),
+            (None, Ok(value)) => value.ok_or_else(|| self.error_in_line(0, Problem::Consequence)),
         }
     }
 }
@@ -162,6 +149,8 @@ pub(crate) struct Table<'a> {
     /// Values that take the place of the table's own.
     over: Option<&'a Self>,
     asked: RefCell<BTreeSet<&'static str>>,
+    /// Set once a mistake in one of its keys has been recorded.
+    has_failed: Cell<bool>,
 }
 
 impl<'a> Table<'a> {
@@ -178,6 +167,7 @@ impl<'a> Table<'a> {
             table,
             over: None,
             asked: RefCell::default(),
+            has_failed: Cell::new(false),
         }
     }
 
@@ -199,13 +189,24 @@ impl<'a> Table<'a> {
         over.or_else(|| self.values().find(|value| value.what == key))
     }
 
-    /// Returns what `read` makes of the value of `key`, or `None` if there is no value.
+    /// Returns what `read` makes of the value of `key`, or `None` if there is no value or its mistake
+    /// has been recorded.
     pub(crate) fn read<T>(
         &self,
         key: &'static str,
         read: impl FnOnce(Value<'a>) -> Parsed<T>,
     ) -> Parsed<Option<T>> {
-        self.take(key).map(read).transpose()
+        match self.take(key) {
+            Some(value) => self.recover(read(value)),
+            None => Ok(None),
+        }
+    }
+
+    /// Same as [`Source::recover`], for a result about one of its keys.
+    pub(crate) fn recover<T>(&self, result: Parsed<T>) -> Parsed<Option<T>> {
+        self.has_failed
+            .set(self.has_failed.get() || result.is_err());
+        self.source.recover(result)
     }
 
     /// Returns the flag `key`, or the default if it is missing.
@@ -283,11 +284,14 @@ impl<'a> Table<'a> {
                 |name: &str| strsim::damerau_levenshtein(&name.to_lowercase(), key) <= typos;
             match entries.find(|(name, _)| is_misspelt(name)) {
                 Some((name, value)) => value.error(Problem::UnknownKey {
-                    key: name,
-                    table: self.what.clone(),
-                    hint: format!("; did you mean \"{key}\"?"),
+                    key: name.into(),
+                    table: self.what.as_str().into(),
+                    hint: format!("; did you mean \"{key}\"?").into(),
                 }),
-                None => self.error(format!("{} needs the key \"{key}\"", self.what)),
+                None => {
+                    let problem = format!("{} needs the key \"{key}\"", self.what);
+                    self.source.error(&self.span, Problem::Form(problem))
+                }
             }
         })
     }
@@ -300,20 +304,29 @@ impl<'a> Table<'a> {
         entries
     }
 
+    /// Returns `true` if a mistake in one of its keys has been recorded.
+    pub(crate) const fn has_failed(&self) -> bool {
+        self.has_failed.get()
+    }
+
+    /// Returns an error about the table as a whole.
     pub(crate) fn error(&self, problem: impl Into<Problem>) -> ScenarioError {
+        if self.has_failed() {
+            return self.source.error(&self.span, Problem::Consequence);
+        }
         self.source.error(&self.span, problem)
     }
 
-    /// Returns an error for the first key that was never read.
+    /// Reports the keys that were never read.
     pub(crate) fn finish(&self) -> Parsed<()> {
         let asked = self.asked.borrow();
         for (name, value) in self.entries() {
             if !asked.contains(name.as_str()) {
-                return Err(value.error(Problem::UnknownKey {
-                    hint: hint(&name, asked.iter().copied()),
-                    key: name,
-                    table: self.what.clone(),
-                }));
+                self.recover::<()>(Err(value.error(Problem::UnknownKey {
+                    hint: hint(&name, asked.iter().copied()).into(),
+                    key: name.into(),
+                    table: self.what.as_str().into(),
+                })))?;
             }
         }
         Ok(())
@@ -349,7 +362,8 @@ impl<'a> Value<'a> {
         } else {
             ""
         };
-        self.error(format!("{} must be {wanted}, not {kind}{hint}", self.what))
+        let problem = format!("{} must be {wanted}, not {kind}{hint}", self.what);
+        self.error(Problem::Form(problem))
     }
 
     pub(crate) fn text(&self) -> Parsed<&'a str> {
@@ -457,34 +471,5 @@ fn kind(value: &DeValue<'_>) -> &'static str {
         DeValue::Datetime(_) => "a date",
         DeValue::Array(_) => "a list",
         DeValue::Table(_) => "a table",
-    }
-}
-
-/// Maximum number of valid words in an error message.
-const LISTED_MAX: usize = 40;
-/// A shorter word is the beginning of too many others.
-const PREFIX_MIN: usize = 4;
-
-/// Returns a hint for an error: the most similar valid word, if there is one, and all valid words
-/// unless they are too many.
-pub(crate) fn hint<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    let known = Vec::from_iter(known);
-    let wrong = wrong.to_lowercase();
-    let distances = known
-        .iter()
-        .map(|word| (strsim::levenshtein(&wrong, &word.to_lowercase()), *word));
-    let misspelt = distances
-        .clone()
-        .min()
-        .filter(|&(far, word)| far <= 2 && far < word.len());
-    let prefix = wrong.replace('-', "_");
-    let longer =
-        distances.filter(|(_, word)| prefix.len() >= PREFIX_MIN && word.starts_with(&prefix));
-    let list = (known.len() <= LISTED_MAX).then(|| known.join(", "));
-    match (misspelt.or_else(|| longer.min()), list) {
-        (Some((_, word)), Some(list)) => format!("; did you mean \"{word}\"? Expected: {list}"),
-        (Some((_, word)), None) => format!("; did you mean \"{word}\"?"),
-        (None, Some(list)) => format!("; expected: {list}"),
-        (None, None) => "; see `sim help scenario`".to_owned(),
     }
 }

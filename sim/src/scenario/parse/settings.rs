@@ -44,11 +44,8 @@ pub(super) fn with_table<T>(
     settings: &[String],
     read: impl FnOnce(&Table<'_>) -> Parsed<T>,
 ) -> Parsed<T> {
-    let about = |setting: &str, problem: Problem| ScenarioError {
-        file: format!("setting {}", setting.escape_debug()),
-        line: 0,
-        problem,
-        settings: Box::default(),
+    let about = |setting: &str, problem: Problem| {
+        ScenarioError::new(format!("setting {}", setting.escape_debug()), 0, problem)
     };
     let settings = effective(settings);
     let mut lines = Vec::new();

@@ -4,13 +4,15 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::io::Activity;
 use villein_core::time::scaled;
 
 use self::Form::{Any, Keys, Nodes, NodesOrKeys};
-use super::read::{Parsed, Table, Value, hint};
-use super::{Names, budget, commands, moves, restarts};
+use super::hints::{hint, meant};
+use super::read::{Parsed, Problem, Table, Value};
+use super::{Names, budget, commands, examples, moves, restarts};
 use crate::scenario::{
     Answer, DiskFault, Doubt, HostId, LinkRule, Scenario, Series, Step, Steps, UplinkRule, Verb,
     addr,
@@ -96,52 +98,88 @@ const TIMES_MAX: i64 = 100_000;
 pub(super) fn steps(root: &Table<'_>, names: &Names, scenario: &Scenario) -> Parsed<Steps> {
     let mut steps = Vec::new();
     for (index, item) in root.items("step")?.iter().enumerate() {
-        let table = item.table()?.named("[[step]]");
-        let at_value = table.need("at")?;
-        let at = at_value
-            .parsed(time)
-            .map_err(|error| match names.list(&at_value, "at") {
-                Ok(_) => at_value.error(
-                    "in [[step]], \"at\" is a time such as \"5s\"; name the nodes in the action",
-                ),
-                Err(_) => error,
-            })?;
-        let (every, times) = repeats(&table)?;
-        let (value, form) = one_verb(&table)?;
-        let line = value.source.line(&value.span);
-        let verb = budget::repeated(&value, times, || form.read(&value, names))?;
-        table.finish()?;
-        for round in 0..times {
-            let at = at + scaled(every, round, 1);
-            if at > scenario.until {
-                let at = Seconds::at(at);
-                return Err(at_value.error(match round {
-                    0 => format!("at: {at} is after the end of the run"),
-                    _ => format!(
-                        "repetition {} of {times} would be at {at}, after the end of the run; use times = {round}, or a later \"until\"",
-                        round + 1
-                    ),
-                }));
-            }
-            let mut verb = verb.clone();
-            if let Verb::Event { numbers, .. } = &mut verb {
-                let before = round * (numbers.end - numbers.start);
-                *numbers = numbers.start + before..numbers.end + before;
-            }
-            let series = Series {
-                table: index,
-                every,
-            };
-            steps.push(Step {
-                at,
-                line,
-                verb,
-                series,
-                as_cause: Default::default(),
-            });
-        }
+        let series = root
+            .source
+            .recover(series(index, item, names, scenario.until))?;
+        steps.extend(series.into_iter().flatten());
     }
     Ok(Steps::new(steps))
+}
+
+/// Parses the `[[step]]` with this index, and returns its repetitions.
+fn series(index: usize, item: &Value<'_>, names: &Names, until: Time) -> Parsed<Vec<Step>> {
+    let table = item.table()?.named("[[step]]");
+    let source = table.source;
+    let start = source.recover(start(&table, names))?;
+    let (every, times) = source
+        .recover(repeats(&table))?
+        .unwrap_or((Duration::ZERO, 1));
+    let (value, form) = one_verb(&table)?;
+    let line = source.line(&value.span);
+    let mistakes = source.mistakes();
+    let verb = source.recover(budget::repeated(&value, times, || form.read(&value, names)))?;
+    nodes_beside_action(&table)?;
+    table.finish()?;
+    source.add_example(mistakes, examples::of(examples::ACTIONS, &value.what));
+    let mut steps = Vec::new();
+    let (Some((at, at_value)), Some(verb)) = (start, verb) else {
+        return Ok(steps);
+    };
+    for round in 0..times {
+        let at = at + scaled(every, round, 1);
+        if at > until {
+            let at = Seconds::at(at);
+            return Err(at_value.error(match round {
+                0 => format!("at: {at} is after the end of the run"),
+                _ => format!(
+                    "repetition {} of {times} would be at {at}, after the end of the run; use times = {round}, or a later \"until\"",
+                    round + 1
+                ),
+            }));
+        }
+        let mut verb = verb.clone();
+        if let Verb::Event { numbers, .. } = &mut verb {
+            let before = round * (numbers.end - numbers.start);
+            *numbers = numbers.start + before..numbers.end + before;
+        }
+        let series = Series {
+            table: index,
+            every,
+        };
+        steps.push(Step {
+            at,
+            line,
+            verb,
+            series,
+            as_cause: Default::default(),
+        });
+    }
+    Ok(steps)
+}
+
+/// Reports the keys with which people name the nodes of a step outside its action.
+fn nodes_beside_action(table: &Table<'_>) -> Parsed<()> {
+    for (key, value) in table.entries() {
+        if matches!(key.as_str(), "node" | "nodes" | "on") {
+            table.recover::<()>(Err(value.error(Problem::UnknownKey {
+                key: key.into(),
+                table: table.what.as_str().into(),
+                hint: "; name the nodes in the action".into(),
+            })))?;
+        }
+    }
+    Ok(())
+}
+
+/// Parses `at`, and also returns its value.
+fn start<'a>(table: &Table<'a>, names: &Names) -> Parsed<(Time, Value<'a>)> {
+    let value = table.need("at")?;
+    match value.parsed(time) {
+        Ok(at) => Ok((at, value)),
+        Err(_) if names.list(&value, "at").is_ok() => Err(value
+            .error("in [[step]], \"at\" is a time such as \"5s\"; name the nodes in the action")),
+        Err(error) => Err(error),
+    }
 }
 
 /// Parses `every` and `times`.
@@ -164,11 +202,23 @@ fn one_verb<'a>(table: &Table<'a>) -> Parsed<(Value<'a>, Form)> {
     match &verbs[..] {
         [verb] => Ok(verb.clone()),
         [] => {
-            for (name, value) in table.entries() {
-                if !["at", "every", "times"].contains(&name.as_str()) {
-                    let hint = hint(&name, known);
-                    return Err(value.error(format!("unknown action \"{name}\" in [[step]]{hint}")));
+            let mut others = table.entries();
+            others.retain(|(name, _)| !["at", "every", "times"].contains(&name.as_str()));
+            let verbs = Vec::from_iter(known.clone());
+            // Beside the action, there may be keys that belong into it.
+            let action = others
+                .iter()
+                .find(|(name, _)| meant(name, &verbs).is_some());
+            if let Some((name, value)) = action.or_else(|| others.first()) {
+                let mut problem = Problem::UnknownAction {
+                    key: name.as_str().into(),
+                    hint: hint(name, known).into(),
+                };
+                let verb = meant(name, &verbs);
+                if let Some(example) = verb.and_then(|it| examples::of(examples::ACTIONS, it)) {
+                    problem.add_example(example);
                 }
+                return Err(value.error(problem));
             }
             let known = join(known, ", ");
             Err(table.error(format!("[[step]] has no action; expected: {known}")))

@@ -81,14 +81,8 @@ pub(super) fn apply_singles(
                 tunable.name
             )));
         }
-        let number = match (tunable.lan_default(), tunable.range) {
-            (settings::Value::Time(_), _) => nanos(value.parsed(time)?),
-            (settings::Value::Flag(default), _) if Some(&*value.what) == agent_key => {
-                (value.flag()? != default).into()
-            }
-            (settings::Value::Flag(_), _) => value.flag()?.into(),
-            (_, Range::Within(min, max)) => value.number(min as i64, max as i64)?.unsigned_abs(),
-            _ => value.number(0, i64::MAX)?.unsigned_abs(),
+        let Some(number) = table.recover(number(tunable, &value))? else {
+            continue;
         };
         (tunable.set)(swim, serf, number);
         // `SwimConfig` takes its default value for "not set", and then exceeds it with lone messages.
@@ -98,10 +92,24 @@ pub(super) fn apply_singles(
     }
     gossip.iter().try_for_each(Table::finish)?;
     nack_timing(table, swim)?;
-    if let Some(value) = table.take("coalesce") {
-        serf.coalesce = coalesce(&value)?;
+    if let Some(windows) = table.read("coalesce", |value| coalesce(&value))? {
+        serf.coalesce = windows;
     }
     Ok(())
+}
+
+/// Parses the value of a tunable, in any of its spellings.
+fn number(tunable: &Tunable, value: &Value<'_>) -> Result<u64, ScenarioError> {
+    let agent_key = agent_key(tunable.name);
+    Ok(match (tunable.lan_default(), tunable.range) {
+        (settings::Value::Time(_), _) => nanos(value.parsed(time)?),
+        (settings::Value::Flag(default), _) if Some(&*value.what) == agent_key => {
+            (value.flag()? != default).into()
+        }
+        (settings::Value::Flag(_), _) => value.flag()?.into(),
+        (_, Range::Within(min, max)) => value.number(min as i64, max as i64)?.unsigned_abs(),
+        _ => value.number(0, i64::MAX)?.unsigned_abs(),
+    })
 }
 
 /// Applies the settings of an agent's configuration that are no tunables.

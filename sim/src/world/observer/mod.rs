@@ -41,7 +41,7 @@ use crate::results::digest::RunHasher;
 use crate::results::history::History;
 use crate::results::recordings::{Given, Recordings};
 use crate::results::timeline::{EntrySink, Timeline};
-use crate::scenario::{Expectation, HostId, Scenario, TrafficUnit};
+use crate::scenario::{Expect, Expectation, HostId, Scenario, TrafficUnit, Warning};
 use crate::world::convergence::Agreement;
 use crate::world::deliveries::{Deliveries, Owed};
 use crate::world::handlers::Exit;
@@ -405,7 +405,13 @@ impl<'a> Observer<'a> {
             self.owed = self.deliveries.audit(world).owed;
         }
         match ExpectCheck::new(world, &self.judge, &self.deliveries, expect).unmet() {
-            None => self.judge.met += 1,
+            None => {
+                self.judge.met += 1;
+                let Expect { line, ref what, .. } = self.scenario.expects[expect];
+                if let Some(reason) = world.vacuity(what, &self.judge.shut_down) {
+                    self.judge.warnings.push(Warning::Vacuous { line, reason });
+                }
+            }
             Some(unmet) => self.judge.unmet.push(unmet),
         }
     }
@@ -421,6 +427,7 @@ impl<'a> Observer<'a> {
             timeline: self.timeline,
             narration: self.narration.unwrap_or_default(),
             met: self.judge.met,
+            warnings: self.judge.warnings,
             reached,
             owed: self.owed,
             unmet: self.judge.unmet,
@@ -437,6 +444,8 @@ pub(crate) struct Seen {
     /// Number of expectations that were met.
     pub(crate) met: usize,
     pub(crate) unmet: Vec<Unmet>,
+    /// Warnings about the met ones.
+    pub(crate) warnings: Vec<Warning>,
     /// For each expectation, the time at which what it waits for came true. Empty if such times
     /// were not wanted.
     pub(crate) reached: Vec<Option<Time>>,
