@@ -60,7 +60,7 @@ fn every_link_and_anchor_exists() {
 #[test]
 fn a_missing_file_or_heading_is_found() {
     let page = repository().join("README.md");
-    assert!(works(&page, "CONTRIBUTING.md#a-command-of-serf"));
-    assert!(!works(&page, "CONTRIBUTING.md#a-command"));
+    assert!(works(&page, "dev/where-to-add.md#a-command-of-serf"));
+    assert!(!works(&page, "dev/where-to-add.md#a-command"));
     assert!(!works(&page, "nothing"));
 }
