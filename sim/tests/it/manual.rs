@@ -80,11 +80,7 @@ fn check_outputs(page: &str, file: Option<&str>) {
                 .filter(|_| words.ends_with("--suggest"));
             if let Some(text) = power {
                 super::write(&dir, "tests/power.toml", text);
-                super::write(
-                    &dir,
-                    "deploy/agent.json",
-                    blocks(&old, "json\n").next().unwrap(),
-                );
+                super::write(&dir, "agent.json", blocks(&old, "json\n").next().unwrap());
             }
             for name in words
                 .split(' ')
@@ -139,6 +135,11 @@ fn the_page_on_snapshots_has_real_output() {
         "docs/simulator/snapshot-tests.md",
         Some("tests/retry-join.toml"),
     );
+}
+
+#[test]
+fn the_page_on_configuration_tests_has_real_output() {
+    check_outputs("docs/simulator/configuration-tests.md", None);
 }
 
 #[test]

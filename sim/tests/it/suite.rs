@@ -42,8 +42,7 @@ fn the_scenarios_in_the_manual_pass() {
         let blocks = text.split("```").filter_map(|it| it.strip_prefix("toml"));
         let mut scenarios = Vec::new();
         for block in blocks {
-            // `manual.rs` runs the one with a configuration.
-            if block.contains("[run]") && !block.contains("agent_config") {
+            if block.contains("[run]") {
                 scenarios.push(block.to_owned());
             }
         }
