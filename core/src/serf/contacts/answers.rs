@@ -11,6 +11,7 @@ use crate::base::types::{Addr, JoinTarget};
 use crate::serf::contacts::Contacts;
 use crate::serf::contacts::endpoint::{Endpoint, Ports};
 use crate::serf::contacts::lookups::{Resolved, found_addrs};
+use crate::serf::contacts::retry_join::RetryJoiner;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
 
@@ -65,18 +66,16 @@ impl Contacts {
         answer: Result<Vec<Endpoint>, String>,
         pings_new: bool,
     ) {
-        let Some(index) = self
-            .seeds
-            .all
-            .iter()
-            .position(|seed| seed.target == *target)
-        else {
+        let (own, contact) = (ctx.config.advertise, self.contact());
+        let Some(RetryJoiner { seeds, attempt, .. }) = &mut self.retry_join else {
             return;
         };
-        let own = ctx.config.advertise;
-        let known = self.seed_addrs(own);
-        self.seeds.all[index].on_answer(ctx.now, answer);
-        if self.attempt.is_some() {
+        let Some(index) = seeds.all.iter().position(|seed| seed.target == *target) else {
+            return;
+        };
+        let known = seeds.other_addrs(own, contact);
+        seeds.all[index].on_answer(ctx.now, answer);
+        if attempt.is_some() {
             self.drive_attempt(ctx, swim, |attempt, ctx, parts| {
                 attempt.on_answer(ctx, parts, index)
             });

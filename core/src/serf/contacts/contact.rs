@@ -112,7 +112,7 @@ impl Contacts {
     /// node, whose address is `own`.
     pub(super) fn has_other_target(&self, own: GossipAddr) -> bool {
         self.commands.iter().any(|join| join.is_for_others)
-            || self.seeds.all.iter().any(|seed| seed.may_be_other(own))
+            || self.seeds().all.iter().any(|seed| seed.may_be_other(own))
     }
 
     fn judge_contact(&self, ctx: &Ctx<'_>, swim: &Swim) -> Contact {

@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use crate::base::rng::Purpose;
 use crate::serf::contacts::Contacts;
-use crate::serf::contacts::attempt::Attempt;
 use crate::serf::contacts::former::Candidate;
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
@@ -17,25 +16,21 @@ impl Contacts {
     /// Continues with what the node that this one replaces has known of its cluster.
     pub(in crate::serf) fn take_over(&mut self, old: &Self, old_table: &Table, table: &Table) {
         let Self {
-            seeds,
-            attempt,
-            retries,
+            retry_join,
             entry_points,
             departures,
             former,
             reconnects,
             state,
-            // The checkpoint has these.
+            // The checkpoint has this.
             bind_port: _,
-            has_joined: _,
             // The driver has dropped these.
             commands: _,
             lookups: _,
         } = old;
-        self.seeds.take_over(seeds);
-        // An attempt without a result starts over, but nothing would repeat its late dials.
-        self.attempt = attempt.clone().filter(Attempt::is_completed);
-        self.retries = *retries;
+        if let (Some(joiner), Some(old_joiner)) = (&mut self.retry_join, retry_join) {
+            joiner.take_over(old_joiner);
+        }
         self.departures.take_over(departures, old_table, table);
         self.former.take_over(former);
         self.reconnects.take_over(reconnects);
@@ -45,7 +40,7 @@ impl Contacts {
 
     /// Looks for the cluster at once, because nobody knows this node's new address.
     pub(in crate::serf) fn on_own_move(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        if let Some(attempt) = &mut self.attempt {
+        if let Some(attempt) = self.attempt_mut() {
             attempt.resume(ctx);
         }
         self.arm_reconnect(ctx);

@@ -1,194 +1,91 @@
 //! Retry-join (cli.md 3.7): keeps this node connected to its configured targets, the *seeds*.
 //! This file decides when an attempt runs, and `attempt.rs` what it does.
 //!
-//! | State | When the timer fires | Delay |
+//! | [`Phase`] | When the timer fires | Delay |
 //! |---|---|---|
-//! | No attempt has succeeded | join the seeds | `interval` |
-//! | Joined, no seed is live | join the seeds | `interval` plus jitter |
-//! | Joined, a seed is live | only resolve host names, if any | grows with the cluster |
+//! | `First` | join the seeds | `interval` |
+//! | `Joined`, and no seed is live | join the seeds | `interval` plus jitter |
+//! | `Joined`, and a seed is live | only resolve host names, if any | grows with the cluster |
 //!
-//! The retry limit applies only in the first state, where exceeding it shuts the agent down. No
-//! attempt starts after this node has begun to leave.
+//! Invariants:
+//! - `Joined` is final. The retry limit, which shuts the agent down, applies only before it.
+//! - No attempt starts after this node has begun to leave.
 //!
-//! Serf has only the first state. The other two let the halves of a cluster merge after they have
+//! Serf has only the first phase. The second lets the halves of a cluster merge after they have
 //! forgotten each other, even if DNS has changed meanwhile (U-46).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::net::SocketAddr;
 use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use crate::api::command::{ExchangeError, JoinError};
 use crate::api::config::RetryJoin;
 use crate::api::event::{Event, ShutdownReason};
-use crate::api::io::StreamId;
 use crate::api::log::Log;
+use crate::api::open::Contact;
 use crate::api::why::Cause;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::nanos;
-use crate::base::types::{Addr, GossipAddr};
-use crate::serf::contacts::Contacts;
-use crate::serf::contacts::attempt::{Answerer, Attempt, Parts};
+use crate::base::types::Addr;
+use crate::serf::contacts::attempt::{Attempt, Parts, Transition};
+use crate::serf::contacts::endpoint::Ports;
 use crate::serf::contacts::join_kind::Queued;
+use crate::serf::contacts::lookups::Lookups;
+use crate::serf::contacts::seeds::Seeds;
 use crate::state::ctx::Ctx;
-use crate::state::members::Table;
 use crate::state::timer::Timer;
-use crate::state::timers::Timers;
 use crate::swim::Swim;
 
-impl Contacts {
-    /// Starts an attempt to reach the retry-join targets. If a seed is alive, it only resolves
-    /// their names again. `is_first` is set before this node's first contact with its cluster.
-    pub(in crate::serf) fn on_retry_join(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        is_first: bool,
-    ) {
-        // An attempt arms the timer again when it has a result.
-        if !ctx.is_member() || self.incomplete_attempt().is_some() {
-            return;
-        }
-        let Some(retry) = &ctx.config.serf.retry_join else {
-            return;
-        };
-        // After an upgrade the names have no addresses, so a full join is needed to find them.
-        if self.has_joined && self.seeds.has_addrs() {
-            if self.has_live_seed(ctx.table, ctx.config.advertise) {
-                // Each answer arms the timer again.
-                for seed in &self.seeds.all {
-                    if let Some(lookup) = self.lookups.request(ctx, &seed.target) {
-                        lookup.logs_error = true;
-                    }
-                }
-                return;
-            }
-            // Late dials can take minutes, and a new attempt would lose track of them. Only a node
-            // that has lost its whole cluster starts over, once each name has had its first answer.
-            if let Some(attempt) = &self.attempt
-                && (ctx.table.has_live_others() || attempt.awaits_answer())
-            {
-                self.drive_attempt(ctx, swim, Attempt::search_again);
-                self.arm_seed_check(ctx);
-                return;
-            }
-            ctx.log(Log::SeedsGone);
-        }
-        ctx.log(Log::RetryJoin(retry.replay));
-        ctx.log(Log::Joining(retry.targets.clone(), retry.replay));
-        let queued = if !is_first {
-            Queued::AfterContact
-        } else if self.has_joined || self.retries > 0 {
-            Queued::BeforeContact
-        } else {
-            Queued::Initial
-        };
-        self.attempt = Some(Attempt::new(
-            ctx.now,
-            &self.seeds,
-            queued,
-            self.attempt.as_ref(),
-        ));
-        self.drive_attempt(ctx, swim, Attempt::on_start);
-    }
+/// The retry-join of a node that has one configured.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct RetryJoiner {
+    settings: RetryJoin,
+    pub(super) seeds: Seeds,
+    /// The running attempt. Its late dials go on after it has completed the join.
+    pub(super) attempt: Option<Attempt>,
+    phase: Phase,
+}
 
-    /// Passes an event to the running attempt, if there is one, and lets it go on.
-    pub(super) fn drive_attempt(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        event: impl FnOnce(&mut Attempt, &mut Ctx<'_>, &mut Parts<'_>),
-    ) {
-        let Some(mut attempt) = self.attempt.take() else {
-            return;
-        };
-        let was_completed = attempt.is_completed();
-        let mut parts = Parts {
-            swim,
-            seeds: &mut self.seeds,
-            lookups: &mut self.lookups,
-        };
-        event(&mut attempt, ctx, &mut parts);
-        let goes_on = attempt.advance(ctx, &mut parts);
-        let completes = attempt.is_completed() && !was_completed;
-        self.has_joined |= completes;
-        if goes_on {
-            self.attempt = Some(attempt);
-        } else {
-            self.end_attempt(ctx, swim, attempt);
-        }
-        if completes && goes_on {
-            self.arm_seed_check(ctx);
-        }
-        // Start reconnecting if the attempt has found seed addresses that no live member has.
-        if completes || !goes_on {
-            self.arm_reconnect(ctx);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Phase {
+    /// No attempt has succeeded yet.
+    First {
+        failures: u32,
+    },
+    Joined,
+}
+
+/// What the timer of retry-join has started.
+pub(super) enum Started {
+    /// No work for an attempt. At most, the seeds are being looked up.
+    Nothing,
+    /// The attempt that still has late dials must [search again](Attempt::search_again).
+    Search,
+    /// A new attempt, which awaits [`Attempt::on_start`].
+    Attempt,
+}
+
+impl RetryJoiner {
+    /// Schedules the first attempt for now.
+    pub(super) fn new(ctx: &mut Ctx<'_>, settings: &RetryJoin, ports: Ports) -> Self {
+        ctx.arm(Timer::RetryJoin, ctx.now);
+        Self {
+            settings: settings.clone(),
+            seeds: Seeds::new(&settings.targets, ports),
+            attempt: None,
+            phase: Phase::First { failures: 0 },
         }
     }
 
-    fn end_attempt(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, attempt: Attempt) {
-        ctx.timers.disarm(Timer::JoinPings);
-        swim.shared.pings.forget_join_targets();
-        if attempt.is_completed() {
-            for seed in &mut self.seeds.all {
-                seed.waiting.clear();
-            }
-            // The interval counts from the end of the late dials, unless this node is alone.
-            if ctx.table.has_live_others() {
-                ctx.timers.disarm(Timer::RetryJoin);
-            }
-            self.arm_seed_check(ctx);
-        } else {
-            self.retry_later(ctx, attempt.tally.errors);
-        }
+    pub(super) fn has_joined(&self) -> bool {
+        self.phase == Phase::Joined
     }
 
-    /// Handles the ack of an address that an attempt has pinged.
-    pub(in crate::serf) fn on_join_ack(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, addr: Addr) {
-        self.drive_attempt(ctx, swim, |attempt, _, parts| {
-            attempt.on_ack(parts.seeds, addr)
-        });
-    }
-
-    pub(in crate::serf) fn on_join_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        self.drive_attempt(ctx, swim, Attempt::on_timer);
-    }
-
-    /// Handles the connection of an attempt's dial. Returns `true` if the push/pull may begin, and
-    /// otherwise closes the stream.
-    pub(crate) fn on_seed_connected(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        id: StreamId,
-    ) -> bool {
-        let attempt = self.attempt.as_ref();
-        let is_outdated = attempt.is_some_and(|attempt| attempt.is_dial_outdated(ctx, &self.seeds));
-        if is_outdated {
-            swim.streams().abort(ctx, id);
-            self.drive_attempt(ctx, swim, |attempt, _, _| attempt.take_back_dial());
-        }
-        !is_outdated
-    }
-
-    /// Handles the peer's state in an attempt's push/pull. The end of the exchange follows.
-    pub(in crate::serf) const fn on_seed_state(&mut self, answerer: Answerer) {
-        if let Some(attempt) = &mut self.attempt {
-            attempt.set_answerer(answerer);
-        }
-    }
-
-    /// Handles the end of an attempt's push/pull with one address.
-    pub(crate) fn on_seed_exchange(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        to: SocketAddr,
-        result: Result<(), ExchangeError>,
-    ) {
-        self.drive_attempt(ctx, swim, |attempt, ctx, parts| {
-            attempt.on_exchange(ctx, parts, Addr(to), result)
-        });
+    /// Returns `true` if there have been attempts, and all of them have failed.
+    const fn has_only_failed(&self) -> bool {
+        matches!(self.phase, Phase::First { failures: 1.. })
     }
 
     /// Returns the running attempt, unless only its late dials are left.
@@ -198,36 +95,134 @@ impl Contacts {
             .filter(|attempt| !attempt.is_completed())
     }
 
-    /// Schedules the next attempt to reach the retry-join targets. A retry limit of N allows N + 1
-    /// attempts; 0 means no limit (cli.md 3.7).
-    fn retry_later(&mut self, ctx: &mut Ctx<'_>, errors: Vec<JoinError>) {
-        let Some(&RetryJoin { interval, max, .. }) = ctx.config.serf.retry_join.as_ref() else {
-            return;
+    /// Starts an attempt to reach the seeds. If a seed is alive, it only resolves their names again.
+    /// `is_first` is set before this node's first contact with its cluster.
+    pub(super) fn on_timer(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        lookups: &mut Lookups,
+        contact: Contact,
+        is_first: bool,
+    ) -> Started {
+        // An attempt arms the timer again when it has a result.
+        if !ctx.is_member() || self.incomplete_attempt().is_some() {
+            return Started::Nothing;
+        }
+        // After an upgrade the names have no addresses, so a full join is needed to find them.
+        if self.has_joined() && self.seeds.has_addrs() {
+            if self.has_live_seed(ctx, contact) {
+                // Each answer arms the timer again.
+                for seed in &self.seeds.all {
+                    if let Some(lookup) = lookups.request(ctx, &seed.target) {
+                        lookup.logs_error = true;
+                    }
+                }
+                return Started::Nothing;
+            }
+            // Late dials can take minutes, and a new attempt would lose track of them. Only a node
+            // that has lost its whole cluster starts over, once each name has had its first answer.
+            if let Some(attempt) = &self.attempt
+                && (ctx.table.has_live_others() || attempt.awaits_answer())
+            {
+                return Started::Search;
+            }
+            ctx.log(Log::SeedsGone);
+        }
+        let replay = self.settings.replay;
+        ctx.log(Log::RetryJoin(replay));
+        ctx.log(Log::Joining(self.settings.targets.clone(), replay));
+        let queued = match self.phase {
+            _ if !is_first => Queued::AfterContact,
+            Phase::First { failures: 0 } => Queued::Initial,
+            Phase::First { .. } | Phase::Joined => Queued::BeforeContact,
         };
-        // Warn only if this node has peers, because it would otherwise look healthy. A node that is
-        // alone already has other health warnings.
+        let previous = self.attempt.as_ref();
+        self.attempt = Some(Attempt::new(ctx.now, &self.seeds, queued, previous));
+        Started::Attempt
+    }
+
+    /// Passes an event to the running attempt, if there is one, and lets it go on.
+    pub(super) fn drive(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        lookups: &mut Lookups,
+        contact: Contact,
+        event: impl FnOnce(&mut Attempt, &mut Ctx<'_>, &mut Parts<'_>),
+    ) -> Option<Transition> {
+        let attempt = self.attempt.as_mut()?;
+        let mut parts = Parts {
+            swim,
+            seeds: &mut self.seeds,
+            lookups,
+        };
+        event(attempt, ctx, &mut parts);
+        let transition = attempt.advance(ctx, &mut parts)?;
+        match &transition {
+            Transition::Completed => {
+                self.phase = Phase::Joined;
+                self.arm_seed_check(ctx, contact);
+            }
+            Transition::Succeeded => {
+                self.phase = Phase::Joined;
+                self.end_attempt(ctx, swim);
+                for seed in &mut self.seeds.all {
+                    seed.waiting.clear();
+                }
+                // The interval counts from the end of the late dials, unless this node is alone.
+                if ctx.table.has_live_others() {
+                    ctx.timers.disarm(Timer::RetryJoin);
+                }
+                self.arm_seed_check(ctx, contact);
+            }
+            Transition::Failed(errors) => {
+                self.end_attempt(ctx, swim);
+                self.warn_of_split(ctx, errors);
+                self.retry_later(ctx, errors.clone());
+            }
+        }
+        Some(transition)
+    }
+
+    fn end_attempt(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        self.attempt = None;
+        ctx.timers.disarm(Timer::JoinPings);
+        swim.shared.pings.forget_join_targets();
+    }
+
+    /// Schedules the attempt after a failed one. A retry limit of N allows N + 1 attempts, and 0
+    /// means no limit (cli.md 3.7).
+    fn retry_later(&mut self, ctx: &mut Ctx<'_>, errors: Vec<JoinError>) {
+        let RetryJoin { interval, max, .. } = self.settings;
+        let delay = match &mut self.phase {
+            Phase::Joined => interval + jitter(ctx.rng, interval),
+            Phase::First { failures } => {
+                *failures = failures.saturating_add(1);
+                // Do not shut down during a leave, because the others might then list this node as
+                // failed.
+                if max > 0 && *failures > max && ctx.is_member() {
+                    ctx.log(Log::RetryJoinExhausted);
+                    ctx.emit(Event::Shutdown(ShutdownReason::RetryJoinExhausted));
+                    return;
+                }
+                interval
+            }
+        };
+        ctx.log(Log::RetryJoinFailed(errors, delay));
+        ctx.arm_in(Timer::RetryJoin, delay);
+    }
+
+    /// Warns only if this node has peers, because it would otherwise look healthy. A node that is
+    /// alone already has other health warnings.
+    fn warn_of_split(&self, ctx: &mut Ctx<'_>, errors: &[JoinError]) {
         if let Some(error) = errors.iter().find(|error| self.suggests_split(error))
             && ctx.table.has_live_others()
         {
             let text = alloc::format!(
                 "joins fail, so the cluster may be split. {error}. Check 'retry_join', the keys and the labels."
             );
-            ctx.record_trouble(Cause::JoinFailing, &text, interval.saturating_mul(3));
-        }
-        if self.has_joined {
-            let jitter = jitter(ctx.rng, interval);
-            ctx.log(Log::RetryJoinFailed(errors, interval + jitter));
-            ctx.arm_in(Timer::RetryJoin, interval + jitter);
-            return;
-        }
-        self.retries = self.retries.saturating_add(1);
-        // Do not shut down during a leave, because the others might then list this node as failed.
-        if max > 0 && self.retries > max && ctx.is_member() {
-            ctx.log(Log::RetryJoinExhausted);
-            ctx.emit(Event::Shutdown(ShutdownReason::RetryJoinExhausted));
-        } else {
-            ctx.log(Log::RetryJoinFailed(errors, interval));
-            ctx.arm_in(Timer::RetryJoin, interval);
+            let duration = self.settings.interval.saturating_mul(3);
+            ctx.record_trouble(Cause::JoinFailing, &text, duration);
         }
     }
 
@@ -241,36 +236,31 @@ impl Contacts {
                 reason: ExchangeError::Dial { .. },
                 ..
             } => false,
-            JoinError::Contact { reason, .. } => {
-                let has_always_failed = !self.has_joined && self.retries > 0;
-                reason.shows_other_key() || has_always_failed
-            }
+            JoinError::Contact { reason, .. } => reason.shows_other_key() || self.has_only_failed(),
         }
     }
 
     /// Returns `true` if another live member has a seed's address, or if there is no other seed to
     /// look for.
-    fn has_live_seed(&self, table: &Table, own: GossipAddr) -> bool {
+    fn has_live_seed(&self, ctx: &Ctx<'_>, contact: Contact) -> bool {
         let seeds = &self.seeds;
-        if self.seed_addrs(own).is_empty() {
+        if seeds.other_addrs(ctx.config.advertise, contact).is_empty() {
             // For the first agent of a service, a host name resolves only to its own address. Keep
             // trying the name while this node is alone (U-47).
-            return table.has_live_others() || !seeds.has_resolved_name();
+            return ctx.table.has_live_others() || !seeds.has_resolved_name();
         }
-        table
+        ctx.table
             .live_others()
             .any(|member| seeds.contains(Addr(member.socket_addr())))
     }
 
-    /// Schedules the next check of the seeds, once a retry-join has succeeded (U-46).
-    pub(super) fn arm_seed_check(&self, ctx: &mut Ctx<'_>) {
-        let Some(&RetryJoin { interval, .. }) = ctx.config.serf.retry_join.as_ref() else {
-            return;
-        };
-        if !self.has_joined || !ctx.is_member() {
+    /// Schedules the next check of the seeds, once an attempt has succeeded (U-46).
+    pub(super) fn arm_seed_check(&self, ctx: &mut Ctx<'_>, contact: Contact) {
+        if !self.has_joined() || !ctx.is_member() {
             return;
         }
-        let spread = if !self.has_live_seed(ctx.table, ctx.config.advertise) {
+        let interval = self.settings.interval;
+        let spread = if !self.has_live_seed(ctx, contact) {
             interval
         } else if self.seeds.has_resolved_name() {
             // A host name may later resolve to members that this node does not know. With a mean
@@ -294,64 +284,46 @@ impl Contacts {
         }
     }
 
-    /// Handles a member at `addr` that has failed or left.
-    pub(in crate::serf) fn on_gone(&self, ctx: &mut Ctx<'_>, addr: GossipAddr) {
-        let addr = Addr(addr.socket_addr());
-        // Check the seeds only if the member was a seed or this node is now alone. The check scans
-        // all live members, which is too costly to repeat when thousands fail at once.
-        if self.seeds.contains(addr) || !ctx.table.has_live_others() {
-            self.arm_seed_check(ctx);
-        }
-    }
-
-    /// Restarts reconnects and retry-join when this node rejoins after a leave.
-    pub(in crate::serf) fn resume(&self, ctx: &mut Ctx<'_>) {
-        self.arm_reconnect(ctx);
-        let Some(&RetryJoin { interval, .. }) = ctx.config.serf.retry_join.as_ref() else {
-            return;
-        };
-        if self.has_joined {
-            self.arm_seed_check(ctx);
-            return;
-        }
-        ctx.arm_if_idle(Timer::RetryJoin, ctx.now + interval);
-    }
-
-    /// Returns the retry-join targets if an attempt has failed and none of them has ever resolved.
-    pub(crate) fn unresolved_targets(&self, retry_join: Option<&RetryJoin>) -> Vec<String> {
-        match retry_join {
-            Some(retry) if self.retries > 0 && !self.seeds.has_addrs() => {
-                retry.targets.iter().map(ToString::to_string).collect()
+    /// Restarts the timer when this node rejoins after a leave.
+    pub(super) fn resume(&self, ctx: &mut Ctx<'_>, contact: Contact) {
+        match self.phase {
+            Phase::First { .. } => {
+                ctx.arm_if_idle(Timer::RetryJoin, ctx.now + self.settings.interval);
             }
-            _ => Vec::new(),
+            Phase::Joined => self.arm_seed_check(ctx, contact),
         }
     }
 
-    /// Returns the retry-join targets whose first lookup has not ended.
-    pub(crate) fn awaited_targets(&self) -> Vec<String> {
-        let awaited = self
-            .seeds
-            .all
-            .iter()
-            .filter(|seed| seed.awaits_first_answer());
-        awaited.map(|seed| seed.target.to_string()).collect()
+    /// Returns the targets if an attempt has failed and none of them has ever resolved.
+    pub(super) fn unresolved_targets(&self) -> Vec<String> {
+        if !self.has_only_failed() || self.seeds.has_addrs() {
+            return Vec::new();
+        }
+        let targets = self.settings.targets.iter();
+        targets.map(ToString::to_string).collect()
+    }
+}
+
+#[cfg(feature = "record")]
+impl RetryJoiner {
+    /// Continues after an upgrade of a node whose retry-join had succeeded.
+    pub(super) const fn load_joined(&mut self) {
+        self.phase = Phase::Joined;
     }
 
-    /// Returns `true` if no retry-join has succeeded and this node knows no member to contact.
-    ///
-    /// A push/pull with a seed must then be a join instead of a reconnect, because only a join
-    /// counts attempts and broadcasts the join intent.
-    pub(super) fn awaits_first_join(&self, table: &Table) -> bool {
-        let knows_members = table.has_live_others()
-            || !table.failed().is_empty()
-            || !self.former.is_empty()
-            || !self.departures.is_empty();
-        !self.has_joined && !knows_members
-    }
-
-    /// Returns `true` if a join is under way or a retry is scheduled.
-    pub(super) fn is_join_pending(&self, timers: &Timers) -> bool {
-        self.attempt.is_some() || !self.commands.is_empty() || timers.is_armed(Timer::RetryJoin)
+    /// Continues with what the node before a move has known of its seeds.
+    pub(super) fn take_over(&mut self, old: &Self) {
+        let Self {
+            seeds,
+            attempt,
+            phase,
+            // The checkpoint has these.
+            settings: _,
+        } = old;
+        self.seeds.take_over(seeds);
+        // An attempt without a result starts over, but nothing would repeat its late dials.
+        self.attempt = attempt.clone().filter(Attempt::is_completed);
+        self.phase = *phase;
     }
 }
 
