@@ -16,7 +16,7 @@ use villein_core::{
 };
 
 use crate::scenario::HostId;
-use crate::world::hosts::{Inbound, Job, Stage};
+use crate::world::hosts::{Inbound, Job};
 use crate::world::schedule::ProcessEvent;
 use crate::world::{Invocation, World};
 
@@ -26,14 +26,14 @@ impl World<'_> {
         self.observe(|observer, world| observer.on_event(world, host, &event));
         match event {
             Event::Shutdown(reason) => self.on_shutdown(host, reason.into()),
-            _ if self.hosts[host].stage != Stage::Running => self.observer.on_dropped(host, &event),
+            _ if self.hosts[host].is_shutting_down() => self.observer.on_dropped(host, &event),
             _ => self.enqueue(host, Job::Event(event)),
         }
     }
 
     /// Queues a run, or declines it.
     pub(super) fn on_run_offered(&mut self, host: HostId, offer: &RunOffer) {
-        let result = if self.hosts[host].stage != Stage::Running {
+        let result = if self.hosts[host].is_shutting_down() {
             RunResult::new(RunStatus::Unreachable, "the agent is stopping")
         } else if self.scenario.answer(host, &offer.name).is_none() {
             RunResult::new(RunStatus::NoHandler, "")
@@ -45,14 +45,14 @@ impl World<'_> {
 
     /// Frees the place of a run that has ended or was withdrawn.
     pub(super) fn end_run(&mut self, host: HostId, id: RunId) {
-        if let Some(queue) = &mut self.hosts[host].handlers {
+        if let Some(queue) = self.hosts[host].handlers_mut() {
             queue.end_run(id);
             self.start_handlers(host);
         }
     }
 
     fn enqueue(&mut self, host: HostId, job: Job) {
-        match &mut self.hosts[host].handlers {
+        match self.hosts[host].handlers_mut() {
             Some(queue) => {
                 queue.push(job, self.schedule.now());
                 self.start_handlers(host);
@@ -67,7 +67,7 @@ impl World<'_> {
         if !state.runs() || state.is_stopping() {
             return;
         }
-        while let Some(queue) = &mut self.hosts[host].handlers
+        while let Some(queue) = self.hosts[host].handlers_mut()
             && let Some(next) = queue.pop()
         {
             match next.job {
@@ -82,7 +82,7 @@ impl World<'_> {
     fn start_handler(&mut self, host: HostId, job: Job, waited: Duration) {
         match job {
             Job::Run(id) => {
-                if let Some(queue) = &mut self.hosts[host].handlers {
+                if let Some(queue) = self.hosts[host].handlers_mut() {
                     queue.begin_run(id);
                 }
                 self.request_next(host, Request::RunReady(id));
@@ -101,7 +101,7 @@ impl World<'_> {
     /// Remembers to tell the core that the next process must not get a user event.
     fn note_handled(&mut self, host: HostId, event: &UserEvent) {
         if self.scenario.nodes[host.index()].serf.snapshot.is_some()
-            && let Some(queue) = &mut self.hosts[host].handlers
+            && let Some(queue) = self.hosts[host].handlers_mut()
         {
             if queue.handled.is_empty() {
                 self.schedule
@@ -113,7 +113,7 @@ impl World<'_> {
 
     /// Tells the core of those events. That overtakes any backlog, which a stop would discard.
     pub(super) fn report_handled(&mut self, host: HostId) {
-        if let Some(queue) = &mut self.hosts[host].handlers
+        if let Some(queue) = self.hosts[host].handlers_mut()
             && !queue.handled.is_empty()
         {
             let handled = mem::take(&mut queue.handled);
@@ -124,7 +124,7 @@ impl World<'_> {
     fn start_query_handler(&mut self, host: HostId, query: &QueryEvent) {
         let answer = match (
             self.scenario.answer(host, &query.name),
-            &mut self.hosts[host].handlers,
+            self.hosts[host].handlers_mut(),
         ) {
             (Some(answer), Some(queue)) => {
                 queue.begin_query();
@@ -144,7 +144,7 @@ impl World<'_> {
             Box::new(Invocation::new(format!("answer to {name}"), respond))
         });
         let after = self.hosts.handler_time(answer);
-        if self.hosts[host].handlers.is_some() && self.hosts.records_handlers(host) {
+        if self.hosts[host].handlers().is_some() && self.hosts.records_handlers(host) {
             let now = self.now();
             let recorded = &mut self.hosts[host].recorded_queries;
             recorded.retain(|&end| end > now);
@@ -164,7 +164,7 @@ impl World<'_> {
         if let Some(response) = response {
             self.command(host, *response);
         }
-        if self.hosts[host].handlers.is_some() {
+        if self.hosts[host].handlers().is_some() {
             self.request_next(host, Request::Decline(query));
             self.end_query(host);
         }
@@ -172,7 +172,7 @@ impl World<'_> {
 
     /// Frees the place of a query's handler.
     pub(super) fn end_query(&mut self, host: HostId) {
-        if let Some(queue) = &mut self.hosts[host].handlers {
+        if let Some(queue) = self.hosts[host].handlers_mut() {
             queue.end_query();
             self.start_handlers(host);
         }
@@ -181,10 +181,11 @@ impl World<'_> {
     /// Lets the query handlers that have outlived their agent keep their places in a new one.
     pub(super) fn adopt_query_handlers(&mut self, host: HostId) {
         let (now, state) = (self.now(), &mut self.hosts[host]);
+        let ends = state.recorded_queries.clone();
         if state.core().is_some()
-            && let Some(queue) = &mut state.handlers
+            && let Some(queue) = state.handlers_mut()
         {
-            for end in state.recorded_queries.iter().filter(|&&end| end > now) {
+            for end in ends.into_iter().filter(|&end| end > now) {
                 queue.begin_query();
                 self.schedule
                     .push_for(host, end.since(now), ProcessEvent::AdoptedQueryEnded);
@@ -192,11 +193,11 @@ impl World<'_> {
         }
     }
 
-    /// Drops the waiting events of a process that ends.
-    pub(super) fn drop_waiting_events(&mut self, host: HostId) {
-        if let Some(queue) = self.hosts[host].handlers.take() {
-            for event in queue.into_events() {
-                self.observer.on_dropped(host, &event);
+    /// Shows the observer the waiting events that a process drops when it ends.
+    pub(super) fn report_dropped_events(&mut self, host: HostId) {
+        if let Some(queue) = self.hosts[host].handlers() {
+            for event in queue.waiting_events() {
+                self.observer.on_dropped(host, event);
             }
         }
     }

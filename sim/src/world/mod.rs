@@ -420,7 +420,9 @@ impl<'a> World<'a> {
             ProcessEvent::AdoptedQueryEnded => self.end_query(host),
             ProcessEvent::ReportHandled => self.report_handled(host),
             ProcessEvent::Stalled(activity) => {
-                if self.hosts[host].stall(activity) {
+                if let Some(process) = self.hosts[host].process_mut()
+                    && process.buffers.stall(activity)
+                {
                     self.input_now(host, Stimulus::Stalled { activity });
                 }
             }

@@ -13,7 +13,7 @@ use villein_core::{Node, Status, Time};
 
 use crate::describe::reply::ReplyLine;
 use crate::scenario::{HostId, Start};
-use crate::world::hosts::{AddressWatch, Down, Stage};
+use crate::world::hosts::{AddressWatch, Down};
 use crate::world::schedule::ProcessEvent;
 use crate::world::{POLL_INTERVAL, World};
 
@@ -21,7 +21,7 @@ impl World<'_> {
     pub(super) fn move_host(&mut self, host: HostId, keep_old: bool) {
         self.hosts
             .switch_address(host, keep_old, self.schedule.now());
-        if self.hosts[host].address_watch.is_none() {
+        if self.hosts[host].address_watch().is_none() {
             self.follow_host(host);
         }
     }
@@ -42,8 +42,11 @@ impl World<'_> {
     }
 
     fn plan_scan(&mut self, host: HostId, after: Duration, has_seen_move: bool) {
-        self.hosts[host].address_watch = Some(AddressWatch {
-            next_scan_at: self.now() + after,
+        let Some(process) = self.hosts[host].process_mut() else {
+            return;
+        };
+        process.address_watch = Some(AddressWatch {
+            next_scan_at: self.schedule.now() + after,
             has_seen_move,
         });
         self.schedule
@@ -53,7 +56,7 @@ impl World<'_> {
     /// Brings the first of the two scans forward, because no member answers.
     pub(super) fn on_cut_off(&mut self, host: HostId) {
         if self.hosts[host]
-            .address_watch
+            .address_watch()
             .is_some_and(|it| !it.has_seen_move)
         {
             self.plan_scan(host, Duration::ZERO, false);
@@ -62,7 +65,7 @@ impl World<'_> {
 
     pub(super) fn scan_addresses(&mut self, host: HostId) {
         let watch = self.hosts[host]
-            .address_watch
+            .address_watch()
             .filter(|it| it.next_scan_at == self.now());
         let (Some(watch), Some(scans)) = (watch, self.scenario.edition.address_scans) else {
             return;
@@ -102,7 +105,7 @@ impl World<'_> {
         let state = &self.hosts[host];
         let is_member = |node: &Node| node.status(state.name()) == Status::Alive;
         state.runs()
-            && state.stage == Stage::Running
+            && !state.is_shutting_down()
             && state.core().is_some_and(is_member)
             && !self.pending_commands.is_ending(host)
     }

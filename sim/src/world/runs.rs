@@ -124,7 +124,7 @@ impl<'a> Runs<'a> {
                 requests.push(Inbound::from_driver(request));
             }
             if handler.state == State::Adopted
-                && let Some(queue) = &mut hosts[host].handlers
+                && let Some(queue) = hosts[host].handlers_mut()
             {
                 queue.begin_run(handler.run);
             }

@@ -66,7 +66,7 @@ impl World<'_> {
     /// Leaves the user events to the next process from now on, if that will catch up on them.
     pub(super) fn on_leave(&mut self, host: HostId) {
         let node = &self.scenario.nodes[host.index()];
-        if let Some(queue) = &mut self.hosts[host].handlers {
+        if let Some(queue) = self.hosts[host].handlers_mut() {
             queue.leaves_user_events = node.serf.rejoins_after_leave() && node.options.replay;
         }
     }
@@ -112,10 +112,11 @@ impl World<'_> {
     fn exit(&mut self, host: HostId) {
         self.ending(host);
         if let Some(limits) = self.shutdown_limits(host)
-            && self.hosts[host].stage == Stage::Running
+            && let Some(process) = self.hosts[host].process_mut()
+            && process.stage == Stage::Running
         {
-            let until = self.now() + limits.handlers;
-            self.hosts[host].stage = Stage::Finishing { until };
+            let until = self.schedule.now() + limits.handlers;
+            process.stage = Stage::Finishing { until };
         }
     }
 
@@ -184,8 +185,9 @@ impl World<'_> {
     /// Returns `true` while an agent that has left waits for its handlers. A signal ends that wait.
     fn awaits_handlers(&self, host: HostId) -> bool {
         let state = &self.hosts[host];
-        matches!(state.stage, Stage::Finishing { until } if self.now() < until)
-            && state.handlers.as_ref().is_some_and(|queue| queue.is_busy())
+        let stage = state.process().map(|it| it.stage);
+        matches!(stage, Some(Stage::Finishing { until }) if self.now() < until)
+            && state.handlers().is_some_and(|queue| queue.is_busy())
             && self.endings[&host].stops.is_empty()
     }
 
@@ -196,11 +198,14 @@ impl World<'_> {
                 .core()
                 .is_some_and(Node::is_sending_events)
         };
-        if let Stage::Stopping { until } = self.hosts[host].stage {
+        let Some(process) = self.hosts[host].process_mut() else {
+            return false;
+        };
+        if let Stage::Stopping { until } = process.stage {
             return self.now() < until && is_sending(self);
         }
-        let until = self.now() + limits.events;
-        self.hosts[host].stage = Stage::Stopping { until };
+        let until = self.schedule.now() + limits.events;
+        process.stage = Stage::Stopping { until };
         if is_sending(self) {
             self.request_now(host, Request::DrainEvents);
         }

@@ -262,7 +262,7 @@ impl World<'_> {
         if exit == Exit::Orderly {
             self.hosts.finish_writes(host, &mut self.schedule);
         }
-        self.drop_waiting_events(host);
+        self.report_dropped_events(host);
         self.endings.remove(&host);
         self.hosts.stop(host, down, &mut self.schedule);
         self.pending_commands.forget(host);
@@ -330,14 +330,11 @@ impl World<'_> {
     /// Sets the gates of some activities. A gate that is closed already keeps its state.
     pub(crate) fn set_gates(&mut self, nodes: &[HostId], activities: &[Activity], gate: Gate) {
         for &host in nodes {
-            if self.hosts[host].node().is_none() {
-                continue;
-            }
             for &activity in activities {
                 if gate == Gate::Open {
                     self.open_gate(host, activity);
-                } else {
-                    self.hosts[host].close_gate(activity, gate);
+                } else if let Some(process) = self.hosts[host].process_mut() {
+                    process.buffers.close_gate(activity, gate);
                 }
             }
             let state = &self.hosts[host];
@@ -349,7 +346,11 @@ impl World<'_> {
 
     /// Opens a gate, sends the output that it held back, and resumes the activity.
     fn open_gate(&mut self, host: HostId, activity: Activity) {
-        let opened = self.hosts[host].open_gate(activity, self.schedule.now());
+        let Some(process) = self.hosts[host].process_mut() else {
+            return;
+        };
+        let opened = process.buffers.open_gate(activity);
+        self.hosts.disturb(&[host], self.schedule.now());
         for output in opened.held_back {
             self.perform(host, output);
         }

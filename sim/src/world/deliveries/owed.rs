@@ -329,7 +329,7 @@ impl Deliveries {
 /// Returns an event that has reached a member, but still waits behind a slow handler.
 pub(super) fn still_waiting(world: WorldState<'_>) -> Option<Mismatch> {
     world.scenario.hosts().find_map(|host| {
-        let event = world.hosts[host].handlers.as_ref()?.next_user_event()?;
+        let event = world.hosts[host].handlers()?.next_user_event()?;
         is_member(world, host).then(|| Mismatch::MissedEvent {
             hosts: vec![world.scenario.name(host).to_owned()],
             event: EventId::of(event).label(),

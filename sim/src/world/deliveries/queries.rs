@@ -11,7 +11,7 @@ use villein_core::{Command, CommandError, Name, Node, Reply, RequestId, Time, Wi
 
 use crate::check::Mismatch;
 use crate::scenario::HostId;
-use crate::world::hosts::{HandlerQueue, Stage};
+use crate::world::hosts::HandlerQueue;
 use crate::world::state::WorldState;
 
 /// Room in a datagram for all but the name and the payload of a query or a response.
@@ -176,17 +176,14 @@ impl Queries {
         };
         let took = world.schedule.now().since(asked.started);
         let state = &world.hosts[host];
-        let blocked_since = state
-            .handlers
-            .as_ref()
-            .and_then(HandlerQueue::blocked_since);
+        let blocked_since = state.handlers().and_then(HandlerQueue::blocked_since);
         let blocked = blocked_since.map(|at| world.schedule.now().since(at));
         let queued = blocked
             .max(asked.queued.get(&host).copied())
             .unwrap_or_default();
         let is_quick = answer.exit == 0
             && queued + answer.after.longest() < took / 8
-            && state.stage == Stage::Running;
+            && !state.is_shutting_down();
         let is_old = self
             .started
             .get(&host)

@@ -26,6 +26,11 @@ impl Host {
     pub(crate) fn has_address(&self, address: Address) -> bool {
         self.has_both_addresses || address == self.address
     }
+
+    /// Returns the state of the scans, if a process makes any.
+    pub(crate) fn address_watch(&self) -> Option<AddressWatch> {
+        self.process()?.address_watch
+    }
 }
 
 impl Hosts<'_> {
@@ -76,13 +81,14 @@ impl Hosts<'_> {
         let node = state.core()?.moved(at, advertise, &entropy, outputs);
         let node = Agent::Villein(node.expect("a node can have the address of its host"));
         let deadline = node.next_deadline();
-        state.node = Some(node);
+        let process = state.process_mut()?;
+        process.node = node;
+        process.buffers.drop_work_of_old_node();
         state.moves += 1;
         // The revisions of the new table are unrelated to those of the old one, as after a restore.
         state.restores += 1;
         state.last_at = at;
         state.steady_since = now;
-        state.drop_work_of_old_node();
         deadline
     }
 }

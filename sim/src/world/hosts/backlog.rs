@@ -6,6 +6,7 @@
 //! A [`Gate`] stops one activity instead of the whole process, as a blocked goroutine would. It holds
 //! back the output of that activity. The gates of `Receiver` and `Stream` also hold back input.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -136,7 +137,19 @@ pub(crate) struct Opened {
     pub(crate) was_stalled: bool,
 }
 
-impl Host {
+/// The input that a process has not read, and the output that it could not send.
+#[derive(Default)]
+pub(crate) struct Buffers {
+    backlog: VecDeque<Inbound>,
+    /// The space that the datagrams of `backlog` take in the socket buffer.
+    backlog_bytes: usize,
+    /// A fault can stall one activity, such as probing. Its gate is then closed.
+    gates: [Gate; Activity::COUNT],
+    /// The output that closed gates hold back.
+    held_back: Vec<Output>,
+}
+
+impl Buffers {
     /// Returns `true` if a closed gate keeps the process from reading this input.
     fn is_gated(&self, input: &Inbound) -> bool {
         let activity = match input {
@@ -149,7 +162,7 @@ impl Host {
     }
 
     /// Returns `true` if the socket buffer has room for a datagram of this length.
-    pub(crate) const fn has_room_for(&self, len: usize) -> bool {
+    const fn has_room_for(&self, len: usize) -> bool {
         self.backlog_bytes + len + BUFFER_OVERHEAD <= BUFFER_BYTES
     }
 
@@ -164,59 +177,24 @@ impl Host {
         true
     }
 
-    /// Removes and returns the first input of the backlog that the process can read, and the time
-    /// at which it does. Villein's agent does not read beyond its next deadline. The timers of
-    /// HashiCorp's run beside its reader, so they fire first.
-    pub(crate) fn read(&mut self, now: Time) -> Option<(Time, Inbound)> {
+    /// Removes and returns the first input of the backlog that no gate holds back.
+    fn pop(&mut self) -> Option<Inbound> {
         let mut backlog = self.backlog.iter();
         let index = backlog.position(|input| !self.is_gated(input))?;
         let input = self.backlog.remove(index)?;
         self.backlog_bytes -= input.cost();
-        Some((self.before_timers(now), input))
+        Some(input)
     }
 
-    /// Returns the latest time up to `now` at which an input fires no timer of Villein's core.
-    pub(crate) fn before_timers(&self, now: Time) -> Time {
-        let at = self.core().map_or(now, |node| node.before_timers(now));
-        // Input times must not decrease, even if the last turn ended right before the deadline.
-        at.max(self.last_at)
+    fn has_readable_input(&self) -> bool {
+        self.backlog.iter().any(|input| !self.is_gated(input))
     }
 
-    /// Like [`Self::read`], but sets aside what has to follow the due timers. At the end of the
-    /// backlog, those inputs return to it.
-    pub(crate) fn read_before_timers(
-        &mut self,
-        now: Time,
-        postponed: &mut LaterInputs,
-    ) -> Option<(Time, Inbound)> {
-        while let Some((at, input)) = self.read(now) {
-            if let Some(input) = postponed.pass(self.core()?, input) {
-                return Some((at, input));
-            }
-        }
-        for input in postponed
-            .datagrams
-            .drain(..)
-            .chain(postponed.others.drain(..))
-        {
-            self.hold(input);
-        }
-        None
+    pub(super) fn has_closed_gate(&self) -> bool {
+        self.gates.iter().any(|gate| *gate != Gate::Open)
     }
 
-    /// Decides after a turn whether the process has to read more before it continues.
-    pub(crate) fn drains_on(&mut self) -> bool {
-        self.draining = self.backlog.iter().any(|input| !self.is_gated(input));
-        self.draining
-    }
-
-    /// Returns `true` if the process has input that it has not read.
-    pub(crate) fn has_backlog(&self) -> bool {
-        !self.backlog.is_empty()
-    }
-
-    /// Returns `true` if the output of an activity is held back.
-    pub(crate) fn is_closed(&self, activity: Activity) -> bool {
+    fn is_closed(&self, activity: Activity) -> bool {
         self.gates[activity.index()] != Gate::Open
     }
 
@@ -228,8 +206,7 @@ impl Host {
     }
 
     /// Opens the gate of an activity.
-    pub(crate) fn open_gate(&mut self, activity: Activity, now: Time) -> Opened {
-        self.steady_since = now;
+    pub(crate) fn open_gate(&mut self, activity: Activity) -> Opened {
         let gate = std::mem::take(&mut self.gates[activity.index()]);
         let is_released = |output: &mut Output| activity_of(output) == Some(activity);
         Opened {
@@ -260,6 +237,72 @@ impl Host {
     }
 }
 
+impl Host {
+    /// Removes and returns the first input of the backlog that the process can read, and the time
+    /// at which it does. Villein's agent does not read beyond its next deadline. The timers of
+    /// HashiCorp's run beside its reader, so they fire first.
+    pub(crate) fn read(&mut self, now: Time) -> Option<(Time, Inbound)> {
+        let input = self.process_mut()?.buffers.pop()?;
+        Some((self.before_timers(now), input))
+    }
+
+    /// Returns the latest time up to `now` at which an input fires no timer of Villein's core.
+    pub(crate) fn before_timers(&self, now: Time) -> Time {
+        let at = self.core().map_or(now, |node| node.before_timers(now));
+        // Input times must not decrease, even if the last turn ended right before the deadline.
+        at.max(self.last_at)
+    }
+
+    /// Like [`Self::read`], but sets aside what has to follow the due timers. At the end of the
+    /// backlog, those inputs return to it.
+    pub(crate) fn read_before_timers(
+        &mut self,
+        now: Time,
+        postponed: &mut LaterInputs,
+    ) -> Option<(Time, Inbound)> {
+        while let Some((at, input)) = self.read(now) {
+            if let Some(input) = postponed.pass(self.core()?, input) {
+                return Some((at, input));
+            }
+        }
+        let buffers = &mut self.process_mut()?.buffers;
+        for input in postponed
+            .datagrams
+            .drain(..)
+            .chain(postponed.others.drain(..))
+        {
+            buffers.hold(input);
+        }
+        None
+    }
+
+    /// Decides after a turn whether the process has to read more before it continues.
+    pub(crate) fn drains_on(&mut self) -> bool {
+        let Some(process) = self.process_mut() else {
+            return false;
+        };
+        process.draining = process.buffers.has_readable_input();
+        process.draining
+    }
+
+    /// Returns `true` if the process has input that it has not read.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.process()
+            .is_some_and(|it| !it.buffers.backlog.is_empty())
+    }
+
+    /// Returns `false` if a full socket buffer would drop a datagram of this length.
+    pub(crate) fn has_room_for(&self, len: usize) -> bool {
+        self.process().is_none_or(|it| it.buffers.has_room_for(len))
+    }
+
+    /// Returns `true` if the output of an activity is held back.
+    pub(crate) fn is_closed(&self, activity: Activity) -> bool {
+        self.process()
+            .is_some_and(|it| it.buffers.is_closed(activity))
+    }
+}
+
 impl Hosts<'_> {
     /// Returns the input if the process can read it now. Otherwise adds it to the backlog.
     pub(crate) fn accept(
@@ -268,15 +311,13 @@ impl Hosts<'_> {
         input: Inbound,
         schedule: &mut Schedule,
     ) -> Option<Inbound> {
-        let state = &self.list[host.index()];
-        state.node.as_ref()?;
-        let is_gated = state.is_gated(&input);
-        if state.can_read() && !is_gated && !self.occupy(host, schedule) {
+        let process = self[host].process()?;
+        let is_gated = process.buffers.is_gated(&input);
+        if process.can_read() && !is_gated && !self.occupy(host, schedule) {
             return Some(input);
         }
-        let state = &mut self.list[host.index()];
         self.faults.stalled += u64::from(is_gated);
-        if !state.hold(input) {
+        if !self[host].process_mut()?.buffers.hold(input) {
             self.faults.overflowed += 1;
         }
         None
@@ -290,16 +331,18 @@ impl Hosts<'_> {
         output: Output,
         schedule: &mut Schedule,
     ) -> Option<Output> {
-        let state = &mut self.list[host.index()];
-        let activity = match activity_of(&output) {
-            Some(activity) if state.is_closed(activity) => activity,
-            Some(_) | None => return Some(output),
+        let process = self.list[host.index()].process_mut();
+        let (buffers, activity) = match (process, activity_of(&output)) {
+            (Some(it), Some(activity)) if it.buffers.is_closed(activity) => {
+                (&mut it.buffers, activity)
+            }
+            _ => return Some(output),
         };
-        if state.gates[activity.index()] == Gate::Closed {
+        if buffers.gates[activity.index()] == Gate::Closed {
             schedule.push_for(host, Duration::ZERO, ProcessEvent::Stalled(activity));
         }
         self.faults.stalled += 1;
-        state.held_back.push(output);
+        buffers.held_back.push(output);
         None
     }
 }
@@ -314,29 +357,20 @@ const fn activity_of(output: &Output) -> Option<Activity> {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::config::Wire;
-    use villein_core::types::Name;
-
     use super::*;
-    use crate::scenario::{Like, addr};
-    use crate::world::hosts::clock::Clock;
+    use crate::scenario::addr;
 
     #[test]
     fn a_full_buffer_drops_datagrams_and_nothing_else() {
-        let clock = Clock {
-            origin: Time::ZERO,
-            drift_ppm: 0,
-        };
-        let mut host = Host::new(Name::from("a"), Like::Villein, Wire::Native, clock);
+        let mut buffers = Buffers::default();
         let datagram = || Inbound::Datagram(addr(HostId(1)), vec![0; 1000].into());
-        let held = (0..10_000).filter(|_| host.hold(datagram())).count();
+        let held = (0..10_000).filter(|_| buffers.hold(datagram())).count();
         assert_eq!(held, BUFFER_BYTES / (1000 + BUFFER_OVERHEAD));
-        assert!(host.hold(Inbound::stream(StreamId(1), StreamEvent::Closed)));
-        host.close_gate(Activity::Receiver, Gate::Closed);
-        let read = host.read(Time::ZERO);
-        assert!(matches!(read, Some((_, Inbound::Other(_)))));
-        assert!(host.read(Time::ZERO).is_none());
-        host.open_gate(Activity::Receiver, Time::ZERO);
-        assert!(host.read(Time::ZERO).is_some() && host.hold(datagram()));
+        assert!(buffers.hold(Inbound::stream(StreamId(1), StreamEvent::Closed)));
+        buffers.close_gate(Activity::Receiver, Gate::Closed);
+        assert!(matches!(buffers.pop(), Some(Inbound::Other(_))));
+        assert!(buffers.pop().is_none());
+        buffers.open_gate(Activity::Receiver);
+        assert!(buffers.pop().is_some() && buffers.hold(datagram()));
     }
 }

@@ -2,7 +2,7 @@
 
 use villein_core::Time;
 
-use super::{Host, Hosts};
+use super::{Host, Hosts, Life};
 use crate::scenario::HostId;
 use crate::units::Delay;
 use crate::world::schedule::{ProcessEvent, Schedule};
@@ -65,15 +65,15 @@ impl Hosts<'_> {
     /// if not. The input is handled when the work is done.
     pub(crate) fn occupy(&mut self, host: HostId, schedule: &mut Schedule) -> bool {
         let state = &mut self.list[host.index()];
-        if !state.runs() {
-            return false;
-        }
-        let Some(cpu) = &mut state.cpu else {
+        let (Life::Up(process), Some(cpu)) = (&mut state.life, &mut state.cpu) else {
             return false;
         };
+        if process.paused {
+            return false;
+        }
         let cost = cpu.cost.draw(&mut self.timing);
         cpu.busy_until = schedule.now() + cost;
-        state.draining = true;
+        process.draining = true;
         schedule.push_for(host, cost, ProcessEvent::Drain);
         self.faults.slow_inputs += 1;
         true

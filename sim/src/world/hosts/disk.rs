@@ -143,7 +143,7 @@ impl Hosts<'_> {
         let namesake = self
             .list
             .iter()
-            .find(|other| other.name == *name && other.node.is_some());
+            .find(|other| other.name == *name && other.node().is_some());
         let files = match namesake {
             Some(other) => other.disk.clone(),
             None => self.volumes.get(name).cloned().unwrap_or_default(),

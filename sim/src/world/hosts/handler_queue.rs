@@ -104,9 +104,8 @@ impl HandlerQueue {
         })
     }
 
-    /// Returns the waiting events of a process that ends.
-    pub(crate) fn into_events(self) -> impl Iterator<Item = Event> {
-        self.waiting.into_iter().filter_map(|it| match it.job {
+    pub(crate) fn waiting_events(&self) -> impl Iterator<Item = &Event> {
+        self.waiting.iter().filter_map(|it| match &it.job {
             Job::Event(event) => Some(event),
             Job::Run(_) => None,
         })

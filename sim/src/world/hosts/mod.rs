@@ -10,8 +10,9 @@
 //! | draining its backlog | wait behind it | the same | fire between two turns |
 //! | running | are read at once | are read at once | fire |
 //!
-//! `process.rs` has the changes between them. A process runs Villein's core or the model of
-//! HashiCorp's agent, and `agent.rs` hides which.
+//! `process.rs` has the changes between them. A [`Process`] owns all that a crash destroys, and a
+//! [`Host`] what remains. A process runs Villein's core or the model of HashiCorp's agent, and
+//! `agent.rs` hides which.
 
 mod address;
 mod agent;
@@ -23,20 +24,20 @@ mod handler_queue;
 mod process;
 mod restore;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use villein_core::config::Wire;
 use villein_core::identity::Interner;
-use villein_core::io::Activity;
 use villein_core::keyring::Key;
 use villein_core::types::Name;
-use villein_core::{Node, Note, Output, Time};
+use villein_core::{Node, Note, Time};
 
 use self::clock::Clock;
 use self::cpu::SlowCpu;
 use self::disk::Disk;
+use self::process::Process;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
 use crate::scenario::{Address, HandlerAnswer, HostId, Like, Scenario};
@@ -46,6 +47,7 @@ pub(crate) use self::address::AddressWatch;
 pub(crate) use self::agent::Agent;
 pub(crate) use self::backlog::{Gate, Inbound, LaterInputs};
 pub(crate) use self::handler_queue::{HandlerQueue, Job};
+pub(crate) use self::process::Stage;
 
 /// The way in which a host is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,21 +58,17 @@ pub(crate) enum Down {
     Power,
 }
 
-/// How far a process has come with its orderly end (`../shutdown.rs`). Times are true times.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
-    Running,
-    /// It has left, and runs the handlers that were waiting then.
-    Finishing {
-        until: Time,
-    },
-    /// It sends its last user events, and starts no handler.
-    Stopping {
-        until: Time,
-    },
+/// Whether a host has a process.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all hosts are up, and each input looks at one"
+)]
+enum Life {
+    Down(Down),
+    Up(Process),
 }
 
-/// State of one host. Times are true times, except for `last_at`.
+/// State of one host, which outlives its processes. Times are true times, except for `last_at`.
 pub(crate) struct Host {
     /// Name of the current or next process.
     name: Name,
@@ -84,18 +82,11 @@ pub(crate) struct Host {
     wire: Wire,
     /// Program of the next process.
     like: Like,
-    node: Option<Agent>,
-    pub(crate) stage: Stage,
-    /// Set if the handlers of the process take turns.
-    pub(crate) handlers: Option<HandlerQueue>,
+    life: Life,
     /// The times at which the query handlers end that a new process would adopt.
     pub(crate) recorded_queries: Vec<Time>,
     /// Set once any join of this host has reached a target.
     pub(crate) has_joined: bool,
-    /// Set if the process scans the addresses of its host.
-    pub(crate) address_watch: Option<AddressWatch>,
-    /// How the host is down while it has no process.
-    down: Down,
     disk: Disk,
     clock: Clock,
     /// Nanoseconds by which the time of day is ahead. It can be behind, so this is no `Duration`.
@@ -103,25 +94,13 @@ pub(crate) struct Host {
     cpu: Option<SlowCpu>,
     /// Time of the last input, by the host's clock.
     last_at: Time,
-    /// Time of the next wake-up, or [`Time::MAX`]. Other wake-ups in the queue are stale.
-    wake_at: Time,
-    paused: bool,
     /// Time at which the last fault of the host or its process ended.
     steady_since: Time,
-    /// The keys of the process after its last input, and the time at which they last changed.
+    /// The keys of the current or last process, and the time at which they last changed.
     keys: Vec<Key>,
     keys_since: Time,
     /// The keys that were once the primary one.
     former_keys: Vec<Key>,
-    /// `true` while the process works through `backlog`.
-    draining: bool,
-    backlog: VecDeque<Inbound>,
-    /// The space that the datagrams of `backlog` take in the socket buffer.
-    backlog_bytes: usize,
-    /// A fault can stall one activity of a running process, such as probing. Its gate is then closed.
-    gates: [Gate; Activity::COUNT],
-    /// The output that closed gates hold back.
-    held_back: Vec<Output>,
     /// Time from which the next input restores the node from its checkpoint first.
     restore_at: Time,
     /// Numbers of restores and of inputs, over all processes of the host.
@@ -138,29 +117,18 @@ impl Host {
             moves: 0,
             wire,
             like,
-            node: None,
-            stage: Stage::Running,
-            handlers: None,
+            life: Life::Down(Down::Process),
             recorded_queries: Vec::new(),
             has_joined: false,
-            address_watch: None,
             ahead: 0,
             cpu: None,
-            down: Down::Process,
             disk: Disk::default(),
             clock,
             last_at: Time::ZERO,
-            wake_at: Time::MAX,
-            paused: false,
             steady_since: Time::ZERO,
             keys: Vec::new(),
             keys_since: Time::ZERO,
             former_keys: Vec::new(),
-            draining: false,
-            backlog: VecDeque::new(),
-            backlog_bytes: 0,
-            gates: [Gate::Open; Activity::COUNT],
-            held_back: Vec::new(),
             restore_at: Time::MAX,
             restores: 0,
             inputs: 0,
@@ -187,23 +155,47 @@ impl Host {
     }
 
     /// Returns the process, if one runs or is frozen.
-    pub(crate) const fn node(&self) -> Option<&Agent> {
-        self.node.as_ref()
-    }
-
-    /// Returns the process if it runs Villein's core.
-    pub(crate) const fn core(&self) -> Option<&Node> {
-        match &self.node {
-            Some(Agent::Villein(node)) => Some(node),
-            _ => None,
+    pub(crate) const fn process(&self) -> Option<&Process> {
+        match &self.life {
+            Life::Up(process) => Some(process),
+            Life::Down(_) => None,
         }
     }
 
-    pub(super) const fn core_mut(&mut self) -> Option<&mut Node> {
-        match &mut self.node {
-            Some(Agent::Villein(node)) => Some(node),
-            _ => None,
+    pub(crate) const fn process_mut(&mut self) -> Option<&mut Process> {
+        match &mut self.life {
+            Life::Up(process) => Some(process),
+            Life::Down(_) => None,
         }
+    }
+
+    /// Returns the program of the process.
+    pub(crate) fn node(&self) -> Option<&Agent> {
+        Some(&self.process()?.node)
+    }
+
+    /// Returns the program of the process if it is Villein's core.
+    pub(crate) fn core(&self) -> Option<&Node> {
+        match self.node()? {
+            Agent::Villein(node) => Some(node),
+            Agent::Serf(_) => None,
+        }
+    }
+
+    pub(super) fn core_mut(&mut self) -> Option<&mut Node> {
+        match &mut self.process_mut()?.node {
+            Agent::Villein(node) => Some(node),
+            Agent::Serf(_) => None,
+        }
+    }
+
+    /// Returns the queue of a process whose handlers take turns.
+    pub(crate) fn handlers(&self) -> Option<&HandlerQueue> {
+        self.process()?.handlers.as_ref()
+    }
+
+    pub(crate) fn handlers_mut(&mut self) -> Option<&mut HandlerQueue> {
+        self.process_mut()?.handlers.as_mut()
     }
 
     /// Returns the notes about the last input. Only Villein's core has any.
@@ -212,30 +204,36 @@ impl Host {
     }
 
     /// Returns `true` if the host has no power, so that nothing answers there.
-    pub(crate) fn is_off(&self) -> bool {
-        self.node.is_none() && self.down == Down::Power
+    pub(crate) const fn is_off(&self) -> bool {
+        matches!(self.life, Life::Down(Down::Power))
     }
 
     /// Returns `true` if a process runs and is not frozen.
-    pub(crate) const fn runs(&self) -> bool {
-        self.node.is_some() && !self.paused
+    pub(crate) fn runs(&self) -> bool {
+        self.process().is_some_and(|it| !it.paused)
     }
 
-    /// Returns `true` once the process starts no more handlers (`shutdown.rs`).
-    pub(crate) const fn is_stopping(&self) -> bool {
-        matches!(self.stage, Stage::Stopping { .. })
+    /// Returns `true` once the process accepts no more work for its handlers (`shutdown.rs`).
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.process().is_some_and(|it| it.stage != Stage::Running)
+    }
+
+    /// Returns `true` once the process starts no more handlers.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.process()
+            .is_some_and(|it| matches!(it.stage, Stage::Stopping { .. }))
     }
 
     /// Returns `true` if a process runs and is not busy with a backlog.
-    pub(crate) const fn can_read(&self) -> bool {
-        self.runs() && !self.draining
+    pub(crate) fn can_read(&self) -> bool {
+        self.process().is_some_and(Process::can_read)
     }
 
     /// Returns the true time since which the process has run without a fault. Returns `None` if it
     /// does not run, is stalled or slow, or reads a backlog.
     pub(crate) fn steady_since(&self) -> Option<Time> {
-        let is_stalled = self.gates.iter().any(|gate| *gate != Gate::Open);
-        if !self.can_read() || is_stalled || self.is_slow() {
+        let process = self.process()?;
+        if !process.can_read() || process.buffers.has_closed_gate() || self.is_slow() {
             return None;
         }
         Some(self.steady_since)
@@ -263,7 +261,7 @@ impl Host {
 
     /// Records whether the last input has changed the keys.
     pub(crate) fn note_keys(&mut self, now: Time) {
-        if let Some(node) = &self.node
+        if let Life::Up(Process { node, .. }) = &self.life
             && !node.keys().eq(&self.keys)
         {
             let primary = self
@@ -405,7 +403,7 @@ impl<'a> Hosts<'a> {
     /// Returns the hosts on which a process runs or is frozen.
     pub(crate) fn started(&self) -> Vec<HostId> {
         let hosts = self.scenario.hosts();
-        hosts.filter(|host| self[*host].node.is_some()).collect()
+        hosts.filter(|host| self[*host].node().is_some()).collect()
     }
 
     /// Returns all running nodes.
@@ -451,7 +449,9 @@ impl<'a> Hosts<'a> {
     pub(crate) fn set_forward(&mut self, host: HostId, by: Duration, schedule: &mut Schedule) {
         let state = &mut self.list[host.index()];
         state.clock.set_forward(by);
-        state.wake_at = Time::MAX;
+        if let Some(process) = state.process_mut() {
+            process.wake_at = Time::MAX;
+        }
         state.steady_since = schedule.now();
         self.faults.clock_steps += 1;
         self.plan_wake(host, schedule);

@@ -1,17 +1,69 @@
-//! Life cycle of a process: start, input, wake-up and end.
+//! A process and its life cycle: start, input, wake-up and end.
 //!
 //! A node's deadline changes with nearly every input, and removing an event from the queue is
 //! expensive. So a wake-up is added only if it is earlier than the planned one, and one that comes
 //! too early just plans the next.
 
-use villein_core::io::Activity;
+use std::mem;
+
 use villein_core::{Input, Node, Output, Time};
 
-use super::{Agent, Down, Gate, HandlerQueue, Host, Hosts, Stage};
+use super::backlog::Buffers;
+use super::{AddressWatch, Agent, Down, HandlerQueue, Host, Hosts, Life};
 use crate::hashicorp::Model;
 use crate::results::recordings::Given;
 use crate::scenario::{Concurrency, HostId, Like, Start, config, gossip_addr, model_draw, seed};
 use crate::world::schedule::{Schedule, WorldEvent};
+
+/// How far a process has come with its orderly end (`../shutdown.rs`). Times are true times.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Running,
+    /// It has left, and runs the handlers that were waiting then.
+    Finishing {
+        until: Time,
+    },
+    /// It sends its last user events, and starts no handler.
+    Stopping {
+        until: Time,
+    },
+}
+
+/// The memory and the sockets of a process. Its end drops all of them.
+pub(crate) struct Process {
+    pub(super) node: Agent,
+    pub(crate) stage: Stage,
+    /// Set if its handlers take turns.
+    pub(super) handlers: Option<HandlerQueue>,
+    /// Set if it scans the addresses of its host.
+    pub(crate) address_watch: Option<AddressWatch>,
+    /// True time of the next wake-up, or [`Time::MAX`]. Other wake-ups in the queue are stale.
+    pub(super) wake_at: Time,
+    pub(super) paused: bool,
+    /// `true` while it works through its backlog.
+    pub(super) draining: bool,
+    pub(crate) buffers: Buffers,
+}
+
+impl Process {
+    fn new(node: Agent, handlers: Option<HandlerQueue>) -> Self {
+        Self {
+            node,
+            stage: Stage::Running,
+            handlers,
+            address_watch: None,
+            wake_at: Time::MAX,
+            paused: false,
+            draining: false,
+            buffers: Buffers::default(),
+        }
+    }
+
+    /// Returns `true` if it is neither frozen nor busy with a backlog.
+    pub(super) const fn can_read(&self) -> bool {
+        !self.paused && !self.draining
+    }
+}
 
 impl Host {
     /// Passes an input to the node. Returns the node's next deadline.
@@ -21,7 +73,7 @@ impl Host {
         given: Given<'_>,
         outputs: &mut Vec<Output>,
     ) -> Option<Time> {
-        let node = self.node.as_mut()?;
+        let node = &mut self.process_mut()?.node;
         match (given, &mut *node) {
             (Given::Stimulus(stimulus), node) => node.handle_into(Input { at, stimulus }, outputs),
             (Given::Request(id, request), Agent::Villein(node)) => {
@@ -30,41 +82,29 @@ impl Host {
             // The model of HashiCorp's agent has no requests.
             (Given::Request(..), Agent::Serf(_)) => {}
         }
+        let deadline = node.next_deadline();
         self.last_at = at;
         self.inputs += 1;
-        node.next_deadline()
+        deadline
     }
 
     /// Freezes the process. Returns `false` if none runs.
-    pub(crate) const fn pause(&mut self) -> bool {
-        let runs = self.runs();
-        self.paused |= runs;
-        runs
+    pub(crate) fn pause(&mut self) -> bool {
+        self.process_mut()
+            .is_some_and(|it| !mem::replace(&mut it.paused, true))
     }
 
     /// Resumes the process. Returns `false` if it was not frozen.
-    pub(crate) const fn resume(&mut self) -> bool {
-        std::mem::replace(&mut self.paused, false)
+    pub(crate) fn resume(&mut self) -> bool {
+        self.process_mut()
+            .is_some_and(|it| mem::replace(&mut it.paused, false))
     }
 
     /// Switches off a host whose process has ended.
     pub(crate) const fn power_off(&mut self) {
-        self.down = Down::Power;
-    }
-
-    /// Ends the process and discards its memory.
-    fn stop(&mut self, down: Down) {
-        self.node = None;
-        self.stage = Stage::Running;
-        self.address_watch = None;
-        self.down = down;
-        self.paused = false;
-        self.draining = false;
-        self.wake_at = Time::MAX;
-        self.backlog.clear();
-        self.backlog_bytes = 0;
-        self.gates = [Gate::Open; Activity::COUNT];
-        self.held_back.clear();
+        if let Life::Down(down) = &mut self.life {
+            *down = Down::Power;
+        }
     }
 }
 
@@ -81,7 +121,7 @@ impl Hosts<'_> {
         let at = state.clock.local(now);
         let life = schedule.change_process(host);
         let saved = state.disk.load(&mut config);
-        state.node = Some(match state.like {
+        let node = match state.like {
             Like::Villein => {
                 let seed = seed(self.seed, host, life);
                 let interner = self.interner.clone();
@@ -99,38 +139,39 @@ impl Hosts<'_> {
                     config, edition, draw, at, &saved, is_old,
                 )))
             }
-        });
+        };
         let limits = self.scenario.nodes[host.index()].concurrency;
-        state.handlers = limits.map(|limits| match state.like {
+        let handlers = limits.map(|limits| match state.like {
             Like::Villein => HandlerQueue::new(limits),
             Like::Serf => HandlerQueue::new(Concurrency::ONE_AT_A_TIME),
         });
-        state.paused = false;
+        state.life = Life::Up(Process::new(node, handlers));
         state.last_at = at;
         state.steady_since = now;
         state.restore_at = now + first_restore;
     }
 
-    /// Ends a process.
+    /// Ends a process and discards its memory.
     pub(crate) fn stop(&mut self, host: HostId, down: Down, schedule: &mut Schedule) {
         self.drop_writes(host, down, schedule);
         self.unmount(host);
         schedule.change_process(host);
-        self.list[host.index()].stop(down);
+        self.list[host.index()].life = Life::Down(down);
     }
 
     /// Handles a wake-up. Returns the time on the host's clock if the node's deadline has passed.
     pub(crate) fn wake(&mut self, host: HostId, schedule: &mut Schedule) -> Option<Time> {
         let state = &mut self.list[host.index()];
-        if state.wake_at != schedule.now() {
+        let at = state.local(schedule.now());
+        let process = state.process_mut()?;
+        if process.wake_at != schedule.now() {
             return None;
         }
-        state.wake_at = Time::MAX;
-        if state.paused || state.draining {
+        process.wake_at = Time::MAX;
+        if !process.can_read() {
             return None;
         }
-        let at = state.clock.local(schedule.now());
-        let deadline = state.node.as_ref().and_then(Agent::next_deadline)?;
+        let deadline = process.node.next_deadline()?;
         if deadline > at {
             self.plan_wake(host, schedule);
             return None;
@@ -146,12 +187,15 @@ impl Hosts<'_> {
     /// Schedules a wake-up at the node's next deadline, unless an earlier one is scheduled.
     pub(crate) fn plan_wake(&mut self, host: HostId, schedule: &mut Schedule) {
         let state = &mut self.list[host.index()];
-        let Some(deadline) = state.node.as_ref().and_then(Agent::next_deadline) else {
+        let Life::Up(process) = &mut state.life else {
+            return;
+        };
+        let Some(deadline) = process.node.next_deadline() else {
             return;
         };
         let at = state.clock.true_time(deadline).max(schedule.now());
-        if at < state.wake_at && !state.paused && !state.draining {
-            state.wake_at = at;
+        if at < process.wake_at && process.can_read() {
+            process.wake_at = at;
             schedule.push_at(at, WorldEvent::Wake(host));
         }
     }
