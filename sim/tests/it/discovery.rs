@@ -119,7 +119,7 @@ fn after_five_exchanges_only_a_name_gets_one_of_its_own() {
 }
 
 #[test]
-fn a_further_dial_brings_the_missed_events_of_a_member_from_the_snapshot() {
+fn a_late_dial_brings_the_missed_events_of_a_member_from_the_snapshot() {
     let text = two_groups("villein", &["near", "far"])
         + "[[node]]\nname = 'new'\nsnapshot = true\n"
         + &steps(&[

@@ -370,7 +370,7 @@ impl Delivery<'_> {
             let has_new_events = self.events.log().lacks_any(&state.events);
             match self
                 .history
-                .on_further_dial(ctx, self.contacts, state, is_blank, has_new_events)
+                .on_late_dial(ctx, self.contacts, state, is_blank, has_new_events)
             {
                 Found::Nothing => (),
                 Found::Informant(name) => informant = Some(name),

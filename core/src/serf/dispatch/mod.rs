@@ -1,4 +1,5 @@
-//! Passes requests and messages between the parts of the Serf layer, which do not know each other.
+//! Passes requests and messages between the parts of the Serf layer. A part may use only those that
+//! follow it in `serf/mod.rs`, so this module also carries whatever goes in the other direction.
 //!
 //! | File | Job |
 //! |---|---|

@@ -30,7 +30,7 @@ pub(super) struct Receiver {
     skip: Skip,
     /// It may skip the events that were sent before this time, whatever their Lamport time.
     skips_before: Option<Time>,
-    /// The same, because a further dial has found a group that tells no ages.
+    /// The same, because a late dial has found a group that tells no ages.
     skips_group_before: Option<Time>,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
@@ -62,7 +62,7 @@ pub(super) enum Skipped {
     SentBefore,
     /// It was sent later, by a member whose clock was behind.
     LooksOlder,
-    /// A further dial has found it in a group that tells no ages.
+    /// A late dial has found it in a group that tells no ages.
     WithoutAge,
 }
 
@@ -264,12 +264,12 @@ impl Receiver {
         if skips_past && is_first_contact && !process.has_history {
             self.skips_before = Some(process.started_at);
         }
-        // A further dial of retry-join skips all events of a new group that tells no ages. The outputs do
+        // A late dial of retry-join skips all events of a new group that tells no ages. The outputs do
         // not tell that dial from the later streams of this host. So only the events from before the first
         // contact are excused, and the loss of a newer one is noticed. The dial need not advance the clock,
         // which the first peer may have done already.
-        let may_be_further_dial = skips_past && process.last_attempt_skips && is_outbound;
-        if may_be_further_dial && process.has_new_member_without_ages {
+        let may_be_late_dial = skips_past && process.last_attempt_skips && is_outbound;
+        if may_be_late_dial && process.has_new_member_without_ages {
             self.skips_group_before = self.joined_at;
         }
         if has_seen_nothing && !process.has_history {
