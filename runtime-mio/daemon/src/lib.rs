@@ -35,6 +35,7 @@
 // log               JSON logs and the syslog.
 // error             The errors of a start.
 // rpc_protocol      The messages of RPC, which `serf`'s commands use too.
+// event_filter      The filters that handlers and RPC streams share.
 // json              Reads and writes JSON as Go does.
 // source            Numbers sockets and pipes for the loop.
 // deadline          Combines the deadlines of parts.
@@ -79,6 +80,8 @@ mod error;
 
 pub mod rpc_protocol;
 
+mod event_filter;
+
 pub mod json;
 
 mod source;
@@ -92,7 +95,8 @@ mod limits;
 pub use crate::config::CheckedSettings;
 pub use crate::config::options::{DaemonOptions, Options, Reload, Reloader};
 pub use crate::error::StartError;
-pub use crate::handlers::event_script::{EventKind, EventScript};
+pub use crate::event_filter::EventKind;
+pub use crate::handlers::event_script::EventScript;
 pub use crate::handlers::invocation::member_line;
 pub use crate::handlers::received::Received;
 pub use crate::http::request as http_request;

@@ -24,7 +24,7 @@ use villein_core::MemberEventKind;
 use villein_core::command::Reply;
 
 use crate::context::{Context, Ticket};
-use crate::handlers::event_script::EventKind;
+use crate::event_filter::EventKind;
 use crate::metrics::collect::Metrics;
 use crate::reload::Configuration;
 use crate::source::Source;

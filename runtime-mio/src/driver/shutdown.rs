@@ -175,11 +175,6 @@ impl<P: Parts> Driver<P> {
 
     /// Waits until sources are ready, and records them without any other work. Returns their number.
     pub fn wait_for_sources(&mut self, timeout: Duration) -> io::Result<usize> {
-        let mut events = Events::with_capacity(EVENTS_PER_TURN);
-        self.poll.poll(&mut events, Some(timeout))?;
-        for readiness in &events {
-            self.on_ready(readiness);
-        }
-        Ok(events.iter().count())
+        self.poll_once(&mut Events::with_capacity(EVENTS_PER_TURN), Some(timeout))
     }
 }

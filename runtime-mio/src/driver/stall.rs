@@ -60,14 +60,23 @@ impl<P: Parts> Driver<P> {
 
     /// Records the sources that one poll reports. Returns `false` if others may be ready too.
     fn poll_sources(&mut self, events: &mut Events, timeout: Option<Duration>) -> io::Result<bool> {
-        match self.poll.poll(events, timeout) {
-            Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(false),
-            result => result?,
+        match self.poll_once(events, timeout) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(false),
+            result => Ok(result? < EVENTS_PER_TURN),
         }
+    }
+
+    /// Waits until sources are ready, and records them without any other work. Returns their number.
+    pub(super) fn poll_once(
+        &mut self,
+        events: &mut Events,
+        timeout: Option<Duration>,
+    ) -> io::Result<usize> {
+        self.poll.poll(events, timeout)?;
         for readiness in events.iter() {
             self.on_ready(readiness);
         }
-        Ok(events.iter().count() < EVENTS_PER_TURN)
+        Ok(events.iter().count())
     }
 
     /// Passes in what has waited during a stall, and fires the due timers.

@@ -17,10 +17,15 @@ const TTL: u32 = 120;
 const CLASS_IN: u16 = 1;
 /// In mDNS the top bit of a class has another meaning (RFC 6762, 5.4 and 10.2).
 const CLASS_MASK: u16 = 0x7fff;
+
+// The flags of a header (RFC 1035, 4.1.1).
 const RESPONSE: u16 = 0x8000;
 const AUTHORITATIVE: u16 = 0x0400;
+const TRUNCATED: u16 = 0x0200;
 /// Asks a name server to look elsewhere for what it does not know.
 const RECURSION_DESIRED: u16 = 0x0100;
+const RECURSION_AVAILABLE: u16 = 0x0080;
+const RESPONSE_CODE: u16 = 0x000f;
 
 const TYPE_A: u16 = 1;
 const TYPE_PTR: u16 = 12;
@@ -28,6 +33,31 @@ const TYPE_TXT: u16 = 16;
 const TYPE_AAAA: u16 = 28;
 pub(crate) const TYPE_SRV: u16 = 33;
 const TYPE_ANY: u16 = 255;
+
+/// The flags of a name server's answer.
+#[derive(Clone, Copy)]
+pub(crate) struct Flags(u16);
+
+impl Flags {
+    /// Reads the flags of a packet, even if the rest of it is malformed. Missing bytes count as zero.
+    pub(crate) fn of(packet: &[u8]) -> Self {
+        let byte = |index: usize| packet.get(index).copied().unwrap_or(0);
+        Self(u16::from_be_bytes([byte(2), byte(3)]))
+    }
+
+    pub(crate) const fn is_truncated(self) -> bool {
+        self.0 & TRUNCATED != 0
+    }
+
+    /// Returns `true` if the server has the zone, or asks others for it.
+    pub(crate) const fn can_know(self) -> bool {
+        self.0 & (AUTHORITATIVE | RECURSION_AVAILABLE) != 0
+    }
+
+    pub(crate) const fn response_code(self) -> u16 {
+        self.0 & RESPONSE_CODE
+    }
+}
 
 /// A domain name in wire format, without compression.
 #[derive(Clone, Debug, Eq)]

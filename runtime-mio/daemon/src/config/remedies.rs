@@ -9,7 +9,7 @@ use villein_core::types::JoinTarget;
 use super::interfaces::interface_names;
 use super::merge::{Origin, Origins};
 use super::{Settings, nearest};
-use crate::handlers::event_script::EventKind;
+use crate::event_filter::EventKind;
 
 /// Returns the remedy for an invalid event handler.
 pub(crate) fn of_handler(handler: &str) -> String {

@@ -16,7 +16,8 @@ use villein_core::time::About;
 use villein_core::{Cause, Request, Time};
 
 use crate::context::Context;
-use crate::handlers::event_script::{EventKind, EventScript};
+use crate::event_filter::EventKind;
+use crate::handlers::event_script::EventScript;
 use crate::handlers::{Counts, Handlers};
 use crate::limits::EVENTS_WAITING_MAX;
 use crate::metrics::collect::Metrics;

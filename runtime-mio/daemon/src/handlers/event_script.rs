@@ -4,8 +4,7 @@
 //! command line for the shell, or after [`ARGV`] a program with its arguments. For the warnings about
 //! handlers, this file also works out which program a line runs, where that needs no shell.
 
-use villein_core::event::MemberEventKind;
-
+use crate::event_filter::EventKind;
 use crate::handlers::script_file;
 
 /// Prefix of a command line that is run without a shell.
@@ -20,47 +19,6 @@ pub struct EventScript {
     pub name: String,
     /// Command line, passed to the shell unchanged.
     pub script: String,
-}
-
-/// Kinds of events that a handler can be configured for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventKind {
-    /// Every event.
-    Any,
-    /// Membership changes of one kind.
-    Members(MemberEventKind),
-    /// User events.
-    User,
-    /// Queries.
-    Query,
-}
-
-impl EventKind {
-    /// All kinds.
-    pub const ALL: [Self; 8] = [
-        Self::Any,
-        Self::Members(MemberEventKind::Join),
-        Self::Members(MemberEventKind::Leave),
-        Self::Members(MemberEventKind::Failed),
-        Self::Members(MemberEventKind::Update),
-        Self::Members(MemberEventKind::Reap),
-        Self::User,
-        Self::Query,
-    ];
-
-    /// Returns the keyword of this kind in a filter.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Any => "*",
-            Self::Members(MemberEventKind::Join) => "member-join",
-            Self::Members(MemberEventKind::Leave) => "member-leave",
-            Self::Members(MemberEventKind::Failed) => "member-failed",
-            Self::Members(MemberEventKind::Update) => "member-update",
-            Self::Members(MemberEventKind::Reap) => "member-reap",
-            Self::User => "user",
-            Self::Query => "query",
-        }
-    }
 }
 
 impl EventScript {
@@ -148,22 +106,16 @@ impl EventScript {
     }
 
     fn with_filter(filter: &str, script: &str) -> Result<Self, String> {
-        let (kind, name) = match filter.split_once(':') {
-            Some((kind @ ("user" | "query"), name)) => (kind, name),
-            Some(_) | None => (filter, ""),
-        };
-        let event = EventKind::ALL
-            .into_iter()
-            .find(|event| event.as_str() == kind);
         let invalid = || {
             let valid = EventKind::ALL.map(EventKind::as_str).join(", ");
             format!(
                 "Invalid event script: Event '{filter}' invoking '{script}'\n    Valid events: {valid}, user:NAME, query:NAME"
             )
         };
+        let (event, name) = EventKind::parse_filter(filter.as_bytes()).ok_or_else(invalid)?;
         Ok(Self {
-            event: event.ok_or_else(invalid)?,
-            name: name.into(),
+            event,
+            name: String::from_utf8_lossy(name).into(),
             script: script.into(),
         })
     }
@@ -181,6 +133,8 @@ const INTERPRETED: &[char] = &[
 
 #[cfg(test)]
 mod tests {
+    use villein_core::MemberEventKind;
+
     use super::*;
 
     fn read(text: &str) -> Vec<(&'static str, String, String)> {

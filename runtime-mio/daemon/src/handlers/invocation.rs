@@ -13,7 +13,8 @@ use villein_core::event::{Event, MemberInfo, QueryKey};
 use villein_core::types::{Name, Tags};
 use villein_core::{EventId, RunId, RunOffer};
 
-use crate::handlers::event_script::{EventKind, EventScript};
+use crate::event_filter::EventKind;
+use crate::handlers::event_script::EventScript;
 
 /// Names and values of environment variables.
 pub(super) type Environment = Vec<(OsString, OsString)>;

@@ -61,8 +61,9 @@ use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
 use villein_core::{EventId, LamportTime, Request, RunId, RunOffer, RunStatus};
 
+use crate::event_filter::EventKind;
 use crate::handlers::active_event::ActiveEvent;
-use crate::handlers::event_script::{EventKind, EventScript};
+use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation::HandlerEvent;
 use crate::handlers::left_open::LeftOpen;
 use crate::handlers::queue::Queue;

@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use villein_core::RunId;
 
-use crate::handlers::event_script::EventKind;
+use crate::event_filter::EventKind;
 use crate::handlers::invocation::HandlerEvent;
 use crate::limits::{EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, USER_EVENTS_WAITING_MAX};
 

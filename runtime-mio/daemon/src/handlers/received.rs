@@ -5,7 +5,7 @@ use std::fmt;
 
 use villein::internal::log::Logger;
 
-use crate::handlers::event_script::EventKind;
+use crate::event_filter::EventKind;
 use crate::handlers::invocation::HandlerEvent;
 
 const PREFIX: &str = "agent: Received event: ";

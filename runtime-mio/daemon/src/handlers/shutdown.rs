@@ -18,8 +18,9 @@ use villein_core::event::Event;
 use villein_core::{MemberEventKind, Name, Time};
 
 use super::Handlers;
+use crate::event_filter::EventKind;
 use crate::handlers::active_event::ActiveEvent;
-use crate::handlers::event_script::{EventKind, EventScript};
+use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation::HandlerEvent;
 use crate::handlers::left_open::LeftOpen;
 use crate::handlers::process::Script;

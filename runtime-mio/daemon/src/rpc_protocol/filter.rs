@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use villein_core::MemberEventKind;
 
 use super::{FILTER_BYTES_MAX, FILTER_KINDS_MAX, StreamEvent};
+use crate::event_filter::EventKind;
 
 /// A set of event kinds, written as a comma-separated list. An event matches if one of the kinds
 /// does.
@@ -22,14 +23,6 @@ enum Kind {
     /// Gaps in the stream. `All` leaves them out, because Serf's clients do not know the record.
     Missed,
 }
-
-const MEMBER_KINDS: [MemberEventKind; 5] = [
-    MemberEventKind::Join,
-    MemberEventKind::Leave,
-    MemberEventKind::Failed,
-    MemberEventKind::Update,
-    MemberEventKind::Reap,
-];
 
 impl StreamFilter {
     /// Parses a filter. Empty text means `*`, spaces are not trimmed, and a repeated kind counts
@@ -74,22 +67,16 @@ impl StreamFilter {
 
 impl Kind {
     fn parse(text: &[u8]) -> Option<Self> {
-        if let Some(name) = text.strip_prefix(b"user:") {
-            return Some(Self::User(name.to_vec()));
+        if text == b"missed" {
+            return Some(Self::Missed);
         }
-        if let Some(name) = text.strip_prefix(b"query:") {
-            return Some(Self::Query(name.to_vec()));
-        }
-        match text {
-            b"*" => Some(Self::All),
-            b"missed" => Some(Self::Missed),
-            b"user" => Some(Self::User(Vec::new())),
-            b"query" => Some(Self::Query(Vec::new())),
-            _ => MEMBER_KINDS
-                .into_iter()
-                .find(|kind| kind.to_string().as_bytes() == text)
-                .map(Self::Members),
-        }
+        let (kind, name) = EventKind::parse_filter(text)?;
+        Some(match kind {
+            EventKind::Any => Self::All,
+            EventKind::Members(kind) => Self::Members(kind),
+            EventKind::User => Self::User(name.to_vec()),
+            EventKind::Query => Self::Query(name.to_vec()),
+        })
     }
 
     fn matches(&self, event: &StreamEvent) -> bool {

@@ -16,19 +16,15 @@ use super::settings::{DNS_PORT, Settings};
 use super::transport::{Connection, ask_over_udp};
 use super::{Answer, Query, completion, resolve_listed};
 use crate::limits::NAME_ADDRESSES_MAX;
-use crate::os::dns::{Data, DomainName, Message, Record, TYPE_SRV};
+use crate::os::dns::{Data, DomainName, Flags, Message, Record, TYPE_SRV};
 use crate::os::errors::os_error;
 use crate::os::sockets::connect_udp;
 
-// Flags in the third byte of the header, and one in the fourth.
-const TRUNCATED: u8 = 0x02;
-const AUTHORITATIVE: u8 = 0x04;
-const RECURSION_AVAILABLE: u8 = 0x80;
 // Response codes (RFC 1035, 4.1.1).
-const NOERROR: u8 = 0;
-const SERVFAIL: u8 = 2;
-const NXDOMAIN: u8 = 3;
-const REFUSED: u8 = 5;
+const NOERROR: u16 = 0;
+const SERVFAIL: u16 = 2;
+const NXDOMAIN: u16 = 3;
+const REFUSED: u16 = 5;
 
 /// Returns the addresses of a service. A `fixed_port` replaces those of the records.
 pub(super) fn look_up(settings: &Settings, name: &str, fixed_port: Option<u16>) -> Answer {
@@ -168,7 +164,7 @@ struct Server {
 /// Why an answer is not conclusive.
 enum Failure {
     NoAnswer(io::Error),
-    Code(u8),
+    Code(u16),
     Malformed,
     /// The server neither has the zone nor asks others for it.
     NoRecursion,
@@ -228,7 +224,6 @@ impl Exchange {
                 return Ok(records);
             }
         };
-        let is_truncated = answer.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
         match self.read(&answer) {
             // Some records are enough for a join, so TCP may fail.
             Ok(some) if has_service(&some) => {
@@ -238,7 +233,7 @@ impl Exchange {
                 let all = long.and_then(|answer| self.read(&answer).ok());
                 Ok(all.filter(|all| has_service(all)).unwrap_or(some))
             }
-            _ if is_truncated => self
+            _ if Flags::of(&answer).is_truncated() => self
                 .over_tcp(settings.timeout)
                 .map_err(|failure| Failure::Truncated(Box::new(failure))),
             result => result,
@@ -263,9 +258,11 @@ impl Exchange {
         let message = Message::parse_up_to(4 * NAME_ADDRESSES_MAX, answer)
             .filter(|message| message.id == self.id && message.is_response)
             .ok_or(Failure::Malformed)?;
-        let can_know = answer[2] & AUTHORITATIVE != 0 || answer[3] & RECURSION_AVAILABLE != 0;
-        match answer[3] & 0x0f {
-            NOERROR if !can_know && !has_service(&message.records) => Err(Failure::NoRecursion),
+        let flags = Flags::of(answer);
+        match flags.response_code() {
+            NOERROR if !flags.can_know() && !has_service(&message.records) => {
+                Err(Failure::NoRecursion)
+            }
             NOERROR | NXDOMAIN => Ok(message.records),
             code => Err(Failure::Code(code)),
         }
