@@ -140,7 +140,12 @@ fn a_forged_leave_does_not_give_a_name_away() {
                 .is_some_and(|member| member.info.addr == addr(1).into())
         };
         assert!((0..4).all(is_there));
-        assert_eq!(cluster.count_events("shutdown"), 0, "{:?}", cluster.log);
+        assert_eq!(
+            cluster.count_events("shutdown"),
+            0,
+            "{:?}",
+            cluster.observed.events
+        );
     }
 }
 
@@ -260,9 +265,10 @@ fn invented_members_do_not_hide_that_a_real_one_has_failed() {
             "killed: {killed}"
         );
         let reported: Vec<_> = cluster
-            .log
+            .observed
+            .events
             .iter()
-            .filter(|(_, at, event)| *at != 7 && event.starts_with("member-failed n"))
+            .filter(|it| it.node != 7 && it.text.starts_with("member-failed n"))
             .collect();
         assert_eq!(reported.len(), 7, "{reported:?}");
     }
@@ -272,7 +278,9 @@ fn invented_members_do_not_hide_that_a_real_one_has_failed() {
 /// `has_gateway` is set.
 fn behind_gateway(has_gateway: bool) -> Cluster {
     let mut cluster = Cluster::new(5, |config| config.wire = Wire::Auto);
-    cluster.has_gateway = has_gateway;
+    if has_gateway {
+        cluster.connect_through_gateway();
+    }
     cluster.join_all(1..5, 0);
     cluster
 }
@@ -349,7 +357,7 @@ fn bytes_at_a_victim(members: usize, queries: u64) -> (usize, usize) {
         );
     }
     cluster.run(2 * SECOND);
-    cluster.astray.clear();
+    cluster.observed.lost.clear();
     let mut sent = 0;
     for id in 0..queries {
         let (origin, node) = (victim.into(), "x7".into());
@@ -370,7 +378,7 @@ fn bytes_at_a_victim(members: usize, queries: u64) -> (usize, usize) {
     cluster.run(SECOND * 10 - SECOND / 10 * queries as u32);
     (
         sent,
-        cluster.astray.get(&victim).map_or(0, |&(_, bytes)| bytes),
+        cluster.observed.lost.get(&victim).map_or(0, |it| it.bytes),
     )
 }
 
@@ -424,10 +432,10 @@ fn accusations_of_invented_members_are_no_amplifier() {
             );
         }
         cluster.run(8 * SECOND);
-        cluster.astray.clear();
+        cluster.observed.lost.clear();
     }
     cluster.run(10 * SECOND);
-    let per_second = cluster.astray[&victim].0 / 5 / 10;
+    let per_second = cluster.observed.lost[&victim].packets / 5 / 10;
     assert!(
         per_second <= 30,
         "each agent sends {per_second} packets per second to the victim"
@@ -438,13 +446,13 @@ fn accusations_of_invented_members_are_no_amplifier() {
 fn a_recorded_key_operation_is_not_repeated_after_a_restart() {
     const LEAKED: [u8; 16] = [9; 16];
     let mut cluster = cluster(3, true);
-    let begin = cluster.tape.len();
+    let begin = cluster.observed.tape.len();
     cluster.command(0, Command::Key(KeyRequest::Install(LEAKED.into())));
     cluster.run(5 * SECOND);
-    let recorded: Vec<Box<[u8]>> = cluster.tape[begin..]
+    let recorded: Vec<Box<[u8]>> = cluster.observed.tape[begin..]
         .iter()
-        .filter_map(|(_, to, said)| match said {
-            Said::Datagram(bytes) if *to == 2 => Some(bytes.clone()),
+        .filter_map(|it| match &it.said {
+            Said::Datagram(bytes) if it.to == 2 => Some(bytes.clone()),
             Said::Datagram(_) | Said::Stream(_) => None,
         })
         .collect();

@@ -74,18 +74,18 @@ fn eventful() -> Cluster {
 fn what_a_cluster_has_said_changes_nothing_when_it_is_said_again() {
     let mut cluster = eventful();
     assert!(cluster.all_see_all());
-    let (before, events) = (beliefs(&cluster), cluster.log.len());
-    let tape = std::mem::take(&mut cluster.tape);
+    let (before, events) = (beliefs(&cluster), cluster.observed.events.len());
+    let tape = std::mem::take(&mut cluster.observed.tape);
     let streams = tape
         .iter()
-        .filter(|(_, _, said)| matches!(said, Said::Stream(_)))
+        .filter(|it| matches!(it.said, Said::Stream(_)))
         .count();
     assert!(
         tape.len() > 2_000 && streams > 20,
         "{} packets and {streams} streams were recorded",
         tape.len()
     );
-    for (index, (from, to, said)) in tape.into_iter().enumerate() {
+    for (index, Transmission { from, to, said }) in tape.into_iter().enumerate() {
         match said {
             Said::Datagram(bytes) => cluster.give(
                 to,
@@ -110,10 +110,11 @@ fn what_a_cluster_has_said_changes_nothing_when_it_is_said_again() {
     cluster.run(60 * SECOND);
     assert_eq!(beliefs(&cluster), before);
     let news: Vec<_> = cluster
-        .log
+        .observed
+        .events
         .iter()
         .skip(events)
-        .map(|(_, at, text)| (*at, text.as_str()))
+        .map(|it| (it.node, it.text.as_str()))
         .collect();
     assert_eq!(news, []);
 }

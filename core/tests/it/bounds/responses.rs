@@ -64,11 +64,8 @@ fn beyond_so_many_relayed_words_a_second_only_the_direct_ones_are_sent() {
     single.wait(SECOND / u32::try_from(full).expect("few"));
     words(&mut single);
     single.hear(1, &[ask(full + 1)]);
-    assert_eq!(
-        words(&mut single).0,
-        HELPERS,
-        "the allowance refills with time"
-    );
+    let (relayed, _) = words(&mut single);
+    assert_eq!(relayed, HELPERS, "the allowance refills with time");
     single.works_on();
 }
 

@@ -661,7 +661,8 @@ fn one_more_key_change_than_can_wait_for_the_disk_is_refused_and_does_not_happen
         [Reply::TagsSet],
         "there is no file of tags to wait for"
     );
-    single.persisted(persists[0].0, Ok(()));
+    let (first, _) = persists[0];
+    single.persisted(first, Ok(()));
     hear_install(&mut single, limits::PERSISTS_MAX + 1, 2);
     let persists = single.persists();
     let [(_, Persist::Keyring(keys))] = persists.as_slice() else {

@@ -322,7 +322,7 @@ fn one_more_join_than_the_bound_is_refused() {
 /// Joins through node `number`, which answers.
 fn join_successfully(single: &mut SingleNode, number: usize) {
     single.command(join_through(&addr(number).to_string()));
-    let (id, to) = single.dials()[0];
+    let Dial { id, to } = single.dials()[0];
     assert_eq!(to, addr(number));
     single.stream(id, StreamEvent::Connected);
     let frame = native::seal_stream(
@@ -385,7 +385,7 @@ fn addresses_of_a_name_beyond_the_bound_are_not_contacted() {
             id: ResolveId(1),
             result: Ok(addrs.into()),
         });
-        while let [(id, _)] = single.dials()[..] {
+        while let [Dial { id, .. }] = single.dials()[..] {
             single.refuse(id);
         }
         let replies = single.replies();

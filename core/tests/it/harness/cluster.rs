@@ -19,99 +19,41 @@ enum Arrival {
     },
 }
 
-/// A recorded transmission, which an attacker could replay.
-#[derive(Clone, Debug)]
-pub(crate) enum Said {
-    Datagram(Box<[u8]>),
-    /// Bytes written by the side that opened the stream.
-    Stream(Box<[u8]>),
-}
-
-/// Nodes on a simulated network with a latency of 0.5 ms. Its only faults are cuts between nodes.
+/// Nodes on a simulated network with a latency of 0.5 ms. The network is reliable until a test
+/// injects one of the faults in `faults.rs`.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Option<Node>>,
     pub(crate) now: Time,
-    pub(crate) log: Vec<(Time, usize, String)>,
-    /// Log messages, each with its node's number.
-    pub(crate) lines: Vec<(usize, Log)>,
-    /// The last reply to each command.
-    pub(crate) replies: BTreeMap<(usize, u64), Reply>,
-    /// Queries that were delivered as events, each with its node's number.
-    pub(crate) queries: Vec<(usize, QueryKey)>,
-    /// Every reply, with its time.
-    pub(crate) heard: Vec<(Time, usize, u64, Reply)>,
-    /// The notes, each with its node's number.
-    pub(crate) notes: Vec<(usize, Note)>,
     /// The options of nodes that start from now on.
     pub(crate) options: Options,
     /// The snapshot files by node name. Only nodes with an entry get their writes confirmed.
     pub(crate) snapshots: BTreeMap<Name, Vec<u8>>,
-    pub(crate) packets: u64,
-    /// Number and bytes of datagrams to unknown or unreachable addresses, by destination.
-    pub(crate) astray: BTreeMap<SocketAddr, (usize, usize)>,
-    /// Number of full states sent in push/pulls.
-    pub(crate) states: u64,
-    /// Recorded transmissions with sender and receiver. Responses on streams are not recorded.
-    pub(crate) tape: Vec<(usize, usize, Said)>,
-    /// Whether all connections come from one address that is no member's, as behind a gateway. They
-    /// do not prove a member's address then.
-    pub(crate) has_gateway: bool,
+    pub(crate) observed: Observed,
+    pub(super) faults: Faults,
     arrivals: BTreeMap<(Time, u64), (usize, Arrival)>,
     sequence: u64,
     peers: BTreeMap<(usize, StreamId), (usize, StreamId)>,
     accepted: u64,
-    cuts: BTreeSet<(usize, usize)>,
-    /// Nodes that receive no datagrams.
-    pub(crate) deaf: BTreeSet<usize>,
-    /// Pairs of a sender and a receiver whose datagrams are lost.
-    pub(crate) muted: BTreeSet<(usize, usize)>,
-    /// Datagrams above this size are lost, as on a path that drops IP fragments.
-    pub(crate) mtu: usize,
-    /// Nodes that receive datagrams only from gossip ports, as behind a stateful firewall.
-    pub(crate) filtered: BTreeSet<usize>,
-    /// Nodes whose firewall drops new TCP connections.
-    pub(crate) closed: BTreeSet<usize>,
-    /// Nodes whose streams lose writes above 1,500 bytes.
-    pub(crate) narrow: BTreeSet<usize>,
-    /// Time until a connection to a crashed node is refused.
-    pub(crate) refusal_delay: Duration,
     requests: u64,
     change: fn(&mut Config),
     checks: Checks,
 }
 
-const LATENCY: Duration = Duration::from_micros(500);
+pub(super) const LATENCY: Duration = Duration::from_micros(500);
 
 impl Cluster {
     pub(crate) fn new(size: usize, change: fn(&mut Config)) -> Self {
         let mut cluster = Self {
             nodes: Vec::new(),
             now: Time::ZERO,
-            log: Vec::new(),
-            lines: Vec::new(),
-            replies: BTreeMap::new(),
-            heard: Vec::new(),
-            notes: Vec::new(),
             options: Options::default(),
-            queries: Vec::new(),
             snapshots: BTreeMap::new(),
-            packets: 0,
-            astray: BTreeMap::new(),
-            states: 0,
-            has_gateway: false,
-            tape: Vec::new(),
+            observed: Observed::default(),
+            faults: Faults::default(),
             arrivals: BTreeMap::new(),
             sequence: 0,
             peers: BTreeMap::new(),
             accepted: 0,
-            cuts: BTreeSet::new(),
-            deaf: BTreeSet::new(),
-            muted: BTreeSet::new(),
-            mtu: 65_507,
-            filtered: BTreeSet::new(),
-            closed: BTreeSet::new(),
-            refusal_delay: LATENCY,
-            narrow: BTreeSet::new(),
             requests: 0,
             change,
             checks: Checks::default(),
@@ -198,19 +140,6 @@ impl Cluster {
         self.handled(to, outputs);
     }
 
-    pub(crate) fn cut(&mut self, one: &[usize], other: &[usize]) {
-        for &a in one {
-            for &b in other {
-                self.cuts.insert((a, b));
-                self.cuts.insert((b, a));
-            }
-        }
-    }
-
-    pub(crate) fn heal(&mut self) {
-        self.cuts.clear();
-    }
-
     pub(crate) fn command(&mut self, number: usize, command: Command) -> u64 {
         self.requests += 1;
         let id = RequestId(self.requests);
@@ -276,9 +205,10 @@ impl Cluster {
 
     /// Returns how many events of all nodes begin with `text`.
     pub(crate) fn count_events(&self, text: &str) -> usize {
-        self.log
+        self.observed
+            .events
             .iter()
-            .filter(|(.., event)| event.starts_with(text))
+            .filter(|it| it.text.starts_with(text))
             .count()
     }
 
@@ -295,8 +225,9 @@ impl Cluster {
 
     /// Sends the last recorded stream to a node again, `times` times. Returns the sizes of the answers.
     pub(crate) fn replay_stream(&mut self, at: usize, times: u64) -> Vec<usize> {
-        let frame = self.tape.iter().rev().find_map(|(_, to, said)| match said {
-            Said::Stream(frame) if *to == at => Some(frame.clone()),
+        let mut newest_first = self.observed.tape.iter().rev();
+        let frame = newest_first.find_map(|it| match &it.said {
+            Said::Stream(frame) if it.to == at => Some(frame.clone()),
             _ => None,
         });
         let (frame, node) = (
@@ -325,10 +256,11 @@ impl Cluster {
 
     /// Events of one node as text, in order.
     pub(crate) fn events(&self, number: usize) -> Vec<&str> {
-        self.log
+        self.observed
+            .events
             .iter()
-            .filter(|(_, at, _)| *at == number)
-            .map(|(_, _, text)| text.as_str())
+            .filter(|it| it.node == number)
+            .map(|it| it.text.as_str())
             .collect()
     }
 
@@ -409,10 +341,10 @@ impl Cluster {
         }
         for note in notes {
             let Note::SendFromNewPort(to, bytes) = note else {
-                self.notes.push((number, note));
+                self.observed.notes.push(NoteRecord { node: number, note });
                 continue;
             };
-            let is_open = |peer: &usize| !self.deaf.contains(peer) && !self.filtered.contains(peer);
+            let is_open = |&peer: &usize| !self.faults.drops_datagram_from_new_port(peer);
             if let Some(peer) = self.reach(number, to).filter(is_open) {
                 let from = SocketAddr::new(addr(number).ip(), 50_000);
                 self.send(peer, Arrival::Datagram { from, bytes });
@@ -424,14 +356,12 @@ impl Cluster {
     pub(crate) fn perform(&mut self, number: usize, output: Output) {
         match output {
             Output::Datagram { to, bytes, .. } => {
-                self.packets += 1;
+                self.observed.packets += 1;
                 if let Some(peer) = self
                     .reach(number, to)
-                    .filter(|peer| !self.deaf.contains(peer) && bytes.len() <= self.mtu)
-                    .filter(|&peer| !self.muted.contains(&(number, peer)))
+                    .filter(|&peer| !self.faults.drops_datagram(number, peer, bytes.len()))
                 {
-                    self.tape
-                        .push((number, peer, Said::Datagram(bytes.clone())));
+                    self.record(number, peer, Said::Datagram(bytes.clone()));
                     self.send(
                         peer,
                         Arrival::Datagram {
@@ -440,22 +370,38 @@ impl Cluster {
                         },
                     );
                 } else {
-                    let (packets, total) = self.astray.entry(to).or_default();
-                    (*packets, *total) = (*packets + 1, *total + bytes.len());
+                    let lost = self.observed.lost.entry(to).or_default();
+                    lost.packets += 1;
+                    lost.bytes += bytes.len();
                 }
             }
             Output::Stream { id, action, .. } => self.stream(number, id, action),
             Output::Event(event) => {
                 if let Event::Query(query) = &*event {
-                    self.queries.push((number, query.key));
+                    self.observed.queries.push(QueryRecord {
+                        node: number,
+                        query: query.key,
+                    });
                 }
-                self.log.push((self.now, number, show(&event)));
+                self.observed.events.push(EventRecord {
+                    at: self.now,
+                    node: number,
+                    text: show(&event),
+                });
             }
             Output::Reply { id, reply } => {
-                self.heard.push((self.now, number, id.0, (*reply).clone()));
-                self.replies.insert((number, id.0), *reply);
+                self.observed.replies.push(ReplyRecord {
+                    at: self.now,
+                    node: number,
+                    id,
+                    reply: (*reply).clone(),
+                });
+                self.observed.last_replies.insert((number, id.0), *reply);
             }
-            Output::Log(log) => self.lines.push((number, *log)),
+            Output::Log(log) => self.observed.logs.push(LogRecord {
+                node: number,
+                log: *log,
+            }),
             Output::Persist { id, record } => {
                 let name = self.node(number).config().name.clone();
                 if let Persist::Snapshot { lines, replace } = *record
@@ -473,17 +419,13 @@ impl Cluster {
     fn stream(&mut self, number: usize, id: StreamId, action: StreamAction) {
         match action {
             StreamAction::Connect(to) => match self.reach(number, to) {
-                Some(peer) if self.closed.contains(&peer) => (),
+                Some(peer) if self.faults.drops_connection(peer) => (),
                 Some(peer) if self.nodes[peer].is_some() => {
                     self.accepted += 1;
                     let other = StreamId(self.accepted * 2 + 1);
                     self.peers.insert((number, id), (peer, other));
                     self.peers.insert((peer, other), (number, id));
-                    let from = if self.has_gateway {
-                        addr(250)
-                    } else {
-                        addr(number)
-                    };
+                    let from = self.faults.connection_source(number);
                     self.send(
                         peer,
                         Arrival::Stream {
@@ -500,7 +442,7 @@ impl Cluster {
                     );
                 }
                 Some(_) => self.send_after(
-                    self.refusal_delay,
+                    self.faults.refusal_delay(),
                     number,
                     Arrival::Stream {
                         id,
@@ -520,17 +462,14 @@ impl Cluster {
                 None => (),
             },
             StreamAction::Write(bytes) => {
-                self.states += u64::from(is_state(self.node(number), &bytes, id));
+                self.observed.full_states += u64::from(is_state(self.node(number), &bytes, id));
                 if let Some(&(peer, other)) = self
                     .peers
                     .get(&(number, id))
-                    .filter(|(peer, _)| !self.is_cut(number, *peer))
-                    .filter(|(peer, _)| {
-                        bytes.len() <= 1_500 || self.narrow.is_disjoint(&[number, *peer].into())
-                    })
+                    .filter(|(peer, _)| !self.faults.drops_write(number, *peer, bytes.len()))
                 {
                     if id.is_ours() {
-                        self.tape.push((number, peer, Said::Stream(bytes.clone())));
+                        self.record(number, peer, Said::Stream(bytes.clone()));
                     }
                     self.send(peer, Arrival::Bytes { id: other, bytes });
                 }
@@ -549,6 +488,10 @@ impl Cluster {
         }
     }
 
+    fn record(&mut self, from: usize, to: usize, said: Said) {
+        self.observed.tape.push(Transmission { from, to, said });
+    }
+
     fn send(&mut self, to: usize, arrival: Arrival) {
         self.send_after(LATENCY, to, arrival);
     }
@@ -559,14 +502,10 @@ impl Cluster {
             .insert((self.now + delay, self.sequence), (to, arrival));
     }
 
-    fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.cuts.contains(&(from, to))
-    }
-
     fn reach(&self, from: usize, to: SocketAddr) -> Option<usize> {
         (0..self.nodes.len())
             .find(|&number| addr(number) == to)
-            .filter(|&peer| !self.is_cut(from, peer))
+            .filter(|&peer| !self.faults.is_cut(from, peer))
     }
 }
 

@@ -2,7 +2,9 @@
 //! input comes from the test.
 
 mod cluster;
+mod faults;
 mod messages;
+mod observed;
 mod single_node;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,7 +15,9 @@ use villein_core::wire::native;
 use super::*;
 
 pub(crate) use cluster::*;
+use faults::Faults;
 pub(crate) use messages::*;
+pub(crate) use observed::*;
 pub(crate) use single_node::*;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);

@@ -12,6 +12,13 @@ pub(crate) struct SingleNode {
     checks: Checks,
 }
 
+/// A stream that the node has opened.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Dial {
+    pub(crate) id: StreamId,
+    pub(crate) to: SocketAddr,
+}
+
 impl SingleNode {
     pub(crate) fn new(change: impl FnOnce(&mut Config)) -> Self {
         Self::saved(change, Saved::default())
@@ -216,8 +223,8 @@ impl SingleNode {
         self.give(Stimulus::Persisted { id, result });
     }
 
-    /// Takes the streams that the node has opened since the last call, each with its destination.
-    pub(crate) fn dials(&mut self) -> Vec<(StreamId, SocketAddr)> {
+    /// Takes the streams that the node has opened since the last call.
+    pub(crate) fn dials(&mut self) -> Vec<Dial> {
         let mut dials = Vec::new();
         self.out.retain(|output| match output {
             Output::Stream {
@@ -225,7 +232,7 @@ impl SingleNode {
                 action: StreamAction::Connect(to),
                 ..
             } => {
-                dials.push((*id, *to));
+                dials.push(Dial { id: *id, to: *to });
                 false
             }
             _ => true,
@@ -234,7 +241,7 @@ impl SingleNode {
     }
 
     /// Same as [`Self::dials`], but discards the streams of pings.
-    pub(crate) fn exchanges(&mut self) -> Vec<(StreamId, SocketAddr)> {
+    pub(crate) fn exchanges(&mut self) -> Vec<Dial> {
         self.out.retain(|output| {
             !matches!(
                 output,

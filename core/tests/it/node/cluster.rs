@@ -9,7 +9,8 @@ fn members_find_each_other_by_one_join_each() {
     let cluster = Cluster::joined(5, |_| ());
     assert!(
         cluster
-            .replies
+            .observed
+            .last_replies
             .values()
             .all(|reply| matches!(reply, Reply::Joined { contacted: 1, .. }))
     );
@@ -28,15 +29,19 @@ fn a_member_that_leaves_is_left_and_never_failed() {
     let mut cluster = Cluster::joined(5, |_| ());
     let id = cluster.command(4, Command::Leave);
     cluster.run(10 * SECOND);
-    assert_eq!(cluster.replies.get(&(4, id)), Some(&Reply::Left));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(4, id)),
+        Some(&Reply::Left)
+    );
     cluster.assert_status(0..4, 4, Some(Status::Left));
     assert!(
         !cluster
-            .log
+            .observed
+            .events
             .iter()
-            .any(|(.., event)| event == "member-failed n4"),
+            .any(|it| it.text == "member-failed n4"),
         "{:?}",
-        cluster.log
+        cluster.observed.events
     );
 }
 
@@ -85,9 +90,9 @@ fn two_members_that_have_forgotten_each_other_find_back_in_one_exchange() {
 fn an_idle_cluster_sends_two_packets_per_member_and_second() {
     let mut cluster = Cluster::joined(5, |_| ());
     cluster.run(60 * SECOND);
-    let before = cluster.packets;
+    let before = cluster.observed.packets;
     cluster.run(100 * SECOND);
-    assert_eq!(cluster.packets - before, 5 * 100 * 2);
+    assert_eq!(cluster.observed.packets - before, 5 * 100 * 2);
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn two_nodes_from_one_checkpoint_use_no_nonce_twice() {
         let node = Node::restore(&checkpoint, &[entropy; 32]).expect("a checkpoint");
         let mut copy = SingleNode::running(node, original.now);
         copy.command(join_through("10.0.0.1"));
-        let (id, _) = copy.dials()[0];
+        let id = copy.dials()[0].id;
         copy.stream(id, StreamEvent::Connected);
         copy.written().expect("a push/pull")
     };
@@ -182,7 +182,11 @@ fn an_encrypted_cluster_forms_and_another_key_stays_out() {
     cluster.run(5 * SECOND);
     assert_eq!(cluster.node(0).members().len(), 3);
     assert_eq!(cluster.node(3).members().len(), 1);
-    let refused = cluster.replies.get(&(3, 3)).expect("answered");
+    let refused = cluster
+        .observed
+        .last_replies
+        .get(&(3, 3))
+        .expect("answered");
     let Reply::Joined {
         contacted: 0,
         errors,

@@ -62,7 +62,7 @@ fn waiting_events_and_running_handlers_outlast_a_move() {
     cluster.request(9, Request::ResumeEvents);
     assert_eq!(user_events(&cluster, &[9]), ["waiting"]);
     cluster.run(3 * SECOND);
-    let (_, offer) = runs::started(&cluster).remove(0);
+    let offer = runs::started(&cluster).remove(0).offer;
     let result = villein_core::RunResult::new(RunStatus::Ok, "");
     cluster.request(9, Request::RunEnded(offer.id, Box::new(result)));
     cluster.run(10 * SECOND);

@@ -206,10 +206,8 @@ fn read(bytes: &[u8]) -> Result<Vec<Entry<'_>>, RecordError> {
 #[test]
 fn every_stimulus_is_read_as_it_was_written() {
     let (stimuli, bytes) = (every_stimulus(), segment(&every_stimulus()));
-    assert_eq!(
-        Reader::open(&bytes).expect("a segment").expect("a head").0,
-        head()
-    );
+    let (read_head, _) = Reader::open(&bytes).expect("a segment").expect("a head");
+    assert_eq!(read_head, head());
     let entries = read(&bytes).expect("a whole segment");
     assert_eq!(entries.len(), stimuli.len() + 1);
     for (stimulus, entry) in stimuli.iter().zip(&entries) {
@@ -226,11 +224,8 @@ fn every_stimulus_is_read_as_it_was_written() {
 fn a_file_that_was_cut_off_or_ends_in_zeros_is_read_up_to_there() {
     let bytes = segment(&stimuli());
     let whole = read(&bytes).expect("a whole segment");
-    let first_entry = Reader::open(&bytes)
-        .expect("a segment")
-        .expect("a head")
-        .1
-        .offset();
+    let (_, reader) = Reader::open(&bytes).expect("a segment").expect("a head");
+    let first_entry = reader.offset();
     let assert_torn = |bytes: &[u8], length: usize| {
         let read = read(bytes).unwrap_or_else(|error| panic!("{error} after {length} bytes"));
         let (last, before) = read.split_last().expect("an entry");

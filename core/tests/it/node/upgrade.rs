@@ -16,12 +16,12 @@ fn upgraded_nodes_stay_members_without_any_event() {
     let mut cluster = Cluster::joined(4, |config| config.keys.push(key(&[7; 16])));
     cluster.command(1, send_event("deploy", b"v1"));
     cluster.run(5 * SECOND);
-    cluster.log.clear();
+    cluster.observed.events.clear();
     for number in 0..4 {
         cluster.nodes[number] = Some(upgraded(cluster.node(number)));
         cluster.run(40 * SECOND);
     }
-    assert_eq!(cluster.log, []);
+    assert_eq!(cluster.observed.events, []);
     cluster.crash(3);
     cluster.run(30 * SECOND);
     cluster.assert_status(0..3, 3, Some(Status::Failed));

@@ -12,8 +12,8 @@ const KEPT: usize = limits::EVENTS_KEPT_BYTES_MAX / (BYTES + 4 + limits::EVENT_O
 const BYTES: usize = 1_000;
 
 fn reports(cluster: &Cluster, number: usize) -> Vec<(u64, u64, u64)> {
-    let notes = cluster.notes.iter().filter(|it| it.0 == number);
-    let report = |(_, note): &(usize, Note)| match note {
+    let notes = cluster.observed.notes.iter().filter(|it| it.node == number);
+    let report = |record: &NoteRecord| match &record.note {
         Note::Missed(it) => Some((it.first.0, it.last.0, it.count)),
         _ => None,
     };
@@ -175,7 +175,7 @@ fn events_wait_in_the_log_while_the_driver_renews_its_pause() {
 fn fetched_events_keep_their_coalesce_flag() {
     let mut cluster = Cluster::joined(2, |config| config.serf.coalesce = Some(Coalesce::AGENT));
     cluster.run(10 * SECOND);
-    cluster.deaf.insert(1);
+    cluster.drop_datagrams_to([1]);
     for payload in [b"v1", b"v2"] {
         let (name, payload) = (b"deploy"[..].into(), payload[..].into());
         let coalesce = true;
@@ -189,7 +189,7 @@ fn fetched_events_keep_their_coalesce_flag() {
         );
     }
     cluster.run(SECOND);
-    cluster.deaf.clear();
+    cluster.restore_datagrams();
     cluster.run(10 * SECOND);
     assert_eq!(handled(&cluster, 1), [2]);
 }
@@ -203,7 +203,8 @@ fn dropped_events_are_reported_once_per_second() {
     }
     cluster.run(2 * SECOND);
     assert_eq!(reports(&cluster, 1), [(7, 7, 1), (8, 9, 2)]);
-    let Some((_, Note::Missed(Missed { loss, .. }))) = cluster.notes.last() else {
+    let last_note = cluster.observed.notes.last().map(|it| &it.note);
+    let Some(Note::Missed(Missed { loss, .. })) = last_note else {
         panic!("a report is the last note");
     };
     assert_eq!(*loss, Loss::HandlerQueue);
@@ -231,20 +232,22 @@ fn load_leaves_the_gossip_queue_to_senders_that_need_it() {
 fn pages_served(missed: usize, bytes: usize) -> usize {
     let mut cluster = after_absence(missed, bytes, Duration::ZERO);
     cluster.command(0, send_event("next", b""));
-    cluster.tape.clear();
+    cluster.observed.tape.clear();
     while !cluster
+        .observed
         .tape
         .iter()
-        .any(|it| matches!(it.2, Said::Stream(_)))
+        .any(|it| matches!(it.said, Said::Stream(_)))
     {
         cluster.run(MILLISECOND / 2);
     }
     let asked = cluster
+        .observed
         .tape
         .iter()
         .rev()
-        .find(|it| matches!(it.2, Said::Stream(_)));
-    let answers = cluster.replay_stream(asked.expect("a fetch").1, 1_000);
+        .find(|it| matches!(it.said, Said::Stream(_)));
+    let answers = cluster.replay_stream(asked.expect("a fetch").to, 1_000);
     answers.iter().filter(|&&bytes| bytes > 1_000).count()
 }
 
@@ -265,7 +268,7 @@ fn replayed_fetches_get_a_limited_number_of_bytes() {
 fn a_flood_of_events_takes_bounded_memory() {
     // Each leaves a gap, so that all of them wait.
     let mut cluster = settled(2);
-    cluster.closed.insert(0);
+    cluster.drop_connections_to([0]);
     let most = limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES;
     let node = cluster.nodes[1].as_mut().expect("it runs");
     let mut outputs = Vec::new();
@@ -299,11 +302,11 @@ fn a_stream_of_events_does_not_prolong_a_hold() {
 #[test]
 fn a_member_catches_up_long_after_the_last_event() {
     let mut cluster = after_absence(300, 10, Duration::ZERO);
-    cluster.closed.extend(0..3);
+    cluster.drop_connections_to(0..3);
     burst(&mut cluster, 600, 10);
     cluster.run(60 * SECOND);
     assert!(handled(&cluster, 2).len() < 900);
-    cluster.closed.clear();
+    cluster.restore_connections();
     cluster.run(15 * SECOND);
     assert_eq!(handled(&cluster, 2).len(), 900);
 }
@@ -363,7 +366,7 @@ fn old_events_expire_only_after_the_other_side_has_been_fetched() {
 #[test]
 fn a_single_event_that_never_arrives_is_reported_once() {
     let mut cluster = settled(2);
-    cluster.closed.extend([0, 1]);
+    cluster.drop_connections_to([0, 1]);
     burst(&mut cluster, 1, 2_000);
     burst(&mut cluster, 10, 10);
     cluster.run(limits::EVENTS_KEPT_FOR + 10 * SECOND);

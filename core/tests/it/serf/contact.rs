@@ -9,25 +9,25 @@ use crate::*;
 
 /// Returns the changes that node `number` has reported.
 fn changes(cluster: &Cluster, number: usize) -> Vec<Contact> {
-    let change = |(at, note): &(usize, Note)| match note {
-        Note::Contact(contact) if *at == number => Some(*contact),
+    let change = |it: &NoteRecord| match &it.note {
+        Note::Contact(contact) if it.node == number => Some(*contact),
         _ => None,
     };
-    cluster.notes.iter().filter_map(change).collect()
+    cluster.observed.notes.iter().filter_map(change).collect()
 }
 
 /// Returns the nodes that were told of their failure, once for each time.
 fn declared(cluster: &Cluster) -> Vec<usize> {
-    let notes = cluster.notes.iter();
-    let told = notes.filter(|(_, note)| *note == Note::DeclaredFailed);
-    let mut numbers = Vec::from_iter(told.map(|(at, _)| *at));
+    let notes = cluster.observed.notes.iter();
+    let told = notes.filter(|it| it.note == Note::DeclaredFailed);
+    let mut numbers = Vec::from_iter(told.map(|it| it.node));
     numbers.sort_unstable();
     numbers
 }
 
 fn formed(size: usize) -> Cluster {
     let mut cluster = Cluster::joined(size, |_| ());
-    cluster.notes.clear();
+    cluster.observed.notes.clear();
     cluster
 }
 
@@ -94,7 +94,7 @@ fn a_seed_that_reaches_itself_through_a_gateway_has_reached_nobody() {
     let mut cluster = Cluster::new(2, |config| {
         config.serf.retry_join = retry_join(&["10.0.0.0", "10.0.0.1"], 5 * SECOND, 0);
     });
-    cluster.has_gateway = true;
+    cluster.connect_through_gateway();
     cluster.crash(1);
     cluster.run(SECOND);
     cluster.start(0, 2);
@@ -114,7 +114,7 @@ fn a_join_that_fails_leaves_the_node_alone_and_one_that_succeeds_connects_both()
     cluster.join(0, 2);
     cluster.run(SECOND);
     assert_eq!(changes(&cluster, 0), [Joining, Alone]);
-    cluster.notes.clear();
+    cluster.observed.notes.clear();
     cluster.join(0, 1);
     cluster.run(60 * SECOND);
     assert_eq!(changes(&cluster, 0), [Joining, Connected]);
@@ -142,8 +142,8 @@ fn a_node_without_links_is_cut_off_within_three_seconds_until_they_return() {
 #[test]
 fn pings_of_others_do_not_hide_that_nothing_gets_out() {
     let mut cluster = formed(4);
-    cluster.muted.extend([(0, 1), (0, 2), (0, 3)]);
-    cluster.closed.extend(0..4);
+    cluster.drop_datagrams_one_way(0, [1, 2, 3]);
+    cluster.drop_connections_to(0..4);
     cluster.run(4 * SECOND);
     assert_eq!(changes(&cluster, 0), [CutOff]);
 }
@@ -151,7 +151,7 @@ fn pings_of_others_do_not_hide_that_nothing_gets_out() {
 #[test]
 fn a_network_that_passes_only_tcp_is_contact() {
     let mut cluster = formed(4);
-    cluster.deaf.extend(0..4);
+    cluster.drop_datagrams_to(0..4);
     cluster.run(60 * SECOND);
     assert_eq!(changes(&cluster, 0), []);
 }
@@ -318,7 +318,7 @@ fn a_lone_node_finds_a_late_name_between_two_attempts_that_count() {
     let mut lookups = Vec::new();
     for _ in 0..20 {
         lookups.extend(single.resolve(Err("no such host")));
-        for (id, _) in single.dials() {
+        for Dial { id, .. } in single.dials() {
             single.refuse(id);
         }
         single.wait(SECOND);
@@ -340,10 +340,10 @@ fn a_lone_node_finds_a_late_name_between_two_attempts_that_count() {
     single.ack(1, ping.seq);
     single.wait(MILLISECOND);
     single.resolve(Ok(&[addr(1)]));
-    let (own, _) = single.dials()[0];
+    let own = single.dials()[0].id;
     single.refuse(own);
     super::join_pings::answer_pings(&mut single, &[1]);
-    let [(id, to)] = single.dials()[..] else {
+    let [Dial { id, to }] = single.dials()[..] else {
         panic!("and joined when it answers");
     };
     assert_eq!(to, addr(1));

@@ -43,15 +43,15 @@ fn an_event_reaches_all_members_in_one_hop() {
 #[test]
 fn a_burst_shares_packets_and_keeps_its_order() {
     let mut cluster = Cluster::joined(5, |_| ());
-    let before = cluster.packets;
+    let before = cluster.observed.packets;
     for _ in 0..100 {
         cluster.command(0, send_event("tick", b""));
     }
     cluster.run(10 * MILLISECOND);
     assert!(
-        cluster.packets - before < 40,
+        cluster.observed.packets - before < 40,
         "{}",
-        cluster.packets - before
+        cluster.observed.packets - before
     );
     let wanted = Vec::from_iter((1..=100).map(|ltime| format!("user {ltime} tick ")));
     for number in 0..5 {

@@ -11,10 +11,10 @@ fn answer_queries(cluster: &mut Cluster, duration: Duration, answering: &[usize]
     let mut answered = BTreeSet::new();
     for _ in 0..duration.as_millis() / 10 {
         cluster.run(10 * MILLISECOND);
-        for (number, query) in cluster.queries.clone() {
-            if answering.contains(&number) && answered.insert((number, query)) {
-                let payload = format!("from {number}").into_bytes().into();
-                cluster.command(number, Command::Respond { query, payload });
+        for QueryRecord { node, query } in cluster.observed.queries.clone() {
+            if answering.contains(&node) && answered.insert((node, query)) {
+                let payload = format!("from {node}").into_bytes().into();
+                cluster.command(node, Command::Respond { query, payload });
             }
         }
     }
@@ -31,9 +31,10 @@ fn with_latecomer() -> Cluster {
 
 fn replies(cluster: &Cluster, number: usize, id: u64) -> Vec<String> {
     let of_query = cluster
-        .heard
+        .observed
+        .replies
         .iter()
-        .filter(|(_, at, of, _)| (*at, *of) == (number, id));
+        .filter(|it| it.node == number && it.id == RequestId(id));
     let show = |reply: &Reply| match reply {
         Reply::QueryStarted => "started".into(),
         Reply::QueryAck { from } => format!("ack {from}"),
@@ -43,7 +44,7 @@ fn replies(cluster: &Cluster, number: usize, id: u64) -> Vec<String> {
         Reply::QueryDone => "done".into(),
         other => format!("{other:?}"),
     };
-    of_query.map(|(_, _, _, reply)| show(reply)).collect()
+    of_query.map(|it| show(&it.reply)).collect()
 }
 
 fn user_events(cluster: &Cluster, number: usize) -> Vec<&str> {
@@ -70,7 +71,10 @@ fn an_event_reaches_every_member_exactly_once() {
     let mut cluster = Cluster::joined(12, |_| ());
     let id = cluster.command(3, send_event("deploy", b"v2"));
     cluster.run(40 * SECOND);
-    assert_eq!(cluster.replies.get(&(3, id)), Some(&Reply::EventSent));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(3, id)),
+        Some(&Reply::EventSent)
+    );
     for number in 0..12 {
         assert_eq!(
             user_events(&cluster, number),
@@ -269,11 +273,12 @@ fn query_five(answering: &[usize]) -> (Vec<String>, Duration) {
     let id = cluster.command(0, ask(question("who")));
     answer_queries(&mut cluster, 4 * SECOND, answering);
     let done = cluster
-        .heard
+        .observed
+        .replies
         .iter()
-        .find(|(.., reply)| *reply == Reply::QueryDone)
+        .find(|it| it.reply == Reply::QueryDone)
         .expect("it ends")
-        .0;
+        .at;
     (replies(&cluster, 0, id), done.since(begun))
 }
 

@@ -42,12 +42,13 @@ fn is_in_snapshot(cluster: &Cluster, number: usize) -> bool {
 
 /// Returns `true` if node 0 pings an address within a minute.
 fn is_pinged(cluster: &mut Cluster, number: usize) -> bool {
-    cluster.tape.clear();
+    cluster.observed.tape.clear();
     cluster.run(MINUTE);
     cluster
+        .observed
         .tape
         .iter()
-        .any(|(from, to, _)| (*from, *to) == (0, number))
+        .any(|it| it.from == 0 && it.to == number)
 }
 
 #[test]
@@ -89,12 +90,11 @@ fn an_invalid_value_has_no_effect_and_only_its_own_node_warns() {
     cluster.run(5 * MINUTE);
     cluster.assert_status(0..2, 2, Some(Status::Failed));
     cluster
+        .observed
         .notes
-        .retain(|(_, note)| note.level() == Level::Warn);
-    assert_eq!(
-        cluster.notes,
-        [(2, Note::InvalidForgetAfter(b"1 day"[..].into()))]
-    );
+        .retain(|it| it.note.level() == Level::Warn);
+    let note = Note::InvalidForgetAfter(b"1 day"[..].into());
+    assert_eq!(cluster.observed.notes, [NoteRecord { node: 2, note }]);
 }
 
 #[test]
@@ -240,10 +240,15 @@ fn slow_a_week_of_replacements_stops_growing_after_the_second_day() {
                 cluster.crash(old);
             }
             cluster.run(192 * SECOND);
-            cluster.tape.clear();
-            cluster.lines.clear();
+            cluster.observed.tape.clear();
+            cluster.observed.logs.clear();
             cluster.run(100 * SECOND);
-            sent += cluster.tape.iter().filter(|(from, ..)| *from == 0).count();
+            sent += cluster
+                .observed
+                .tape
+                .iter()
+                .filter(|it| it.from == 0)
+                .count();
             listed = listed.max(cluster.node(0).members().len());
             state = state.max(cluster.node(0).checkpoint_exact().len());
             file = file.max(cluster.snapshots[&name(0)].len());

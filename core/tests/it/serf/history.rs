@@ -51,7 +51,7 @@ fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> SingleN
 /// Answers the push/pulls that the node has started. Returns their number.
 fn answer(single: &mut SingleNode, state: &PushPull) -> usize {
     let dials = single.dials();
-    for &(id, _) in &dials {
+    for &Dial { id, .. } in &dials {
         answer_one(single, id, state);
     }
     dials.len()
@@ -79,7 +79,7 @@ fn restart(targets: &[&str], is_retried: bool) -> (SingleNode, StreamId, StreamI
         });
     }
     super::join_pings::answer_pings(&mut single, &[8, 9]);
-    let [(member, _), (target, _)] = single.dials()[..] else {
+    let [Dial { id: member, .. }, Dial { id: target, .. }] = single.dials()[..] else {
         panic!("the snapshot and the join each open a stream");
     };
     (single, member, target)
@@ -187,7 +187,7 @@ fn a_slow_join_skips_only_the_events_before_the_first_contact() {
     for is_retried in [true, false] {
         let (mut single, member, dead) = restart(&["10.0.0.8", "10.0.0.9"], is_retried);
         answer_one(&mut single, member, &state(3, &[1, 0]));
-        let (failed_members, _) = single.dials()[0];
+        let failed_members = single.dials()[0].id;
         single.refuse(failed_members);
         single.hear(1, &[event(4, "deploy")]);
         single.refuse(dead);
@@ -372,7 +372,7 @@ fn restarted_together(size: usize, seed: u64) -> Cluster {
     }
     cluster.join_all(2..size, 1);
     cluster.run(SECOND / 10);
-    cluster.log.clear();
+    cluster.observed.events.clear();
     cluster
 }
 
@@ -423,7 +423,7 @@ fn an_operator_can_replay_what_was_skipped_for_its_age() {
 #[test]
 fn the_first_event_of_a_new_cluster_arrives_even_without_datagrams() {
     let mut cluster = Cluster::new(4, |_| ());
-    cluster.deaf.extend(0..4);
+    cluster.drop_datagrams_to(0..4);
     cluster.join_all(1..4, 0);
     cluster.run(SECOND / 10);
     cluster.command(3, send_event("first", b""));

@@ -16,7 +16,7 @@ fn with_failure(change: fn(&mut Config)) -> Cluster {
     cluster.crash(DOWN);
     let is_reported = |cluster: &Cluster| cluster.count_events("member-failed") == LIVE.len();
     cluster.seconds_until(30, is_reported).expect("it fails");
-    cluster.log.clear();
+    cluster.observed.events.clear();
     cluster
 }
 
@@ -134,12 +134,12 @@ fn agents_that_restart_together_find_the_one_that_has_kept_running() {
 #[test]
 fn an_answer_that_was_lost_is_asked_for_again() {
     let mut cluster = with_failure(|_| ());
-    cluster.closed.extend(1..DOWN);
+    cluster.drop_connections_to(1..DOWN);
     cluster.start(0, 2);
     cluster.join(1, 0);
     cluster.run(20 * SECOND);
     assert_eq!(cluster.status(0, DOWN), None);
-    cluster.closed.clear();
+    cluster.restore_connections();
     let learned = cluster.seconds_until(60, |cluster| lists_as_failed(cluster, 0));
     assert!(learned.is_some());
 }
@@ -158,7 +158,7 @@ fn a_removal_is_not_undone_by_an_informant_that_has_missed_it() {
             // The new process of n0 reaches only the informant that has missed the removal.
             cluster.heal();
             cluster.cut(&[0, 3], &[1, 2]);
-            cluster.log.clear();
+            cluster.observed.events.clear();
             restart(&mut cluster, 0, 3);
             assert!(lists_as_failed(&cluster, 0));
             cluster.heal();
@@ -251,7 +251,7 @@ fn only_a_new_unknown_name_is_asked_about_at_once() {
                 .collect();
             single.now = single.now + SECOND / 10;
             single.is_told(1, state);
-            for (id, _) in single.dials() {
+            for Dial { id, .. } in single.dials() {
                 single.refuse(id);
                 count += 1;
             }

@@ -33,7 +33,7 @@ pub(super) fn answer_pings(single: &mut SingleNode, live: &[usize]) -> Vec<Socke
 fn serve(single: &mut SingleNode, live: &[usize]) -> Vec<SocketAddr> {
     let mut dialed = Vec::new();
     for _ in 0..12 {
-        for (id, to) in single.exchanges() {
+        for Dial { id, to } in single.exchanges() {
             dialed.push(to);
             match live.iter().find(|&&it| addr(it) == to) {
                 Some(&number) => history::answer_one(single, id, &view_of([number])),
@@ -151,7 +151,8 @@ fn a_ping_can_be_sent_from_a_spare_socket() {
         )
     };
     assert!(!single.out.iter().any(is_probe));
-    assert!(matches!(&single.sent()[0].1, Message::Ping(ping) if ping.source.is_some()));
+    let (_, first) = &single.sent()[0];
+    assert!(matches!(first, Message::Ping(ping) if ping.source.is_some()));
 }
 
 #[test]
@@ -164,7 +165,8 @@ fn a_seed_that_appears_late_overtakes_the_dead_ones() {
             single.resolve(Ok(&[addr(late)]));
             single.wait(100 * MILLISECOND);
             answer_pings(&mut single, &[late]);
-            if let Some(&(id, _)) = single.exchanges().iter().find(|it| it.1 == addr(late)) {
+            if let Some(&Dial { id, .. }) = single.exchanges().iter().find(|it| it.to == addr(late))
+            {
                 history::answer_one(&mut single, id, &view_of([late]));
             }
         }
@@ -182,7 +184,7 @@ fn a_long_attempt_skips_addresses_that_the_name_has_dropped() {
         single.wait(100 * MILLISECOND);
         answer_pings(&mut single, &[9]);
     }
-    let dialed = Vec::from_iter(single.exchanges().iter().map(|it| it.1));
+    let dialed = Vec::from_iter(single.exchanges().iter().map(|it| it.to));
     assert!(dialed.contains(&addr(5)) && !dialed.contains(&addr(4)));
 }
 
@@ -227,7 +229,7 @@ fn an_agent_at_an_address_that_was_dropped_since_the_last_round_is_not_dialed() 
             answer_pings(&mut single, &[5, 9]);
             single.resolve(Ok(&[1, 2, 3, 4, listed].map(addr)));
         }
-        let is_dialed = single.exchanges().iter().any(|it| it.1 == addr(5));
+        let is_dialed = single.exchanges().iter().any(|it| it.to == addr(5));
         assert_eq!(is_dialed, listed == 5, "{listed}");
     }
 }
@@ -242,7 +244,7 @@ fn an_address_that_was_dropped_just_before_its_turn_is_not_dialed() {
         single.resolve(Ok(&[1, 2, third, 4].map(addr)));
         single.live(100 * MILLISECOND, |number| number == 9);
     }
-    let dialed = Vec::from_iter(single.exchanges().iter().map(|it| it.1));
+    let dialed = Vec::from_iter(single.exchanges().iter().map(|it| it.to));
     assert!(dialed.contains(&addr(4)) && !dialed.contains(&addr(3)));
 }
 
@@ -254,7 +256,7 @@ fn a_seed_that_starts_after_its_turn_ends_the_attempt_of_a_member() {
         single.resolve(Ok(&[1, 2, 3, 4, 5, 6, 7, 8].map(addr)));
         let is_up = tick > 50;
         single.live(100 * MILLISECOND, |it| it == 9 || (it == 1 && is_up));
-        for (id, to) in single.exchanges() {
+        for Dial { id, to } in single.exchanges() {
             if to == addr(1) && is_up {
                 history::answer_one(&mut single, id, &view_of([1]));
             }
@@ -269,7 +271,7 @@ fn only_five_live_members_are_dialed_but_every_island() {
     let all = [1, 2, 3, 4, 5, 6, 7, 8];
     single.resolve(Ok(&all.map(addr)));
     answer_pings(&mut single, &all);
-    let (first, _) = single.exchanges()[0];
+    let first = single.exchanges()[0].id;
     history::answer_one(&mut single, first, &view_of([1, 2, 3, 4, 5, 6, 7]));
     assert_eq!(serve(&mut single, &all), [2, 3, 4, 5, 8].map(addr));
 }
@@ -280,7 +282,7 @@ fn an_operator_does_not_wait_for_dead_seeds() {
     single.wait(SECOND);
     assert_eq!(single.exchanges().len(), 1);
     single.command(join_through("10.0.0.4"));
-    assert_eq!(single.exchanges()[0].1, addr(4));
+    assert_eq!(single.exchanges()[0].to, addr(4));
 }
 
 #[test]
@@ -291,7 +293,7 @@ fn a_name_with_ever_new_addresses_neither_starves_one_nor_prolongs_the_attempt()
         single.resolve(Ok(&[first, second, addr(3)]));
         single.wait(100 * MILLISECOND);
     }
-    assert_eq!(single.exchanges()[1].1, addr(3));
+    assert_eq!(single.exchanges()[1].to, addr(3));
     assert!(
         single
             .logs()

@@ -27,7 +27,7 @@ fn start(retried: &[&str]) -> SingleNode {
 fn serve(single: &mut SingleNode, open: u16) -> Vec<String> {
     join_pings::answer_pings(single, &[1, 2]);
     let mut dialed = Vec::new();
-    while let Some(&(id, to)) = single.dials().first() {
+    while let Some(&Dial { id, to }) = single.dials().first() {
         dialed.push(to.to_string());
         if to.port() == open {
             history::answer_one(single, id, &view_of([1]));
@@ -105,9 +105,9 @@ fn a_seed_at_the_bound_port_counts_as_alive() {
 #[test]
 fn a_seed_that_reaches_itself_at_the_bound_port_joins_once() {
     let mut single = start(&["10.0.0.0"]);
-    let (advertised, _) = single.dials()[0];
+    let advertised = single.dials()[0].id;
     single.refuse(advertised);
-    let (bound, _) = single.dials()[0];
+    let bound = single.dials()[0].id;
     let mut own = view_of([0]);
     own.nodes[0].alive = single.node.alive();
     history::answer_one(&mut single, bound, &own);

@@ -24,7 +24,7 @@ fn a_node_can_refuse_to_change_and_to_list_its_keys() {
     ] {
         let id = cluster.command(0, Command::Key(request));
         cluster.run(5 * SECOND);
-        let Some(Reply::Keys(outcome)) = cluster.replies.get(&(0, id)) else {
+        let Some(Reply::Keys(outcome)) = cluster.observed.last_replies.get(&(0, id)) else {
             panic!("{task}: no outcome")
         };
         assert_eq!((outcome.responses, outcome.errors), (2, 1), "{task}");
@@ -37,10 +37,7 @@ fn a_node_can_refuse_to_change_and_to_list_its_keys() {
         let refused = Log::KeyQueryRefused(task, name(0));
         assert_eq!(refused.level(), Level::Warn);
         assert!(
-            cluster
-                .lines
-                .iter()
-                .any(|(at, line)| (*at, line) == (1, &refused)),
+            cluster.observed.has_log(1, &refused),
             "{task} is not logged"
         );
     }

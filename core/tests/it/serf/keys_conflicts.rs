@@ -10,7 +10,7 @@ const NEW: [u8; 32] = [2; 32];
 fn outcome(cluster: &mut Cluster, number: usize, request: KeyRequest) -> KeyOutcome {
     let id = cluster.command(number, Command::Key(request));
     cluster.run(5 * SECOND);
-    match cluster.replies.get(&(number, id)) {
+    match cluster.observed.last_replies.get(&(number, id)) {
         Some(Reply::Keys(outcome)) => (**outcome).clone(),
         other => panic!("{other:?}"),
     }
@@ -130,9 +130,10 @@ fn what_members_cannot_do_is_counted_and_said_in_upstreams_words() {
 /// Takes the log lines of one node about queries. Consecutive equal lines count once.
 fn query_lines(cluster: &mut Cluster, number: usize) -> Vec<String> {
     let mut lines: Vec<String> = cluster
-        .lines
-        .extract_if(.., |(at, _)| *at == number)
-        .map(|(_, log)| format!("[{}] {log}", log.level()))
+        .observed
+        .logs
+        .extract_if(.., |it| it.node == number)
+        .map(|it| format!("[{}] {}", it.log.level(), it.log))
         .filter(|line| !line.contains("memberlist: ") && !line.contains("Name conflict for"))
         .collect();
     lines.dedup();
@@ -160,7 +161,7 @@ fn key_queries_are_logged_as_upstream_logs_them() {
             Some("change primary key: Requested key is not in the keyring"),
         ),
     ] {
-        cluster.lines.clear();
+        cluster.observed.logs.clear();
         outcome(&mut cluster, 0, request);
         let heard = format!("[DEBUG] serf: messageQueryType: _serf_{name}");
         let mut done = vec![format!("[INFO] serf: Received {name} query")];
@@ -198,7 +199,7 @@ fn what_is_wrong_with_a_key_query_is_logged_as_upstream_logs_it() {
             "Keyring is empty (encryption not enabled)",
         ),
     ] {
-        cluster.lines.clear();
+        cluster.observed.logs.clear();
         let outcome = outcome(&mut cluster, 0, request);
         assert_eq!(
             outcome.error().as_deref(),
@@ -259,7 +260,7 @@ fn u26_who_has_not_answered_at_half_time_is_asked_again() {
     cluster.run(1_500 * MILLISECOND);
     cluster.heal();
     cluster.run(3 * SECOND);
-    let Some(Reply::Keys(outcome)) = cluster.replies.get(&(0, id)) else {
+    let Some(Reply::Keys(outcome)) = cluster.observed.last_replies.get(&(0, id)) else {
         panic!("an outcome")
     };
     assert_eq!((outcome.error(), outcome.responses), (None, 3));
@@ -326,7 +327,7 @@ fn key_operations_of_one_node_run_one_after_another() {
     let adopt = cluster.command(0, Command::Key(KeyRequest::Use(NEW.into())));
     cluster.run(8 * SECOND);
     for id in [install, adopt] {
-        let Some(Reply::Keys(outcome)) = cluster.replies.get(&(0, id)) else {
+        let Some(Reply::Keys(outcome)) = cluster.observed.last_replies.get(&(0, id)) else {
             panic!("an outcome")
         };
         assert_eq!(outcome.error(), None);
@@ -357,7 +358,12 @@ fn u27_where_nobody_can_say_whose_the_name_is_both_stay() {
     let mut cluster = Cluster::new(2, |config| config.name = name(0));
     cluster.join(1, 0);
     cluster.run(30 * SECOND);
-    assert_eq!(cluster.count_events("shutdown"), 0, "{:?}", cluster.log);
+    assert_eq!(
+        cluster.count_events("shutdown"),
+        0,
+        "{:?}",
+        cluster.observed.events
+    );
 }
 
 #[test]
@@ -401,13 +407,19 @@ fn an_even_vote_about_a_name_stops_nobody() {
     cluster.join(1, 3);
     cluster.run(60 * SECOND);
     let votes: Vec<&Log> = cluster
-        .lines
+        .observed
+        .logs
         .iter()
-        .map(|(_, log)| log)
+        .map(|it| &it.log)
         .filter(|log| matches!(log, Log::ConflictUndecided(..)))
         .collect();
     assert!(votes.contains(&&Log::ConflictUndecided(1, 2)), "{votes:?}");
-    assert_eq!(cluster.count_events("shutdown"), 0, "{:?}", cluster.log);
+    assert_eq!(
+        cluster.count_events("shutdown"),
+        0,
+        "{:?}",
+        cluster.observed.events
+    );
 }
 
 #[test]
@@ -421,7 +433,7 @@ fn push_pulls_of_an_old_conflict_do_not_decide_a_new_vote() {
     let mut state = view_of([1, 0]);
     state.nodes[1].alive = rival(8);
     single.command(join_through(&format!("{}", addr(1))));
-    let (stream, _) = single.dials().pop().expect("a push/pull");
+    let stream = single.dials().pop().expect("a push/pull").id;
     single.stream(stream, StreamEvent::Connected);
     single.receive_state_on(stream, state);
     single.live(300 * SECOND, |_| true);
@@ -475,12 +487,15 @@ fn a_tag_change_reaches_everybody_and_is_answered_when_it_is_out() {
         },
     );
     assert_eq!(
-        cluster.replies.get(&(2, id)),
+        cluster.observed.last_replies.get(&(2, id)),
         None,
         "the word is not out yet"
     );
     cluster.run(3 * SECOND);
-    assert_eq!(cluster.replies.get(&(2, id)), Some(&Reply::TagsSet));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(2, id)),
+        Some(&Reply::TagsSet)
+    );
     for number in 0..4 {
         let seen = cluster
             .node(number)
@@ -505,7 +520,10 @@ fn a_tag_change_reaches_everybody_and_is_answered_when_it_is_out() {
         Command::ReplaceTags(tags(&[("both", "set"), ("role", "db")])),
     );
     cluster.run(SECOND);
-    assert_eq!(cluster.replies.get(&(2, id)), Some(&Reply::TagsSet));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(2, id)),
+        Some(&Reply::TagsSet)
+    );
     assert_eq!(
         cluster
             .events(0)
@@ -638,7 +656,10 @@ fn a_failed_member_that_is_pruned_is_gone_everywhere_until_it_comes_back() {
         },
     );
     cluster.run(3 * SECOND);
-    assert_eq!(cluster.replies.get(&(0, id)), Some(&Reply::ForceLeft));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(0, id)),
+        Some(&Reply::ForceLeft)
+    );
     // Neither push/pulls nor outdated messages may bring the member back.
     cluster.run(120 * SECOND);
     cluster.inject(1, &packet(&[join(3, 2), Message::Alive(alive(3, 1))]));

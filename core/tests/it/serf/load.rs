@@ -10,7 +10,12 @@ pub(super) fn handled(cluster: &Cluster, number: usize) -> Vec<u64> {
 }
 
 fn count_replies(cluster: &Cluster, wanted: &Reply) -> usize {
-    cluster.heard.iter().filter(|it| it.3 == *wanted).count()
+    cluster
+        .observed
+        .replies
+        .iter()
+        .filter(|it| it.reply == *wanted)
+        .count()
 }
 
 pub(super) fn burst(cluster: &mut Cluster, count: usize, bytes: usize) {
@@ -76,7 +81,7 @@ fn a_stop_sends_the_accepted_events() {
 #[test]
 fn a_leave_ends_when_the_accepted_events_are_sent() {
     let mut cluster = settled(2);
-    cluster.closed.extend([0, 1]);
+    cluster.drop_connections_to([0, 1]);
     burst(&mut cluster, 100, 4_000);
     cluster.command(0, Command::Leave);
     cluster.run(8 * SECOND);
@@ -84,8 +89,8 @@ fn a_leave_ends_when_the_accepted_events_are_sent() {
     burst(&mut cluster, limits::EVENTS_DURING_LEAVE_MAX, 10);
     let late = cluster.command(0, send_event("late", b""));
     let refused = Reply::Failed(CommandError::LeaveInProgress);
-    assert_eq!(cluster.replies[&(0, late)], refused);
-    cluster.closed.clear();
+    assert_eq!(cluster.observed.last_replies[&(0, late)], refused);
+    cluster.restore_connections();
     cluster.run(5 * SECOND);
     assert_eq!(count_replies(&cluster, &Reply::Left), 1);
     assert_eq!(
@@ -97,7 +102,7 @@ fn a_leave_ends_when_the_accepted_events_are_sent() {
 #[test]
 fn a_leave_does_not_wait_for_ever() {
     let mut cluster = settled(2);
-    cluster.closed.extend([0, 1]);
+    cluster.drop_connections_to([0, 1]);
     burst(&mut cluster, 100, 4_000);
     cluster.command(0, Command::Leave);
     cluster.run(40 * SECOND);
@@ -170,8 +175,8 @@ fn polls_for_slow_handlers_use_no_budget() {
         cluster.command(0, ask(question("load")));
     }
     cluster.run(3 * SECOND);
-    let is_drop = |(_, log): &&(usize, Log)| matches!(log, Log::Dropped(..));
-    assert_eq!(cluster.lines.iter().find(is_drop), None);
+    let is_drop = |it: &&LogRecord| matches!(it.log, Log::Dropped(..));
+    assert_eq!(cluster.observed.logs.iter().find(is_drop), None);
 }
 
 /// Sends more events than members remember, as fast as they are accepted. Returns the time that takes.
@@ -190,7 +195,7 @@ fn flood(cluster: &mut Cluster) -> Duration {
 fn a_sender_waits_while_the_network_drops_its_events() {
     let mut cluster = settled(3);
     // Only probes and other small datagrams pass.
-    cluster.mtu = 500;
+    cluster.drop_datagrams_above(500);
     flood(&mut cluster);
     cluster.run(10 * SECOND);
     assert_eq!([1, 2].map(|it| handled(&cluster, it).len()), [6_000; 2]);
@@ -206,8 +211,8 @@ fn a_sender_does_not_wait_for_one_member() {
 #[test]
 fn a_sender_gives_up_on_members_that_cannot_fetch() {
     let mut cluster = settled(2);
-    cluster.mtu = 500;
-    cluster.closed.extend([0, 1]);
+    cluster.drop_datagrams_above(500);
+    cluster.drop_connections_to([0, 1]);
     assert!(flood(&mut cluster) < 240 * SECOND);
 }
 
@@ -221,7 +226,7 @@ fn gossip_does_not_overtake_a_burst_of_queries() {
     };
     (0..900).for_each(|_| _ = cluster.command(0, ask(unacked())));
     cluster.run(850 * MILLISECOND);
-    assert_eq!(cluster.queries.len(), 900 * 30);
+    assert_eq!(cluster.observed.queries.len(), 900 * 30);
 }
 
 #[test]
@@ -255,21 +260,21 @@ fn a_sender_that_has_just_joined_reaches_all_members_directly() {
     assert!((1..20).all(|number| handled(&cluster, number).len() == 1_000));
 }
 
-fn delivery_notes(cluster: &Cluster) -> Vec<(usize, Note)> {
-    let notes = cluster.notes.iter().cloned();
-    Vec::from_iter(notes.filter(|(_, note)| !matches!(note, Note::Contact(_) | Note::Repairing(_))))
+fn delivery_notes(cluster: &Cluster) -> Vec<NoteRecord> {
+    let notes = cluster.observed.notes.iter().cloned();
+    Vec::from_iter(notes.filter(|it| !matches!(it.note, Note::Contact(_) | Note::Repairing(_))))
 }
 
 #[test]
 fn a_leave_waits_until_members_have_fetched_what_the_network_dropped() {
     let mut cluster = settled(3);
-    cluster.mtu = 500;
-    cluster.closed.insert(0);
+    cluster.drop_datagrams_above(500);
+    cluster.drop_connections_to([0]);
     burst(&mut cluster, 100, 1_000);
     cluster.command(0, Command::Leave);
     cluster.run(8 * SECOND);
     assert_eq!(count_replies(&cluster, &Reply::Left), 0);
-    cluster.closed.clear();
+    cluster.restore_connections();
     cluster.run(6 * SECOND);
     assert_eq!(count_replies(&cluster, &Reply::Left), 1);
     assert_eq!([1, 2].map(|it| handled(&cluster, it).len()), [100; 2]);
@@ -287,20 +292,21 @@ fn a_leave_warns_if_no_member_confirms_the_last_events() {
         cluster.run(8 * SECOND);
         assert_eq!(count_replies(&cluster, &Reply::Left), 1);
         let notes = delivery_notes(&cluster);
-        assert_eq!(notes, [(0, Note::Unconfirmed)], "{outage}");
+        let note = Note::Unconfirmed;
+        assert_eq!(notes, [NoteRecord { node: 0, note }], "{outage}");
     }
 }
 
 #[test]
 fn events_of_another_sender_do_not_confirm_ours() {
     let mut cluster = settled(2);
-    cluster.mtu = 500;
-    cluster.closed.extend([0, 1]);
+    cluster.drop_datagrams_above(500);
+    cluster.drop_connections_to([0, 1]);
     burst(&mut cluster, 1, 1_000);
     cluster.command(1, send_event("same-time", b""));
     cluster.command(0, Command::Leave);
     cluster.run(5 * SECOND);
-    cluster.closed.clear();
+    cluster.restore_connections();
     cluster.run(5 * SECOND);
     assert_eq!(handled(&cluster, 1), [1, 1]);
 }
@@ -308,7 +314,7 @@ fn events_of_another_sender_do_not_confirm_ours() {
 #[test]
 fn a_leave_does_not_wait_for_one_member_without_tcp() {
     let mut cluster = settled(3);
-    cluster.closed.insert(2);
+    cluster.drop_connections_to([2]);
     burst(&mut cluster, 20, 4_000);
     cluster.command(0, Command::Leave);
     cluster.run(3 * SECOND);
@@ -318,13 +324,13 @@ fn a_leave_does_not_wait_for_one_member_without_tcp() {
 #[test]
 fn a_sender_warns_if_other_events_displace_its_unconfirmed_ones() {
     let mut cluster = settled(2);
-    cluster.mtu = 500;
-    cluster.closed.extend([0, 1]);
+    cluster.drop_datagrams_above(500);
+    cluster.drop_connections_to([0, 1]);
     burst(&mut cluster, 1_000, 1_000);
     cluster.run(SECOND);
     let warns = |cluster: &Cluster| {
-        let mut lines = cluster.lines.iter();
-        lines.any(|it| it.1.to_string().contains("unconfirmed user events"))
+        let mut lines = cluster.observed.logs.iter();
+        lines.any(|it| it.log.to_string().contains("unconfirmed user events"))
     };
     assert!(!warns(&cluster));
     for ltime in 1..4_000 {

@@ -144,11 +144,11 @@ fn members_that_leave_together_do_not_wait_for_each_other() {
         cluster.run(seed * 50 * MILLISECOND);
         let ids = [0, 1, 2].map(|number| (number, cluster.command(number, Command::Leave)));
         cluster.run(3 * SECOND);
-        let has_left = |id| matches!(cluster.replies.get(id), Some(Reply::Left));
+        let has_left = |id| matches!(cluster.observed.last_replies.get(id), Some(Reply::Left));
         assert!(
             ids.iter().all(has_left),
             "seed {seed}: {:?}",
-            cluster.replies
+            cluster.observed.last_replies
         );
     }
 }
@@ -166,7 +166,10 @@ fn a_force_leave_makes_a_failed_member_left_everywhere() {
         },
     );
     cluster.run(5 * SECOND);
-    assert_eq!(cluster.replies.get(&(0, id)), Some(&Reply::ForceLeft));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(0, id)),
+        Some(&Reply::ForceLeft)
+    );
     cluster.assert_status(0..3, 3, Some(Status::Left));
 }
 
@@ -177,7 +180,7 @@ fn a_force_leave_of_a_live_or_unknown_member_is_no_error() {
         .map(|node| cluster.command(0, Command::ForceLeave { node, prune: false }));
     cluster.run(10 * SECOND);
     assert_eq!(
-        ids.map(|id| cluster.replies.get(&(0, id))),
+        ids.map(|id| cluster.observed.last_replies.get(&(0, id))),
         [Some(&Reply::ForceLeft); 2]
     );
     assert_eq!(cluster.status(0, 2), Some(Status::Alive), "it refutes");
@@ -310,11 +313,7 @@ fn a_failed_member_is_contacted_in_every_reconnect_interval() {
     );
     single.wait(95 * SECOND);
     assert_eq!(
-        single
-            .dials()
-            .iter()
-            .filter(|(_, to)| *to == addr(1))
-            .count(),
+        single.dials().iter().filter(|it| it.to == addr(1)).count(),
         3
     );
 }
@@ -323,7 +322,7 @@ fn a_failed_member_is_contacted_in_every_reconnect_interval() {
 /// destination.
 fn refuse(single: &mut SingleNode) -> SocketAddr {
     let dials = single.dials();
-    let [(id, to)] = dials[..] else {
+    let [Dial { id, to }] = dials[..] else {
         panic!("{dials:?}")
     };
     single.refuse(id);
@@ -383,14 +382,15 @@ fn a_target_that_is_not_reached_is_logged_though_another_is() {
     );
     cluster.run(20 * SECOND);
     assert!(
-        matches!(cluster.replies.get(&(0, id)), Some(Reply::Joined { contacted: 1, errors }) if errors.len() == 2)
+        matches!(cluster.observed.last_replies.get(&(0, id)), Some(Reply::Joined { contacted: 1, errors }) if errors.len() == 2)
     );
     let lines = cluster
-        .lines
+        .observed
+        .logs
         .iter()
-        .filter(|(_, log)| matches!(log, Log::JoinTargetFailed(_)));
+        .filter(|it| matches!(it.log, Log::JoinTargetFailed(_)));
     let lines: Vec<_> = lines
-        .map(|(number, log)| format!("{number} [{}] {log}", log.level()))
+        .map(|LogRecord { node, log }| format!("{node} [{}] {log}", log.level()))
         .collect();
     let wanted = [
         "0 [WARN] memberlist: Failed to resolve 10.0.0.1:x: strconv.ParseUint: parsing \"x\": invalid syntax",
@@ -402,14 +402,14 @@ fn a_target_that_is_not_reached_is_logged_though_another_is() {
 #[test]
 fn a_join_that_reaches_only_the_node_itself_is_logged_as_such() {
     let mut cluster = Cluster::new(2, |_| ());
-    let is_told = |cluster: &Cluster| cluster.lines.contains(&(0, Log::JoinedItself));
+    let is_told = |cluster: &Cluster| cluster.observed.has_log(0, &Log::JoinedItself);
     cluster.command(0, join_through("10.0.0.0"));
     cluster.run(SECOND);
     assert!(is_told(&cluster));
-    cluster.lines.clear();
+    cluster.observed.logs.clear();
     cluster.command(0, join_through("10.0.0.1"));
     cluster.run(SECOND);
-    assert!(cluster.lines.contains(&(0, Log::Joined(1))) && !is_told(&cluster));
+    assert!(cluster.observed.has_log(0, &Log::Joined(1)) && !is_told(&cluster));
 }
 
 #[test]
@@ -470,7 +470,7 @@ fn the_last_retry_does_not_abort_a_leave() {
     });
     single.refuse(StreamId(2));
     single.wait(2 * SECOND);
-    let (last_attempt, _) = single.dials()[0];
+    let last_attempt = single.dials()[0].id;
     single.hear(1, &[Message::Alive(alive(1, 1))]);
     single.command(Command::Leave);
     single.refuse(last_attempt);
@@ -516,13 +516,19 @@ fn u15_a_node_that_has_left_can_come_back_in_the_same_process_with_the_tags_set_
             delete: [].into(),
         },
     );
-    assert_eq!(cluster.replies.get(&(2, id)), Some(&Reply::TagsSet));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(2, id)),
+        Some(&Reply::TagsSet)
+    );
     cluster.run(30 * SECOND);
     cluster.assert_status(0..3, 2, Some(Status::Left));
     let id = cluster.command(2, Command::Rejoin);
     cluster.join(2, 0);
     cluster.run(5 * SECOND);
-    assert_eq!(cluster.replies.get(&(2, id)), Some(&Reply::Rejoined));
+    assert_eq!(
+        cluster.observed.last_replies.get(&(2, id)),
+        Some(&Reply::Rejoined)
+    );
     cluster.assert_status(0..3, 2, Some(Status::Alive));
     let seen = cluster
         .node(0)

@@ -12,7 +12,10 @@ fn a_join_that_ends_during_a_leave_announces_nobody() {
         let mut cluster = Cluster::joined(4, |_| ());
         cluster.join(3, 0);
         cluster.run(Duration::from_micros(step * 250));
-        let (begin, left_at) = (cluster.tape.len(), cluster.node(3).stats().member_time);
+        let (begin, left_at) = (
+            cluster.observed.tape.len(),
+            cluster.node(3).stats().member_time,
+        );
         cluster.command(3, Command::Leave);
         cluster.run(20 * SECOND);
         let joins = |message: &Message| match message {
@@ -21,10 +24,10 @@ fn a_join_that_ends_during_a_leave_announces_nobody() {
             }
             _ => false,
         };
-        let is_back = cluster.tape[begin..]
+        let is_back = cluster.observed.tape[begin..]
             .iter()
-            .any(|(from, _, said)| match said {
-                Said::Datagram(bytes) => *from == 3 && unpack(bytes).iter().any(joins),
+            .any(|it| match &it.said {
+                Said::Datagram(bytes) => it.from == 3 && unpack(bytes).iter().any(joins),
                 Said::Stream(_) => false,
             });
         assert!(!is_back, "the leave began {} us after the join", step * 250);
@@ -84,7 +87,7 @@ fn a_query_reaches_everybody_with_the_profile_local() {
         let mut cluster = Cluster::joined(size, local);
         for _ in repetitions(10, 0..50) {
             cluster.run(3 * SECOND);
-            let before = cluster.queries.len();
+            let before = cluster.observed.queries.len();
             cluster.command(
                 0,
                 ask(Question {
@@ -93,7 +96,7 @@ fn a_query_reaches_everybody_with_the_profile_local() {
                 }),
             );
             cluster.run(3 * SECOND);
-            missed += size - (cluster.queries.len() - before);
+            missed += size - (cluster.observed.queries.len() - before);
         }
     }
     assert_eq!(missed, 0);
@@ -111,8 +114,14 @@ fn the_level_trace_shows_pings_and_exchanges() {
             },
         );
         cluster.run(60 * SECOND);
-        let count =
-            |is_it: fn(&Log) -> bool| cluster.lines.iter().filter(|(_, log)| is_it(log)).count();
+        let count = |is_it: fn(&Log) -> bool| {
+            cluster
+                .observed
+                .logs
+                .iter()
+                .filter(|it| is_it(&it.log))
+                .count()
+        };
         let pings = count(|log| matches!(log, Log::PingAnswered(_, time) if *time == MILLISECOND));
         let agreed = count(|log| matches!(log, Log::PushPullAgreed(_)));
         let all = count(|log| log.level() == Level::Trace);

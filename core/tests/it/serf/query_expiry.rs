@@ -90,8 +90,8 @@ fn a_burst_of_queries_expires_while_its_sender_is_cut_off() {
         cluster.command(0, ask(question));
     }
     cluster.run(8 * SECOND);
-    let own = cluster.queries.len();
+    let own = cluster.observed.queries.len();
     cluster.heal();
     cluster.run(10 * SECOND);
-    assert_eq!((own, cluster.queries.len()), (100, 100));
+    assert_eq!((own, cluster.observed.queries.len()), (100, 100));
 }

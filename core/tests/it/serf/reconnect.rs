@@ -24,7 +24,7 @@ fn islands_whose_join_targets_are_alive_on_both_sides_find_together() {
     );
     cluster.heal();
     cluster.run(8 * SECOND);
-    assert!(cluster.all_see_all(), "{:?}", cluster.log);
+    assert!(cluster.all_see_all(), "{:?}", cluster.observed.events);
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn sides_that_have_forgotten_each_other_find_together_without_join_targets() {
     );
     cluster.heal();
     cluster.run(8 * SECOND);
-    assert!(cluster.all_see_all(), "{:?}", cluster.log);
+    assert!(cluster.all_see_all(), "{:?}", cluster.observed.events);
 }
 
 #[test]
@@ -50,7 +50,11 @@ fn halves_find_together_within_seconds_whenever_the_network_heals() {
         cluster.run((60 + 3 * wait) * SECOND);
         cluster.heal();
         cluster.run(6 * SECOND);
-        assert!(cluster.all_see_all(), "after {wait}: {:?}", cluster.log);
+        assert!(
+            cluster.all_see_all(),
+            "after {wait}: {:?}",
+            cluster.observed.events
+        );
     }
 }
 
@@ -79,7 +83,7 @@ fn sides_that_have_forced_each_other_to_leave_find_together() {
     removed_by_each_other(&mut cluster);
     cluster.heal();
     let found = cluster.seconds_until(20, Cluster::all_see_all);
-    assert!(found.is_some(), "{:?}", cluster.log);
+    assert!(found.is_some(), "{:?}", cluster.observed.events);
 }
 
 #[test]
@@ -104,8 +108,8 @@ fn a_member_that_was_forced_to_leave_is_pinged_rarely_until_it_is_no_longer_list
     single.wait(300 * SECOND);
     let (streams, pings) = (11..=40)
         .map(|number| contacts(&single, number))
-        .fold((0, 0), |(streams, pings), (opened, sent)| {
-            (streams + opened, pings + sent)
+        .fold((0, 0), |(streams, pings), it| {
+            (streams + it.streams, pings + it.datagrams)
         });
     // 100 attempts with at most two pings. Each tenth one uses streams.
     assert!(
@@ -118,14 +122,19 @@ fn a_member_that_was_forced_to_leave_is_pinged_rarely_until_it_is_no_longer_list
     single.wait(300 * SECOND);
     assert_eq!(
         (11..=40)
-            .map(|number| contacts(&single, number).1)
+            .map(|number| contacts(&single, number).datagrams)
             .sum::<usize>(),
         0
     );
 }
 
+struct Contacts {
+    streams: usize,
+    datagrams: usize,
+}
+
 /// Returns how many streams the node opened to node `number`, and how many datagrams it sent there.
-fn contacts(single: &SingleNode, number: usize) -> (usize, usize) {
+fn contacts(single: &SingleNode, number: usize) -> Contacts {
     let (mut streams, mut datagrams) = (0, 0);
     for output in &single.out {
         match output {
@@ -137,7 +146,7 @@ fn contacts(single: &SingleNode, number: usize) -> (usize, usize) {
             _ => (),
         }
     }
-    (streams, datagrams)
+    Contacts { streams, datagrams }
 }
 
 #[test]
@@ -166,20 +175,21 @@ fn members_that_left_or_were_pruned_are_not_contacted() {
             cluster.status(0, 1),
             if prune { None } else { Some(Status::Left) }
         );
-        cluster.tape.clear();
-        cluster.lines.clear();
+        cluster.observed.tape.clear();
+        cluster.observed.logs.clear();
         cluster.run(300 * SECOND);
         let contacts = |number: usize| {
-            let logged = |(_, log): &&(usize, Log)| match log {
+            let logged = |it: &&LogRecord| match &it.log {
                 Log::Reconnect(_, to) | Log::ReconnectTarget(to) => *to == addr(number),
                 _ => false,
             };
             let pings = cluster
+                .observed
                 .tape
                 .iter()
-                .filter(|(_, to, _)| *to == number)
+                .filter(|it| it.to == number)
                 .count();
-            pings + cluster.lines.iter().filter(logged).count()
+            pings + cluster.observed.logs.iter().filter(logged).count()
         };
         assert!(contacts(3) > 20, "a failed member is pinged");
         assert_eq!(contacts(1), 0, "pruned: {prune}");
@@ -197,7 +207,10 @@ fn a_forgotten_members_address_is_contacted_once_it_answers_to_the_members_name(
     assert_eq!(single.status(1), None);
     single.out.clear();
     single.wait(60 * SECOND);
-    let (opened, sent) = contacts(&single, 1);
+    let Contacts {
+        streams: opened,
+        datagrams: sent,
+    } = contacts(&single, 1);
     // Every tenth ping uses a stream.
     assert!(
         opened == 2 && (15..=25).contains(&sent),
@@ -213,7 +226,7 @@ fn a_forgotten_members_address_is_contacted_once_it_answers_to_the_members_name(
             _ => None,
         });
     single.ack(1, ping.expect("a ping with the member's name"));
-    assert_eq!(contacts(&single, 1).0, opened + 1);
+    assert_eq!(contacts(&single, 1).streams, opened + 1);
 }
 
 #[test]
@@ -244,8 +257,10 @@ fn a_failed_member_is_not_pinged_more_often_because_thousands_are_forgotten() {
     single.out.clear();
     single.wait(600 * SECOND);
     // 100 members have 200 tries each. Together they ping each address about 200 times.
-    let failed = contacts(&single, 100).1;
-    let former: usize = forgotten.map(|number| contacts(&single, number).1).sum();
+    let failed = contacts(&single, 100).datagrams;
+    let former: usize = forgotten
+        .map(|number| contacts(&single, number).datagrams)
+        .sum();
     assert!(
         failed <= 10 && former >= 50,
         "{failed} pings to the failed member, {former} to forgotten ones"
@@ -296,9 +311,13 @@ fn a_first_node_that_is_replaced_under_another_name_is_found_by_those_who_joined
         let found = cluster.seconds_until(60, |cluster| {
             cluster.status(1, successor) == Some(Status::Alive)
         });
-        assert!(found.is_some(), "n{successor}: {:?}", cluster.log);
-        let is_logged = |(_, log): &(usize, Log)| matches!(log, Log::Successor(live, ..) if *live == name(successor));
-        assert!(cluster.lines.iter().any(is_logged), "n{successor}");
+        assert!(
+            found.is_some(),
+            "n{successor}: {:?}",
+            cluster.observed.events
+        );
+        let is_logged = |it: &LogRecord| matches!(&it.log, Log::Successor(live, ..) if *live == name(successor));
+        assert!(cluster.observed.logs.iter().any(is_logged), "n{successor}");
         cluster.crash(0);
         cluster.run(60 * SECOND);
     }
@@ -324,9 +343,9 @@ fn a_replaced_member_through_which_nobody_joined_is_only_logged() {
     cluster.run(300 * SECOND);
     cluster.assert_status(0..3, 9, None);
     let is_logged =
-        |(_, log): &(usize, Log)| matches!(log, Log::AddressTaken(failed, _) if *failed == name(3));
+        |it: &LogRecord| matches!(&it.log, Log::AddressTaken(failed, _) if *failed == name(3));
     assert!(
-        cluster.lines.iter().any(is_logged),
+        cluster.observed.logs.iter().any(is_logged),
         "another agent has the address"
     );
 }
@@ -397,7 +416,7 @@ fn a_join_target_of_another_cluster_is_logged_once() {
             .filter(|log| matches!(log, Log::OtherCluster(..)))
             .count();
         single.out.clear();
-        for (id, _) in dials.into_iter().filter(|(_, to)| *to == addr(2)) {
+        for Dial { id, .. } in dials.into_iter().filter(|it| it.to == addr(2)) {
             refusals += 1;
             single.stream(id, StreamEvent::Connected);
             single.stream(id, StreamEvent::Closed);
@@ -414,7 +433,7 @@ fn a_dead_join_target_holds_a_retried_join_up_for_four_seconds_only() {
     let mut single = SingleNode::new(with_targets);
     let dials = |single: &SingleNode| {
         (1..4)
-            .map(|number| contacts(single, number).0)
+            .map(|number| contacts(single, number).streams)
             .collect::<Vec<_>>()
     };
     // The first target is the node itself.

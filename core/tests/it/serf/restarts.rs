@@ -40,7 +40,7 @@ fn restart_with(cluster: &mut Cluster, seed: u64, is_orderly: bool, handlers: In
 }
 
 fn inherit(cluster: &mut Cluster, is_orderly: bool, handlers: InheritedHandlers) {
-    let run = InheritedRun::new(started(cluster)[0].1.id, is_orderly, handlers);
+    let run = InheritedRun::new(started(cluster)[0].offer.id, is_orderly, handlers);
     cluster.request(1, Request::RunInherited(Box::new(run)));
 }
 
@@ -67,7 +67,7 @@ fn pausing() -> Cluster {
 
 fn fail(cluster: &mut Cluster, reason: &str) {
     let result = Box::new(RunResult::new(RunStatus::Failed, reason));
-    cluster.request(1, Request::RunEnded(started(cluster)[0].1.id, result));
+    cluster.request(1, Request::RunEnded(started(cluster)[0].offer.id, result));
     cluster.run(SECOND);
 }
 
@@ -145,7 +145,7 @@ fn an_orderly_stop_before_the_start_is_no_restart() {
     start(&mut cluster, &[1], |run| {
         run.wait_for_restart = Some(100 * SECOND)
     });
-    cluster.request(1, Request::RunReady(offered(&cluster)[0].1));
+    cluster.request(1, Request::RunReady(offered(&cluster)[0].id));
     while !updates(&cluster).any(|it| matches!(it, RunUpdate::Started(_))) {
         cluster.run(MILLISECOND / 10);
     }
@@ -234,7 +234,7 @@ fn an_older_agent_that_stops_at_once_is_known_to_have_started() {
 #[test]
 fn a_member_that_is_alive_but_cannot_be_polled_is_unknown() {
     let mut cluster = pausing();
-    cluster.muted.insert((0, 1));
+    cluster.drop_datagrams_one_way(0, [1]);
     cluster.run(102 * SECOND);
     assert_stopped_by(&cluster, "unknown, contact was lost");
 }
@@ -321,15 +321,15 @@ fn a_dropped_run_ends_the_wait() {
     start(&mut cluster, &[1], |run| {
         run.wait_for_restart = Some(600 * SECOND)
     });
-    cluster.request(1, Request::RunReady(offered(&cluster)[0].1));
+    cluster.request(1, Request::RunReady(offered(&cluster)[0].id));
     // Let the poll for the process id through, but no confirmation.
-    cluster.tape.clear();
-    while cluster.tape.iter().all(|&(from, ..)| from != 0) {
+    cluster.observed.tape.clear();
+    while cluster.observed.tape.iter().all(|it| it.from != 0) {
         cluster.run(MILLISECOND / 10);
     }
-    cluster.deaf.insert(1);
+    cluster.drop_datagrams_to([1]);
     cluster.run(7 * SECOND);
-    cluster.deaf.clear();
+    cluster.restore_datagrams();
     cluster.run(3 * SECOND);
     assert_eq!(
         results(&cluster),

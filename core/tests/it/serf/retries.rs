@@ -5,7 +5,7 @@ use crate::*;
 /// Returns a cluster of three in which node 0 has asked, while `deaf` received no datagrams.
 fn asked(deaf: &[usize], change: fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::joined(3, change);
-    cluster.deaf.extend(deaf);
+    cluster.drop_datagrams_to(deaf.iter().copied());
     let timeout = Some(8 * SECOND);
     cluster.command(
         0,
@@ -20,22 +20,22 @@ fn asked(deaf: &[usize], change: fn(&mut Config)) -> Cluster {
 
 /// Lets each node respond to the queries that it has got since the last call. Returns those nodes.
 pub(super) fn respond(cluster: &mut Cluster, payload: &[u8]) -> Vec<usize> {
-    let queries = std::mem::take(&mut cluster.queries);
-    for &(number, query) in &queries {
+    let queries = std::mem::take(&mut cluster.observed.queries);
+    for &QueryRecord { node, query } in &queries {
         let payload = payload.into();
-        cluster.command(number, Command::Respond { query, payload });
+        cluster.command(node, Command::Respond { query, payload });
     }
-    queries.into_iter().map(|(number, _)| number).collect()
+    queries.into_iter().map(|it| it.node).collect()
 }
 
 /// Returns the sorted acks, and the responses with their lengths.
 pub(super) fn results(cluster: &Cluster) -> String {
-    let line = |(.., reply): &(Time, usize, u64, Reply)| match reply {
+    let line = |it: &ReplyRecord| match &it.reply {
         Reply::QueryAck { from } => Some(format!("ack {from}")),
         Reply::QueryResponse { from, payload } => Some(format!("{from}={}", payload.len())),
         _ => None,
     };
-    let mut lines = Vec::from_iter(cluster.heard.iter().filter_map(line));
+    let mut lines = Vec::from_iter(cluster.observed.replies.iter().filter_map(line));
     lines.sort();
     lines.join(", ")
 }
@@ -50,7 +50,7 @@ fn lost_acks_and_responses_are_sent_again() {
     assert_eq!(respond(&mut cluster, b"1").len(), 3);
     cluster.run(SECOND);
     assert_eq!(results(&cluster), "ack n0, n0=1");
-    cluster.deaf.clear();
+    cluster.restore_datagrams();
     cluster.run(SECOND);
     assert_eq!(
         results(&cluster),
@@ -65,7 +65,7 @@ fn a_lost_query_is_repeated() {
     // Gossip has ended by then.
     cluster.run(2 * SECOND);
     assert_eq!(respond(&mut cluster, b"1"), [0, 1]);
-    cluster.deaf.clear();
+    cluster.restore_datagrams();
     cluster.run(SECOND);
     assert_eq!(respond(&mut cluster, b"1"), [2]);
     cluster.run(SECOND);
@@ -92,15 +92,16 @@ fn a_restarted_agent_does_not_run_a_query_again() {
 fn polls_end_when_no_response_will_come() {
     let packets = |declines: bool| {
         let mut cluster = asked(&[], |_| ());
-        for (number, key) in cluster.queries.clone().into_iter().filter(|_| declines) {
-            let node = cluster.nodes[number].as_mut().expect("it runs");
+        let queries = cluster.observed.queries.clone();
+        for record in queries.into_iter().filter(|_| declines) {
+            let node = cluster.nodes[record.node].as_mut().expect("it runs");
             assert_eq!(
-                node.request(cluster.now, RequestId(9), Request::Decline(key)),
+                node.request(cluster.now, RequestId(9), Request::Decline(record.query)),
                 []
             );
         }
         cluster.run(8 * SECOND);
-        cluster.packets
+        cluster.observed.packets
     };
     assert!(packets(true) + 30 < packets(false));
 }
@@ -116,8 +117,11 @@ fn a_large_response_is_fetched() {
 
 #[test]
 fn relays_rescue_a_large_response() {
-    let one_way: fn(&mut Cluster) = |cluster| cluster.muted.extend([(1, 0)]);
-    let both_ways: fn(&mut Cluster) = |cluster| cluster.muted.extend([(1, 0), (0, 1)]);
+    let one_way: fn(&mut Cluster) = |cluster| cluster.drop_datagrams_one_way(1, [0]);
+    let both_ways: fn(&mut Cluster) = |cluster| {
+        cluster.drop_datagrams_one_way(1, [0]);
+        cluster.drop_datagrams_one_way(0, [1]);
+    };
     let without_tcp: fn(&mut Cluster) = |cluster| cluster.cut(&[0], &[1]);
     let rows = [
         (one_way, 65_507, 2_700),
@@ -136,7 +140,7 @@ fn relays_rescue_a_large_response() {
             });
             cluster.run(10 * SECOND);
             fault(&mut cluster);
-            cluster.mtu = mtu;
+            cluster.drop_datagrams_above(mtu);
             let question = Question {
                 ack: false,
                 relay_factor,
@@ -156,16 +160,17 @@ fn relays_rescue_a_large_response() {
 #[test]
 fn large_responses_wait_for_a_slow_reader() {
     let mut cluster = asked(&[], large);
-    let (_, _, id, _) = *cluster.heard.last().expect("the query has started");
+    let started = cluster.observed.replies.last();
+    let id = started.expect("the query has started").id;
     let request = |cluster: &mut Cluster, request| {
         cluster.request(0, request);
         cluster.run(SECOND);
     };
-    request(&mut cluster, Request::PauseResponses(RequestId(id)));
+    request(&mut cluster, Request::PauseResponses(id));
     respond(&mut cluster, &[7; 5_000]);
     cluster.run(2 * SECOND);
     assert_eq!(results(&cluster), "ack n0, ack n1, ack n2, n0=5000");
-    request(&mut cluster, Request::ResumeResponses(RequestId(id)));
+    request(&mut cluster, Request::ResumeResponses(id));
     assert!(results(&cluster).ends_with("n1=5000, n2=5000"));
 }
 
@@ -173,23 +178,23 @@ fn large_responses_wait_for_a_slow_reader() {
 fn replayed_polls_get_few_small_answers() {
     let mut cluster = asked(&[0], large);
     respond(&mut cluster, &vec![7; 1 << 20]);
-    cluster.tape.clear();
+    cluster.observed.tape.clear();
     cluster.run(150 * MILLISECOND);
     let is_poll = |message: &Message| matches!(message, Message::Serf(SerfMessage::Query(query)) if query.no_broadcast);
-    let poll = cluster.tape.iter().find_map(|(_, to, said)| match said {
-        Said::Datagram(bytes) if *to == 1 && unpack(bytes).iter().any(is_poll) => {
+    let poll = cluster.observed.tape.iter().find_map(|it| match &it.said {
+        Said::Datagram(bytes) if it.to == 1 && unpack(bytes).iter().any(is_poll) => {
             Some(bytes.clone())
         }
         _ => None,
     });
     let poll = poll.expect("the asker polls");
-    cluster.astray.clear();
+    cluster.observed.lost.clear();
     for _ in 0..2_000 {
         cluster.inject(1, &poll);
     }
     // The asker is deaf, so the answers are counted as lost. None goes to the attacker's address.
-    let (packets, bytes) = cluster.astray[&addr(0)];
-    assert_eq!(cluster.astray.len(), 1);
+    let Traffic { packets, bytes } = cluster.observed.lost[&addr(0)];
+    assert_eq!(cluster.observed.lost.len(), 1);
     assert!(
         packets <= 2 * limits::CONTROLS_PER_SECOND_MAX as usize,
         "{packets}"
@@ -207,24 +212,25 @@ fn the_oldest_cached_responses_make_room() {
         cluster.request(0, Request::PauseResponses(id));
     }
     cluster.run(10 * MILLISECOND);
-    cluster.queries.retain(|(number, _)| *number == 1);
+    cluster.observed.queries.retain(|it| it.node == 1);
     respond(&mut cluster, &vec![7; limits::RESPONSE_BYTES_MAX]);
     for &id in &ids {
         cluster.request(0, Request::ResumeResponses(id));
     }
     cluster.run(SECOND);
     let responses = cluster
-        .heard
+        .observed
+        .replies
         .iter()
-        .filter(|it| matches!(it.3, Reply::QueryResponse { .. }));
-    let answered = BTreeSet::from_iter(responses.map(|it| RequestId(it.2)));
+        .filter(|it| matches!(it.reply, Reply::QueryResponse { .. }));
+    let answered = BTreeSet::from_iter(responses.map(|it| it.id));
     assert_eq!(Vec::from_iter(answered), ids[1..]);
 }
 
 #[test]
 fn a_replayed_fetch_gets_a_response_only_a_few_times() {
     let mut cluster = asked(&[], large);
-    cluster.tape.clear();
+    cluster.observed.tape.clear();
     respond(&mut cluster, &[7; 5_000]);
     cluster.run(10 * MILLISECOND);
     assert_eq!(

@@ -51,7 +51,7 @@ fn a_handler_gets_the_whole_timeout_after_a_wait() {
     start(&mut cluster, &[1], |run| run.payload = [0; 2_000].into());
     cluster.run(55 * SECOND);
     ready(&mut cluster);
-    assert!(started(&cluster)[0].1.until > cluster.now + 59 * SECOND);
+    assert!(started(&cluster)[0].offer.until > cluster.now + 59 * SECOND);
     cluster.run(59 * SECOND);
     end(&mut cluster, 1, RunStatus::Ok, 0);
     assert_eq!(results(&cluster), "n1 ok; done");
@@ -60,7 +60,7 @@ fn a_handler_gets_the_whole_timeout_after_a_wait() {
 #[test]
 fn a_late_member_does_not_start_after_the_error_limit() {
     let mut cluster = cluster(3);
-    cluster.deaf.insert(2);
+    cluster.drop_datagrams_to([2]);
     start(&mut cluster, &[1, 2], |run| {
         run.batch = Some(Amount::Count(2))
     });
@@ -173,7 +173,7 @@ fn a_leaving_member_starts_nothing() {
         let mut cluster = cluster(2);
         if is_confirmed {
             start(&mut cluster, &[1], |_| ());
-            cluster.request(1, Request::RunReady(offered(&cluster)[0].1));
+            cluster.request(1, Request::RunReady(offered(&cluster)[0].id));
         }
         cluster.command(1, Command::Leave);
         if !is_confirmed {

@@ -28,23 +28,44 @@ pub(crate) fn start(
     id
 }
 
-pub(crate) fn offered(cluster: &Cluster) -> Vec<(usize, RunId)> {
+/// A run that waits in the queue of a member.
+pub(crate) struct Offered {
+    pub(crate) member: usize,
+    pub(crate) id: RunId,
+}
+
+/// A run that a member may execute.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Started {
+    pub(crate) member: usize,
+    pub(crate) offer: RunOffer,
+}
+
+pub(crate) fn offered(cluster: &Cluster) -> Vec<Offered> {
     let offers = cluster
+        .observed
         .notes
         .iter()
-        .filter_map(|(number, note)| match note {
-            Note::RunOffered(offer) => Some((*number, offer.id)),
+        .filter_map(|it| match &it.note {
+            Note::RunOffered(offer) => Some(Offered {
+                member: it.node,
+                id: offer.id,
+            }),
             _ => None,
         });
     offers.collect()
 }
 
-pub(crate) fn started(cluster: &Cluster) -> Vec<(usize, RunOffer)> {
+pub(crate) fn started(cluster: &Cluster) -> Vec<Started> {
     let starts = cluster
+        .observed
         .notes
         .iter()
-        .filter_map(|(number, note)| match note {
-            Note::RunConfirmed(offer) => Some((*number, (**offer).clone())),
+        .filter_map(|it| match &it.note {
+            Note::RunConfirmed(offer) => Some(Started {
+                member: it.node,
+                offer: (**offer).clone(),
+            }),
             _ => None,
         });
     starts.collect()
@@ -52,9 +73,9 @@ pub(crate) fn started(cluster: &Cluster) -> Vec<(usize, RunOffer)> {
 
 /// Lets all offers so far reach the heads of their queues.
 pub(crate) fn ready(cluster: &mut Cluster) {
-    for (number, id) in offered(cluster) {
-        if cluster.nodes[number].is_some() {
-            cluster.request(number, Request::RunReady(id));
+    for Offered { member, id } in offered(cluster) {
+        if cluster.nodes[member].is_some() {
+            cluster.request(member, Request::RunReady(id));
         }
     }
     cluster.run(10 * MILLISECOND);
@@ -62,7 +83,8 @@ pub(crate) fn ready(cluster: &mut Cluster) {
 
 /// Ends the handlers of a member.
 pub(crate) fn end(cluster: &mut Cluster, member: usize, status: RunStatus, output: usize) {
-    for (_, offer) in started(cluster).into_iter().filter(|it| it.0 == member) {
+    let starts = started(cluster).into_iter();
+    for Started { offer, .. } in starts.filter(|it| it.member == member) {
         let mut result = RunResult::new(status, "");
         result.stdout = vec![7; output];
         cluster.request(member, Request::RunEnded(offer.id, Box::new(result)));
@@ -71,10 +93,14 @@ pub(crate) fn end(cluster: &mut Cluster, member: usize, status: RunStatus, outpu
 }
 
 pub(crate) fn updates(cluster: &Cluster) -> impl Iterator<Item = &RunUpdate> {
-    cluster.notes.iter().filter_map(|(_, note)| match note {
-        Note::Run(_, update) => Some(&**update),
-        _ => None,
-    })
+    cluster
+        .observed
+        .notes
+        .iter()
+        .filter_map(|it| match &it.note {
+            Note::Run(_, update) => Some(&**update),
+            _ => None,
+        })
 }
 
 /// Returns the results so far, with the lengths of their outputs.
@@ -102,8 +128,8 @@ pub(crate) fn results(cluster: &Cluster) -> String {
 }
 
 /// Delivers all recorded datagrams again.
-fn replay(cluster: &mut Cluster, tape: &[(usize, usize, Said)]) {
-    for (_, to, said) in tape {
+fn replay(cluster: &mut Cluster, tape: &[Transmission]) {
+    for Transmission { to, said, .. } in tape {
         if let Said::Datagram(bytes) = said {
             cluster.inject(*to, bytes);
             ready(cluster);
@@ -127,10 +153,10 @@ fn a_member_starts_only_at_the_head_of_its_queue() {
 #[test]
 fn replayed_packets_start_nothing_even_after_a_restart() {
     let mut cluster = cluster(2);
-    cluster.tape.clear();
+    cluster.observed.tape.clear();
     start(&mut cluster, &[1], |_| ());
     ready(&mut cluster);
-    let tape = std::mem::take(&mut cluster.tape);
+    let tape = std::mem::take(&mut cluster.observed.tape);
     replay(&mut cluster, &tape);
     cluster.start(1, 2);
     cluster.join(1, 0);
@@ -150,7 +176,7 @@ fn replayed_packets_start_nothing_even_after_a_restart() {
 fn a_copy_from_a_checkpoint_does_not_start_a_run() {
     let mut cluster = cluster(2);
     start(&mut cluster, &[1], |_| ());
-    let (_, id) = offered(&cluster)[0];
+    let id = offered(&cluster)[0].id;
     cluster.request(1, Request::RunReady(id));
     let copy = Node::restore(&cluster.node(1).checkpoint(), &[1; 32]);
     cluster.run(10 * MILLISECOND);
@@ -163,20 +189,21 @@ fn a_copy_from_a_checkpoint_does_not_start_a_run() {
 fn unreachable_is_final_after_five_seconds_of_silence() {
     let mut cluster = cluster(2);
     start(&mut cluster, &[1], |_| ());
-    cluster.deaf.insert(0);
+    cluster.drop_datagrams_to([0]);
     ready(&mut cluster);
     cluster.run(4_900 * MILLISECOND);
     assert_eq!(results(&cluster), "");
     cluster.run(200 * MILLISECOND);
     assert_eq!(results(&cluster), "n1 unreachable, no answer; done");
-    cluster.deaf.clear();
+    cluster.restore_datagrams();
     cluster.run(10 * SECOND);
     assert_eq!(started(&cluster), []);
     assert!(
         cluster
+            .observed
             .notes
             .iter()
-            .any(|it| matches!(it, (1, Note::RunWithdrawn(_))))
+            .any(|it| it.node == 1 && matches!(it.note, Note::RunWithdrawn(_)))
     );
 }
 
@@ -236,7 +263,7 @@ fn the_error_limit_withdraws_queued_runs() {
     start(&mut cluster, &[1, 2], |run| {
         run.batch = Some(Amount::Count(2))
     });
-    let (_, id) = offered(&cluster)[0];
+    let id = offered(&cluster)[0].id;
     cluster.request(1, Request::RunReady(id));
     cluster.run(SECOND);
     end(&mut cluster, 1, RunStatus::Failed, 0);
@@ -256,9 +283,10 @@ fn an_abandoned_run_starts_nobody() {
     ready(&mut cluster);
     assert_eq!(started(&cluster), []);
     let withdrawn = cluster
+        .observed
         .notes
         .iter()
-        .filter(|it| matches!(it.1, Note::RunWithdrawn(_)));
+        .filter(|it| matches!(it.note, Note::RunWithdrawn(_)));
     assert_eq!(withdrawn.count(), 2, "their queues go on at once");
 }
 
@@ -273,7 +301,7 @@ fn large_payloads_and_outputs_use_streams_and_wait_for_a_slow_reader() {
     assert!(
         started(&cluster)
             .iter()
-            .map(|it| &*it.1.payload)
+            .map(|it| &*it.offer.payload)
             .eq([&payload[..]; 2])
     );
     cluster.request(0, Request::PauseResponses(id));
@@ -306,7 +334,7 @@ fn the_next_member_does_not_wait_for_the_output_of_the_last() {
     ready(&mut cluster);
     let mut result = RunResult::new(RunStatus::Ok, "");
     result.stdout = vec![7; 9_000];
-    let id = started(&cluster)[0].1.id;
+    let id = started(&cluster)[0].offer.id;
     cluster.request(1, Request::RunEnded(id, Box::new(result)));
     while results(&cluster).is_empty() {
         cluster.run(MILLISECOND / 10);
@@ -323,7 +351,7 @@ fn a_replayed_fetch_gets_the_output_only_a_few_times() {
     start(&mut cluster, &[1], |_| ());
     ready(&mut cluster);
     // The member never hears that its result has arrived.
-    cluster.deaf.insert(1);
+    cluster.drop_datagrams_to([1]);
     end(&mut cluster, 1, RunStatus::Ok, 5_000);
     assert_eq!(
         cluster.replay_stream(1, 20).len() + 1,
@@ -373,7 +401,7 @@ fn askers_and_members_limit_their_runs() {
         results(&cluster),
         "n1 unreachable, it has too many other runs; done"
     );
-    cluster.notes.clear();
+    cluster.observed.notes.clear();
     (0..=limits::RUNS_ASKED_MAX).for_each(|_| _ = start(&mut cluster, &[0], |_| ()));
     assert_eq!(results(&cluster), RunError::Busy.to_string());
 }
@@ -382,13 +410,13 @@ fn askers_and_members_limit_their_runs() {
 fn a_program_without_handlers_sees_a_query() {
     let mut cluster = Cluster::joined(3, |_| ());
     start(&mut cluster, &[1, 2], |_| ());
-    let (number, query) = cluster.queries[0];
+    let QueryRecord { node, query } = cluster.observed.queries[0];
     let payload = b"hello"[..].into();
-    cluster.command(number, Command::Respond { query, payload });
+    cluster.command(node, Command::Respond { query, payload });
     cluster.run(61 * SECOND);
     let wanted = "n1 ok 5; n2 unknown, the program that embeds the agent did not answer; done";
     assert_eq!(
-        (results(&cluster), cluster.queries.len()),
+        (results(&cluster), cluster.observed.queries.len()),
         (wanted.into(), 2)
     );
 }

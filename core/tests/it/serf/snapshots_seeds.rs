@@ -100,9 +100,9 @@ fn peers_are_contacted_one_by_one_until_one_answers_then_again_with_growing_gaps
         let mut round = Vec::new();
         // The member that had failed is only pinged.
         let dials = |single: &mut SingleNode| {
-            Vec::from_iter(single.dials().into_iter().filter(|it| it.1 != addr(3)))
+            Vec::from_iter(single.dials().into_iter().filter(|it| it.to != addr(3)))
         };
-        while let [(id, to)] = dials(&mut single).as_slice() {
+        while let [Dial { id, to }] = dials(&mut single).as_slice() {
             round.push(*to);
             single.refuse(*id);
         }
@@ -385,7 +385,7 @@ fn seeds_are_tried_for_life_while_none_of_them_is_alive() {
     );
     cluster.heal();
     cluster.run(30 * SECOND);
-    assert!(cluster.all_see_all(), "{:?}", cluster.log);
+    assert!(cluster.all_see_all(), "{:?}", cluster.observed.events);
     assert_eq!(
         cluster.count_events("shutdown"),
         0,
@@ -415,7 +415,7 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
     single.wait(SECOND / 2);
     for number in [5, 6] {
         let dials = single.exchanges();
-        let [(id, to)] = dials[..] else {
+        let [Dial { id, to }] = dials[..] else {
             panic!("{dials:?}")
         };
         assert_eq!(to, addr(number));
@@ -428,7 +428,7 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
         single
             .exchanges()
             .iter()
-            .map(|(_, to)| *to)
+            .map(|it| it.to)
             .collect::<Vec<_>>(),
         [addr(5)]
     );
@@ -437,7 +437,7 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
 /// Runs a push/pull over a connection from the node to itself. Returns `false` if the node has not
 /// opened one.
 fn talks_to_itself(single: &mut SingleNode) -> bool {
-    let [(dialled, to)] = single.dials()[..] else {
+    let [Dial { id: dialled, to }] = single.dials()[..] else {
         return false;
     };
     assert_eq!(to, addr(0));
@@ -512,5 +512,5 @@ fn a_real_peer_among_thousands_of_invented_ones_is_found_within_a_minute() {
     });
     single.out.clear();
     single.ack(1, pinged.expect("a ping to the real peer"));
-    assert!(single.dials().iter().any(|&(_, to)| to == addr(1)));
+    assert!(single.dials().iter().any(|it| it.to == addr(1)));
 }

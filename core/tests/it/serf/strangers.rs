@@ -30,7 +30,7 @@ fn a_restart_does_not_join_a_stranger_at_the_address_of_a_failed_member() {
 #[test]
 fn a_restart_finds_a_failed_member_at_once_even_if_only_tcp_passes() {
     let mut cluster = stopped_in_turn(2);
-    cluster.deaf.extend([0, 1]);
+    cluster.drop_datagrams_to([0, 1]);
     cluster.snapshots.remove(&name(0));
     cluster.start(0, 3);
     cluster.start(1, 3);
@@ -47,7 +47,7 @@ fn agents_that_restart_at_each_others_addresses_reunite() {
     {
         for shift in 1..size {
             let mut cluster = stopped_in_turn(size);
-            cluster.deaf.extend((0..size).filter(|_| is_udp_blocked));
+            cluster.drop_datagrams_to((0..size).filter(|_| is_udp_blocked));
             (0..size).for_each(|number| cluster.start_as((number + shift) % size, number));
             let limit = if is_udp_blocked { 300 } else { 30 };
             let found = cluster.seconds_until(limit, Cluster::all_see_all);
@@ -75,7 +75,7 @@ fn joined_by_name(target: &str, is_retry: bool) -> SingleNode {
     }
     super::join_pings::answer_pings(&mut single, &[1, 2]);
     for order in [[1, 2], [2, 1]] {
-        let (id, _) = single.dials()[0];
+        let id = single.dials()[0].id;
         single.stream(id, StreamEvent::Connected);
         single.receive_state_on(id, view_of(order));
     }
@@ -103,7 +103,7 @@ fn merges(single: &mut SingleNode, dns: Result<&[SocketAddr], &str>) -> bool {
         }
         single.resolve(dns);
         // Streams from before the answers were dropped above, which includes all pings.
-        if single.dials().iter().any(|(_, to)| *to == addr(2)) {
+        if single.dials().iter().any(|it| it.to == addr(2)) {
             return true;
         }
     }

@@ -22,9 +22,9 @@ fn settled(size: usize) -> Cluster {
 #[test]
 fn a_member_with_blocked_tcp_costs_only_its_own_response() {
     let mut cluster = settled(4);
-    cluster.closed.insert(3);
+    cluster.drop_connections_to([3]);
     for _ in 0..30 {
-        cluster.heard.clear();
+        cluster.observed.replies.clear();
         let question = Question {
             ack: false,
             ..question("load")
@@ -40,7 +40,7 @@ fn a_member_with_blocked_tcp_costs_only_its_own_response() {
 #[test]
 fn a_member_with_blocked_tcp_delays_no_large_event_of_others() {
     let mut cluster = settled(4);
-    cluster.closed.insert(3);
+    cluster.drop_connections_to([3]);
     for _ in 0..100 {
         cluster.command(0, send_event("config", &[b'x'; 2_000]));
     }
@@ -56,7 +56,7 @@ fn a_run_does_not_wait_behind_a_large_event() {
     cluster.start(0, 2);
     cluster.join(0, 1);
     cluster.run(100 * SECOND);
-    cluster.closed.extend(2..60);
+    cluster.drop_connections_to(2..60);
     cluster.command(0, send_event("config", &[b'x'; 2_000]));
     runs::start(&mut cluster, &[1], |_| ());
     runs::ready(&mut cluster);
@@ -70,7 +70,7 @@ fn a_run_does_not_wait_behind_a_large_event() {
 fn fetching(timeout: Duration) -> (SingleNode, Query, StreamId) {
     let mut single = SingleNode::with_peers(1, raised);
     let asked = announced(&mut single, timeout, &[1], 5_000);
-    let (stream, _) = single.dials()[0];
+    let stream = single.dials()[0].id;
     single.stream(stream, StreamEvent::Connected);
     (single, asked, stream)
 }
@@ -116,7 +116,7 @@ fn each_try_of_a_fetch_gets_twice_as_long_to_connect() {
     });
     let asked = announced(&mut single, 60 * SECOND, &[1], 5_000);
     for millis in [1_500, 3_000, 6_000, 10_000] {
-        let (stream, _) = single.dials()[0];
+        let stream = single.dials()[0].id;
         single.wait((millis - 1) * MILLISECOND);
         assert!(!single.aborted().contains(&stream.0), "{millis}");
         single.wait(2 * MILLISECOND);
@@ -136,7 +136,7 @@ fn only_a_fetch_that_the_peer_has_closed_falls_back_to_a_push_pull() {
         // A summary of the times 1 to 9, with a digest that differs and without a reply.
         let summary = (name(1), SUMMARY, 1_u64, 9_u64, [7_u8; 8], true);
         hear_control(&mut single, 1, postcard::to_allocvec(&summary));
-        let (stream, _) = single.dials()[0];
+        let stream = single.dials()[0].id;
         end(&mut single, stream);
         single.dials().len()
     };
@@ -262,7 +262,7 @@ fn hashicorps_agents_get_each_large_event_in_one_of_few_push_pulls() {
         if step < 200 {
             single.command(send_event("config", &[b'x'; 4_000]));
         }
-        for (stream, _) in single.dials() {
+        for Dial { id: stream, .. } in single.dials() {
             let StreamMessage::PushPull(state) = request(&mut single, stream) else {
                 panic!("the event would stay in its gossip queue");
             };
@@ -299,7 +299,7 @@ fn a_large_query_is_not_gossiped_but_its_lamport_time_is() {
         filters: [Filter::Nodes([name(1)].into())].into(),
         ..question("load")
     }));
-    let [(stream, _)] = single.dials()[..] else {
+    let [Dial { id: stream, .. }] = single.dials()[..] else {
         panic!("only n1 is asked");
     };
     let StreamMessage::User(bytes) = request(&mut single, stream) else {
@@ -341,7 +341,7 @@ fn a_run_on_hashicorps_agents_takes_one_lamport_time_and_gossips_it() {
     run_on(&mut single, 5);
     for member in 1..=5 {
         ack_offer(&mut single, member);
-        let (stream, _) = single.dials()[0];
+        let stream = single.dials()[0].id;
         let StreamMessage::User(bytes) = request(&mut single, stream) else {
             panic!("a query is a user message");
         };
@@ -361,7 +361,7 @@ fn hashicorps_agent_that_refuses_tcp_has_not_started_the_run() {
     ack_offer(&mut single, 1);
     let mut updates = Vec::new();
     while let Some(deadline) = single.node.next_deadline().filter(|_| updates.is_empty()) {
-        for (stream, _) in single.dials() {
+        for Dial { id: stream, .. } in single.dials() {
             single.refuse(stream);
         }
         single.now = deadline.at;
@@ -377,7 +377,7 @@ fn hashicorps_agent_that_refuses_tcp_has_not_started_the_run() {
 #[test]
 fn most_members_with_blocked_tcp_delay_large_events_only_once() {
     let mut cluster = settled(4);
-    cluster.closed.extend([1, 2]);
+    cluster.drop_connections_to([1, 2]);
     load::burst(&mut cluster, 200, 2_000);
     cluster.run(3 * SECOND);
     assert_eq!(load::handled(&cluster, 3).len(), 200);
@@ -386,7 +386,7 @@ fn most_members_with_blocked_tcp_delay_large_events_only_once() {
 #[test]
 fn many_members_with_blocked_tcp_leave_streams_for_the_others() {
     let mut cluster = settled(40);
-    cluster.closed.extend(10..40);
+    cluster.drop_connections_to(10..40);
     load::burst(&mut cluster, 50, 2_000);
     cluster.run(4 * SECOND);
     assert_eq!(load::handled(&cluster, 1).len(), 50);
@@ -396,14 +396,14 @@ fn many_members_with_blocked_tcp_leave_streams_for_the_others() {
 fn a_drain_lasts_until_hashicorps_agents_have_the_large_events() {
     let mut single = among_hashicorp(1);
     single.command(send_event("config", &[b'x'; 4_000]));
-    let (first, _) = single.dials()[0];
+    let first = single.dials()[0].id;
     request(&mut single, first);
     single.command(send_event("config", &[b'y'; 4_000]));
     assert_eq!(single.dials(), []);
     single.out = single
         .node
         .request(single.now, RequestId(7), Request::DrainEvents);
-    let (second, _) = single.dials()[0];
+    let second = single.dials()[0].id;
     assert!(single.node.is_sending_events());
     request(&mut single, second);
     assert!(!single.node.is_sending_events());

@@ -6,7 +6,7 @@ use crate::*;
 
 /// Takes the diagnoses that the nodes have replied with.
 fn diagnoses(cluster: &mut Cluster) -> Vec<Diagnosis> {
-    let replies = std::mem::take(&mut cluster.replies).into_iter();
+    let replies = std::mem::take(&mut cluster.observed.last_replies).into_iter();
     replies
         .filter_map(|(.., reply)| {
             if let Reply::Why(diagnosis) = reply {
@@ -40,20 +40,18 @@ fn the_tests_of_a_healthy_cluster_find_nothing_and_leave_no_trace() {
         (
             cluster.node(3).members(),
             cluster.node(3).stats(),
-            cluster.log.len(),
+            cluster.observed.events.len(),
         )
     };
     let before = state(&cluster);
-    cluster.lines.clear();
+    cluster.observed.logs.clear();
     let diagnosis = why(&mut cluster, 0, None);
     assert_eq!(
         (diagnosis.asked, diagnosis.answered, causes(&diagnosis)),
         (7, 7, vec![])
     );
-    assert_eq!(
-        diagnosis.matrix[1].1,
-        ["ok", "-", "ok", "ok", "ok", "ok", "ok"]
-    );
+    let (_, row) = &diagnosis.matrix[1];
+    assert_eq!(*row, ["ok", "-", "ok", "ok", "ok", "ok", "ok"]);
     let busy = cluster.node(3).checkpoint_exact().len();
     cluster.run(40 * SECOND);
     assert!(
@@ -63,18 +61,19 @@ fn the_tests_of_a_healthy_cluster_find_nothing_and_leave_no_trace() {
     assert_eq!(state(&cluster), before);
     assert!(
         cluster
-            .lines
+            .observed
+            .logs
             .iter()
-            .all(|(_, log)| log.level() < Level::Info),
+            .all(|it| it.log.level() < Level::Info),
         "{:?}",
-        cluster.lines
+        cluster.observed.logs
     );
 }
 
 #[test]
 fn all_hosts_get_the_same_answer_when_their_commands_overlap() {
     let mut cluster = Cluster::joined(12, |_| ());
-    cluster.deaf.insert(4);
+    cluster.drop_datagrams_to([4]);
     for number in (0..12).chain(0..12) {
         cluster.command(number, Command::Why(None));
         cluster.run(700 * MILLISECOND);
@@ -217,7 +216,7 @@ fn a_join_address_at_which_a_member_has_answered_is_no_sign_of_a_split() {
     };
     let mut single = SingleNode::starting(seed, Saved::default());
     single.wait(12 * SECOND);
-    let (id, _) = single.dials().pop().expect("a second attempt");
+    let id = single.dials().pop().expect("a second attempt").id;
     single.stream(id, StreamEvent::Connected);
     single.receive_state_on(id, view_of([1]));
     single.command(Command::Why(None));
@@ -279,7 +278,7 @@ fn a_host_that_was_cut_off_does_not_blame_the_others() {
 fn a_stateful_firewall_is_found_in_every_run_and_from_every_host() {
     for size in repetitions(2, [2, 7, 30]) {
         let mut cluster = Cluster::joined(size, |_| ());
-        cluster.filtered.insert(1);
+        cluster.drop_datagrams_from_new_ports_to([1]);
         for asker in [0, 1, 0] {
             let diagnosis = why(&mut cluster, asker, None);
             assert_eq!(causes(&diagnosis), [(Cause::UdpBlocked, name(1))]);
@@ -309,7 +308,7 @@ fn a_damaged_packet_or_an_http_request_is_no_wrong_key() {
 fn a_killed_agent_is_no_dead_host_if_refusals_take_as_long_as_on_windows() {
     for size in repetitions(2, [2, 5, 40]) {
         let mut cluster = Cluster::joined(size, |_| ());
-        cluster.refusal_delay = Duration::from_millis(2_100);
+        cluster.delay_refusals(Duration::from_millis(2_100));
         cluster.crash(1);
         cluster.run(20 * SECOND);
         let diagnosis = why(&mut cluster, 0, None);
@@ -324,7 +323,7 @@ fn a_killed_agent_is_no_dead_host_if_refusals_take_as_long_as_on_windows() {
 #[test]
 fn a_path_that_drops_jumbo_frames_is_found() {
     let mut cluster = Cluster::joined(7, |_| ());
-    cluster.narrow.insert(2);
+    cluster.drop_large_writes_of([2]);
     let diagnosis = why(&mut cluster, 0, None);
     assert_eq!(causes(&diagnosis), [(Cause::Mtu, name(2))]);
     let text = &diagnosis.findings[0].text;
@@ -571,7 +570,7 @@ fn an_mtu_of_1280_is_a_fault_only_beside_agents_with_larger_packets() {
         cluster.set_change(newcomer);
         cluster.add(0);
         cluster.run(10 * SECOND);
-        cluster.mtu = mtu;
+        cluster.drop_datagrams_above(mtu);
         let found = causes(&why(&mut cluster, 0, None));
         found.first().map(|(cause, _)| *cause)
     };

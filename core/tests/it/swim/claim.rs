@@ -48,7 +48,12 @@ fn a_member_that_returns_at_another_address_is_seen_by_all_within_three_seconds(
             [Some(addr(5)); 4],
             "{wait} s after its end, a minute later"
         );
-        assert_eq!(cluster.count_events("shutdown"), 0, "{:?}", cluster.log);
+        assert_eq!(
+            cluster.count_events("shutdown"),
+            0,
+            "{:?}",
+            cluster.observed.events
+        );
     }
 }
 
@@ -116,7 +121,7 @@ fn a_living_member_keeps_its_name_and_the_other_one_is_told_to_stop() {
     assert_eq!(seen_at(&cluster), [Some(addr(1)); 4]);
     let counts =
         ["member-failed", "member-leave", "shutdown"].map(|kind| cluster.count_events(kind));
-    assert_eq!(counts, [0, 0, 1], "{:?}", cluster.log);
+    assert_eq!(counts, [0, 0, 1], "{:?}", cluster.observed.events);
     assert!(
         cluster.events(5).contains(&"shutdown NameConflict"),
         "{:?}",
@@ -217,8 +222,18 @@ fn a_recorded_message_from_an_earlier_address_does_not_move_a_name() {
     }
     cluster.heal();
     cluster.run(10 * SECOND);
-    assert_eq!(seen_at(&cluster), [Some(addr(5)); 4], "{:?}", cluster.log);
-    assert_eq!(cluster.events(0)[before..], [""; 0], "{:?}", cluster.log);
+    assert_eq!(
+        seen_at(&cluster),
+        [Some(addr(5)); 4],
+        "{:?}",
+        cluster.observed.events
+    );
+    assert_eq!(
+        cluster.events(0)[before..],
+        [""; 0],
+        "{:?}",
+        cluster.observed.events
+    );
 }
 
 #[test]
@@ -232,7 +247,12 @@ fn a_recorded_message_does_not_bring_a_member_back_that_has_left() {
         cluster.inject(at, &packet(&[Message::Alive(old.clone())]));
     }
     cluster.run(20 * SECOND);
-    assert_eq!(cluster.events(0)[before..], [""; 0], "{:?}", cluster.log);
+    assert_eq!(
+        cluster.events(0)[before..],
+        [""; 0],
+        "{:?}",
+        cluster.observed.events
+    );
 }
 
 #[test]
@@ -302,7 +322,7 @@ fn a_takeover_announces_only_a_leave_that_is_outdated() {
 
 /// Runs the cluster until the leave of the agent on `host` is answered, and ends its process.
 fn finish_leave(cluster: &mut Cluster, host: usize, leave: u64) {
-    while !cluster.replies.contains_key(&(host, leave)) {
+    while !cluster.observed.last_replies.contains_key(&(host, leave)) {
         cluster.run(10 * MILLISECOND);
     }
     cluster.crash(host);
@@ -369,7 +389,7 @@ fn coalescing_reports_the_leave_of_a_replaced_agent_as_a_leave() {
     cluster.crash(2);
     cluster.join(1, 0);
     cluster.run(10 * SECOND);
-    cluster.log.clear();
+    cluster.observed.events.clear();
     cluster.start_as(2, 1);
     cluster.join(2, 0);
     cluster.run(SECOND / 2);
@@ -413,13 +433,18 @@ fn a_replacement_can_leave_while_its_predecessor_is_still_leaving() {
 fn a_lost_vote_does_not_stop_an_agent_whose_rival_has_ended() {
     let mut cluster = cluster();
     // A voter that does not respond makes the vote last until its timeout.
-    cluster.muted.insert((4, 5));
+    cluster.drop_datagrams_one_way(4, [5]);
     cluster.start_as(5, 1);
     cluster.join(5, 0);
     cluster.run(SECOND);
     cluster.crash(1);
     cluster.run(60 * SECOND);
-    assert_eq!(cluster.count_events("shutdown"), 0, "{:?}", cluster.log);
+    assert_eq!(
+        cluster.count_events("shutdown"),
+        0,
+        "{:?}",
+        cluster.observed.events
+    );
     assert_eq!(seen_at(&cluster), [Some(addr(5)); 4]);
 }
 

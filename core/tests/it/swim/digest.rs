@@ -86,7 +86,7 @@ fn begin(single: &mut SingleNode) -> (StreamId, Digest) {
     single.dials();
     let id = (0..200).find_map(|_| {
         single.wait(SECOND);
-        single.dials().first().map(|(id, _)| *id)
+        single.dials().first().map(|it| it.id)
     });
     let id = id.expect("a push/pull begins");
     single.stream(id, StreamEvent::Connected);
@@ -268,10 +268,8 @@ fn a_join_is_told_all_at_once_and_takes_no_digest() {
     single.command(join_through("10.0.0.1"));
     let id = StreamId(2);
     single.stream(id, StreamEvent::Connected);
-    assert!(matches!(
-        &said(&mut single, id).0[..],
-        [StreamMessage::PushPull(_)]
-    ));
+    let (messages, _) = said(&mut single, id);
+    assert!(matches!(&messages[..], [StreamMessage::PushPull(_)]));
     answer(&mut single, id, &StreamMessage::Digest(NOTHING));
     assert_eq!(said(&mut single, id), (vec![], Some(StreamAction::Abort)));
 }
@@ -298,17 +296,21 @@ fn members_that_agree_exchange_digests_and_who_joins_without_the_past_agrees_too
     cluster.run(5 * SECOND);
     cluster.add(0);
     cluster.run(120 * SECOND);
-    let (begun, before) = (exchanges(&cluster), cluster.states);
+    let (begun, before) = (exchanges(&cluster), cluster.observed.full_states);
     cluster.run(600 * SECOND);
     assert!(exchanges(&cluster) >= begun + 5 * 5, "push/pulls go on");
-    assert_eq!(cluster.states, before, "nobody has anything to tell");
+    assert_eq!(
+        cluster.observed.full_states, before,
+        "nobody has anything to tell"
+    );
 }
 
 fn exchanges(cluster: &Cluster) -> usize {
     cluster
-        .lines
+        .observed
+        .logs
         .iter()
-        .filter(|(_, log)| matches!(log, Log::PushPullStart(..)))
+        .filter(|it| matches!(it.log, Log::PushPullStart(..)))
         .count()
 }
 

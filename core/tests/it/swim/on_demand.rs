@@ -17,11 +17,11 @@ fn pinged(cluster: &mut Cluster, numbers: &[usize]) -> (Vec<Name>, Duration) {
 }
 
 fn results(cluster: &Cluster, wanted: RequestId) -> Vec<Vec<Name>> {
-    let result = |(_, note): &(usize, Note)| match note {
+    let result = |it: &NoteRecord| match &it.note {
         Note::Pinged(id, answered) if *id == wanted => Some(answered.clone()),
         _ => None,
     };
-    cluster.notes.iter().filter_map(result).collect()
+    cluster.observed.notes.iter().filter_map(result).collect()
 }
 
 #[test]
@@ -48,9 +48,10 @@ fn a_member_that_only_relays_reach_does_not_answer_and_stays_alive() {
 #[test]
 fn either_udp_or_tcp_is_enough() {
     let mut cluster = Cluster::joined(4, |_| ());
-    cluster.deaf.insert(1);
-    cluster.closed.insert(2);
-    assert_eq!(pinged(&mut cluster, &[1, 2]).0, [name(1), name(2)]);
+    cluster.drop_datagrams_to([1]);
+    cluster.drop_connections_to([2]);
+    let (answered, _) = pinged(&mut cluster, &[1, 2]);
+    assert_eq!(answered, [name(1), name(2)]);
 }
 
 #[test]
@@ -58,7 +59,8 @@ fn another_agent_at_the_address_does_not_answer_for_a_member() {
     let mut cluster = Cluster::joined(4, |_| ());
     cluster.crash(1);
     cluster.start_as(1, 9);
-    assert_eq!(pinged(&mut cluster, &[1]).0, []);
+    let (answered, _) = pinged(&mut cluster, &[1]);
+    assert_eq!(answered, []);
 }
 
 #[test]

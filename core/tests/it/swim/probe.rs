@@ -72,7 +72,7 @@ fn an_unanswered_ping_asks_helpers_and_the_stream_then_suspects() {
         3
     );
     assert!(
-        single.dials().iter().any(|(_, to)| *to == addr(target)),
+        single.dials().iter().any(|it| it.to == addr(target)),
         "the stream ping runs beside the helpers"
     );
     single.wait(500 * MILLISECOND);
@@ -287,7 +287,8 @@ fn a_repeated_ping_costs_what_waits_to_be_gossiped_nothing() {
             })],
         );
         let sent = single.sent();
-        (sent[0].0, sent.len() - 1)
+        let (to, _) = sent[0];
+        (to, sent.len() - 1)
     };
     for _ in 0..50 {
         assert_eq!(ask(None), (addr(9), 0), "a stranger is told nothing");

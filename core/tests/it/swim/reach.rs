@@ -47,7 +47,7 @@ fn a_silent_member_of_sixteen_is_named_within_a_minute() {
 #[test]
 fn a_node_that_receives_no_datagrams_knows_that_nobody_answers_or_pings_it() {
     let mut cluster = Cluster::joined(7, |_| ());
-    cluster.deaf.insert(4);
+    cluster.drop_datagrams_to([4]);
     cluster.run(90 * SECOND);
     let reach = cluster.node(4).reach();
     assert!(reach.is_unanswered && reach.is_unpinged, "{reach:?}");
@@ -87,10 +87,11 @@ fn two_members_with_one_address_are_logged_once_by_each() {
     cluster.run(90 * SECOND);
     let lines = |at: usize, is_meant: fn(&Log) -> bool| {
         cluster
-            .lines
+            .observed
+            .logs
             .iter()
-            .filter(move |(number, log)| *number == at && is_meant(log))
-            .map(|(_, log)| format!("{log}"))
+            .filter(move |it| it.node == at && is_meant(&it.log))
+            .map(|it| it.log.to_string())
     };
     let strays: Vec<String> = lines(1, |log| matches!(log, Log::StrayPing(..))).collect();
     let same: Vec<String> = lines(3, |log| matches!(log, Log::SameAddress(..))).collect();
@@ -120,7 +121,7 @@ fn a_node_that_is_alone_names_its_join_targets_unless_the_others_have_left() {
             single
                 .dials()
                 .into_iter()
-                .for_each(|(id, _)| single.refuse(id));
+                .for_each(|it| single.refuse(it.id));
         }
         single
     };

@@ -25,7 +25,7 @@ fn a_member_that_only_one_other_reaches_is_never_reported() {
             cluster.count_events("member-failed"),
             0,
             "{size} members: {:?}",
-            cluster.log
+            cluster.observed.events
         );
     }
 }
@@ -115,7 +115,7 @@ fn a_report_about_a_member_that_others_reach_is_not_believed() {
         cluster.count_events("member-failed"),
         0,
         "{:?}",
-        cluster.log
+        cluster.observed.events
     );
 }
 
@@ -134,22 +134,22 @@ fn a_member_that_others_reach_keeps_its_name() {
         (at, cluster.count_events("member-failed")),
         (Some(addr(2)), 0),
         "{:?}",
-        cluster.log
+        cluster.observed.events
     );
 }
 
 #[test]
 fn a_claim_to_its_name_does_not_accuse_a_member_that_others_reach() {
     let mut cluster = parted();
-    cluster.lines.clear();
+    cluster.observed.logs.clear();
     let claim = Alive {
         addr: addr(9).into(),
         ..alive(2, 1)
     };
     cluster.inject(1, &packet(&[Message::Alive(claim)]));
     cluster.run(2 * SECOND);
-    let is_refutation = |(_, log): &&(usize, Log)| matches!(log, Log::Refute(..));
-    assert_eq!(cluster.lines.iter().find(is_refutation), None);
+    let is_refutation = |it: &&LogRecord| matches!(it.log, Log::Refute(..));
+    assert_eq!(cluster.observed.logs.iter().find(is_refutation), None);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_report_and_a_claim_are_checked_over_tcp_if_the_member_missed_its_last_ping(
         }
         single.out.clear();
         single.hear(2, &[message]);
-        assert!(matches!(single.dials()[..], [(_, to)] if to == addr(1)));
+        assert!(matches!(single.dials()[..], [Dial { to, .. }] if to == addr(1)));
     }
 }
 

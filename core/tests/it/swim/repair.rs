@@ -34,7 +34,7 @@ fn repairs(mut single: SingleNode, from: usize, peer: Peer, checksum: fn(u32) ->
         count += notes.filter(|it| matches!(it, Note::Repairing(_))).count();
         for _ in 0..10 {
             single.wait(100 * MILLISECOND);
-            for (id, _) in single.exchanges() {
+            for Dial { id, .. } in single.exchanges() {
                 let mut state = view_of([1]);
                 match peer {
                     Peer::Refuses => {

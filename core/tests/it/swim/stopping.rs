@@ -63,10 +63,10 @@ fn a_member_that_is_stopped_has_the_whole_suspicion_timeout_to_return() {
 #[test]
 fn one_member_that_receives_the_announcement_informs_the_others() {
     let mut cluster = Cluster::joined(5, |_| ());
-    cluster.deaf = [0, 2, 3].into();
+    cluster.drop_datagrams_to([0, 2, 3]);
     stop(&mut cluster);
     cluster.run(50 * MILLISECOND);
-    cluster.deaf.clear();
+    cluster.restore_datagrams();
     cluster.run(4_700 * MILLISECOND);
     assert!(!is_reported(&cluster));
 }

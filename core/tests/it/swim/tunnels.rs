@@ -9,7 +9,7 @@ fn large(config: &mut Config) {
 #[test]
 fn events_and_queries_of_every_size_pass_an_mtu_of_1280_at_once() {
     let mut cluster = Cluster::joined(4, large);
-    cluster.mtu = 1_232;
+    cluster.drop_datagrams_above(1_232);
     for (count, size) in (1..).zip((1_000..1_500).step_by(20)) {
         let payload = vec![b'x'; size];
         cluster.command(0, send_event("sized", &payload));
@@ -21,7 +21,10 @@ fn events_and_queries_of_every_size_pass_an_mtu_of_1280_at_once() {
             }),
         );
         cluster.run(50 * MILLISECOND);
-        let arrived = (cluster.count_events("user "), cluster.queries.len());
+        let arrived = (
+            cluster.count_events("user "),
+            cluster.observed.queries.len(),
+        );
         assert_eq!(arrived, (4 * count, 4 * count), "{size}");
         cluster.run(SECOND);
     }
@@ -55,8 +58,8 @@ fn a_message_that_fills_a_packet_of_serf_is_gossiped_alone() {
 fn a_member_that_nobody_reaches_is_failed_most_of_the_time() {
     let mut cluster = Cluster::joined(5, |_| ());
     // Only the connections that it opens itself work.
-    cluster.deaf.insert(4);
-    cluster.closed.insert(4);
+    cluster.drop_datagrams_to([4]);
+    cluster.drop_connections_to([4]);
     cluster.run(60 * SECOND);
     let is_failed = |_: &u32| {
         cluster.run(SECOND);

@@ -117,7 +117,7 @@ fn refused_probe(single: &mut SingleNode, nacks: bool) {
             }
         }
         single.out.clear();
-        if let Some((id, _)) = stream {
+        if let Some(Dial { id, .. }) = stream {
             single.refuse(id);
             asked
                 .into_iter()
@@ -167,7 +167,7 @@ fn a_killed_agent_without_the_native_encoding_is_dead_after_refused_probes_too()
     cluster.crash(1);
     cluster.run(10 * SECOND);
     let gone = Log::MarkGone(name(1));
-    assert!(cluster.lines.iter().any(|(_, log)| *log == gone));
+    assert!(cluster.observed.logs.iter().any(|it| it.log == gone));
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_member_that_is_cut_off_again_and_again_for_a_moment_makes_nobody_fail() {
             cluster.count_events("member-failed"),
             0,
             "cuts of {seconds} s: {:?}",
-            cluster.log
+            cluster.observed.events
         );
     }
 }
@@ -213,7 +213,7 @@ fn a_member_that_was_cut_off_for_two_seconds_makes_nobody_fail() {
             cluster.count_events("member-failed"),
             0,
             "after n{round} was cut off: {:?}",
-            cluster.log
+            cluster.observed.events
         );
     }
 }
@@ -229,7 +229,7 @@ fn a_killed_process_is_known_to_all_within_seven_seconds() {
             cluster.count_events("member-failed"),
             7,
             "n{number}: {:?}",
-            cluster.log
+            cluster.observed.events
         );
     }
 }
@@ -249,7 +249,7 @@ fn a_process_that_is_back_within_two_seconds_is_never_reported() {
             cluster.count_events("member-failed"),
             0,
             "round {round}: {:?}",
-            cluster.log
+            cluster.observed.events
         );
     }
 }
@@ -268,13 +268,13 @@ fn a_member_that_restarted_alone_finds_those_who_probe_it() {
             (cluster.statuses(0).len(), cluster.statuses(1).len()),
             (2, 2),
             "{:?}",
-            cluster.log
+            cluster.observed.events
         );
         assert_eq!(
             cluster.count_events("member-failed"),
             0,
             "{:?}",
-            cluster.log
+            cluster.observed.events
         );
     }
 }

@@ -21,8 +21,14 @@ use crate::harness::{SingleNode, addr};
 
 const BARE: Keyring = Keyring::empty();
 
+struct Decoded {
+    messages: Vec<Message>,
+    /// The number of invalid parts, or why the whole datagram is invalid.
+    result: Result<u32, WireError>,
+}
+
 /// Decodes a datagram. Checks the limits on work, memory and the size of the result.
-fn read(bytes: &[u8], envelope: Envelope<'_>) -> (Vec<Message>, Result<u32, WireError>) {
+fn read(bytes: &[u8], envelope: Envelope<'_>) -> Decoded {
     let mut incoming = Incoming::default();
     let mut budget = Budget::datagram(bytes.len());
     let result = incoming.open(bytes, envelope, &mut budget);
@@ -44,10 +50,10 @@ fn read(bytes: &[u8], envelope: Envelope<'_>) -> (Vec<Message>, Result<u32, Wire
         .map(|received| received.message)
         .collect();
     messages.iter().for_each(assert_bounded);
-    (messages, result)
+    Decoded { messages, result }
 }
 
-fn read_bare(bytes: &[u8]) -> (Vec<Message>, Result<u32, WireError>) {
+fn read_bare(bytes: &[u8]) -> Decoded {
     read(
         bytes,
         Envelope {
@@ -113,7 +119,7 @@ fn streams() -> Vec<Vector> {
 fn a_datagram_cut_short_anywhere_is_rejected_and_counted() {
     for vector in datagrams() {
         for end in 0..vector.bytes.len() {
-            let (_, result) = read(&vector.bytes[..end], vector.envelope());
+            let Decoded { result, .. } = read(&vector.bytes[..end], vector.envelope());
             assert!(
                 result.is_err() || result.is_ok_and(|bad| bad > 0),
                 "{} of {end} bytes",
@@ -162,7 +168,7 @@ fn a_datagram_with_any_bit_turned_is_rejected_or_within_bounds() {
         for bit in 0..vector.bytes.len() * 8 {
             let mut bytes = vector.bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            let (_, result) = read(&bytes, vector.envelope());
+            let Decoded { result, .. } = read(&bytes, vector.envelope());
             if !vector.keyring.is_empty() && !is_version(&vector, 0, bit) {
                 assert!(
                     result.is_err(),
@@ -295,13 +301,14 @@ fn ping(node: &str) -> Vec<u8> {
 #[test]
 fn what_expands_beyond_a_datagram_is_refused() {
     let fits = compressed(&[ping("a"), vec![0; 30_000]].concat());
-    let (messages, result) = read_bare(&fits);
+    let Decoded { messages, result } = read_bare(&fits);
     assert_eq!(
         (messages.len(), result),
         (1, Ok(0)),
         "bytes behind a message are ignored"
     );
-    let (messages, result) = read_bare(&compressed(&vec![0; limits::DATAGRAM_BYTES_MAX + 1]));
+    let Decoded { messages, result } =
+        read_bare(&compressed(&vec![0; limits::DATAGRAM_BYTES_MAX + 1]));
     assert!(messages.is_empty());
     assert_eq!(
         result,
@@ -316,7 +323,7 @@ fn what_expands_beyond_a_datagram_is_refused() {
         bomb.len()
     );
     assert_eq!(
-        read_bare(&bomb).1,
+        read_bare(&bomb).result,
         Err(WireError::TooLarge {
             max: limits::DATAGRAM_BYTES_MAX
         })
@@ -324,7 +331,11 @@ fn what_expands_beyond_a_datagram_is_refused() {
     // Many small bombs in one compound share one budget.
     let small = compressed(&vec![0; 60_000]);
     let parts = vec![&*small; 60];
-    assert!(read_bare(&compound(&parts)).1.is_ok_and(|bad| bad == 60));
+    assert!(
+        read_bare(&compound(&parts))
+            .result
+            .is_ok_and(|bad| bad == 60)
+    );
 }
 
 #[test]
@@ -336,7 +347,7 @@ fn nesting_has_an_end_and_what_is_within_it_counts() {
         } else {
             compound(&[&packet])
         };
-        let (messages, result) = read_bare(&packet);
+        let Decoded { messages, result } = read_bare(&packet);
         if depth <= limits::NESTING_MAX {
             assert_eq!((messages.len(), result), (1, Ok(0)), "depth {depth}");
         } else {
@@ -361,16 +372,17 @@ fn a_bad_part_does_not_disturb_its_neighbours() {
         &[8, 6, 0x80],
         &[8, 2, 0x80],
     ] {
-        let (messages, result) = read_bare(&compound(&[&first, bad, &last]));
+        let Decoded { messages, result } = read_bare(&compound(&[&first, bad, &last]));
         assert_eq!((messages.len(), result), (2, Ok(1)), "{bad:?}");
     }
     // A truncated part ends the list. A truncated length table makes the packet invalid. Trailing
     // bytes are ignored.
     let whole = compound(&[&first, &last]);
-    assert_eq!(read_bare(&whole[..whole.len() - 1]).0.len(), 1);
-    assert_eq!(read_bare(&[7, 200, 0, 1]).1, Err(WireError::Truncated));
-    assert_eq!(read_bare(&[&whole[..], &[1, 2, 3]].concat()).1, Ok(0));
-    assert_eq!(read_bare(&[7, 0]), (vec![], Ok(0)));
+    assert_eq!(read_bare(&whole[..whole.len() - 1]).messages.len(), 1);
+    assert_eq!(read_bare(&[7, 200, 0, 1]).result, Err(WireError::Truncated));
+    assert_eq!(read_bare(&[&whole[..], &[1, 2, 3]].concat()).result, Ok(0));
+    let Decoded { messages, result } = read_bare(&[7, 0]);
+    assert_eq!((messages, result), (vec![], Ok(0)));
 }
 
 #[test]
@@ -378,12 +390,12 @@ fn as_many_messages_as_a_compound_can_have_are_read_and_one_more_is_not() {
     let part = ping("a");
     assert_eq!(
         read_bare(&compound(&vec![&*part; limits::PARTS_MAX]))
-            .0
+            .messages
             .len(),
         limits::PARTS_MAX
     );
     let inner = compound(&[&part, &part]);
-    let (messages, result) = read_bare(&compound(&vec![&*inner; limits::PARTS_MAX]));
+    let Decoded { messages, result } = read_bare(&compound(&vec![&*inner; limits::PARTS_MAX]));
     assert_eq!(messages.len(), limits::PARTS_MAX);
     assert!(result.is_ok_and(|bad| bad > 0));
 }
@@ -397,14 +409,17 @@ fn lists_of_empty_names_cost_no_more_than_they_may() {
     let mut filters = Writer::new(Dialect::Gossip);
     filters.array(1).blob(&filter);
     assert_eq!(
-        read_bare(&query_with(&filters.finish())).1,
+        read_bare(&query_with(&filters.finish())).result,
         Err(WireError::TooCostly)
     );
     let mut filters = Writer::new(Dialect::Gossip);
     filters.array(limits::FILTERS_MAX + 1);
     let many = [filters.finish(), vec![0xa0; limits::FILTERS_MAX + 1]].concat();
-    assert_eq!(read_bare(&query_with(&many)).1, Err(WireError::OutOfRange));
-    let (messages, _) = read_bare(&query_with(&[0x92, 0xa0, 0xa1, 9]));
+    assert_eq!(
+        read_bare(&query_with(&many)).result,
+        Err(WireError::OutOfRange)
+    );
+    let Decoded { messages, .. } = read_bare(&query_with(&[0x92, 0xa0, 0xa1, 9]));
     let [Message::Serf(SerfMessage::Query(query))] = &messages[..] else {
         panic!("{messages:?}")
     };
@@ -425,14 +440,14 @@ fn a_length_that_is_announced_reserves_nothing() {
         "09df7fffffff",
         "08045bdf",
     ] {
-        let (messages, result) = read_bare(&unhex(bytes));
+        let Decoded { messages, result } = read_bare(&unhex(bytes));
         assert!(messages.is_empty() && result.is_err(), "{bytes}");
     }
     // 60,000 nested arrays under an unknown key are skipped without recursion.
     let mut nested = vec![0, 0x81, 0xa1, b'x'];
     nested.extend(vec![0x91; 60_000]);
     nested.push(0xc0);
-    assert_eq!(read_bare(&nested).1, Ok(0));
+    assert_eq!(read_bare(&nested).result, Ok(0));
 }
 
 /// Encodings of a ping's fields. A form is accepted if one of upstream's codecs accepts it
@@ -500,7 +515,7 @@ fn fields_are_taken_in_the_forms_in_which_upstream_takes_them() {
         ),
     ];
     for (hex, what) in taken {
-        let (messages, result) = read_bare(&[vec![0], unhex(hex)].concat());
+        let Decoded { messages, result } = read_bare(&[vec![0], unhex(hex)].concat());
         if let Some(what) = what.strip_prefix('!') {
             assert!(messages.is_empty() && result.is_err(), "{what} is taken");
             continue;
@@ -515,7 +530,7 @@ fn fields_are_taken_in_the_forms_in_which_upstream_takes_them() {
         ("c0", "nil"),
         ("81a44e6f6465c0", "a name that is nil"),
     ] {
-        let (messages, _) = read_bare(&[vec![0], unhex(hex)].concat());
+        let Decoded { messages, .. } = read_bare(&[vec![0], unhex(hex)].concat());
         let [Message::Ping(ping)] = &messages[..] else {
             panic!("{what}")
         };
@@ -525,7 +540,7 @@ fn fields_are_taken_in_the_forms_in_which_upstream_takes_them() {
         read_bare(&unhex(&std::format!(
             "080082a44e6f6465a161a55072756e65{value}"
         )))
-        .1
+        .result
     };
     for (value, ok) in [
         ("c2", true),
@@ -683,7 +698,7 @@ fn a_packet_of_many_keys_and_bytes_is_read_within_the_budget_or_not_at_all() {
         label: &[],
     };
     assert!(
-        read(&seal(&last, 1_300), envelope).1.is_ok(),
+        read(&seal(&last, 1_300), envelope).result.is_ok(),
         "an honest packet under the last of all keys"
     );
     // The longest possible packet may be rejected as too costly. `read` checks that the work stays
