@@ -5,6 +5,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use villein_testing::try_unhex;
+
 /// Returns the path of a target's corpus.
 fn path(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -24,7 +26,9 @@ pub fn read(target: &str) -> io::Result<Vec<Vec<u8>>> {
     let text = fs::read_to_string(&path).map_err(|error| named(&error))?;
     let lines = text.lines().enumerate();
     lines
-        .map(|(at, line)| unhex(line).ok_or_else(|| named(&format!("line {} is no input", at + 1))))
+        .map(|(at, line)| {
+            try_unhex(line).ok_or_else(|| named(&format!("line {} is no input", at + 1)))
+        })
         .collect()
 }
 
@@ -43,11 +47,4 @@ pub fn write(target: &str, mut inputs: Vec<Vec<u8>>) -> io::Result<()> {
         text.push('\n');
     }
     fs::write(path(target), text)
-}
-
-/// Decodes hexadecimal digits. Returns `None` if there are other characters or half a byte.
-pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| (byte as char).to_digit(16);
-    let pair = |pair: &[u8]| Some((digit(pair[0])? << 4 | digit(*pair.get(1)?)?) as u8);
-    text.as_bytes().chunks(2).map(pair).collect()
 }

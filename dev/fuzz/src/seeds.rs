@@ -8,8 +8,7 @@ use serde_json::Value;
 use villein_core::keyring::Keyring;
 use villein_core::wire::{Budget, Envelope, Incoming, native};
 use villein_daemon::rpc_protocol::Client;
-
-use crate::corpus::unhex;
+use villein_testing::try_unhex;
 
 /// Returns the initial inputs of a target.
 pub fn of(target: &str) -> Vec<Vec<u8>> {
@@ -132,7 +131,7 @@ fn captures(wanted: impl Fn(&Value) -> bool) -> Vec<Vec<u8>> {
         .iter()
         .flat_map(|file| serde_json::from_str::<Vec<Value>>(file).expect("JSON"));
     all.filter(wanted)
-        .filter_map(|vector| unhex(vector["hex"].as_str()?))
+        .filter_map(|vector| try_unhex(vector["hex"].as_str()?))
         .collect()
 }
 
@@ -210,12 +209,12 @@ fn rpc(side: &str) -> Vec<Vec<u8>> {
 /// Decodes hexadecimal text, which is one string or several lines.
 fn bytes_of(vector: &Value, side: &str) -> Option<Vec<u8>> {
     match &vector[side] {
-        Value::String(text) => unhex(text),
+        Value::String(text) => try_unhex(text),
         Value::Array(lines) => Some(
             lines
                 .iter()
                 .filter_map(Value::as_str)
-                .filter_map(unhex)
+                .filter_map(try_unhex)
                 .flatten()
                 .collect(),
         ),

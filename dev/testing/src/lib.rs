@@ -1,8 +1,9 @@
 //! Shared code of the tests of all packages: an RPC client, output and conditions to wait for,
-//! temporary files, random numbers, repetitions, and keys.
+//! temporary files, random numbers, repetitions, hexadecimal text, and keys.
 
 mod client;
 mod files;
+mod hex;
 mod installed;
 mod msgpack;
 mod random;
@@ -14,6 +15,7 @@ mod wait;
 
 pub use client::Client;
 pub use files::{Folder, assert_generated_page};
+pub use hex::{try_unhex, unhex};
 pub use installed::{has_loopback_aliases, hashicorp_serf, hashicorp_serf_in, installed, skip};
 pub use msgpack::{Value, map, text};
 pub use random::Random;

@@ -14,9 +14,9 @@ use villein_core::wire::{
     Budget, Envelope, Filter, Incoming, Message, Pieces, SerfMessage, StreamMessage, WireError,
     memberlist, open_stream,
 };
-use villein_testing::Random;
+use villein_testing::{Random, unhex};
 
-use super::memberlist_vectors::{Vector, open_whole_stream, read_stream, unhex, vectors};
+use super::memberlist_vectors::{Vector, open_whole_stream, read_stream, vectors};
 use crate::harness::{SingleNode, addr};
 
 const BARE: Keyring = Keyring::empty();

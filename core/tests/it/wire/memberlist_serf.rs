@@ -5,8 +5,7 @@ use std::time::Duration;
 use villein_core::lamport::LamportTime;
 use villein_core::types::{GossipAddr, QueryId};
 use villein_core::wire::{Filter, Query, QueryResponse, Relay, UserEvent, memberlist};
-
-use super::memberlist_vectors::unhex;
+use villein_testing::unhex;
 
 fn captured(name: &str) -> Vec<u8> {
     let line = include_str!("../../vectors/serf-messages.txt")

@@ -10,6 +10,7 @@ use villein_core::wire::{
     Message, NodeState, Pieces, Ping, PushPull, QueryResponse, ReplyTo, SerfMessage, StreamMessage,
     WireError, open_stream, tags,
 };
+use villein_testing::unhex;
 
 /// One captured datagram, or all bytes that one side sent on a stream.
 pub(super) struct Vector {
@@ -44,17 +45,6 @@ impl Vector {
             .map(|layer| unhex(layer["nonce"].as_str().expect("a nonce")));
         nonce.map_or([0; 12], |nonce| nonce.try_into().expect("12 bytes"))
     }
-}
-
-pub(super) fn unhex(text: &str) -> Vec<u8> {
-    let digits: Vec<u32> = text
-        .chars()
-        .filter_map(|digit| digit.to_digit(16))
-        .collect();
-    digits
-        .chunks(2)
-        .map(|pair| u8::try_from(pair[0] * 16 + pair[1]).expect("two digits"))
-        .collect()
 }
 
 fn hex(bytes: &[u8]) -> Value {

@@ -1,19 +1,9 @@
 //! Tags in captured metadata and in malformed metadata.
 
 use villein_core::wire::tags::{decode, encode};
+use villein_testing::unhex;
 
 use crate::*;
-
-fn unhex(text: &str) -> Vec<u8> {
-    let digits: Vec<_> = text
-        .chars()
-        .filter_map(|digit| digit.to_digit(16))
-        .collect();
-    digits
-        .chunks(2)
-        .map(|pair| u8::try_from(pair[0] * 16 + pair[1]).expect("two digits"))
-        .collect()
-}
 
 fn tags(pairs: &[(&[u8], &[u8])]) -> Tags {
     pairs
@@ -36,7 +26,8 @@ fn captured_metadata_reads_and_writes_as_serf_does() {
             .filter_map(|pair| pair.split_once('='))
             .map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec()))
             .collect();
-        let meta = Meta::new(unhex(hex));
+        // A dash stands for empty metadata.
+        let meta = Meta::new(unhex(hex.trim_start_matches('-')));
         assert_eq!(decode(&meta), want, "{name:?}");
         assert_eq!(encode(&want) == meta, form == Some("sorted"), "{name:?}");
         lines += 1;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::Value as Json;
 use villein_core::msgpack::{Limits, Value};
+use villein_testing::unhex;
 
 use crate::rpc_protocol::{
     Coordinate, KeyOperation, KeyReport, Member, Pairs, Query, Request, Session, Stats, StreamEvent,
@@ -133,11 +134,6 @@ pub(super) fn user(ltime: u64) -> StreamEvent {
         payload: None,
         coalesce: false,
     }
-}
-
-pub(super) fn unhex(text: &str) -> Vec<u8> {
-    let digit = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).expect("hex");
-    (0..text.len()).step_by(2).map(digit).collect()
 }
 
 fn text_of(json: &Json) -> String {
