@@ -75,8 +75,33 @@ impl Watcher {
     }
 }
 
-#[test]
-fn drains_take_effect_and_no_value_removes_a_member() {
+/// One attempt of a watcher to install a list, after some tags have changed.
+struct Attempt<'a> {
+    watcher: &'a Watcher,
+    /// The members that are not drained.
+    selected: &'a [Member],
+    /// The installed list before and after the attempt.
+    before: &'a [Member],
+    after: &'a [Member],
+    /// Whether the wanted list failed to render or to pass the check.
+    is_hard: bool,
+    has_installed: bool,
+    /// The seed, the step and the template, for the message of a failure.
+    place: String,
+}
+
+impl Attempt<'_> {
+    fn selected_version(&self, old: &Member) -> Option<&Member> {
+        self.selected.iter().find(|it| it.name == old.name)
+    }
+
+    fn still_lists(&self, old: &Member) -> bool {
+        names(self.after).contains(&old.name)
+    }
+}
+
+/// Changes tags and drains members at random, under various templates, and visits each attempt.
+fn for_random_attempts(mut visit: impl FnMut(&Attempt<'_>)) {
     const LINES: [&str; 9] = [
         SERVER,
         "{% set p = m.tags.port | int %}{{ m.name }}:{{ p }}",
@@ -89,7 +114,6 @@ fn drains_take_effect_and_no_value_removes_a_member() {
         "{{ m.tags.port }}{{ members[2].name }}",
     ];
     const VALUES: [&str; 9] = ["1", "1", "80", "80", "0", "x", "80800", "80,443", ""];
-    let (mut hard_drains, mut kept) = (0, 0);
     for (seed, line) in repetitions(LINES.len(), 0..90).zip(LINES.iter().cycle()) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut below = |count: usize| random.next_u32() as usize % count;
@@ -111,60 +135,116 @@ fn drains_take_effect_and_no_value_removes_a_member() {
             let before = watcher.installed.clone().unwrap();
             let is_hard = !passes(&watcher.rules(&selected).wanted());
             let has_installed = watcher.install(&selected).is_some();
-            let after = watcher.installed.as_deref().unwrap();
-            for old in &before {
-                let place = format!("seed {seed}, step {step}, {}: {line}", lossy(&old.name));
-                let is_listed = names(after).contains(&old.name);
-                match selected.iter().find(|it| it.name == old.name) {
-                    Some(new) if is_listed => kept += usize::from(!after.contains(new)),
-                    Some(new) => {
-                        // With good values in place of its new ones, it must still have no entry.
-                        let mut fixed = new.clone();
-                        for (key, value) in &mut fixed.tags {
-                            let is_hidden = |it: &Vec<u8>| it.is_empty() || it.contains(&b',');
-                            // The installed entry works with such a value.
-                            let is_alike =
-                                |it: &Vec<u8>| it == value || is_hidden(it) && is_hidden(value);
-                            if !old.tags.get(key).is_some_and(is_alike) {
-                                *value = "1".into();
-                            }
-                        }
-                        // Or its new values must be printable with the tags that it has deleted.
-                        let mut undeleted = new.clone();
-                        for key in old.tags.keys() {
-                            undeleted
-                                .tags
-                                .entry(key.clone())
-                                .or_insert_with(|| "1".into());
-                        }
-                        let alone = |member: &Member| {
-                            let list = vec![member.clone(); 3];
-                            watcher.renderer.render(&list, &[], &[]).output.ok()
-                        };
-                        let needs_deleted_tag = alone(new).is_none() && alone(&undeleted).is_some();
-                        let has_entry = alone(&fixed).is_some_and(|it| !it.trim_ascii().is_empty());
-                        assert!(
-                            !has_entry || needs_deleted_tag,
-                            "removed for a value: {place}"
-                        );
-                    }
-                    None if is_listed => {
-                        let others = Vec::from_iter(after.iter().filter(|it| *it != old).cloned());
-                        let is_complete = |it: &&Member| has_installed || it.tags.len() == 2;
-                        let remains = selected
-                            .iter()
-                            .filter(is_complete)
-                            .any(|it| names(&others).contains(&it.name));
-                        let works = passes(&watcher.rules(&selected).render(&others));
-                        assert!(!(remains && works), "not drained: {place}");
-                    }
-                    None => hard_drains += usize::from(is_hard),
-                }
-            }
+            visit(&Attempt {
+                watcher: &watcher,
+                selected: &selected,
+                before: &before,
+                after: watcher.installed.as_deref().unwrap(),
+                is_hard,
+                has_installed,
+                place: format!("seed {seed}, step {step}: {line}"),
+            });
         }
     }
+}
+
+/// Checks that the random attempts have often reached the case that a property is about.
+#[track_caller]
+fn assert_covered(cases: usize) {
     let min = if is_thorough() { 100 } else { 5 };
-    assert!(hard_drains > min && kept > min, "{hard_drains}, {kept}");
+    assert!(cases > min, "only {cases} cases");
+}
+
+#[test]
+fn drains_take_effect() {
+    let mut hard_drains = 0;
+    for_random_attempts(|attempt| {
+        let is_drained = |it: &&Member| attempt.selected_version(it).is_none();
+        for old in attempt.before.iter().filter(is_drained) {
+            if attempt.still_lists(old) {
+                let (name, place) = (lossy(&old.name), &attempt.place);
+                assert!(
+                    !works_without(attempt, old),
+                    "{name} is not drained: {place}"
+                );
+            } else {
+                hard_drains += usize::from(attempt.is_hard);
+            }
+        }
+    });
+    assert_covered(hard_drains);
+}
+
+/// Returns `true` if the installed list passes without `old`, and still has a selected member.
+fn works_without(attempt: &Attempt<'_>, old: &Member) -> bool {
+    let others = Vec::from_iter(attempt.after.iter().filter(|it| *it != old).cloned());
+    let is_complete = |it: &&Member| attempt.has_installed || it.tags.len() == 2;
+    let remains = attempt
+        .selected
+        .iter()
+        .filter(is_complete)
+        .any(|it| names(&others).contains(&it.name));
+    let works = passes(&attempt.watcher.rules(attempt.selected).render(&others));
+    remains && works
+}
+
+#[test]
+fn no_value_removes_a_member() {
+    let mut kept = 0;
+    for_random_attempts(|attempt| {
+        for old in attempt.before {
+            let Some(new) = attempt.selected_version(old) else {
+                continue;
+            };
+            if attempt.still_lists(old) {
+                kept += usize::from(!attempt.after.contains(new));
+            } else {
+                let (name, place) = (lossy(&old.name), &attempt.place);
+                assert!(
+                    may_be_removed(&attempt.watcher.renderer, old, new),
+                    "{name} is removed for a value: {place}"
+                );
+            }
+        }
+    });
+    assert_covered(kept);
+}
+
+/// Returns `true` if a member has no entry even with good values in place of its new ones, or if
+/// its entry needs a tag that it has deleted.
+fn may_be_removed(renderer: &Renderer, old: &Member, new: &Member) -> bool {
+    let alone = |member: &Member| {
+        let list = vec![member.clone(); 3];
+        renderer.render(&list, &[], &[]).output.ok()
+    };
+    let has_entry =
+        alone(&with_good_values(old, new)).is_some_and(|it| !it.trim_ascii().is_empty());
+    let needs_deleted_tag = alone(new).is_none() && alone(&with_deleted_tags(old, new)).is_some();
+    !has_entry || needs_deleted_tag
+}
+
+fn with_good_values(old: &Member, new: &Member) -> Member {
+    let mut fixed = new.clone();
+    for (key, value) in &mut fixed.tags {
+        let is_hidden = |it: &Vec<u8>| it.is_empty() || it.contains(&b',');
+        // The installed entry works with such a value.
+        let is_alike = |it: &Vec<u8>| it == value || is_hidden(it) && is_hidden(value);
+        if !old.tags.get(key).is_some_and(is_alike) {
+            *value = "1".into();
+        }
+    }
+    fixed
+}
+
+fn with_deleted_tags(old: &Member, new: &Member) -> Member {
+    let mut undeleted = new.clone();
+    for key in old.tags.keys() {
+        undeleted
+            .tags
+            .entry(key.clone())
+            .or_insert_with(|| "1".into());
+    }
+    undeleted
 }
 
 #[test]
