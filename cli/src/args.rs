@@ -10,8 +10,8 @@ use std::fmt;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
-use villein_core::go::number::parse_bool;
-use villein_core::go::quoted::GoQuoted;
+use villein_core::internal::go::number::parse_bool;
+use villein_core::internal::go::quoted::GoQuoted;
 use villein_daemon::sys::os_string;
 
 use crate::output::shown;
@@ -272,7 +272,7 @@ mod tests {
     struct Probe {
         #[arg(long, default_value_t = true)]
         coalesce: bool,
-        #[arg(long, value_parser = villein_core::go::number::parse_int, default_value_t = 0)]
+        #[arg(long, value_parser = villein_core::internal::go::number::parse_int, default_value_t = 0)]
         number: i64,
         #[arg(long)]
         tag: Vec<OsString>,

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use villein::internal::os::console::escape_line;
-use villein_core::go::quoted::GoQuoted;
+use villein_core::internal::go::quoted::GoQuoted;
 use villein_daemon::json;
 
 use crate::ui;

@@ -1,12 +1,12 @@
 //! Limits on what peers and the program can make the driver hold or do at a time. The limits of the
-//! protocol are in `villein_core::limits`.
+//! protocol are in `villein_core::internal::limits`.
 //!
 //! Exceeding a limit is always counted or logged. Each limit has a test at its value and one above
 //! it.
 
 use std::time::Duration;
 
-use villein_core::limits::{PERSISTS_MAX, STREAMS_BYTES_MAX};
+use villein_core::internal::limits::{PERSISTS_MAX, STREAMS_BYTES_MAX};
 
 // The loop.
 
@@ -42,16 +42,16 @@ pub(crate) const DISK_END_MAX: Duration = SHUTDOWN_MAX
 pub(crate) const DATAGRAMS_QUEUED_MAX: usize = 1_024;
 /// Connections accepted per listener and turn.
 pub(crate) const ACCEPTED_PER_TURN: usize = 32;
-/// Bytes queued for the peers of all streams. `villein_core::limits` has the limit for a single
+/// Bytes queued for the peers of all streams. `villein_core::internal::limits` has the limit for a single
 /// stream.
 pub(crate) const STREAMS_QUEUED_BYTES_MAX: usize = STREAMS_BYTES_MAX;
 /// Streams that the core has finished but whose data is not completely sent.
 pub(crate) const STREAMS_FINISHING_MAX: usize = 128;
 /// Addresses read from a name server's answer. The core contacts no more targets than that in one
 /// join.
-pub(crate) const NAME_ADDRESSES_MAX: usize = villein_core::limits::JOIN_TARGETS_MAX;
+pub(crate) const NAME_ADDRESSES_MAX: usize = villein_core::internal::limits::JOIN_TARGETS_MAX;
 /// Pending name lookups: one for each retry-join target, and some for join commands.
-pub(crate) const NAMES_WAITING_MAX: usize = villein_core::limits::JOIN_TARGETS_MAX + 64;
+pub(crate) const NAMES_WAITING_MAX: usize = villein_core::internal::limits::JOIN_TARGETS_MAX + 64;
 
 // Files and the log.
 

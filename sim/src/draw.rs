@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 
 /// The purpose of a random number. Each has its own stream, so that a new draw for one does not
 /// shift the others.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 
 use crate::draw::Draw;
 
@@ -68,7 +68,7 @@ pub(crate) fn time(text: &str) -> Result<Time, String> {
 
 /// Parses a duration that may begin with `+` or `-`. Returns nanoseconds.
 pub(crate) fn signed_nanos(text: &str) -> Result<i64, String> {
-    villein_core::go::duration::parse(text).map_err(|_| invalid_time(text))
+    villein_core::internal::go::duration::parse(text).map_err(|_| invalid_time(text))
 }
 
 fn invalid_time(text: &str) -> String {

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use villein_core::go_regex::GoRegex;
-use villein_core::{Contact, faults, ranges};
+use villein_core::Contact;
+use villein_core::internal::go_regex::GoRegex;
+use villein_core::internal::{faults, ranges};
 use villein_daemon::rpc_protocol::{Member, Stats};
 
 use super::node_set;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use villein_core::ranges::{self, BYTES_MAX, RangeError};
+use villein_core::internal::ranges::{self, BYTES_MAX, RangeError};
 use villein_daemon::rpc_protocol::Member;
 
 use crate::output::lossy;
@@ -164,7 +164,7 @@ fn skip_filler(mut set: &[u8], position: Position) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::ranges::fold;
+    use villein_core::internal::ranges::fold;
 
     use super::*;
 

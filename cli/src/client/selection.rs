@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 
-use villein_core::go_regex::GoRegex;
+use villein_core::internal::go_regex::GoRegex;
 use villein_daemon::config::tag_pair;
 use villein_daemon::rpc_protocol::Member;
 

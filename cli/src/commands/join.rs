@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein_core::command::JoinErrors;
+use villein_core::internal::command::JoinErrors;
 use villein_daemon::config::target_problem;
 
 use crate::client::{ClientCommand, Failure};

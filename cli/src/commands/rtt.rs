@@ -6,8 +6,9 @@ use std::time::Duration;
 use clap::Parser;
 use serde_json::{Value, json};
 use villein::internal::os::console::escape_line;
-use villein_core::coordinate::{AXES, Coordinate};
-use villein_core::go::quoted::GoQuoted;
+use villein_core::Coordinate;
+use villein_core::internal::coordinate::AXES;
+use villein_core::internal::go::quoted::GoQuoted;
 
 use crate::client::{ClientCommand, Failure};
 use crate::error::ErrorMessage;

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein_core::forget_after;
+use villein_core::internal::forget_after;
 use villein_daemon::rpc_protocol::Request;
 
 use crate::client::{ClientCommand, Failure, tag_map};

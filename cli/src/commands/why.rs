@@ -10,8 +10,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::Parser;
 use serde_json::{Value, json};
-use villein_core::phrases::{Guess, LinkCell};
-use villein_core::{Cause, Contact, faults};
+use villein_core::internal::faults;
+use villein_core::internal::phrases::{Guess, LinkCell};
+use villein_core::{Cause, Contact};
 use villein_daemon::config::nearest;
 use villein_daemon::rpc_protocol::{WhyFinding, WhyReport};
 

@@ -7,9 +7,9 @@ use std::any::TypeId;
 use std::ffi::OsString;
 
 use clap::Command;
-use villein_core::go::duration;
-use villein_core::go::number::{parse_bool, parse_int};
-use villein_core::keyring::Key;
+use villein_core::Key;
+use villein_core::internal::go::duration;
+use villein_core::internal::go::number::{parse_bool, parse_int};
 use villein_daemon::config::{log_level, nearest, tag_pair};
 
 use super::meant_boolean;

@@ -77,6 +77,6 @@ fn meant_boolean(word: &str) -> Option<bool> {
     match word.to_lowercase().as_str() {
         "yes" | "on" => Some(true),
         "no" | "off" => Some(false),
-        other => villein_core::go::number::parse_bool(other).ok(),
+        other => villein_core::internal::go::number::parse_bool(other).ok(),
     }
 }

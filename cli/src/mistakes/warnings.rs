@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::ffi::OsString;
 
 use clap::Command;
-use villein_core::keyring::Key;
+use villein_core::Key;
 
 use super::{Operands, meant_boolean};
 use crate::args::{self, Flag, flag_named, is_boolean};

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::time::Duration;
 
-use villein_core::msgpack::Value;
+use villein_core::internal::msgpack::Value;
 use villein_daemon::rpc_protocol::{
     self as rpc, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
     RunSelection, Stats, WhyReport,

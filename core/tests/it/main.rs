@@ -9,28 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::command::{Command, CommandError, KeyRequest, Question, Reply};
-use villein_core::config::{Coalesce, Config, Profile, RetryJoin, SnapshotConfig, Wire};
-use villein_core::event::{Event, MemberEventKind, QueryKey, Status};
-use villein_core::io::{
-    Activity, Input, Output, Persist, PersistError, PersistId, RequestId, ResolveError, ResolveId,
-    Saved, Stimulus, StreamAction, StreamError, StreamEvent, StreamId, TimerKind,
+use villein_core::internal::io::TimerKind;
+use villein_core::internal::limits;
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::keyring::Keyring;
+use villein_core::internal::wire::{
+    Accused, Ack, Alive, Envelope, IndirectPing, Intent, Message, NodeState, Ping, PushPull, Query,
+    QueryResponse, Relay, ReplyTo, SerfMessage, SerfState, StreamMessage,
 };
-use villein_core::lamport::LamportTime;
-use villein_core::limits;
-use villein_core::log::{Level, Log};
-use villein_core::node::Node;
-use villein_core::time::Time;
-use villein_core::types::{
-    GossipAddr, Incarnation, JoinTarget, Meta, Name, QueryId, SeqNo, Tags, Versions,
+use villein_core::{
+    Activity, Coalesce, Command, CommandError, Config, Contact, Event, Filter, GossipAddr,
+    Incarnation, Input, JoinTarget, Key, KeyRequest, LamportTime, Level, Log, MemberEventKind,
+    Meta, Name, Node, Note, Options, Output, Persist, PersistError, PersistId, Profile, QueryId,
+    QueryKey, Question, Reply, Request, RequestId, ResolveError, ResolveId, RetryJoin, Saved, Seed,
+    SnapshotConfig, Status, Stimulus, StreamAction, StreamError, StreamEvent, StreamId, SwimState,
+    Tags, Time, UserEvent, Versions, Wire, WireError,
 };
-use villein_core::wire::keyring::{Key, Keyring};
-use villein_core::wire::{
-    Accused, Ack, Alive, Envelope, Filter, IndirectPing, Intent, Message, NodeState, Ping,
-    PushPull, Query, QueryResponse, Relay, ReplyTo, SerfMessage, SerfState, StreamMessage,
-    SwimState, UserEvent, WireError,
-};
-use villein_core::{Contact, Note, Options, Request, Seed};
 use villein_testing::{Random, is_thorough, repetitions};
 
 use crate::harness::*;

@@ -5,17 +5,18 @@ use std::hint::black_box;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use villein_core::config::Profile;
-use villein_core::io::TimerKind;
-use villein_core::io::{StreamEvent, StreamId};
-use villein_core::keyring::{Key, Keyring};
-use villein_core::lamport::LamportTime;
-use villein_core::types::{GossipAddr, Incarnation, Meta, Name, SeqNo};
-use villein_core::wire::{
-    Ack, Alive, Clocks, Digest, Encoding, Envelope, Message, NodeState, Ping, PushPull,
-    SerfMessage, SerfState, StreamMessage, SwimState, UserEvent, native, seal_stream,
+use villein_core::internal::io::TimerKind;
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::limits;
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::{
+    Ack, Alive, Clocks, Digest, Envelope, Message, NodeState, Ping, PushPull, SerfMessage,
+    SerfState, StreamMessage, native, seal_stream,
 };
-use villein_core::{Config, Input, Node, Output, Saved, Seed, Stimulus, Time, limits};
+use villein_core::{
+    Config, Encoding, GossipAddr, Incarnation, Input, Key, LamportTime, Meta, Name, Node, Output,
+    Profile, Saved, Seed, Stimulus, StreamEvent, StreamId, SwimState, Time, UserEvent,
+};
 
 /// An operation that nodes perform often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

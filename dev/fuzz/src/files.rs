@@ -1,8 +1,8 @@
 //! Files that an agent reads when it starts, and those of the simulator.
 
 use villein_core::Node;
-use villein_core::record::Reader;
-use villein_core::snapshot::{NoticeKind, parse};
+use villein_core::internal::record::Reader;
+use villein_core::internal::snapshot::{NoticeKind, parse};
 use villein_daemon::config::json_file::JsonFile;
 use villein_daemon::config::{Settings, config_file, state_files};
 use villein_sim::scenario::Scenario;

@@ -1,6 +1,6 @@
 //! RPC: the bytes that an agent receives from clients, and a client from agents.
 
-use villein_core::msgpack::{Limits, Reader, Scan, Value};
+use villein_core::internal::msgpack::{Limits, Reader, Scan, Value};
 use villein_daemon::rpc_protocol::{
     Client, KeyOperation, Query, REQUEST_BYTES_MAX, Reply, Request, RunRequest, Session,
     SessionAction,

@@ -5,8 +5,8 @@ use std::fs;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use serde_json::Value;
-use villein_core::keyring::Keyring;
-use villein_core::wire::{Budget, Envelope, Incoming, native};
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::wire::{Budget, Envelope, Incoming, native};
 use villein_daemon::rpc_protocol::Client;
 use villein_testing::try_unhex;
 

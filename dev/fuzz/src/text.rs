@@ -1,7 +1,7 @@
 //! Patterns, filters and HTTP requests from peers and clients.
 
-use villein_core::go_regex::GoRegex;
-use villein_core::limits;
+use villein_core::internal::go_regex::GoRegex;
+use villein_core::internal::limits;
 use villein_daemon::http_request;
 use villein_daemon::rpc_protocol::StreamFilter;
 

@@ -7,7 +7,8 @@
 use std::net::SocketAddr;
 
 use villein::internal::driver::context;
-use villein_core::command::{JoinErrors, Reply};
+use villein_core::Reply;
+use villein_core::internal::command::JoinErrors;
 
 use crate::handlers::invocation::Invocation;
 use crate::handlers::pipes::Tail;

@@ -10,8 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use villein_core::Node;
-use villein_core::io::{Persist, PersistId};
+use villein_core::{Node, Persist, PersistId};
 
 use crate::config::CheckedSettings;
 use crate::config::fingerprints::{Fingerprint, Fingerprints, StateFile};
@@ -92,7 +91,7 @@ fn warning(file: StateFile, settings: &CheckedSettings) -> String {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::types::Tags;
+    use villein_core::Tags;
 
     use super::*;
 

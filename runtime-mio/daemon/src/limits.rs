@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use villein_core::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
+use villein_core::internal::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
 
 // The process.
 

@@ -17,9 +17,8 @@ use villein::internal::driver::Stage;
 use villein::internal::log::Logger;
 use villein::internal::os::background::Background;
 use villein::internal::os::errors::os_error;
-use villein_core::command::{Command, Reply};
-use villein_core::keyring;
-use villein_core::log::Level;
+use villein_core::internal::keyring;
+use villein_core::{Command, Level, Reply};
 
 use crate::config::CheckedSettings;
 use crate::config::fingerprints::Fingerprints;

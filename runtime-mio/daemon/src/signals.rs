@@ -20,8 +20,7 @@ use villein::internal::driver::context::Asker;
 use villein::internal::driver::{End, Stage};
 use villein::internal::log::Logger;
 use villein::internal::os::threads::Watched;
-use villein_core::MemberEventKind;
-use villein_core::command::Reply;
+use villein_core::{MemberEventKind, Reply};
 
 use crate::context::{Context, Ticket};
 use crate::event_filter::EventKind;

@@ -96,8 +96,7 @@ pub(crate) mod tests {
     use villein::internal::limits::{CLIENT_GOODBYE_MAX, OUTPUT_END_MAX};
     use villein::internal::log::outlet::Sink;
     use villein::internal::os::clock::Clock;
-    use villein_core::log::Level;
-    use villein_core::{Config, Profile, Time};
+    use villein_core::{Config, Level, Profile, Time};
     use villein_testing::{PATIENCE, stalled};
 
     use super::*;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use villein::internal::os::errors::os_error;
 use villein::internal::os::threads::{self, Watched};
-use villein_core::limits::HANDLER_KILL_DELAY;
+use villein_core::internal::limits::HANDLER_KILL_DELAY;
 
 use crate::handlers::process::{STACK_BYTES, SUPERVISOR_VARIABLES};
 use crate::sys::process::{self, Killer};

@@ -13,12 +13,11 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use villein_core::config::{Profile as CoreProfile, RetryJoin, SnapshotConfig};
-use villein_core::keyring::Key;
-use villein_core::log::Level;
-use villein_core::settings::agent_keys;
-use villein_core::types::JoinTarget;
-use villein_core::{Config, Options as NodeOptions};
+use villein_core::internal::settings::agent_keys;
+use villein_core::{
+    Config, JoinTarget, Key, Level, Options as NodeOptions, Profile as CoreProfile, RetryJoin,
+    SnapshotConfig,
+};
 
 use crate::agent::log::{LogLevel, LogLines, OnLog, Queued};
 use crate::agent::readers::{EndFeeds, Readers};

@@ -9,9 +9,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
 
-use villein_core::command::Command;
-use villein_core::event::{MemberInfo, QueryEvent, QueryKey, Status as CoreStatus};
-use villein_core::{Contact, MemberView, SwimState};
+use villein_core::{
+    Command, Contact, MemberInfo, MemberView, QueryEvent, QueryKey, Status as CoreStatus, SwimState,
+};
 
 use crate::agent::feed::Pending;
 use crate::agent::request::request_or_warn_if_too_long;

@@ -6,9 +6,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use villein_core::command::{ExchangeError, JoinError as TargetError};
-use villein_core::wire::WireError;
-use villein_core::{Command, Node, Reply, Status, StreamError, Time};
+use villein_core::{
+    Command, ExchangeError, JoinError as TargetError, Node, Reply, Status, StreamError, Time,
+    WireError,
+};
 
 use crate::agent::feed::{Pending, Sender, pending};
 use crate::agent::request::{Error, refusal, request};

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use villein_core::command::{Command, KeyOutcome, KeyRequest, Reply};
-use villein_core::keyring::{Key, decode_base64};
+use villein_core::internal::keyring::decode_base64;
+use villein_core::{Command, Key, KeyOutcome, KeyRequest, Reply};
 
 use crate::agent::feed::Pending;
 use crate::agent::request::{Error, refusal, request};

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use villein_core::log::Level;
+use villein_core::Level;
 
 use crate::log::format::{Entry, Format};
 use crate::os::threads::Watched;

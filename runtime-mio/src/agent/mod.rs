@@ -28,9 +28,7 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use villein_core::command::Command;
-use villein_core::types::{JoinTarget, Name};
-use villein_core::{Contact, Node, Tags};
+use villein_core::{Command, Contact, JoinTarget, Name, Node, Tags};
 
 pub use builder::{Builder, Profile};
 pub use events::{Event, Member, Missed, Query, Status, UserEvent};

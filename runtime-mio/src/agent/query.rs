@@ -7,9 +7,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use villein_core::command::{Command, Question as CoreQuestion, Reply};
-use villein_core::go_regex::GoRegex;
-use villein_core::wire::Filter;
+use villein_core::internal::go_regex::GoRegex;
+use villein_core::{Command, Filter, Question as CoreQuestion, Reply};
 
 use crate::agent::events::text;
 use crate::agent::feed::{Feed, Pending, feed};

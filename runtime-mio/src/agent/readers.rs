@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Weak};
 
-use villein_core::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
+use villein_core::internal::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
 use villein_core::{
     Contact, Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus,
 };

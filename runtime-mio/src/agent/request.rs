@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use villein_core::command::{Command, CommandError, Reply};
+use villein_core::{Command, CommandError, Reply};
 
 use crate::agent::feed::{Pending, pending};
 use crate::driver::controls::{Control, Controls};

@@ -11,9 +11,7 @@ use std::mem;
 use std::time::Duration;
 
 use mio::Registry;
-use villein_core::command::Command;
-use villein_core::io::RequestId;
-use villein_core::{Node, Request, Stimulus, Time};
+use villein_core::{Command, Node, Request, RequestId, Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;

@@ -12,8 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mio::Waker;
-use villein_core::command::{Command, Reply};
-use villein_core::{Node, Run, RunUpdate, Time};
+use villein_core::{Command, Node, Reply, Run, RunUpdate, Time};
 
 use crate::limits::CONTROLS_MAX;
 use crate::os::threads::Watched;

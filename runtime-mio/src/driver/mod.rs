@@ -52,7 +52,8 @@ use std::time::Duration;
 
 use mio::event::Event as Readiness;
 use mio::{Events, Poll};
-use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time, keyring};
+use villein_core::internal::keyring;
+use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
 
 pub use stage::{End, LeaveDeadline, Stage};
 pub use start::advertised;

@@ -7,8 +7,7 @@
 
 use std::net::SocketAddr;
 
-use villein_core::Time;
-use villein_core::types::GossipAddr;
+use villein_core::{GossipAddr, Time};
 
 use crate::driver::Driver;
 use crate::driver::own_address::Move;

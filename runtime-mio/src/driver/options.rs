@@ -5,8 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use villein_core::log::Level;
-use villein_core::{Config, ConfigError, JoinTarget};
+use villein_core::{Config, ConfigError, JoinTarget, Level};
 
 use crate::driver::program::Feeds;
 #[cfg(feature = "record")]

@@ -9,10 +9,9 @@
 //! *program* embeds the agent (`program.rs`), and the *parts* are the daemon's components
 //! (`parts.rs`).
 
-use villein_core::command::Reply;
-use villein_core::event::{Event, ShutdownReason};
-use villein_core::io::RequestId;
-use villein_core::{Contact, Log, Node, Note, Output, Request, Stimulus};
+use villein_core::{
+    Contact, Event, Log, Node, Note, Output, Reply, Request, RequestId, ShutdownReason, Stimulus,
+};
 
 use crate::driver::context::Asker;
 use crate::driver::parts::{Answer, Parts};

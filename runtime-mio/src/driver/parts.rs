@@ -12,10 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Registry, Waker};
-use villein_core::command::Reply;
-use villein_core::event::Event;
-use villein_core::io::{Persist, PersistId};
-use villein_core::{Node, Note, Output, Time};
+use villein_core::{Event, Node, Note, Output, Persist, PersistId, Reply, Time};
 
 use crate::driver::context::Context;
 use crate::driver::options::StartError;

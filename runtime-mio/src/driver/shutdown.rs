@@ -8,9 +8,8 @@ use std::io;
 use std::time::Duration;
 
 use mio::Events;
-use villein_core::command::Command;
-use villein_core::go::duration::GoDuration;
-use villein_core::{Request, Time};
+use villein_core::internal::go::duration::GoDuration;
+use villein_core::{Command, Request, Time};
 
 use crate::driver::Driver;
 use crate::driver::context::Asker;

@@ -10,10 +10,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mio::{Poll, Waker};
-use villein_core::keyring::Key;
-use villein_core::log::Level;
-use villein_core::types::GossipAddr;
-use villein_core::{Node, Saved, Seed, Time, limits};
+use villein_core::internal::limits;
+use villein_core::{GossipAddr, Key, Level, Node, Saved, Seed, Time};
 
 use crate::driver::Driver;
 use crate::driver::context::Commands;

@@ -7,11 +7,7 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex};
 
 use mio::{Interest, Token, Waker};
-use villein_core::Config;
-use villein_core::command::Command;
-use villein_core::config::Profile;
-use villein_core::io::{Persist, PersistId};
-use villein_core::log::Level;
+use villein_core::{Command, Config, Level, Persist, PersistId, Profile};
 use villein_testing::{settle, wait_until};
 
 use super::*;

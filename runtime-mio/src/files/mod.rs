@@ -23,10 +23,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mio::Waker;
-use villein_core::io::{Persist, PersistError, PersistId};
-use villein_core::keyring::Key;
-use villein_core::types::Tags;
-use villein_core::{limits, snapshot};
+use villein_core::internal::{limits, snapshot};
+use villein_core::{Key, Persist, PersistError, PersistId, Tags};
 
 use self::writer::{Job, Writer};
 use crate::files::durable::{DurableError, Operation, RealDisk};

@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use villein_core::io::{Persist, PersistError};
-use villein_core::phrases::Unwritten;
+use villein_core::internal::phrases::Unwritten;
+use villein_core::{Persist, PersistError};
 
 use crate::files::durable::{AppendFile, Disk, DurableError, PRIVATE, SHARED, replace};
 use crate::files::{FileOptions, KeptFile};

@@ -30,9 +30,9 @@ use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Registry, Token};
-use villein_core::io::{StreamAction, StreamEvent, StreamId};
-use villein_core::log::Level;
-use villein_core::{Activity, Cause, Request, Stimulus, Time};
+use villein_core::{
+    Activity, Cause, Level, Request, Stimulus, StreamAction, StreamEvent, StreamId, Time,
+};
 
 use crate::gossip::tcp::Streams;
 use crate::gossip::udp::Udp;

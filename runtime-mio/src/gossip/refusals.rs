@@ -9,7 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::limits::PANEL_MAX;
+use villein_core::internal::limits::PANEL_MAX;
 use villein_core::{Activity, SendError, Time};
 
 use crate::log::Logger;
@@ -115,7 +115,7 @@ fn kind_of(error: &io::Error) -> Option<SendError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use villein_core::log::Level;
+    use villein_core::Level;
 
     #[cfg_attr(not(target_os = "linux"), ignore = "has Linux's error numbers")]
     #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 
 use mio::Waker;
-use villein_core::io::{Host, ResolveError, ResolveId};
+use villein_core::{Host, ResolveError, ResolveId};
 
 use crate::limits::NAMES_WAITING_MAX;
 use crate::os::errors::os_error;

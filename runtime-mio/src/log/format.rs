@@ -4,8 +4,8 @@
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-use villein_core::log::{Level, Log};
-use villein_core::text::prefix;
+use villein_core::internal::text::prefix;
+use villein_core::{Level, Log};
 
 use crate::limits::LOG_LINE_BYTES_MAX;
 use crate::os::local_time::Stamp;

@@ -27,8 +27,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::Waker;
-use villein_core::escape::{Breaks, LogText};
-use villein_core::log::{Level, Log, WithReason};
+use villein_core::internal::escape::{Breaks, LogText};
+use villein_core::internal::log::WithReason;
+use villein_core::{Level, Log};
 
 use crate::limits::{LOG_GATED_BYTES_MAX, OUTPUT_END_MAX};
 use crate::log::format::{Entry, Format, Mirror, Plain, bare_lines};

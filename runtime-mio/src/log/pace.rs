@@ -17,8 +17,7 @@ use std::hash::BuildHasher;
 use std::mem::Discriminant;
 use std::panic::Location;
 
-use villein_core::log::{Level, Log};
-use villein_core::types::Name;
+use villein_core::{Level, Log, Name};
 
 use crate::limits::MEMBER_LINES_PER_MINUTE_MAX;
 

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use villein_core::log::Level;
+use villein_core::Level;
 
 use crate::limits::{LOG_BYTES_MAX, LOG_LINES_MAX};
 

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Mutex;
 
-use villein_core::types::GossipAddr;
+use villein_core::GossipAddr;
 use villein_testing::untimed;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Applies the core's escaping and quoting for this system's terminal and shell.
 
-use villein_core::escape::{Breaks, escape_bytes};
-use villein_core::shell;
+use villein_core::internal::escape::{Breaks, escape_bytes};
+use villein_core::internal::shell;
 
 use super::sys::{HAS_POSIX_SHELL, PRINTS_ANY_BYTES};
 
@@ -26,7 +26,7 @@ pub fn quote(word: &[u8]) -> String {
 mod tests {
     use std::process::Command;
 
-    use villein_core::escape::is_hidden;
+    use villein_core::internal::escape::is_hidden;
 
     use super::*;
 

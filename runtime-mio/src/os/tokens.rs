@@ -6,7 +6,7 @@
 use std::io;
 
 use mio::{Interest, Registry, Token, event};
-use villein_core::io::StreamId;
+use villein_core::StreamId;
 
 /// A source of readiness events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

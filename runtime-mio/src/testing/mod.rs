@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::go::duration::GoDuration;
+use villein_core::internal::go::duration::GoDuration;
 
 use self::hosts::HostId;
 use self::process::{LogLine, Process};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
-use villein_core::time::scaled;
+use villein_core::internal::time::scaled;
 use villein_core::{Stimulus, StreamAction, StreamError, StreamEvent, StreamId, Time};
 
 use crate::testing::hosts::{HostId, Hosts};

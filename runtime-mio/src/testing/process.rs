@@ -9,8 +9,8 @@ use std::fmt;
 use std::mem;
 use std::path::PathBuf;
 
-use villein_core::escape::{Breaks, LogText};
-use villein_core::log::WithReason;
+use villein_core::internal::escape::{Breaks, LogText};
+use villein_core::internal::log::WithReason;
 use villein_core::{
     Backlog, Command, Event, Input, Level, Log, Node, Note, Output, Persist, Reply, Request,
     RequestId, Stimulus, Time,

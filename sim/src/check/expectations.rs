@@ -8,11 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::ops::Range;
 
-use villein_core::event::{MemberEventKind, UserEvent};
-use villein_core::lamport::LamportTime;
-use villein_core::node::MemberView;
-use villein_core::types::Name;
-use villein_core::{Command, Reply, RequestId, Time};
+use villein_core::{
+    Command, LamportTime, MemberEventKind, MemberView, Name, Reply, RequestId, Time, UserEvent,
+};
 
 use super::Mismatch;
 use crate::describe::reply::ReplyLine;

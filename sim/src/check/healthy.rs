@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use villein_core::types::Name;
+use villein_core::Name;
 
 use super::{Broken, Checkers, require};
 

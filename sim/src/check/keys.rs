@@ -9,8 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::command::{KeyRequest, Reply};
-use villein_core::{Key, Name, RequestId, Time};
+use villein_core::{Key, KeyRequest, Name, Reply, RequestId, Time};
 
 use super::{Broken, broken};
 use crate::scenario::HostId;
@@ -172,7 +171,7 @@ fn are_opposed(one: &KeyRequest, other: &KeyRequest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::command::KeyOutcome;
+    use villein_core::KeyOutcome;
 
     use super::*;
 

@@ -18,10 +18,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::event::{MemberEventKind, Status};
-use villein_core::node::{MemberView, Stats};
-use villein_core::types::Name;
-use villein_core::{Time, limits};
+use villein_core::internal::limits;
+use villein_core::{MemberEventKind, MemberView, Name, Stats, Status, Time};
 
 use super::{Broken, Checkers, Process, broken, is_invented, require};
 use crate::scenario::HostId;

@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use villein_core::event::{MemberEventKind, Status};
-use villein_core::types::{GossipAddr, Name, Tags};
-use villein_core::{LamportTime, Time};
+use villein_core::{GossipAddr, LamportTime, MemberEventKind, Name, Status, Tags, Time};
 
 use crate::describe::expected::shown;
 use crate::describe::words;

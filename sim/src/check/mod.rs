@@ -27,12 +27,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::event::{MemberEventKind, QueryKey, UserEvent};
-use villein_core::io::RequestId;
-use villein_core::lamport::LamportTime;
-use villein_core::node::{Checked, Node};
-use villein_core::types::{Incarnation, Name};
+use villein_core::internal::node::Checked;
+use villein_core::{
+    Incarnation, LamportTime, MemberEventKind, Name, Node, QueryKey, RequestId, Time, UserEvent,
+};
 
 use self::members::Listing;
 use self::own::Clocks;

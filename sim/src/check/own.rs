@@ -2,14 +2,8 @@
 
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::command::Reply;
-use villein_core::coordinate::Coordinate;
-use villein_core::event::Status;
-use villein_core::forget_after;
-use villein_core::lamport::LamportTime;
-use villein_core::node::{MemberView, Stats};
-use villein_core::types::{Name, Tags};
+use villein_core::internal::forget_after;
+use villein_core::{Coordinate, LamportTime, MemberView, Name, Reply, Stats, Status, Tags, Time};
 
 use super::{Broken, Checkers, require};
 use crate::scenario::HostId;

@@ -5,10 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use villein_core::command::Reply;
-use villein_core::event::{QueryKey, UserEvent};
-use villein_core::io::RequestId;
-use villein_core::types::Name;
+use villein_core::{Name, QueryKey, Reply, RequestId, UserEvent};
 
 use super::{Broken, Checkers, ONE_REPLY, broken, require};
 use crate::scenario::HostId;

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::phrases::NotAlive;
+use villein_core::internal::phrases::NotAlive;
 use villein_core::{Name, Run, RunId, RunResult, RunStatus, Time};
 
 use super::{Broken, broken, require};

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use villein_core::record::EXTENSION;
-use villein_core::time::nanos;
+use villein_core::internal::record::EXTENSION;
+use villein_core::internal::time::nanos;
 use villein_core::{Node, Time};
 use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
 use villein_sim::replay::listing::{Line, list};

@@ -14,7 +14,7 @@ pub(crate) fn execute() -> ExitCode {
 #[cfg(test)]
 mod tests {
     use villein_core::Profile;
-    use villein_core::settings::Tunable;
+    use villein_core::internal::settings::Tunable;
 
     #[test]
     fn the_reference_ends_with_every_key_of_config() {

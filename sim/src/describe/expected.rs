@@ -1,6 +1,6 @@
 //! Describes a scenario's expectations in words, for the reports of runs.
 
-use villein_core::types::Tags;
+use villein_core::Tags;
 
 use crate::describe::words;
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, TrafficUnit};

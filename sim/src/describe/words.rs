@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::command::{Command, KeyOutcome, Reply};
-use villein_core::escape::{Breaks, LogText};
-use villein_core::event::{MemberEventKind, ShutdownReason};
-use villein_core::types::{JoinTarget, Tags};
-use villein_core::{Filter, Finding, Run, ranges};
+use villein_core::internal::escape::{Breaks, LogText};
+use villein_core::internal::ranges;
+use villein_core::{
+    Command, Filter, Finding, JoinTarget, KeyOutcome, MemberEventKind, Reply, Run, ShutdownReason,
+    Tags,
+};
 
 use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Rotate, Scenario, Verb, host_at};
 use crate::units::{Seconds, Span, join};

@@ -3,7 +3,7 @@
 //!
 //! Part of the simulator's model of HashiCorp's agent (`mod.rs`).
 
-use villein_core::wire::tags;
+use villein_core::internal::wire::tags;
 use villein_core::{
     Command, CommandError, KeyOutcome, LamportTime, Persist, Reply, RequestId, Tags, UserEvent,
 };

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::wire::{EventsAt, Fired, SerfMessage, SerfState, memberlist};
+use villein_core::internal::wire::{EventsAt, Fired, SerfMessage, SerfState, memberlist};
 use villein_core::{CommandError, Event, LamportTime, UserEvent};
 
 use super::io::{Io, Lamport};

@@ -7,8 +7,8 @@
 
 use std::net::SocketAddr;
 
-use villein_core::keyring::Keyring;
-use villein_core::msgpack::{Dialect, Limits, ReadError, Reader, Writer};
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::msgpack::{Dialect, Limits, ReadError, Reader, Writer};
 use villein_core::{
     Event, GossipAddr, Key, KeyOutcome, KeyRequest, Log, Name, Persist, Question, ShutdownReason,
 };

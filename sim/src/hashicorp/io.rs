@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::keyring::Keyring;
-use villein_core::time::nanos;
-use villein_core::wire::memberlist::{self, PART_OVERHEAD, PacketForm};
-use villein_core::wire::{Envelope, Message, SerfMessage};
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::time::nanos;
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::memberlist::{self, PART_OVERHEAD, PacketForm};
+use villein_core::internal::wire::{Envelope, Message, SerfMessage};
 use villein_core::{
     Activity, Config, Event, LamportTime, Log, Name, Output, Persist, PersistId, QueryKey, Reply,
-    RequestId, StreamId, Time, types::SeqNo,
+    RequestId, StreamId, Time,
 };
 
 use super::queue::{Lane, Queues, Wait};

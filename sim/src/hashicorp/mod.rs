@@ -28,8 +28,8 @@ mod views;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::scale::push_pull_interval;
-use villein_core::wire::{
+use villein_core::internal::scale::push_pull_interval;
+use villein_core::internal::wire::{
     Alive, Budget, Fired, Incoming, Message, PushPull, SerfMessage, SerfState, StreamMessage,
 };
 use villein_core::{
@@ -91,10 +91,9 @@ impl Model {
             ..Alive::new(config.name.clone(), config.advertise)
         };
         let file = saved.snapshot.as_deref().unwrap_or_default();
-        let restored = config
-            .serf
-            .snapshot
-            .map(|snapshot| villein_core::snapshot::parse(file, snapshot.rejoin_after_leave).book);
+        let restored = config.serf.snapshot.map(|snapshot| {
+            villein_core::internal::snapshot::parse(file, snapshot.rejoin_after_leave).book
+        });
         let last = restored
             .as_ref()
             .map(|state| state.numbers())

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use villein_core::types::SeqNo;
-use villein_core::wire::{Ack, Alive, IndirectPing, Message, Ping, ReplyTo};
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::{Ack, Alive, IndirectPing, Message, Ping, ReplyTo};
 use villein_core::{Activity, Coordinate, Log, Name, SwimState, Time};
 
 use super::io::{Io, Timer, encoded};

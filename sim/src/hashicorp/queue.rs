@@ -5,9 +5,10 @@
 
 use std::cmp::Reverse;
 
-use villein_core::scale::ceil_log10;
-use villein_core::wire::memberlist::PART_OVERHEAD;
-use villein_core::{Name, RequestId, limits};
+use villein_core::internal::limits;
+use villein_core::internal::scale::ceil_log10;
+use villein_core::internal::wire::memberlist::PART_OVERHEAD;
+use villein_core::{Name, RequestId};
 
 /// One of the four queues. They fill a packet in this order.
 #[derive(Clone, Copy)]

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::wire::{Alive, Intent, SerfMessage, SerfState};
+use villein_core::internal::wire::{Alive, Intent, SerfMessage, SerfState};
 use villein_core::{Event, LamportTime, Log, MemberEventKind, MemberInfo, Name, Status, Time};
 
 use super::io::{Io, Lamport, Timer};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use villein_core::snapshot::Line;
+use villein_core::internal::snapshot::Line;
 use villein_core::{Event, LamportTime, MemberEventKind, Persist, PersistId, Time};
 
 use super::io::{Io, Timer};

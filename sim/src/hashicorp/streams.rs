@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use villein_core::wire::memberlist::{Progress, seal_stream};
-use villein_core::wire::{Encoding, Pieces, Ping, StreamMessage, open_stream, stream_encoding};
+use villein_core::internal::wire::memberlist::{Progress, seal_stream};
+use villein_core::internal::wire::{Pieces, Ping, StreamMessage, open_stream, stream_encoding};
 use villein_core::{
-    Activity, ExchangeError, Log, Output, StreamAction, StreamError, StreamEvent, StreamId, Time,
-    WireError,
+    Activity, Encoding, ExchangeError, Log, Output, StreamAction, StreamError, StreamEvent,
+    StreamId, Time, WireError,
 };
 
 use super::io::{Io, Timer};

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::log::Accusation;
-use villein_core::scale::{suspicion_min, suspicion_timeout};
-use villein_core::wire::{Accused, Alive, Message, NodeState};
+use villein_core::internal::log::Accusation;
+use villein_core::internal::scale::{suspicion_min, suspicion_timeout};
+use villein_core::internal::wire::{Accused, Alive, Message, NodeState};
 use villein_core::{GossipAddr, Incarnation, Log, Meta, Name, SwimState, Time};
 
 use super::io::{Io, Timer, encoded};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use villein_core::wire::Alive;
+use villein_core::internal::wire::Alive;
 use villein_core::{Config, Key, MemberView, Name, Status, Time};
 
 use super::Model;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use villein_core::record::{Entry, Reader};
+use villein_core::internal::record::{Entry, Reader};
 use villein_core::{Node, Time};
 
 use super::{ReplayError, refused, words};

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use villein::internal::limits::SEGMENT_BYTES_MAX;
 use villein::internal::os::bounded;
-use villein_core::event::Event;
-use villein_core::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader};
-use villein_core::{Config, Input, Node, Output, Request, RequestId, Stimulus, Time};
+use villein_core::internal::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader};
+use villein_core::{Config, Event, Input, Node, Output, Request, RequestId, Stimulus, Time};
 
 use crate::results::digest::Digest;
 
@@ -509,11 +508,7 @@ fn member_events(outputs: &[Output]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::command::Command;
-    use villein_core::config::Profile;
-    use villein_core::io::StreamEvent;
-    use villein_core::types::{GossipAddr, JoinTarget, Name};
-    use villein_core::{Saved, Seed};
+    use villein_core::{Command, GossipAddr, JoinTarget, Name, Profile, Saved, Seed, StreamEvent};
 
     use super::*;
 

@@ -21,7 +21,7 @@ use crate::results::cause::{Probe, Sniffer};
 use crate::results::history::{MemberState, SpreadId};
 
 /// Shortest delay of a timer that counts as a pause of the process.
-pub(super) const PAUSE_MIN: Duration = villein_core::faults::PAUSE_MIN;
+pub(super) const PAUSE_MIN: Duration = villein_core::internal::faults::PAUSE_MIN;
 /// Largest cluster whose member list is compared after every input.
 const SMALL: usize = 16;
 /// Time per member between two comparisons in a larger one. Log lines are followed at once.

@@ -1,10 +1,10 @@
 //! Describes the inputs and outputs of a recorded agent for `sim replay`. Secrets are never shown:
 //! neither gossip keys, nor the entropy from which nonces are made.
 
-use villein_core::command::{Command, KeyRequest};
-use villein_core::event::Event;
-use villein_core::io::{Persist, StreamAction, StreamEvent};
-use villein_core::{Activity, Output, Request, Stimulus};
+use villein_core::{
+    Activity, Command, Event, KeyRequest, Output, Persist, Request, Stimulus, StreamAction,
+    StreamEvent,
+};
 
 use crate::describe::words::{answer, printable, shutdown, tags};
 use crate::units::join;
@@ -155,9 +155,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use villein_core::command::{KeyOutcome, Reply};
-    use villein_core::io::{PersistId, RequestId};
-    use villein_core::keyring::Key;
+    use villein_core::{Key, KeyOutcome, PersistId, Reply, RequestId};
 
     #[test]
     fn no_key_is_shown() {

@@ -7,8 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::command::Command;
-use villein_core::{Activity, Time};
+use villein_core::{Activity, Command, Time};
 use villein_page::Bar;
 
 use crate::describe::words;

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::{Value, json};
 use villein_core::Time;
-use villein_core::escape::{is_hidden, json_escaped};
+use villein_core::internal::escape::{is_hidden, json_escaped};
 
 use super::{late, repeat, start, verdict};
 use crate::check::Violation;

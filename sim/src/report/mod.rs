@@ -186,7 +186,7 @@ pub fn quoted(word: &str) -> String {
     if word.bytes().all(is_plain) && escaped(word) == word {
         word.to_owned()
     } else {
-        villein_core::shell::quote(word.as_bytes(), crate::sys::HAS_POSIX_SHELL)
+        villein_core::internal::shell::quote(word.as_bytes(), crate::sys::HAS_POSIX_SHELL)
     }
 }
 

@@ -6,9 +6,9 @@
 use std::fmt;
 
 use serde_json::{Value, json};
-use villein_core::Time;
-use villein_core::keyring::{Key, Keyring};
-use villein_core::wire::{Budget, Envelope, Incoming, Message, Ping};
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::wire::{Budget, Envelope, Incoming, Message, Ping};
+use villein_core::{Key, Time};
 
 use crate::scenario::{Direction, HostId};
 

@@ -9,7 +9,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::record::OutputHash;
+use villein_core::internal::record::OutputHash;
 use villein_core::{Note, Output, Time};
 
 use crate::scenario::HostId;
@@ -94,7 +94,7 @@ impl RunHasher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use villein_core::io::ResolveId;
+    use villein_core::ResolveId;
 
     fn datagram(byte: u8) -> Output {
         let to = crate::scenario::addr(HostId(1));
@@ -119,7 +119,7 @@ mod tests {
         assert_ne!(one, digest(5, 0, datagram(2)));
         let resolve = |name: &str| Output::Resolve {
             id: ResolveId(0),
-            host: Box::new(villein_core::io::Host {
+            host: Box::new(villein_core::Host {
                 name: name.to_owned(),
                 port: 1,
             }),

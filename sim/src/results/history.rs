@@ -11,12 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::event::Status;
-use villein_core::lamport::LamportTime;
-use villein_core::node::MemberView;
-use villein_core::types::{Name, QueryId};
-use villein_core::wire::SwimState;
+use villein_core::{LamportTime, MemberView, Name, QueryId, Status, SwimState, Time};
 pub use villein_page::NODES_MAX;
 use villein_page::{Belief, CHANGES_MAX, Change, Process, Traffic};
 

@@ -5,7 +5,9 @@ use std::fmt;
 
 use serde_json::{Value, json};
 use villein_core::Time;
-use villein_core::wire::{Incoming, Mark, Message, SerfMessage, StreamMessage, memberlist};
+use villein_core::internal::wire::{
+    Incoming, Mark, Message, SerfMessage, StreamMessage, memberlist,
+};
 
 use crate::describe::words::counted;
 
@@ -125,7 +127,7 @@ fn serf_message(message: &SerfMessage) -> String {
         SerfMessage::Leave(intent) => format!("leave {}", intent.node),
         SerfMessage::Join(intent) => format!("join {}", intent.node),
         SerfMessage::Event(event) => format!("event {} (time {})", text(&event.name), event.ltime),
-        SerfMessage::Query(query) => match villein_core::carried_message(query) {
+        SerfMessage::Query(query) => match villein_core::internal::carried_message(query) {
             Some(name) => name.to_owned(),
             None => format!("query {} (time {})", text(&query.name), query.ltime),
         },

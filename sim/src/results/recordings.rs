@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::record::{Head, Writer, build};
+use villein_core::internal::record::{Head, Writer, build};
 use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
 
 use crate::scenario::HostId;

@@ -6,9 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use villein_core::Time;
-use villein_core::event::MemberEventKind;
-use villein_core::types::Name;
+use villein_core::{MemberEventKind, Name, Time};
 
 use crate::describe::words::{ExitReason, all_names, first_two, member_change, one_line, shutdown};
 use crate::results::cause::FailureCause;

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use villein_core::config::{Coalesce, Wire};
+use villein_core::{Coalesce, Wire};
 
 /// The values in which the editions differ.
 #[derive(Debug)]

@@ -5,9 +5,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use villein_core::event::{MemberEventKind, Status};
-use villein_core::types::Tags;
-use villein_core::{MemberView, SwimState, Time};
+use villein_core::{MemberEventKind, MemberView, Status, SwimState, Tags, Time};
 
 use super::HostId;
 

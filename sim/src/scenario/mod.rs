@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
-use villein_core::log::Level;
-use villein_core::types::{JoinTarget, Name, Tags, Versions};
+use villein_core::{
+    JoinTarget, Level, Name, Profile, SerfConfig, SwimConfig, Tags, Time, Versions, Wire,
+};
 
 use crate::sys::read_bounded;
 use crate::units::{Delay, TimeExt};

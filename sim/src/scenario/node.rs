@@ -5,9 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use villein_core::keyring::Key;
-use villein_core::types::{GossipAddr, Name};
-use villein_core::{Config, Seed};
+use villein_core::{Config, GossipAddr, Key, Name, Seed};
 
 use super::{HostId, NodeSpec, Scenario, Verb};
 use crate::draw::{Draw, Purpose};

@@ -6,12 +6,8 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::command::Command;
-use villein_core::config::Wire;
-use villein_core::io::Activity;
-use villein_core::rotation::Timing;
-use villein_core::types::{JoinTarget, Name};
+use villein_core::internal::rotation::Timing;
+use villein_core::{Activity, Command, JoinTarget, Name, Time, Wire};
 
 use super::{HostId, Like, LinkRule, UplinkRule};
 use crate::faults::{Counter, RequestedFault};

@@ -7,10 +7,8 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use villein_core::Time;
-use villein_core::config::Wire;
-use villein_core::event::Status;
-use villein_core::settings::Tunable;
+use villein_core::internal::settings::Tunable;
+use villein_core::{Status, Time, Wire};
 
 use super::{
     Block, Counted, Expect, Expectation, HostId, KeyOperation, Like, NodeSpec, Scenario, Standing,

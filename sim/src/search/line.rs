@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 
 use super::sweep::{Played, Shard};
 use crate::faults::Faults;

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::event::{MemberEventKind, Status};
-use villein_core::node::MemberView;
-use villein_core::types::{GossipAddr, Name};
+use villein_core::{GossipAddr, MemberEventKind, MemberView, Name, Status};
 
 use crate::check::{Mismatch, Watcher, is_invented};
 use crate::describe::words::first_ten;

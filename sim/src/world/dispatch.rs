@@ -10,9 +10,9 @@
 use std::mem;
 use std::time::Duration;
 
-use villein_core::event::{QueryEvent, QueryKey};
 use villein_core::{
-    Command, Event, EventId, Request, RunId, RunOffer, RunResult, RunStatus, UserEvent,
+    Command, Event, EventId, QueryEvent, QueryKey, Request, RunId, RunOffer, RunResult, RunStatus,
+    UserEvent,
 };
 
 use crate::scenario::HostId;

@@ -7,9 +7,7 @@
 
 use std::time::Duration;
 
-use villein_core::command::{Command, CommandError, Reply};
-use villein_core::event::Status;
-use villein_core::types::JoinTarget;
+use villein_core::{Command, CommandError, JoinTarget, Reply, Status};
 
 use crate::describe::words;
 use crate::scenario::{

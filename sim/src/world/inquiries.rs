@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::limits::PING_NODES_MAX;
-use villein_core::ranges::natural_order;
+use villein_core::internal::limits::PING_NODES_MAX;
+use villein_core::internal::ranges::natural_order;
 use villein_core::{Name, Release, Request, RequestId};
 
 use crate::describe::reply::ReplyLine;

@@ -3,11 +3,7 @@
 
 #![allow(missing_docs, reason = "public only for the integration tests")]
 
-use villein_core::event::MemberEventKind;
-use villein_core::io::Activity;
-use villein_core::lamport::LamportTime;
-use villein_core::types::Name;
-use villein_core::{Diagnosis, Time};
+use villein_core::{Activity, Diagnosis, LamportTime, MemberEventKind, Name, Time};
 
 use crate::scenario::HostId;
 

@@ -4,12 +4,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::command::Reply;
-use villein_core::io::{Activity, RequestId, StreamAction};
-use villein_core::wire::{Budget, Incoming};
+use villein_core::internal::wire::{Budget, Incoming};
+use villein_core::internal::{may_exceed_packet, may_fill_lone_packet};
 use villein_core::{
-    KeyOutcome, Log, MemberView, Name, Output, Request, Status, Stimulus, may_exceed_packet,
-    may_fill_lone_packet,
+    Activity, KeyOutcome, Log, MemberView, Name, Output, Reply, Request, RequestId, Status,
+    Stimulus, StreamAction,
 };
 
 use crate::scenario::{HostId, KeyOperation, Scenario, Step, TrafficUnit, Verb, key_names};

@@ -7,11 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use villein_core::command::{Command, Reply};
-use villein_core::io::RequestId;
-use villein_core::scale::ceil_log10;
-use villein_core::time::scaled;
-use villein_core::{MemberView, Question, Status, Time};
+use villein_core::internal::scale::ceil_log10;
+use villein_core::internal::time::scaled;
+use villein_core::{Command, MemberView, Question, Reply, RequestId, Status, Time};
 
 use crate::check::{Broken, ONE_REPLY};
 use crate::describe::reply::{QueryTally, ReplyLine};

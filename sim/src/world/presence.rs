@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::scale::push_pull_interval;
+use villein_core::internal::scale::push_pull_interval;
 use villein_core::{Status, Time};
 
 use crate::check::{Broken, PRESENT_PROBES};

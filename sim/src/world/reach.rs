@@ -10,12 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::command::Command;
-use villein_core::config::Wire;
-use villein_core::event::{MemberInfo, Status};
-use villein_core::limits::LAST_PING_RELAYS_MAX;
-use villein_core::types::Name;
+use villein_core::internal::limits::LAST_PING_RELAYS_MAX;
+use villein_core::{Command, MemberInfo, Name, Status, Time, Wire};
 
 use crate::check::{Broken, Reach, UNDISTURBED_PROBES};
 use crate::scenario::{Block, HostId, Link, NodeSpec, Route, Scenario};

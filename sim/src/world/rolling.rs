@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use villein_core::event::Status;
+use villein_core::Status;
 
 use crate::scenario::{
     HostId, RestartProgress, Rolling, Scenario, StepProblem, Turn, Verb, Warning,

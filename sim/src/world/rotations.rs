@@ -9,13 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::node::Absentees;
-use villein_core::rotation::{
+use villein_core::internal::node::Absentees;
+use villein_core::internal::rotation::{
     Action, Failure, Input, KeyReply, KeyStatus, Request, Rotated, Rotation,
 };
-use villein_core::{
-    Command, Key, KeyRequest, Name, Node, Reply, RequestId, Stimulus, Time, snapshot,
-};
+use villein_core::internal::snapshot;
+use villein_core::{Command, Key, KeyRequest, Name, Node, Reply, RequestId, Stimulus, Time};
 
 use crate::check::Broken;
 use crate::describe::reply::{ReplyLine, RotationEnd};

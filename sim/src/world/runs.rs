@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::limits::RUN_SILENCE_MAX;
-use villein_core::time::scaled;
+use villein_core::internal::limits::RUN_SILENCE_MAX;
+use villein_core::internal::time::scaled;
 use villein_core::{
     Note, Request, RequestId, Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate, Status, Time,
 };

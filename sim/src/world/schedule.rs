@@ -14,8 +14,7 @@
 
 use std::time::Duration;
 
-use villein_core::io::{Activity, Host, Persist, PersistId, ResolveId, StreamError};
-use villein_core::{QueryKey, Time};
+use villein_core::{Activity, Host, Persist, PersistId, QueryKey, ResolveId, StreamError, Time};
 
 use crate::scenario::{Address, HostId, Route};
 use crate::units::TimeExt;

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use villein_core::config::Wire;
-use villein_core::io::StreamEvent;
-use villein_core::keyring::Keyring;
-use villein_core::lamport::LamportTime;
-use villein_core::wire::{
-    Encoding, Envelope, NodeState, PushPull, SerfState, StreamMessage, SwimState, seal_stream,
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::wire::{
+    Envelope, NodeState, PushPull, SerfState, StreamMessage, seal_stream,
 };
-use villein_core::{Stimulus, Time};
+use villein_core::{Encoding, LamportTime, Stimulus, StreamEvent, SwimState, Time, Wire};
 
 use crate::check::Broken;
 use crate::draw::{Draw, Purpose};

@@ -1,6 +1,6 @@
 //! Read-only access to the hosts and their network at one moment.
 
-use villein_core::types::Name;
+use villein_core::Name;
 
 use crate::check::Watcher;
 use crate::results::cause::FailureCause;

@@ -3,10 +3,7 @@
 
 use std::time::Duration;
 
-use villein_core::command::{Command, KeyRequest};
-use villein_core::io::Activity;
-use villein_core::types::{JoinTarget, Name};
-use villein_core::{Status, Stimulus};
+use villein_core::{Activity, Command, JoinTarget, KeyRequest, Name, Status, Stimulus};
 
 use crate::describe::reply::{QueryTally, ReplyLine};
 use crate::describe::words;

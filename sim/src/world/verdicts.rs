@@ -6,9 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::event::MemberInfo;
-use villein_core::keyring::Key;
-use villein_core::types::{Name, Tags};
+use villein_core::{Key, MemberInfo, Name, Tags};
 
 use crate::check::expectations::{ClosestReply, Judge, Unmet, Watch};
 use crate::check::{Mismatch, Watcher};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::ranges::natural_order;
+use villein_core::internal::ranges::natural_order;
 use villein_core::{MemberInfo, Name};
 
 use crate::describe::expected::shown;

@@ -5,16 +5,12 @@ use std::io::Write as _;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use villein_core::command::Reply;
-use villein_core::config::Profile;
-use villein_core::coordinate::Coordinate;
-use villein_core::event::{MemberEventKind, MemberInfo, QueryKey, Status, UserEvent};
-use villein_core::io::RequestId;
-use villein_core::lamport::LamportTime;
-use villein_core::node::{MemberView, Stats};
-use villein_core::types::{GossipAddr, Incarnation, Name, QueryId, Tags, Versions};
-use villein_core::wire::tags::encode;
-use villein_core::{Config, Node, Saved, Seed, Time};
+use villein_core::internal::wire::tags::encode;
+use villein_core::{
+    Config, Coordinate, GossipAddr, Incarnation, LamportTime, MemberEventKind, MemberInfo,
+    MemberView, Name, Node, Profile, QueryId, QueryKey, Reply, RequestId, Saved, Seed, Stats,
+    Status, Tags, Time, UserEvent, Versions,
+};
 use villein_sim::check::{Broken, Checkers, Reach, Remembered};
 use villein_sim::scenario::HostId;
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use villein_core::event::{Event, MemberEventKind, MemberInfo, QueryEvent, QueryKey, Status};
-use villein_core::types::QueryId;
-use villein_core::{Input, LamportTime, Log, Node, Output, Saved, Seed, Stimulus};
+use villein_core::{
+    Event, Input, LamportTime, Log, MemberEventKind, MemberInfo, Node, Output, QueryEvent, QueryId,
+    QueryKey, Saved, Seed, Status, Stimulus,
+};
 use villein_sim::scenario::{HostId, Scenario};
 use villein_sim::testing::World;
 

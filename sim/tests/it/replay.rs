@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Program;
 use std::time::Duration;
 
-use villein_core::command::Command;
-use villein_core::config::Profile;
-use villein_core::io::{Host, RequestId, ResolveId};
-use villein_core::keyring::Keyring;
-use villein_core::record::{Head, Writer, build};
-use villein_core::types::{GossipAddr, Name, Tags};
-use villein_core::wire::message::{Alive, Message};
-use villein_core::wire::{Encoding, Envelope, memberlist::PacketForm};
-use villein_core::{Config, Input, Node, Output, Saved, Seed, Stimulus, Time};
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::record::{Head, Writer, build};
+use villein_core::internal::wire::Envelope;
+use villein_core::internal::wire::memberlist::PacketForm;
+use villein_core::internal::wire::message::{Alive, Message};
+use villein_core::{
+    Command, Config, Encoding, GossipAddr, Host, Input, Name, Node, Output, Profile, RequestId,
+    ResolveId, Saved, Seed, Stimulus, Tags, Time,
+};
 use villein_sim::replay::{End, Plan, ReplayError, Replayed, replay, segments};
 
 /// Number of inputs per segment.
@@ -109,7 +109,10 @@ fn second(second: u64) -> Time {
 /// Returns a packet with an alive message of member b, which never answers afterwards.
 fn alive() -> Box<[u8]> {
     let addr = GossipAddr::from_bytes(&[10, 0, 0, 2], 7946).expect("4 bytes");
-    let meta = villein_core::wire::tags::encode(&Tags::from([(b"role".to_vec(), b"db".to_vec())]));
+    let meta = villein_core::internal::wire::tags::encode(&Tags::from([(
+        b"role".to_vec(),
+        b"db".to_vec(),
+    )]));
     let message = Message::Alive(Alive {
         meta,
         ..Alive::new("b", addr)

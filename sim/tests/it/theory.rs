@@ -3,11 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::command::Command;
-use villein_core::event::MemberEventKind;
-use villein_core::scale::suspicion_min;
-use villein_core::types::Name;
+use villein_core::internal::scale::suspicion_min;
+use villein_core::{Command, MemberEventKind, Name, Time};
 use villein_sim::measure::experiment::swim;
 use villein_sim::scenario::{HostId, Scenario};
 use villein_sim::testing::{MemberReport, Meter, World};

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use villein_core::fact::{Fact, Observed};
+use villein_core::internal::fact::{Fact, Observed};
 use villein_sim::measure::experiment::why::combined;
 use villein_sim::measure::experiment::why::truth::{Moment, refute};
 use villein_sim::scenario::{HostId, Scenario};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use villein_core::go::number::{parse_bool, parse_int};
+use villein_core::internal::go::number::{parse_bool, parse_int};
 use villein_daemon::config::{
     CommandLine, Flags, IgnoredArguments, Setting, Settings, Slot, nearest,
 };

@@ -1,7 +1,7 @@
 //! Lists the settings of an agent: the effective ones with their origins, and the reference of all.
 
 use villein_core::Profile;
-use villein_core::settings::Value;
+use villein_core::internal::settings::Value;
 
 use crate::table;
 use villein_daemon::config::{Mark, Origins, Setting, Settings};

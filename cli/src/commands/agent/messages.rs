@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use villein::internal::os::console::escape_lines;
-use villein_core::log::Level;
+use villein_core::Level;
 use villein_daemon::config::{Refusal, StartLog};
 use villein_daemon::sys;
 

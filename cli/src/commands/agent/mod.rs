@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use villein::internal::driver::options::Exit;
-use villein_core::log::Level;
+use villein_core::Level;
 use villein_daemon::Daemon;
 use villein_daemon::config::{
     self, AgentConfig, CommandLine, Origin, Refusal, StartLog, StartPlan, StateFiles,

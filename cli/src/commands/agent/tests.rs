@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use villein_core::config::{Profile, SwimConfig};
-use villein_core::scale::{push_pull_interval, suspicion_min};
-use villein_core::settings::{Tunable, Value};
+use villein_core::internal::scale::{push_pull_interval, suspicion_min};
+use villein_core::internal::settings::{Tunable, Value};
+use villein_core::{Profile, SwimConfig};
 use villein_daemon::config::Setting;
 
 const HEAD: &str = "\

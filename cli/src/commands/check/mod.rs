@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 use villein_core::Level;
-use villein_core::go::duration;
+use villein_core::internal::go::duration;
 use villein_daemon::subprocess::{Failure, Runner};
 use villein_daemon::sys::Signal;
 use villein_daemon::{notify_ready, sys};

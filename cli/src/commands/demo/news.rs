@@ -3,7 +3,7 @@
 use std::fmt;
 
 use villein_core::MemberEventKind;
-use villein_core::log::MemberLine;
+use villein_core::internal::log::MemberLine;
 use villein_daemon::Received;
 
 /// The indexes of the agents.

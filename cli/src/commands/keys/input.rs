@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
-use villein_core::keyring::Key;
+use villein_core::Key;
 
 use crate::error::{ErrorMessage, Hint};
 use crate::ui;

@@ -1,8 +1,8 @@
 //! Formats RPC values in Go's literal syntax, like `%#v`. `serf monitor` prints events that way.
 
-use villein_core::go::number::show_float;
-use villein_core::go::quoted::GoQuoted;
-use villein_core::msgpack::Value;
+use villein_core::internal::go::number::show_float;
+use villein_core::internal::go::quoted::GoQuoted;
+use villein_core::internal::msgpack::Value;
 
 /// Maximum number of bytes that are shown of a byte slice. IPv6 addresses fit.
 const BYTES_SHOWN: usize = 32;

@@ -5,7 +5,7 @@ mod literal;
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein_core::msgpack::Value;
+use villein_core::internal::msgpack::Value;
 use villein_daemon::rpc_protocol::Request;
 
 use self::literal::literal;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use serde_json::{Map, Value, json};
-use villein_core::keyring::encode_base64;
+use villein_core::internal::keyring::encode_base64;
 use villein_core::{Run, RunResult};
 use villein_daemon::json::escape;
 use villein_daemon::rpc_protocol::RunSelection;

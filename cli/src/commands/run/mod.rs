@@ -31,10 +31,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
-use villein_core::go::duration;
-use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
-use villein_core::phrases::NotAlive;
-use villein_core::time::nanos;
+use villein_core::internal::go::duration;
+use villein_core::internal::limits::RUN_PAYLOAD_BYTES_MAX;
+use villein_core::internal::phrases::NotAlive;
+use villein_core::internal::time::nanos;
 use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus, Status};
 use villein_daemon::config::tag_pair;
 use villein_daemon::rpc_protocol::texts::KnownError;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use villein_core::Status;
-use villein_core::ranges::fold;
+use villein_core::internal::ranges::fold;
 
 use self::print::Printer;
 use self::screen::Screen;

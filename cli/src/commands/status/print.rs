@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use console::Term;
 use serde_json::{Value, json};
 use villein::internal::os::local_time::{Zone, rfc3339};
-use villein_core::ranges::{fold, natural_order};
+use villein_core::internal::ranges::{fold, natural_order};
 use villein_core::{Contact, Status};
 
 use super::layout::{self, HEADER};

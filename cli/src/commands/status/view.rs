@@ -8,8 +8,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use villein_core::limits::RELEASES_ASKED_MAX;
-use villein_core::ranges::natural_order;
+use villein_core::internal::limits::RELEASES_ASKED_MAX;
+use villein_core::internal::ranges::natural_order;
 use villein_core::{Contact, Encoding, Release, Status};
 use villein_daemon::rpc_protocol::texts::read_runtime_version;
 use villein_daemon::rpc_protocol::{Member, Request, Stats};

@@ -38,7 +38,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use villein_core::go::duration;
+use villein_core::internal::go::duration;
 use villein_core::{Level, Time};
 use villein_daemon::sys::Signal;
 use villein_daemon::{notify_ready, sys};
@@ -226,5 +226,7 @@ impl Clock {
 
 /// Returns names as ranges, for a log line.
 fn folded(names: &[member::Name]) -> String {
-    crate::output::lossy(&villein_core::ranges::fold(names.iter().map(Vec::as_slice)))
+    crate::output::lossy(&villein_core::internal::ranges::fold(
+        names.iter().map(Vec::as_slice),
+    ))
 }

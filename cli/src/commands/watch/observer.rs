@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use villein::internal::os::threads::{self, DEFAULT_STACK_BYTES};
-use villein_core::msgpack::Value;
+use villein_core::internal::msgpack::Value;
 use villein_core::{Status, Time};
 use villein_daemon::rpc_protocol::texts::{KnownError, read_status};
 use villein_daemon::rpc_protocol::{self as rpc, Request};

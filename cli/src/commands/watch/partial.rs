@@ -19,7 +19,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use villein_core::ranges::natural_order;
+use villein_core::internal::ranges::natural_order;
 
 use super::member::{Member, Name, names};
 use super::rules::Rules;

@@ -41,8 +41,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use villein_core::ranges::natural_order;
-use villein_core::{Status, Time, forget_after};
+use villein_core::internal::forget_after;
+use villein_core::internal::ranges::natural_order;
+use villein_core::{Status, Time};
 
 use super::member::{Member, Name};
 use super::witnesses::Witnesses;

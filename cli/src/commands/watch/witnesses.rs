@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::limits::PING_TIMEOUT_MAX;
+use villein_core::internal::limits::PING_TIMEOUT_MAX;
 
 use super::member::Name;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use villein_core::wire::tags;
+use villein_core::internal::wire::tags;
 use villein_page::Belief;
 
 use super::links::{Link, Links};

@@ -45,7 +45,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use villein::internal::os::resolve::Query;
-use villein_core::{JoinTarget, go};
+use villein_core::JoinTarget;
+use villein_core::internal::go;
 
 use crate::client::{ClientCommand, Failure, run_client, stopwatch};
 use crate::output::{self, Form, OutputArgs, shown};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use villein::internal::limits::SMALL_FILE_BYTES_MAX;
 use villein::internal::os::bounded;
 use villein::internal::os::errors::os_error;
-use villein_core::keyring::Key;
-use villein_core::limits::LABEL_BYTES_MAX;
+use villein_core::Key;
+use villein_core::internal::limits::LABEL_BYTES_MAX;
 use villein_daemon::config::state_files::read_keys;
 
 /// The flags that describe the cluster.

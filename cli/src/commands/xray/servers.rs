@@ -1,7 +1,7 @@
 //! The servers of Consul and Nomad. Their leader marks a failed server as left within a minute, so
 //! the member lists alone show a lost server as a planned change.
 
-use villein_core::wire::{Alive, tags};
+use villein_core::internal::wire::{Alive, tags};
 
 use crate::output::shown;
 

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use villein_core::wire::{Alive, NodeState};
+use villein_core::internal::wire::{Alive, NodeState};
 use villein_core::{LamportTime, Name, SwimState};
 use villein_page::Belief;
 

@@ -182,7 +182,7 @@ fn damaged(path: &Path, inputs: u64) {
         .expect_err("a turned bit is found")
         .to_string();
     assert!(error.contains("at byte"), "{error}");
-    let build = villein_core::record::build();
+    let build = villein_core::internal::record::build();
     let place = whole
         .windows(build.len())
         .position(|part| part == build.as_bytes())

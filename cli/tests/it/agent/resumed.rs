@@ -1,7 +1,7 @@
 //! What an agent or a command does with the input that has arrived between SIGSTOP and SIGCONT.
 
 use rustix::process::Signal;
-use villein_core::wire::Message;
+use villein_core::internal::wire::Message;
 use villein_testing::{Folder, wait_until};
 
 use crate::support::attacker::{Attacker, accused, addr};

@@ -3,7 +3,7 @@
 use std::fs;
 
 use rustix::process::Signal;
-use villein_core::keyring::Key;
+use villein_core::Key;
 use villein_testing::{Folder, KEY as OLD, THIRD_KEY as NEW, side_by_side};
 
 use crate::support::process::{Agent, Net, Program, original, three, wait_for_members};

@@ -4,7 +4,7 @@
 use std::process::Stdio;
 
 use rustix::process::Signal;
-use villein_core::keyring::Key;
+use villein_core::Key;
 use villein_testing::{KEY, Value, map, text};
 
 use crate::support::fake_agent::{self, Answer, FakeAgent, Step};

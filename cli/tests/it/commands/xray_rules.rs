@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
-use villein_core::types::Incarnation;
-use villein_core::wire::{NodeState, StreamMessage};
-use villein_core::{SwimState, Versions};
+use villein_core::internal::wire::{NodeState, StreamMessage};
+use villein_core::{Incarnation, SwimState, Versions};
 use villein_testing::wait_until;
 
 use crate::commands::xray::{findings, look};
@@ -203,7 +202,7 @@ fn a_server_that_is_listed_as_left_is_asked_and_missed() {
         let tags = [("role", "consul"), ("dc", "dc1"), ("expect", "3")];
         let tags = tags.map(|(key, value)| (key.into(), value.into())).into();
         for server in &mut list[..3] {
-            server.alive.meta = villein_core::wire::tags::encode(&tags);
+            server.alive.meta = villein_core::internal::wire::tags::encode(&tags);
         }
     };
     assert_eq!(look(&[&agreeing(4, as_servers).seed()])["agree"], true);

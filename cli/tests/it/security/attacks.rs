@@ -8,10 +8,9 @@ use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
-use villein_core::lamport::LamportTime;
-use villein_core::msgpack::{Dialect, Writer};
-use villein_core::types::{GossipAddr, Meta, QueryId};
-use villein_core::wire::{Alive, Intent, Message, Query, QueryResponse, SerfMessage, UserEvent};
+use villein_core::internal::msgpack::{Dialect, Writer};
+use villein_core::internal::wire::{Alive, Intent, Message, Query, QueryResponse, SerfMessage};
+use villein_core::{GossipAddr, LamportTime, Meta, QueryId, UserEvent};
 use villein_testing::{KEY, OTHER_KEY, PATIENCE, side_by_side};
 
 use crate::security::floods::is_closed;

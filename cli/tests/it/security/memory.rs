@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
-use villein_core::keyring::Key;
+use villein_core::Key;
 use villein_testing::{Folder, KEY, OTHER_KEY, THIRD_KEY, side_by_side};
 
 use crate::support::process::{Agent, wait_for_members};

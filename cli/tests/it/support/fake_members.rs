@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use villein_core::keyring::Keyring;
-use villein_core::wire::memberlist::{Progress, seal_stream};
-use villein_core::wire::{
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::wire::memberlist::{Progress, seal_stream};
+use villein_core::internal::wire::{
     Ack, Alive, Budget, Envelope, Incoming, Message, NodeState, Pieces, PushPull, SerfState,
     StreamMessage, open_stream,
 };

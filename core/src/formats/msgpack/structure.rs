@@ -43,7 +43,7 @@ macro_rules! msgpack_structure {
                 $($($parameter: $parameter_type),*)?
             ) -> Result<Self, ReadError> {
                 let mut value = Self::default();
-                $crate::msgpack::read_fields!(reader, $(
+                $crate::internal::msgpack::read_fields!(reader, $(
                     $position $key =>
                         value.$field $([$index])? = $($read)::+(reader, $($($argument),*)?)?,
                 )*)?;
@@ -53,7 +53,7 @@ macro_rules! msgpack_structure {
 
         impl Encode for $type {
             fn encode(&self, writer: &mut Writer) {
-                $crate::msgpack::structure!(@has_all_fields self $($field $([$index])?)*);
+                $crate::internal::msgpack::structure!(@has_all_fields self $($field $([$index])?)*);
                 writer.structure()$(.field($key, $($convert)?(&self.$field $([$index])?)))*;
             }
         }
@@ -86,7 +86,7 @@ macro_rules! msgpack_structure {
                 reader: &mut Reader<$($a)?>,
                 $($budget: &mut Budget)?
             ) -> Result<(), ReadError> {
-                $crate::msgpack::read_fields!(reader, $(
+                $crate::internal::msgpack::read_fields!(reader, $(
                     $position $key => self.$field.update(reader, $($lent)?)?,
                 )*)
             }
@@ -101,7 +101,7 @@ macro_rules! msgpack_structure {
 macro_rules! msgpack_read_fields {
     ($reader:ident, $($position:literal $key:literal => $read:expr,)*) => {
         $reader.structure(|$reader, field| {
-            use $crate::msgpack::FieldId;
+            use $crate::internal::msgpack::FieldId;
             match field {
                 $(FieldId::Position($position) | FieldId::Key($key) => $read,)*
                 FieldId::Position(_) | FieldId::Key(_) => $reader.skip()?,

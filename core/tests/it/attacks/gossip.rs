@@ -2,9 +2,9 @@
 
 use std::net::Ipv6Addr;
 
-use villein_core::config::ConfigError;
-use villein_core::msgpack::{Dialect, Writer};
-use villein_core::wire::{Encoding, native, seal_stream};
+use villein_core::internal::msgpack::{Dialect, Writer};
+use villein_core::internal::wire::{native, seal_stream};
+use villein_core::{ConfigError, Encoding};
 
 use crate::*;
 

@@ -1,9 +1,9 @@
 //! Limits on the memory for events, queries, keys and tags: at the limit, one item beyond it, and
 //! normal operation afterwards.
 
-use villein_core::command::KeyOutcome;
-use villein_core::msgpack::{Dialect, Writer};
-use villein_core::wire::{memberlist, tags};
+use villein_core::KeyOutcome;
+use villein_core::internal::msgpack::{Dialect, Writer};
+use villein_core::internal::wire::{memberlist, tags};
 
 use crate::*;
 

@@ -3,8 +3,8 @@
 
 use std::net::Ipv4Addr;
 
-use villein_core::command::JoinError;
-use villein_core::wire::{memberlist, native};
+use villein_core::JoinError;
+use villein_core::internal::wire::{memberlist, native};
 
 use crate::*;
 

@@ -1,7 +1,7 @@
 use std::thread;
 
 use serde_json::Value;
-use villein_core::go_regex::{
+use villein_core::internal::go_regex::{
     self, ErrorCode, GoRegex, GoRegexError, PATTERN_BYTES_MAX, PROGRAM_BYTES_MAX,
 };
 

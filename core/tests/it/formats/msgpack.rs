@@ -1,7 +1,7 @@
 //! The MessagePack reader and writer, compared with another implementation and tested at their
 //! limits.
 
-use villein_core::msgpack::{Dialect, Limits, ReadError, Reader, Scan, Writer};
+use villein_core::internal::msgpack::{Dialect, Limits, ReadError, Reader, Scan, Writer};
 
 use crate::*;
 

@@ -32,11 +32,11 @@ fn pack(messages: &[Message], envelope: Envelope<'_>) -> Box<[u8]> {
 
 /// Returns the messages of an unencrypted packet.
 pub(crate) fn unpack(bytes: &[u8]) -> Vec<Message> {
-    let mut incoming = villein_core::wire::Incoming::default();
+    let mut incoming = villein_core::internal::wire::Incoming::default();
     let read = incoming.open(
         bytes,
         OPEN,
-        &mut villein_core::wire::Budget::datagram(bytes.len()),
+        &mut villein_core::internal::wire::Budget::datagram(bytes.len()),
     );
     let bad = read.expect("a packet of our own");
     assert_eq!(bad, 0, "a part of our own packet cannot be read");

@@ -9,8 +9,8 @@ mod single_node;
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use villein_core::node::MemberView;
-use villein_core::wire::native;
+use villein_core::MemberView;
+use villein_core::internal::wire::native;
 
 use super::*;
 

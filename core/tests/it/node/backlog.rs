@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use villein_core::types::SeqNo;
-use villein_core::wire::{Ack, Mark, Message};
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::{Ack, Mark, Message};
 use villein_core::{Backlog, Command, Event, Output, Reply, RequestId, Stimulus, SwimState};
 
 use crate::harness::{SingleNode, addr, event, packet, query, query_message, unpack};

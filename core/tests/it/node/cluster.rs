@@ -1,6 +1,6 @@
 //! Whole clusters on a perfect network.
 
-use villein_core::limits::REGOSSIP_LIST_BELOW;
+use villein_core::internal::limits::REGOSSIP_LIST_BELOW;
 
 use crate::*;
 

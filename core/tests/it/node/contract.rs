@@ -1,9 +1,9 @@
 //! Guarantees of the core: deterministic outputs, increasing deadlines, exact checkpoints and
 //! rejection of undecodable input.
 
-use villein_core::config::ConfigError;
-use villein_core::identity::Interner;
-use villein_core::node::{CHECKPOINT_VERSION, RestoreError};
+use villein_core::internal::identity::Interner;
+use villein_core::internal::node::CHECKPOINT_VERSION;
+use villein_core::{ConfigError, RestoreError};
 
 use crate::*;
 

@@ -1,6 +1,8 @@
 //! Recordings: round trips of all inputs, and detection of damaged or truncated files.
 
-use villein_core::record::{Entry, Head, Problem, Reader, RecordError, Writer, build, guard};
+use villein_core::internal::record::{
+    Entry, Head, Problem, Reader, RecordError, Writer, build, guard,
+};
 
 use crate::*;
 
@@ -367,7 +369,7 @@ fn a_node_that_lives_again_puts_out_the_same() {
     writer.end(&mut bytes);
     let (head, mut reader) = Reader::open(&bytes).expect("a segment").expect("a head");
     let mut again = Node::restore_exact(&head.checkpoint).expect("the checkpoint");
-    let mut hash = villein_core::record::OutputHash::new((0, 0));
+    let mut hash = villein_core::internal::record::OutputHash::new((0, 0));
     while let Some(entry) = reader.entry().expect("a whole entry") {
         match entry {
             Entry::Input {
@@ -398,6 +400,6 @@ fn a_changed_configuration_is_checked_as_a_new_one_is() {
         Node::restore_exact_with(&bytes, |config| config.swim.probe_interval = Duration::ZERO);
     assert!(matches!(
         refused,
-        Err(villein_core::node::RestoreError::Config(_))
+        Err(villein_core::RestoreError::Config(_))
     ));
 }

@@ -1,6 +1,7 @@
 //! Checkpoints that another release restores. `dev/testing/releases/` has those of real releases.
 
-use villein_core::node::{CHECKPOINT_VERSION, RestoreError};
+use villein_core::RestoreError;
+use villein_core::internal::node::CHECKPOINT_VERSION;
 
 use crate::*;
 

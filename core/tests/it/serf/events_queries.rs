@@ -1,6 +1,6 @@
 //! User events and queries (protocol.md 2.7, 2.8, 2.9).
 
-use villein_core::wire::{EventsAt, Fired};
+use villein_core::internal::wire::{EventsAt, Fired};
 
 use super::history;
 use crate::*;

@@ -1,6 +1,6 @@
 //! Members with the tag `forget_after`.
 
-use villein_core::forget_after;
+use villein_core::internal::forget_after;
 
 use crate::node::upgrade;
 use crate::*;
@@ -34,7 +34,7 @@ fn fleet(spots: usize) -> Cluster {
 
 /// Returns `true` if node 0 would look for this member after a restart.
 fn is_in_snapshot(cluster: &Cluster, number: usize) -> bool {
-    let book = villein_core::snapshot::parse(&cluster.snapshots[&name(0)], false).book;
+    let book = villein_core::internal::snapshot::parse(&cluster.snapshots[&name(0)], false).book;
     book.alive()
         .chain(book.failed())
         .any(|(it, _)| *it == name(number))

@@ -1,7 +1,7 @@
 //! The snapshot's record of handled user events, and the events that a restart repeats or keeps.
 
-use villein_core::lamport::EventId;
-use villein_core::snapshot::parse;
+use villein_core::EventId;
+use villein_core::internal::snapshot::parse;
 
 use super::history::{handled, state};
 use crate::*;

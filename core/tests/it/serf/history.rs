@@ -1,6 +1,6 @@
 //! The past events that a process handles: the table in docs/reference/events.md.
 
-use villein_core::wire::{EventsAt, Fired, native};
+use villein_core::internal::wire::{EventsAt, Fired, native};
 
 use crate::node::upgrade;
 use crate::*;

@@ -1,6 +1,6 @@
 //! Key operations, name conflicts, tag changes and pruning (protocol.md 2.4, 2.9, 2.12).
 
-use villein_core::command::KeyOutcome;
+use villein_core::KeyOutcome;
 
 use crate::*;
 

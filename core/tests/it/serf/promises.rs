@@ -1,8 +1,8 @@
 //! Guarantees to operators: when a leave ends, which members are listed, and that a query reaches
 //! every member.
 
-use villein_core::config::SwimConfig;
-use villein_core::wire::native;
+use villein_core::SwimConfig;
+use villein_core::internal::wire::native;
 
 use crate::*;
 

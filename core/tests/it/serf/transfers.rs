@@ -1,6 +1,6 @@
 //! Large messages: the shared queue of streams, and what HashiCorp's agents get.
 
-use villein_core::wire::{memberlist, native};
+use villein_core::internal::wire::{memberlist, native};
 use villein_core::{Amount, Run, RunStatus, RunUpdate};
 
 use super::{load, retries, runs};
@@ -246,10 +246,10 @@ fn request(single: &mut SingleNode, stream: StreamId) -> StreamMessage {
         } if *id == stream => Some(frame.clone()),
         _ => None,
     };
-    let mut pieces = villein_core::wire::Pieces::default();
+    let mut pieces = villein_core::internal::wire::Pieces::default();
     pieces.push(&single.out.iter().find_map(is_it).expect("a request"));
     let mut progress = memberlist::Progress::default();
-    let message = villein_core::wire::open_stream(&mut pieces, OPEN, true, &mut progress);
+    let message = villein_core::internal::wire::open_stream(&mut pieces, OPEN, true, &mut progress);
     single.stream(stream, StreamEvent::Closed);
     message.expect("it is valid").expect("it is complete")
 }

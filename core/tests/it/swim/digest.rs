@@ -1,7 +1,7 @@
 //! Digests (protocol.md 1.10): nodes with equal digests skip the push/pull. Every difference that a
 //! push/pull would transfer changes the digest.
 
-use villein_core::wire::{Clocks, Digest, memberlist, native};
+use villein_core::internal::wire::{Clocks, Digest, memberlist, native};
 
 use crate::*;
 

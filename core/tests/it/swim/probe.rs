@@ -1,7 +1,6 @@
 //! The probe cycle, its relays and the health score (protocol.md 1.4, 1.5).
 
-use villein_core::config::{Lifeguard, NackTiming};
-use villein_core::coordinate::Coordinate;
+use villein_core::{Coordinate, Lifeguard, NackTiming};
 
 use crate::*;
 

@@ -1,6 +1,6 @@
 //! The checksums of probes, and the repairs that they start.
 
-use villein_core::wire::{Budget, Checksum, Clocks, Digest, Envelope, Incoming, Mark};
+use villein_core::internal::wire::{Budget, Checksum, Clocks, Digest, Envelope, Incoming, Mark};
 
 use crate::*;
 

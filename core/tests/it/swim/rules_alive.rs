@@ -1,7 +1,7 @@
 //! The rows of protocol.md 1.7 for alive messages, as changed by deviations.md. Each test names its
 //! row or rule.
 
-use villein_core::log::Accusation;
+use villein_core::internal::log::Accusation;
 
 use crate::*;
 

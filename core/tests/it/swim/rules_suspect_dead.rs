@@ -1,7 +1,7 @@
 //! The rows of protocol.md 1.7 for suspect and dead messages, as changed by deviations.md. Each
 //! test names its row or rule.
 
-use villein_core::log::Accusation;
+use villein_core::internal::log::Accusation;
 
 use super::rules_alive::{STATES, knowing, knowing_with, row};
 use crate::*;
@@ -67,7 +67,7 @@ fn suspect_about_suspect_by_a_new_accuser_confirms_and_is_passed_on() {
 fn suspicion_end(single: &SingleNode) -> Time {
     let deadline = single
         .node
-        .timer(TimerKind::Suspicion(villein_core::types::Slot(3)));
+        .timer(TimerKind::Suspicion(villein_core::internal::types::Slot(3)));
     deadline.expect("n1 stands in the fourth place and is suspected")
 }
 

@@ -4,16 +4,15 @@
 
 use std::time::Duration;
 
-use villein_core::config::Wire;
-use villein_core::io::{Stimulus, StreamEvent, StreamId};
-use villein_core::limits;
-use villein_core::msgpack::{Dialect, Writer};
-use villein_core::wire::keyring::Keyring;
-use villein_core::wire::memberlist::{Progress, decode, seal_parts};
-use villein_core::wire::{
-    Budget, Envelope, Filter, Incoming, Message, Pieces, SerfMessage, StreamMessage, WireError,
-    memberlist, open_stream,
+use villein_core::internal::limits;
+use villein_core::internal::msgpack::{Dialect, Writer};
+use villein_core::internal::wire::keyring::Keyring;
+use villein_core::internal::wire::memberlist::{Progress, decode, seal_parts};
+use villein_core::internal::wire::{
+    Budget, Envelope, Incoming, Message, Pieces, SerfMessage, StreamMessage, memberlist,
+    open_stream,
 };
+use villein_core::{Filter, Stimulus, StreamEvent, StreamId, Wire, WireError};
 use villein_testing::{Random, unhex};
 
 use super::memberlist_vectors::{Vector, open_whole_stream, read_stream, vectors};
@@ -671,7 +670,7 @@ fn counts_of_a_push_pull_are_checked_before_they_are_believed() {
 #[test]
 fn a_packet_of_many_keys_and_bytes_is_read_within_the_budget_or_not_at_all() {
     let keys: Vec<_> = (0..limits::KEYS_MAX as u8)
-        .map(|byte| villein_core::wire::keyring::Key::new(&[byte; 16]).expect("a key"))
+        .map(|byte| villein_core::Key::new(&[byte; 16]).expect("a key"))
         .collect();
     let ring = Keyring::new(keys.clone());
     let last = Keyring::new(vec![keys[limits::KEYS_MAX - 1].clone()]);

@@ -5,21 +5,19 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::command::{Command, CommandError, Reply};
-use villein_core::config::{Config, Profile, Wire};
-use villein_core::io::{Output, Stimulus, StreamAction, StreamError, StreamEvent, StreamId};
-use villein_core::lamport::LamportTime;
-use villein_core::limits;
-use villein_core::log::Log;
-use villein_core::msgpack::{Dialect, Writer};
-use villein_core::time::Time;
-use villein_core::types::{GossipAddr, Meta, SeqNo, Tags, Versions};
-use villein_core::wire::keyring::Keyring;
-use villein_core::wire::memberlist::{PacketForm, seal_parts};
-use villein_core::wire::{
-    Ack, Alive, Budget, Encoding, Envelope, Incoming, IndirectPing, Message, Ping, Query,
-    RelayedPing, SerfMessage, StreamMessage, SwimState, UserEvent, WireError, stream_encoding,
-    tags,
+use villein_core::internal::limits;
+use villein_core::internal::msgpack::{Dialect, Writer};
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::keyring::Keyring;
+use villein_core::internal::wire::memberlist::{PacketForm, seal_parts};
+use villein_core::internal::wire::{
+    Ack, Alive, Budget, Envelope, Incoming, IndirectPing, Message, Ping, Query, RelayedPing,
+    SerfMessage, StreamMessage, stream_encoding, tags,
+};
+use villein_core::{
+    Command, CommandError, Config, Encoding, GossipAddr, LamportTime, Log, Meta, Output, Profile,
+    Reply, Stimulus, StreamAction, StreamError, StreamEvent, StreamId, SwimState, Tags, Time,
+    UserEvent, Versions, Wire, WireError,
 };
 
 use crate::harness::{SingleNode, accused, addr, alive, config, name, packet, reply_to, signed};
@@ -630,7 +628,7 @@ fn a_stream_is_answered_in_the_encoding_of_its_question() {
         let Message::Ping(ping) = ping(5) else {
             unreachable!("a ping")
         };
-        let question = villein_core::wire::seal_stream(
+        let question = villein_core::internal::wire::seal_stream(
             encoding,
             &StreamMessage::Ping(ping),
             ENVELOPE,

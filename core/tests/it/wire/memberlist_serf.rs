@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use villein_core::lamport::LamportTime;
-use villein_core::types::{GossipAddr, QueryId};
-use villein_core::wire::{Filter, Query, QueryResponse, Relay, UserEvent, memberlist};
+use villein_core::internal::wire::{Query, QueryResponse, Relay, memberlist};
+use villein_core::{Filter, GossipAddr, LamportTime, QueryId, UserEvent};
 use villein_testing::unhex;
 
 fn captured(name: &str) -> Vec<u8> {

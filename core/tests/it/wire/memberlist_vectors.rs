@@ -2,14 +2,15 @@
 //! values that an independent decoder reports, and encodes to the captured bytes.
 
 use serde_json::{Map, Value, json};
-use villein_core::types::Meta;
-use villein_core::wire::keyring::{Key, Keyring};
-use villein_core::wire::memberlist::{PacketForm, Progress, encode, seal_parts, seal_stream};
-use villein_core::wire::{
-    Accused, Ack, Alive, Budget, Encoding, Envelope, Filter, Incoming, IndirectPing, Intent,
-    Message, NodeState, Pieces, Ping, PushPull, QueryResponse, ReplyTo, SerfMessage, StreamMessage,
-    WireError, open_stream, tags,
+use villein_core::internal::wire::keyring::Keyring;
+use villein_core::internal::wire::memberlist::{
+    PacketForm, Progress, encode, seal_parts, seal_stream,
 };
+use villein_core::internal::wire::{
+    Accused, Ack, Alive, Budget, Envelope, Incoming, IndirectPing, Intent, Message, NodeState,
+    Pieces, Ping, PushPull, QueryResponse, ReplyTo, SerfMessage, StreamMessage, open_stream, tags,
+};
+use villein_core::{Encoding, Filter, Key, Meta, WireError};
 use villein_testing::unhex;
 
 /// One captured datagram, or all bytes that one side sent on a stream.

@@ -1,6 +1,6 @@
 //! Tags in captured metadata and in malformed metadata.
 
-use villein_core::wire::tags::{decode, encode};
+use villein_core::internal::wire::tags::{decode, encode};
 use villein_testing::unhex;
 
 use crate::*;

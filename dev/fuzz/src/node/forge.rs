@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use villein_core::types::SeqNo;
-use villein_core::wire::{
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::{
     Accused, Ack, Alive, EventsAt, Fired, IndirectPing, Intent, Message, NodeState, Ping, PushPull,
-    Query, QueryResponse, Relay, ReplyTo, SerfMessage, SerfState, StreamMessage, UserEvent,
+    Query, QueryResponse, Relay, ReplyTo, SerfMessage, SerfState, StreamMessage,
 };
 use villein_core::{
-    Filter, GossipAddr, Incarnation, LamportTime, Meta, Name, QueryId, SwimState, Versions,
+    Filter, GossipAddr, Incarnation, LamportTime, Meta, Name, QueryId, SwimState, UserEvent,
+    Versions,
 };
 
 use super::{NODES, addr, name};

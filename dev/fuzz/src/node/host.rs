@@ -5,13 +5,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::mem;
 
-use villein_core::keyring::Keyring;
-use villein_core::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
+use villein_core::internal::{limits, may_exceed_packet, may_fill_lone_packet};
 use villein_core::{
     Activity, Config, Event, EventId, Input, Name, Node, Note, Options, Output, Persist, PersistId,
     QueryKey, Reply, Request, RequestId, ResolveId, RunId, RunResult, RunStatus, Saved, Seed,
-    Stimulus, StreamAction, StreamEvent, StreamId, Time, limits, may_exceed_packet,
-    may_fill_lone_packet,
+    Stimulus, StreamAction, StreamEvent, StreamId, Time,
 };
 
 /// Maximum number of outputs for one input. A node sends one message at a time to each member,

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use villein_core::wire::seal_stream;
+use villein_core::internal::wire::seal_stream;
 use villein_core::{
     Activity, Backlog, Command, Encoding, Name, PersistError, PersistId, ResolveError, ResolveId,
     Stimulus, StreamError, StreamEvent, StreamId, WireError,

@@ -1,13 +1,13 @@
 //! Changes packets on their way. Most changes affect the messages inside, and the packet is then sealed
 //! again, so that it passes the checksum and decryption.
 
-use villein_core::StreamId;
-use villein_core::keyring::Keyring;
-use villein_core::wire::memberlist::{PacketForm, Progress};
-use villein_core::wire::{
-    Budget, Encoding, Envelope, Incoming, Message, Pieces, SerfMessage, StreamMessage, native,
-    open_stream, seal_stream,
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::wire::memberlist::{PacketForm, Progress};
+use villein_core::internal::wire::{
+    Budget, Envelope, Incoming, Message, Pieces, SerfMessage, StreamMessage, native, open_stream,
+    seal_stream,
 };
+use villein_core::{Encoding, StreamId};
 
 use super::NONCE;
 use super::world::Arrival;
@@ -110,7 +110,7 @@ fn changed_stream(
     // The side that opened a stream has the even id. Bytes that arrive at an odd id therefore come
     // from that side.
     let dialler = !to.is_ours();
-    let encoding = villein_core::wire::stream_encoding(bytes, dialler)?;
+    let encoding = villein_core::internal::wire::stream_encoding(bytes, dialler)?;
     let message = open_stream(
         &mut Pieces::from(bytes),
         envelope,

@@ -1,15 +1,14 @@
 //! Peak memory while the largest streams are decoded. Many small items take more memory than their
 //! encoded bytes.
 
-use villein_core::keyring::Keyring;
-use villein_core::lamport::LamportTime;
-use villein_core::limits;
-use villein_core::types::{GossipAddr, Name};
-use villein_core::wire::memberlist::Progress;
-use villein_core::wire::{
-    Alive, Encoding, Envelope, EventsAt, Fired, NodeState, Pieces, PushPull, SerfState,
-    StreamMessage, SwimState, open_stream, seal_stream,
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::limits;
+use villein_core::internal::wire::memberlist::Progress;
+use villein_core::internal::wire::{
+    Alive, Envelope, EventsAt, Fired, NodeState, Pieces, PushPull, SerfState, StreamMessage,
+    open_stream, seal_stream,
 };
+use villein_core::{Encoding, GossipAddr, LamportTime, Name, SwimState};
 
 const PLAIN: Keyring = Keyring::empty();
 const ENVELOPE: Envelope<'_> = Envelope {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Number, Value};
 use villein::internal::limits::CONFIG_FILE_BYTES_MAX;
 use villein::internal::os::bounded;
-use villein_core::go;
+use villein_core::internal::go;
 
 use super::json_file::JsonFile;
 use super::refusal::Refusal;

@@ -11,7 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use villein::internal::os::address;
-use villein_core::{ConfigError, JoinTarget, forget_after};
+use villein_core::internal::forget_after;
+use villein_core::{ConfigError, JoinTarget};
 
 use super::host::check_listeners;
 use super::load::{check_interfaces, extract_commands};

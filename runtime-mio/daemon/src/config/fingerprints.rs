@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 
-use villein_core::keyring::Key;
-use villein_core::types::Tags;
+use villein_core::{Key, Tags};
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 

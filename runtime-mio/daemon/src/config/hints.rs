@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use villein_core::go::number::parse_bool;
+use villein_core::internal::go::number::parse_bool;
 
 use super::json_file::{Entry, JsonFile};
 use super::nearest::nearest;

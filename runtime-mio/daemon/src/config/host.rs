@@ -15,8 +15,8 @@ use villein::internal::files::{is_no_snapshot, read_snapshot};
 use villein::internal::os::default_address::{DefaultAddress, Hints};
 use villein::internal::os::errors::os_error;
 use villein::internal::os::{address, reachability};
-use villein_core::types::JoinTarget;
-use villein_core::{Config, Name, Node, Saved, Seed, Time, forget_after};
+use villein_core::internal::forget_after;
+use villein_core::{Config, JoinTarget, Name, Node, Saved, Seed, Time};
 
 use super::plan::StartPlan;
 use super::remedies::FOREIGN_SNAPSHOT;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use villein::internal::log::outlet::Sink;
-use villein_core::log::Level;
-use villein_core::types::Tags;
+use villein_core::{Level, Tags};
 
 use crate::config::CheckedSettings;
 use crate::config::fingerprints::Fingerprints;

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use villein::internal::driver::options::StartError as DriverError;
-use villein_core::keyring::decode_base64;
-use villein_core::limits::{DURATION_MAX, LABEL_BYTES_MAX, USER_EVENT_BYTES_MAX};
+use villein_core::internal::keyring::decode_base64;
+use villein_core::internal::limits::{DURATION_MAX, LABEL_BYTES_MAX, USER_EVENT_BYTES_MAX};
 use villein_core::{ConfigError, JoinTarget, Level, Profile, Wire};
 
 use super::refusal::Refusal;

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use villein::internal::os::address;
-use villein_core::keyring::Key;
-use villein_core::limits::META_BYTES_MAX;
-use villein_core::wire::tags;
+use villein_core::Key;
+use villein_core::internal::limits::META_BYTES_MAX;
+use villein_core::internal::wire::tags;
 
 use super::interfaces::interface_addr;
 use super::parse::serf_failure;

@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use villein::internal::driver::options::StartError as DriverError;
-use villein_core::keyring;
+use villein_core::internal::keyring;
 
 use super::command_line::CommandLine;
 use super::fingerprints::Fingerprints;
@@ -233,7 +233,7 @@ fn check_next_start(config: &mut AgentConfig) -> Result<(), Refusal> {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::types::Tags;
+    use villein_core::Tags;
 
     use super::*;
     use crate::config::tests::command_line;

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
-use villein_core::keyring::decode_base64;
-use villein_core::types::JoinTarget;
+use villein_core::JoinTarget;
+use villein_core::internal::keyring::decode_base64;
 
 use super::interfaces::interface_names;
 use super::merge::{Origin, Origins};

@@ -6,9 +6,7 @@ use std::path::PathBuf;
 use villein::internal::driver::options::Options as DriverOptions;
 use villein::internal::files::recorder::RecordOptions;
 use villein::internal::files::{FileOptions, KeptFile};
-use villein_core::Config;
-use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig};
-use villein_core::types::{GossipAddr, Name, Versions};
+use villein_core::{Coalesce, Config, GossipAddr, Name, RetryJoin, SnapshotConfig, Versions};
 
 use super::banner::banner;
 use super::command_line::CommandLine;
@@ -149,7 +147,8 @@ fn record(settings: &CheckedSettings) -> Option<RecordOptions> {
 mod tests {
     use std::time::Duration;
 
-    use villein_core::{JoinTarget, Wire, limits};
+    use villein_core::internal::limits;
+    use villein_core::{JoinTarget, Wire};
 
     use super::*;
     use crate::EventScript;

@@ -8,7 +8,7 @@ use std::io;
 use villein::internal::log::Logger;
 use villein::internal::log::format::Format as _;
 use villein::internal::os::local_time::Zone;
-use villein_core::log::Level;
+use villein_core::Level;
 
 use super::command_line::Flags;
 use super::config_file::{self, Sources};

@@ -8,9 +8,8 @@ use std::path::Path;
 use serde_json::Value;
 use villein::internal::limits::SMALL_FILE_BYTES_MAX;
 use villein::internal::os::bounded;
-use villein_core::keyring::{Key, decode_base64};
-use villein_core::log::Level;
-use villein_core::types::Tags;
+use villein_core::internal::keyring::decode_base64;
+use villein_core::{Key, Level, Tags};
 
 use super::fingerprints::{Fingerprint, Fingerprints, StateFile};
 use super::refusal::Refusal;

@@ -14,9 +14,10 @@
 //! Setting a `Switch` inverts the tunable's default, so `disable_coordinates` turns `coordinates`
 //! off. Keys of the object `gossip` need no row here.
 
-use villein_core::settings::{Range, Tunable, Value};
-use villein_core::time::nanos;
-use villein_core::{Config, Profile, limits};
+use villein_core::internal::limits;
+use villein_core::internal::settings::{Range, Tunable, Value};
+use villein_core::internal::time::nanos;
+use villein_core::{Config, Profile};
 
 /// Declares a [`Setting`] for each row, and the macro `with_agent_settings`.
 macro_rules! settings {
@@ -402,7 +403,7 @@ mod tests {
             let (mut of_daemon, mut of_program) = (new(), new());
             setting.apply(value, &mut of_daemon);
             let options = &mut villein_core::Options::default();
-            villein_core::settings::agent_keys::apply(
+            villein_core::internal::settings::agent_keys::apply(
                 &setting.path(),
                 &text,
                 &mut of_program,
@@ -419,7 +420,7 @@ mod tests {
             let addr = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
             let config = &mut Config::new("a".into(), addr.into(), Profile::Lan);
             let options = &mut villein_core::Options::default();
-            villein_core::settings::agent_keys::apply(key, text, config, options).is_ok()
+            villein_core::internal::settings::agent_keys::apply(key, text, config, options).is_ok()
         };
         for (key, text) in [
             ("retry_interval", "1s"),

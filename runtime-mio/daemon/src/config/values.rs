@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
 use serde_json::Value;
-use villein_core::go::number::{parse_bool, parse_int};
-use villein_core::settings::{self, Tunable};
-use villein_core::{Config, go};
+use villein_core::Config;
+use villein_core::internal::go;
+use villein_core::internal::go::number::{parse_bool, parse_int};
+use villein_core::internal::settings::{self, Tunable};
 
 use crate::config::table::{Setting, with_agent_settings};
 

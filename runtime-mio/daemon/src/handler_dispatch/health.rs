@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use villein::internal::driver::context::Asker;
-use villein_core::faults::BLOCKED_MAX;
-use villein_core::time::About;
+use villein_core::internal::faults::BLOCKED_MAX;
+use villein_core::internal::time::About;
 use villein_core::{Cause, Request, Time};
 
 use crate::context::Context;

@@ -20,8 +20,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein_core::event::{Event, QueryKey};
-use villein_core::{EventId, LamportTime, Note, RunStatus, Time};
+use villein_core::{Event, EventId, LamportTime, Note, QueryKey, RunStatus, Time};
 
 use self::health::Health;
 pub(crate) use self::health::Load;

@@ -8,9 +8,8 @@
 //! A script that fails, or writes nothing, does not respond.
 
 use villein::internal::log::Logger;
-use villein_core::command::{Command, CommandError, Reply};
-use villein_core::escape::Breaks;
-use villein_core::log::Level;
+use villein_core::internal::escape::Breaks;
+use villein_core::{Command, CommandError, Level, Reply};
 
 use super::Dispatcher;
 use crate::context::{Context, Response, Ticket};

@@ -5,8 +5,8 @@
 //! - Tags whose names give the same environment variable, so that handlers see only one of them.
 
 use villein::internal::log::Logger;
-use villein_core::go::quoted::GoQuoted;
-use villein_core::types::Tags;
+use villein_core::Tags;
+use villein_core::internal::go::quoted::GoQuoted;
 
 use crate::config::CheckedSettings;
 use crate::context::Context;

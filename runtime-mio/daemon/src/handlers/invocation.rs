@@ -9,9 +9,7 @@ use std::ffi::OsString;
 use std::io;
 use std::net::IpAddr;
 
-use villein_core::event::{Event, MemberInfo, QueryKey};
-use villein_core::types::{Name, Tags};
-use villein_core::{EventId, RunId, RunOffer};
+use villein_core::{Event, EventId, MemberInfo, Name, QueryKey, RunId, RunOffer, Tags};
 
 use crate::event_filter::EventKind;
 use crate::handlers::event_script::EventScript;
@@ -268,9 +266,7 @@ fn variable_char(c: char) -> char {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use villein_core::event::{MemberEventKind, Status, UserEvent};
-    use villein_core::lamport::LamportTime;
-    use villein_core::types::{GossipAddr, Versions};
+    use villein_core::{GossipAddr, LamportTime, MemberEventKind, Status, UserEvent, Versions};
 
     fn tags(pairs: &[(&str, &str)]) -> Tags {
         pairs
@@ -294,7 +290,7 @@ mod tests {
         let member = |name: &str, last: u8, pairs: &[(&str, &str)]| MemberInfo {
             name: name.into(),
             addr: GossipAddr::from_bytes(&[127, 0, 0, last], 7946).expect("an address"),
-            meta: villein_core::wire::tags::encode(&tags(pairs)),
+            meta: villein_core::internal::wire::tags::encode(&tags(pairs)),
             status: Status::Alive,
             versions: Versions::CURRENT,
         };

@@ -57,9 +57,9 @@ use std::sync::Arc;
 
 use mio::Waker;
 use villein::internal::log::Logger;
-use villein_core::event::{Event, QueryKey};
-use villein_core::log::Level;
-use villein_core::{EventId, LamportTime, Request, RunId, RunOffer, RunStatus};
+use villein_core::{
+    Event, EventId, LamportTime, Level, QueryKey, Request, RunId, RunOffer, RunStatus,
+};
 
 use crate::event_filter::EventKind;
 use crate::handlers::active_event::ActiveEvent;

@@ -19,8 +19,8 @@ use mio::{Registry, Waker};
 use villein::internal::os::errors::os_error;
 use villein::internal::os::threads::{self, Watched};
 use villein_core::Time;
-use villein_core::go::duration::GoDuration;
-use villein_core::limits::HANDLER_KILL_DELAY;
+use villein_core::internal::go::duration::GoDuration;
+use villein_core::internal::limits::HANDLER_KILL_DELAY;
 
 use crate::deadline::earliest;
 use crate::handlers::event_script::ARGV;

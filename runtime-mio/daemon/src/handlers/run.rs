@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
+use villein_core::internal::limits::RUN_OUTPUT_BYTES_MAX;
 use villein_core::{Request, RunId, RunResult, RunStatus, Time};
 
 use crate::handlers::pipes::Tail;

@@ -9,9 +9,8 @@ use std::{io, mem};
 
 use mio::Registry;
 use villein::internal::log::Logger;
-use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
-use villein_core::types::{Name, Tags};
-use villein_core::{RunStatus, Time};
+use villein_core::internal::limits::RUN_OUTPUT_BYTES_MAX;
+use villein_core::{Name, RunStatus, Tags, Time};
 
 use super::{Handlers, NextScript};
 use crate::deadline::earliest;

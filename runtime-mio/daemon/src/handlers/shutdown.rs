@@ -14,8 +14,7 @@
 use std::time::Duration;
 
 use villein::internal::log::Logger;
-use villein_core::event::Event;
-use villein_core::{MemberEventKind, Name, Time};
+use villein_core::{Event, MemberEventKind, Name, Time};
 
 use super::Handlers;
 use crate::event_filter::EventKind;

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use villein::internal::log::Logger;
 use villein::internal::os::sys::time_with_sleep;
-use villein_core::go::duration::GoDuration;
-use villein_core::limits::HANDLER_KILL_DELAY;
+use villein_core::internal::go::duration::GoDuration;
+use villein_core::internal::limits::HANDLER_KILL_DELAY;
 use villein_core::{InheritedHandlers, InheritedRun, Request, RunId, RunResult, RunStatus, Time};
 
 use crate::handlers::identity::boot_id;
@@ -321,7 +321,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
     use std::process::Child;
 
-    use villein_core::log::Level;
+    use villein_core::Level;
     use villein_testing::Folder;
 
     use super::*;

@@ -4,10 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use mio::{Poll, Token};
-use villein_core::Time;
-use villein_core::event::UserEvent;
-use villein_core::lamport::LamportTime;
-use villein_core::types::Tags;
+use villein_core::{LamportTime, Tags, Time, UserEvent};
 
 use super::invocation::Invocation;
 use super::pipes::{OutputPipe, Tail};

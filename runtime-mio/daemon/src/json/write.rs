@@ -1,7 +1,7 @@
 //! Writes JSON like Go's `json.MarshalIndent`.
 
 use serde::Serialize;
-use villein_core::escape::{is_hidden, json_escaped};
+use villein_core::internal::escape::{is_hidden, json_escaped};
 
 /// Renders a value with an indent of two spaces, without a final newline.
 pub fn render<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {

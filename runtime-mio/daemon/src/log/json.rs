@@ -1,7 +1,7 @@
 //! Log lines as JSON objects.
 
 use serde_json::{Map, Value};
-use villein_core::log::{Level, Log};
+use villein_core::{Level, Log};
 
 use villein::internal::os::local_time::rfc3339;
 

@@ -8,7 +8,7 @@ pub(crate) mod syslog;
 
 use villein::internal::log::format::{Entry, Format, Plain, bare_lines};
 use villein::internal::os::clock::Clock;
-use villein_core::log::Level;
+use villein_core::Level;
 
 /// Form of the log's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,9 +86,8 @@ mod tests {
     use std::net::SocketAddr;
 
     use villein::internal::log::Logger;
-    use villein_core::escape::Breaks;
-    use villein_core::log::Log;
-    use villein_core::types::GossipAddr;
+    use villein_core::internal::escape::Breaks;
+    use villein_core::{GossipAddr, Log};
     use villein_testing::{Output, PATIENCE};
 
     use super::*;

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use socket2::{Domain, SockAddr, Socket, Type};
-use villein_core::log::Level;
+use villein_core::Level;
 
 use villein::internal::limits::LOG_LINE_BYTES_MAX;
 use villein::internal::log::format::{Mirror, cut};

@@ -13,10 +13,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use mio::{Poll, Waker};
-use villein_core::Time;
-use villein_core::command::JoinError;
-use villein_core::limits::JOIN_TARGETS_MAX;
-use villein_core::types::Name;
+use villein_core::internal::limits::JOIN_TARGETS_MAX;
+use villein_core::{JoinError, Name, Time};
 
 use super::candidates::Candidates;
 use super::links::Sockets;

@@ -9,11 +9,8 @@ use std::sync::Arc;
 use mio::Waker;
 use villein::internal::driver::context::Asker;
 use villein::internal::log::Logger;
-use villein_core::command::Reply;
-use villein_core::escape::Breaks;
-use villein_core::log::Level;
-use villein_core::types::JoinTarget;
-use villein_core::{Node, Request, Time};
+use villein_core::internal::escape::Breaks;
+use villein_core::{JoinTarget, Level, Node, Reply, Request, Time};
 
 use crate::context::{Context, Ticket, join_failure};
 use crate::error::StartError;

@@ -30,8 +30,8 @@ use std::time::Duration;
 
 use mio::net::UdpSocket;
 use mio::{Events, Poll, Token, Waker};
-use villein_core::types::Name;
-use villein_core::{Time, limits};
+use villein_core::internal::limits;
+use villein_core::{Name, Time};
 
 use self::candidates::Candidates;
 pub(crate) use self::discovery::{Discovery, concerns};

@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use villein_core::command::JoinError;
+use villein_core::JoinError;
 
 use super::discovery::concerns;
 use super::*;
@@ -113,7 +113,7 @@ fn hosts_are_bounded() {
 
 #[test]
 fn an_error_is_that_of_its_host() {
-    let reason = villein_core::command::ExchangeError::TimedOut;
+    let reason = villein_core::ExchangeError::TimedOut;
     let contact = JoinError::Contact {
         host: "10.0.0.1".to_owned(),
         reason,

@@ -14,10 +14,10 @@ use villein::internal::gossip::Arrival;
 use villein::internal::log::Logger;
 use villein::internal::log::outlet::{Outlet, Sink};
 use villein::internal::os::clock::Clock;
-use villein_core::event::{Event, MemberEventKind, Status};
-use villein_core::io::{Persist, PersistId, StreamAction, StreamEvent};
-use villein_core::node::MemberView;
-use villein_core::{Measurement, Node, Output, Time};
+use villein_core::{
+    Event, Measurement, MemberEventKind, MemberView, Node, Output, Persist, PersistId, Status,
+    StreamAction, StreamEvent, Time,
+};
 
 use crate::config::CheckedSettings;
 use crate::context::Context;
@@ -259,7 +259,7 @@ fn millis(time: Duration) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use villein_core::log::Level;
+    use villein_core::Level;
 
     use villein::internal::limits::OUTPUT_BYTES_MAX;
 

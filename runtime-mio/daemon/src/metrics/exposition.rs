@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use villein_core::escape::{Breaks, LogText};
+use villein_core::internal::escape::{Breaks, LogText};
 
 use super::PREFIX;
 

@@ -35,8 +35,8 @@ use std::mem;
 use std::time::Duration;
 
 use villein::internal::os::clock::Clock;
-use villein_core::keyring::SEALED_MAX;
-use villein_core::text::prefix;
+use villein_core::internal::keyring::SEALED_MAX;
+use villein_core::internal::text::prefix;
 use villein_core::{Contact, Node, Stats, Time};
 
 use self::exposition::{Exposition, Value};
@@ -412,9 +412,7 @@ pub(crate) const fn to_float(n: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::config::Profile;
-    use villein_core::types::{GossipAddr, Name};
-    use villein_core::{Config, Saved, Seed};
+    use villein_core::{Config, GossipAddr, Name, Profile, Saved, Seed};
 
     use super::*;
 

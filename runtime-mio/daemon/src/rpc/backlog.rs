@@ -11,7 +11,7 @@
 
 use villein::internal::log::Logger;
 use villein::internal::log::pace::Pace;
-use villein_core::log::Level;
+use villein_core::Level;
 
 use super::{Eviction, RpcServer};
 use crate::limits::{CLIENT_BEHIND_BYTES, CLIENTS_BACKLOG_BYTES_MAX};

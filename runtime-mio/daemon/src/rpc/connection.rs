@@ -18,8 +18,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 
 use villein::internal::os::errors::attempt;
-use villein_core::Time;
-use villein_core::event::QueryKey;
+use villein_core::{QueryKey, Time};
 
 use crate::deadline::earliest;
 use crate::limits::{

@@ -3,8 +3,8 @@
 //! They are Go's regular expressions. A short pattern can compile to a huge program, so the patterns
 //! of one request share a size limit, and the caller charges their size to the turn (`budget.rs`).
 
-use villein_core::event::MemberInfo;
-use villein_core::go_regex::{GoRegex, GoRegexError, anchored};
+use villein_core::MemberInfo;
+use villein_core::internal::go_regex::{GoRegex, GoRegexError, anchored};
 
 use crate::limits::REQUEST_PROGRAM_BYTES_MAX;
 

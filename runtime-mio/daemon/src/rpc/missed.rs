@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use villein::internal::log::Logger;
 use villein::internal::log::pace::{Kind, Pace, RateLimit};
-use villein_core::Time;
-use villein_core::log::Level;
+use villein_core::{Level, Time};
 
 use super::{Client, RpcServer};
 use crate::limits::CLIENTS_GONE_MAX;

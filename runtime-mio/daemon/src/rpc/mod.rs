@@ -44,8 +44,7 @@ use std::{fmt, mem};
 use mio::Registry;
 use villein::internal::log::Logger;
 use villein::internal::log::pace::Pace;
-use villein_core::Time;
-use villein_core::log::Level;
+use villein_core::{Level, Time};
 
 use crate::deadline::earliest;
 use crate::limits::SEARCHES_MAX;

@@ -7,8 +7,7 @@
 use std::time::Duration;
 use std::vec;
 
-use villein_core::Time;
-use villein_core::node::MemberView;
+use villein_core::{MemberView, Time};
 
 use crate::limits::{SEARCH_MAX, SEARCH_PER_TURN};
 use crate::rpc::filter::Filter;
@@ -88,11 +87,9 @@ impl Search {
 pub(crate) mod tests {
     use std::cell::Cell;
 
-    use villein_core::Config;
-    use villein_core::config::Profile;
-    use villein_core::event::{MemberInfo, Status};
-    use villein_core::lamport::LamportTime;
-    use villein_core::types::{Incarnation, Meta, Versions};
+    use villein_core::{
+        Config, Incarnation, LamportTime, MemberInfo, Meta, Profile, Status, Versions,
+    };
 
     use super::*;
 

@@ -9,8 +9,8 @@
 use std::mem;
 
 use villein::internal::log::Logger;
-use villein_core::event::QueryKey;
-use villein_core::limits::QUERIES_OPEN_MAX;
+use villein_core::QueryKey;
+use villein_core::internal::limits::QUERIES_OPEN_MAX;
 
 use super::{Client, RpcServer};
 use crate::rpc_protocol::StreamEvent;

@@ -2,11 +2,8 @@ use std::io::{self, Read as _, Write as _};
 
 use mio::{Events, Poll};
 use villein::internal::limits::LOG_LINES_MAX;
-use villein_core::event::QueryKey;
-use villein_core::lamport::LamportTime;
-use villein_core::limits;
-use villein_core::log::Level;
-use villein_core::types::QueryId;
+use villein_core::internal::limits;
+use villein_core::{LamportTime, Level, QueryId, QueryKey};
 
 use super::*;
 use crate::limits::{

@@ -9,13 +9,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use villein::internal::os::clock::Clock;
 use villein::internal::os::local_time::rfc3339;
-use villein_core::command::KeyOutcome;
-use villein_core::coordinate::Coordinate;
-use villein_core::event::{Event, MemberInfo};
-use villein_core::node::{Absentees, MemberView};
-use villein_core::time::nanos;
-use villein_core::wire::Encoding;
-use villein_core::{Diagnosis, Finding, Name, Node, Status, SwimState};
+use villein_core::internal::node::Absentees;
+use villein_core::internal::time::nanos;
+use villein_core::{
+    Coordinate, Diagnosis, Encoding, Event, Finding, KeyOutcome, MemberInfo, MemberView, Name,
+    Node, Status, SwimState,
+};
 
 use crate::rpc_protocol::{self as rpc, KeyOperation, StreamEvent};
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::msgpack::{Limits, ReadError, Reader, Scan, Value};
+use villein_core::internal::msgpack::{Limits, ReadError, Reader, Scan, Value};
 
 use super::codec::{read_header, write_request};
 use super::commands::BodyKind;
@@ -180,7 +180,7 @@ enum Follows {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use villein_core::msgpack::{Dialect, Writer};
+    use villein_core::internal::msgpack::{Dialect, Writer};
 
     #[test]
     fn of_a_long_reply_that_comes_in_pieces_each_byte_is_looked_at_once() {

@@ -1,6 +1,6 @@
 //! Encodes and decodes headers and records, and the values of fields (rpc.md 2 and 3).
 
-use villein_core::msgpack::{
+use villein_core::internal::msgpack::{
     Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, read_fields,
 };
 

@@ -1,7 +1,7 @@
 //! The tables of all commands and of the bodies of their replies (rpc.md 6). [`Request`], [`Body`] and
 //! their encodings follow from these rows.
 
-use villein_core::msgpack::{
+use villein_core::internal::msgpack::{
     Encode, ReadError, Reader, Writer, WrittenBy, nil_if_empty, read_fields,
 };
 

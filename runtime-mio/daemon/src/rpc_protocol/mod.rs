@@ -62,7 +62,7 @@ pub const RECORD_BYTES_MAX: usize = 8 << 20;
 pub const USER_RECORD_BYTES_MAX: usize = 5 << 20;
 /// Maximum bytes of one header or body, and of requests that wait behind an unanswered one.
 /// The largest response to a query fits.
-pub const REQUEST_BYTES_MAX: usize = villein_core::limits::RESPONSE_BYTES_MAX + 1_024;
+pub const REQUEST_BYTES_MAX: usize = villein_core::internal::limits::RESPONSE_BYTES_MAX + 1_024;
 /// Maximum bytes of queued replies before the next request is read. The last reply may exceed it.
 pub const REPLY_BYTES_MAX: usize = 1 << 16;
 /// Maximum bytes of query records queued for one client. Beyond it, acks and responses are dropped,

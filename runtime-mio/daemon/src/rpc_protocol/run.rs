@@ -6,10 +6,9 @@
 
 use std::time::Duration;
 
-use villein_core::msgpack::{Value, WrittenBy};
-use villein_core::time::nanos;
-use villein_core::types::Name;
-use villein_core::{Amount, InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
+use villein_core::internal::msgpack::{Value, WrittenBy};
+use villein_core::internal::time::nanos;
+use villein_core::{Amount, InheritedHandlers, InheritedRun, Name, RunId, RunResult, RunStatus};
 
 use super::codec::{blob, header};
 use super::{Inherited, RunRequest};

@@ -7,7 +7,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use villein_core::msgpack::{Encode, ReadError, Reader, Writer, nil_if_empty, structure};
+use villein_core::internal::msgpack::{Encode, ReadError, Reader, Writer, nil_if_empty, structure};
 
 use super::codec::{
     blob, blob_or_nil, bytes, map, omit_none, present, rings, text, unless_nil, version,

@@ -20,8 +20,7 @@ use villein::internal::os::clock::Clock;
 use villein::internal::os::errors::os_error;
 use villein::internal::os::resolve::{Query, resolve_listed};
 use villein::internal::os::threads::{self, Watched};
-use villein_core::io::ResolveError;
-use villein_core::{JoinTarget, Time};
+use villein_core::{JoinTarget, ResolveError, Time};
 
 use self::secrets::{excerpt, program_path};
 use crate::handlers::event_script::ARGV;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use villein_core::phrases;
+use villein_core::internal::phrases;
 
 /// A signal that the agent handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

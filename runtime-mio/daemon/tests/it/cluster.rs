@@ -6,8 +6,7 @@ use std::sync::{Condvar, Mutex};
 
 use villein::internal::driver::options::Exit;
 use villein::internal::files::KeptFile;
-use villein_core::log::Level;
-use villein_core::types::Tags;
+use villein_core::{Level, Tags};
 use villein_daemon::Options;
 use villein_daemon::sys::Signal;
 use villein_testing::{Folder, PATIENCE, Value, map, text};

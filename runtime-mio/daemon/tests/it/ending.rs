@@ -5,9 +5,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use villein::internal::driver::options::Exit;
-use villein_core::config::RetryJoin;
-use villein_core::log::Level;
-use villein_core::types::JoinTarget;
+use villein_core::{JoinTarget, Level, RetryJoin};
 use villein_daemon::config::fingerprints::Fingerprints;
 use villein_daemon::sys::Signal;
 use villein_daemon::{CheckedSettings, Daemon, Reload};
@@ -250,7 +248,7 @@ fn a_retry_join_that_reaches_nobody_ends_the_agent() {
 
 #[test]
 fn a_hangup_takes_over_what_can_change_and_says_what_cannot() {
-    let long = villein_core::types::Tags::from([(b"role".to_vec(), vec![b'x'; 600])]);
+    let long = villein_core::Tags::from([(b"role".to_vec(), vec![b'x'; 600])]);
     let mut reloads = vec![
         Err(vec!["Error decoding 'x.json': EOF".to_owned()]),
         Ok(Reload {

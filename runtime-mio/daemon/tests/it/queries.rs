@@ -1,6 +1,6 @@
 //! User events, queries, tags and keys over RPC, checked on the wire (rpc.md 6).
 
-use villein_core::keyring::Key;
+use villein_core::Key;
 use villein_testing::{Client, KEY, OTHER_KEY, Value, map, text};
 
 use crate::support::Running;

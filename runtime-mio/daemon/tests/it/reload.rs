@@ -4,7 +4,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use villein::internal::driver::options::Exit;
-use villein_core::log::Level;
+use villein_core::Level;
 use villein_daemon::config::fingerprints::Fingerprints;
 use villein_daemon::sys::Signal;
 use villein_daemon::{CheckedSettings, EventScript, Reload};

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::net::Shutdown;
 
-use villein_core::log::Level;
+use villein_core::Level;
 use villein_daemon::EventScript;
 use villein_daemon::sys::Signal;
 use villein_testing::{Client, Value, map, text};

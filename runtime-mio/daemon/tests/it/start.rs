@@ -3,7 +3,7 @@
 use std::net::{TcpListener, UdpSocket};
 
 use villein::internal::driver::options::Exit;
-use villein_core::types::JoinTarget;
+use villein_core::JoinTarget;
 use villein_testing::{Output, poll};
 
 use crate::support::Running;

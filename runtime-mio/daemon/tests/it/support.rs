@@ -6,10 +6,7 @@ use std::thread::JoinHandle;
 
 use villein::internal::driver::controls::{Control, Controls};
 use villein::internal::driver::options::{Exit, Options as DriverOptions};
-use villein_core::Config;
-use villein_core::config::Profile;
-use villein_core::log::Level;
-use villein_core::types::JoinTarget;
+use villein_core::{Config, JoinTarget, Level, Profile};
 use villein_daemon::config::fingerprints::Fingerprints;
 use villein_daemon::sys::Signal;
 use villein_daemon::{
@@ -21,7 +18,7 @@ use villein_testing::{Client, Output, poll};
 pub(crate) fn options(name: &str, output: &Output) -> Options {
     let bind: SocketAddr = "127.0.0.1:0".parse().expect("an address");
     let mut config = Config::new(name.into(), bind.into(), Profile::Local);
-    config.serf.coalesce = Some(villein_core::config::Coalesce::AGENT);
+    config.serf.coalesce = Some(villein_core::Coalesce::AGENT);
     let settings = CheckedSettings {
         rpc_addr: "127.0.0.1:0".to_owned(),
         ..CheckedSettings::default()

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::net::UnixDatagram;
 
-use villein_core::log::Level;
+use villein_core::Level;
 use villein_daemon::Syslog;
 use villein_daemon::sys::Signal;
 use villein_testing::{Folder, PATIENCE};

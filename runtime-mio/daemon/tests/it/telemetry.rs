@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-use villein_core::types::SeqNo;
-use villein_core::wire::keyring::Keyring;
-use villein_core::wire::{Alive, Checksum, Envelope, Mark, Message, Ping, native};
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::keyring::Keyring;
+use villein_core::internal::wire::{Alive, Checksum, Envelope, Mark, Message, Ping, native};
 use villein_daemon::sys::Signal;
 use villein_testing::{Output, PATIENCE, Value, map, poll, text, wait_until};
 

@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use villein_core::record::{self, Head, build};
+use villein_core::internal::record::{self, Head, build};
 use villein_core::{Input, Node, Output, Request, RequestId, Time};
 
 use self::segments::{Job, Segments, segments};

@@ -10,11 +10,10 @@ use std::path::Path;
 
 use super::*;
 use crate::os::sys::files::permissions;
-use villein_core::config::Profile;
-use villein_core::io::{StreamEvent, StreamId};
-use villein_core::record::{EXTENSION, Entry, Reader};
-use villein_core::types::{GossipAddr, Name};
-use villein_core::{Config, Saved, Seed, Stimulus};
+use villein_core::internal::record::{EXTENSION, Entry, Reader};
+use villein_core::{
+    Config, GossipAddr, Name, Profile, Saved, Seed, Stimulus, StreamEvent, StreamId,
+};
 
 /// Maximum time to wait for the writing thread.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -7,10 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use villein_core::io::PersistError;
-use villein_core::lamport::LamportTime;
-use villein_core::snapshot::{Line, Numbers, SnapshotState, parse};
-use villein_core::types::{GossipAddr, Incarnation, Name};
+use villein_core::internal::snapshot::{Line, Numbers, SnapshotState, parse};
+use villein_core::{GossipAddr, Incarnation, LamportTime, Name, PersistError};
 use villein_testing::{Random, is_thorough};
 
 use crate::files::durable::tests::simulated::{DIRECTORY, Loss, SimulatedDisk, Trouble};

@@ -12,16 +12,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use villein_core::command::{Command, CommandError, KeyRequest, Reply};
-use villein_core::config::{Profile, SnapshotConfig, Wire};
-use villein_core::event::{Event, Status};
-use villein_core::io::{PersistId, RequestId};
-use villein_core::keyring::{Key, Keyring};
-use villein_core::log::Log;
-use villein_core::snapshot::parse;
-use villein_core::types::{GossipAddr, Incarnation, Name, Tags};
-use villein_core::wire::{Alive, Envelope, Message, native};
-use villein_core::{Config, Input, Node, Output, Saved, Seed, Stimulus, Time};
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::snapshot::parse;
+use villein_core::internal::wire::{Alive, Envelope, Message, native};
+use villein_core::{
+    Command, CommandError, Config, Event, GossipAddr, Incarnation, Input, Key, KeyRequest, Log,
+    Name, Node, Output, PersistId, Profile, Reply, RequestId, Saved, Seed, SnapshotConfig, Status,
+    Stimulus, Tags, Time, Wire,
+};
 use villein_testing::{is_thorough, repetitions};
 
 use crate::files::durable::tests::simulated::{Loss, SimulatedDisk, Trouble};

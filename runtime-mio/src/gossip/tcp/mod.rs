@@ -18,9 +18,8 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 
 use mio::Registry;
 use mio::net::TcpStream;
-use villein_core::Time;
-use villein_core::io::{StreamError, StreamEvent, StreamId};
-use villein_core::limits;
+use villein_core::internal::limits;
+use villein_core::{StreamError, StreamEvent, StreamId, Time};
 
 use crate::gossip::Arrival;
 use crate::limits::{STREAMS_FINISHING_MAX, STREAMS_QUEUED_BYTES_MAX};

@@ -25,7 +25,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use villein_core::JoinTarget;
-use villein_core::limits::RESOLVED_MAX;
+use villein_core::internal::limits::RESOLVED_MAX;
 
 use self::settings::Settings;
 pub use self::system::look_up;

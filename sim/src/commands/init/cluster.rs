@@ -7,8 +7,8 @@ use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 use std::time::Duration;
 
 use toml_edit::Value;
-use villein_core::forget_after;
-use villein_core::scale::push_pull_interval;
+use villein_core::internal::forget_after;
+use villein_core::internal::scale::push_pull_interval;
 use villein_sim::scenario::{NodeSpec, Scenario, config_paths};
 
 use super::{effort, scenarios};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use villein_core::settings::{Tunable, Value};
+use villein_core::internal::settings::{Tunable, Value};
 
 use super::cluster::Cluster;
 

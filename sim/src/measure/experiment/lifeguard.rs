@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::event::MemberEventKind;
+use villein_core::{MemberEventKind, Time};
 
 use super::{Job, Model, NODES, Sample};
 use crate::draw::{Draw, Purpose};

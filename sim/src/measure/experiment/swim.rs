@@ -13,10 +13,9 @@ use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use villein_core::event::MemberEventKind;
-use villein_core::scale::suspicion_min;
-use villein_core::time::nanos;
-use villein_core::types::JoinTarget;
+use villein_core::internal::scale::suspicion_min;
+use villein_core::internal::time::nanos;
+use villein_core::{JoinTarget, MemberEventKind};
 
 use super::figures::Times;
 use super::tables::{Table, hundredths, or_dash};

@@ -1,7 +1,7 @@
 //! Reads the settings of an agent's configuration file that affect a cluster's behaviour (cli.md
 //! 3), with the agent's own reader.
 
-use villein_core::settings::{self, Tunable};
+use villein_core::internal::settings::{self, Tunable};
 use villein_core::{Config, Name, Profile, Wire};
 use villein_daemon::config::json_file::JsonFile;
 use villein_daemon::config::{Settings, config_file};

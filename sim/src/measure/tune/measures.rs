@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::command::Command;
-use villein_core::event::{MemberEventKind, Status};
-use villein_core::scale::push_pull_interval;
-use villein_core::time::scaled;
+use villein_core::internal::scale::push_pull_interval;
+use villein_core::internal::time::scaled;
+use villein_core::{Command, MemberEventKind, Status, Time};
 
 use super::{Detection, Findings};
 use crate::draw::{Draw, Purpose};

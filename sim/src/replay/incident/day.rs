@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 
 use tz::UtcDateTime;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::faults::rounded;
-use villein_core::time::About;
+use villein_core::internal::faults::rounded;
+use villein_core::internal::time::About;
 use villein_core::{Cause, Time};
 
 use super::merge::Merged;

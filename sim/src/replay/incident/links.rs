@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 
 use super::fault::{Fault, FaultKind, OPEN, Outages};
 use super::merge::{Arrival, Merged, Packet, median, within};
@@ -26,7 +26,7 @@ use crate::units::SECOND;
 /// Lowest number of lost packets or late answers that is a fault.
 const BAD_MIN: usize = 3;
 /// Lost packets with more time between them belong to different faults.
-const APART: Duration = villein_core::faults::TOGETHER;
+const APART: Duration = villein_core::internal::faults::TOGETHER;
 /// Time without a lost packet before the end of the recordings, after which loss is over.
 const QUIET: Duration = Duration::from_secs(20);
 /// Faults whose beginnings and ends differ by less can be the same one.

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use villein_core::time::About;
+use villein_core::internal::time::About;
 use villein_core::{Command, MemberEventKind, Time};
 
 mod day;

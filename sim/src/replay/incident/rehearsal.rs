@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use villein_core::faults::rounded;
-use villein_core::settings::{Tunable, Value};
+use villein_core::internal::faults::rounded;
+use villein_core::internal::settings::{Tunable, Value};
 use villein_core::{Command, Config, Profile, Time, Wire};
 
 use super::fault::{Fault, FaultKind};

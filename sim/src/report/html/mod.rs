@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use villein_core::Time;
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 use villein_page::Page;
 
 use crate::describe::words;

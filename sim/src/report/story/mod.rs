@@ -13,7 +13,7 @@ mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::ranges::natural_order;
+use villein_core::internal::ranges::natural_order;
 use villein_core::{MemberEventKind, Time};
 
 use self::fold::{Group, fold, summarize};

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::ranges::{consecutive, natural_order};
+use villein_core::internal::ranges::{consecutive, natural_order};
 
 use super::Style;
 use super::fold::{Coverage, Group};

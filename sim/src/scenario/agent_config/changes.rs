@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde_json::Value;
-use villein_core::settings;
+use villein_core::internal::settings;
 use villein_daemon::config::{Mark, Setting, Settings, Slot};
 
 use super::read::{Taken, load, plain, sentences};

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use villein_core::Command;
-use villein_core::wire::Filter;
+use villein_core::{Command, Filter};
 
 use crate::scenario::{Counted, Expectation, Scenario, Start, Verb};
 use crate::units::TimeExt;

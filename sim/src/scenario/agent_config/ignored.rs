@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use villein_core::Command;
-use villein_core::types::Versions;
+use villein_core::{Command, Versions};
 
 use super::conflicts;
 use crate::scenario::{Concurrency, HostId, Scenario, Start, Verb, Warning};

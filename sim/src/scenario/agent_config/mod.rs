@@ -20,7 +20,7 @@ pub(super) mod warnings;
 
 use std::time::Duration;
 
-use villein_core::settings::Tunable;
+use villein_core::internal::settings::Tunable;
 use villein_core::{Config, Options, Profile};
 
 use self::conflicts::Identity;

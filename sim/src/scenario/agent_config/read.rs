@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use serde_json::Value;
-use villein_core::config::SnapshotConfig;
-use villein_core::{Config, JoinTarget, Profile};
+use villein_core::{Config, JoinTarget, Profile, SnapshotConfig};
 use villein_daemon::config::{
     AgentConfig as Loaded, Refusal, Setting, Settings, split_gossip_address, target_problem,
 };

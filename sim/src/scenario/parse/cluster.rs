@@ -7,10 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use toml::de::DeTable;
-use villein_core::Time;
-use villein_core::config::{Profile, SerfConfig, SnapshotConfig, SwimConfig, Wire};
-use villein_core::log::Level;
-use villein_core::types::{Tags, Versions};
+use villein_core::{
+    Level, Profile, SerfConfig, SnapshotConfig, SwimConfig, Tags, Time, Versions, Wire,
+};
 
 use super::agent_config::{FIRST_KEY, NodeConfig};
 use super::commands::payload;

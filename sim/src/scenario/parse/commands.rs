@@ -1,11 +1,8 @@
 //! Parses steps that run operator commands: user events, queries, runs, tags, keys, pings and
 //! force-leave.
 
-use villein_core::command::{Command, Question};
-use villein_core::rotation::Timing;
-use villein_core::types::Name;
-use villein_core::wire::Filter;
-use villein_core::{Amount, Run};
+use villein_core::internal::rotation::Timing;
+use villein_core::{Amount, Command, Filter, Name, Question, Run};
 
 use super::Names;
 use super::cluster::tags;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use villein_core::escape::{Breaks, LogText};
+use villein_core::internal::escape::{Breaks, LogText};
 
 /// The most mistakes that one error reports.
 const MISTAKES_MAX: usize = 10;

@@ -4,10 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use villein_core::Time;
-use villein_core::command::Command;
-use villein_core::event::{MemberEventKind, Status};
-use villein_core::types::Tags;
+use villein_core::{Command, MemberEventKind, Status, Tags, Time};
 
 use super::cluster::tags;
 use super::hints::{hint, meant};

@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::JoinTarget;
-use villein_core::config::RetryJoin;
+use villein_core::{JoinTarget, RetryJoin};
 
 use super::read::{Parsed, Table, Value};
 use super::{Names, budget};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::ranges::{self, RangeError};
-use villein_core::types::JoinTarget;
+use villein_core::JoinTarget;
+use villein_core::internal::ranges::{self, RangeError};
 
 use self::cluster::NODES_MAX;
 use self::read::{Parsed, Source, Table, Value};

@@ -1,7 +1,7 @@
 //! Parses the steps of a scenario that start processes: `restart`, and `rolling`, which restarts
 //! nodes one after the other.
 
-use villein_core::command::Command;
+use villein_core::Command;
 
 use super::read::{Parsed, Table};
 use super::{Names, cluster};

@@ -4,10 +4,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::command::Command;
-use villein_core::io::Activity;
-use villein_core::time::scaled;
+use villein_core::internal::time::scaled;
+use villein_core::{Activity, Command, Time};
 
 use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::hints::{hint, meant};

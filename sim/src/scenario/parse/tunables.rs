@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
-use villein_core::settings::agent_keys::agent_key;
-use villein_core::settings::{self, Range, Tunable};
-use villein_core::time::nanos;
+use villein_core::internal::settings::agent_keys::agent_key;
+use villein_core::internal::settings::{self, Range, Tunable};
+use villein_core::internal::time::nanos;
+use villein_core::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
 
 use super::read::{ScenarioError, Table, Value};
 use crate::scenario::NodeSpec;

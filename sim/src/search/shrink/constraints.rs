@@ -8,8 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::command::Command;
-use villein_core::event::Status;
+use villein_core::{Command, Status};
 
 use crate::check::expectations::Unmet;
 use crate::scenario::{

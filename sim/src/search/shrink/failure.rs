@@ -7,8 +7,7 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use villein_core::types::Tags;
-use villein_core::{Status, Time};
+use villein_core::{Status, Tags, Time};
 
 use crate::check::Mismatch;
 use crate::check::expectations::Unmet;

@@ -35,7 +35,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 
 use crate::scenario::{Counted, Expectation, Scenario, ScenarioError, config_paths};
 use crate::units::{SECOND, TimeExt};

@@ -3,7 +3,7 @@
 //! marked `# keep`, must not change.
 
 use toml_edit::{Array, Item};
-use villein_core::ranges;
+use villein_core::internal::ranges;
 
 use super::document::{Document, parts, remove, rename, replace};
 use crate::scenario::expand;

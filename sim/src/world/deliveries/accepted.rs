@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use villein_core::faults::PAUSE_MIN;
-use villein_core::limits::{
+use villein_core::internal::faults::PAUSE_MIN;
+use villein_core::internal::limits::{
     EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX, EVENTS_KEPT_FOR, SEEN_TIMES,
 };
 use villein_core::{Command, Output, Reply, RequestId, Time, UserEvent};

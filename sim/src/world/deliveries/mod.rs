@@ -15,10 +15,10 @@ mod unsettled;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use villein_core::config::Wire;
+use villein_core::internal::snapshot;
 use villein_core::{
     Event, Log, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Reply, Stimulus,
-    StreamEvent, Time, UserEvent, snapshot,
+    StreamEvent, Time, UserEvent, Wire,
 };
 
 use self::accepted::{Accepted, EventId};

@@ -8,9 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use villein_core::config::RetryJoin;
-use villein_core::limits::SEEN_TIMES;
-use villein_core::{Command, Log, Loss, Missed, Node, RequestId, Time, UserEvent};
+use villein_core::internal::limits::SEEN_TIMES;
+use villein_core::{Command, Log, Loss, Missed, Node, RequestId, RetryJoin, Time, UserEvent};
 
 use crate::check::mismatch::{WrongDelivery, WrongReport};
 use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};

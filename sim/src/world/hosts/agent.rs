@@ -1,6 +1,6 @@
 //! The program of a process: Villein's core, or the model of HashiCorp's agent.
 
-use villein_core::wire::Alive;
+use villein_core::internal::wire::Alive;
 use villein_core::{Config, Input, Key, MemberView, Name, Node, Output, Status, Time};
 
 use crate::hashicorp::{Failure, Model};

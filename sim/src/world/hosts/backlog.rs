@@ -10,8 +10,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::io::{Activity, StreamEvent, StreamId};
-use villein_core::{Backlog, Node, Output, Postponed, Request, RequestId, Stimulus, Time};
+use villein_core::{
+    Activity, Backlog, Node, Output, Postponed, Request, RequestId, Stimulus, StreamEvent,
+    StreamId, Time,
+};
 
 use super::{Host, Hosts};
 use crate::results::recordings::Given;

@@ -6,10 +6,7 @@
 
 use std::time::Duration;
 
-use villein_core::io::{Persist, PersistError, PersistId};
-use villein_core::keyring::Key;
-use villein_core::types::{Incarnation, Tags};
-use villein_core::{Config, Saved, Time};
+use villein_core::{Config, Incarnation, Key, Persist, PersistError, PersistId, Saved, Tags, Time};
 
 use super::{Down, Host, Hosts};
 use crate::draw::Draw;

@@ -28,11 +28,8 @@ use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
-use villein_core::config::Wire;
-use villein_core::identity::Interner;
-use villein_core::keyring::Key;
-use villein_core::types::Name;
-use villein_core::{Node, Note, Time};
+use villein_core::internal::identity::Interner;
+use villein_core::{Key, Name, Node, Note, Time, Wire};
 
 use self::clock::Clock;
 use self::cpu::SlowCpu;

@@ -7,18 +7,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::config::Wire;
-use villein_core::keyring::{Key, Keyring};
-use villein_core::lamport::LamportTime;
-use villein_core::msgpack::{Dialect, Writer};
-use villein_core::types::{GossipAddr, Incarnation, Meta, Name, QueryId, SeqNo};
-use villein_core::wire::memberlist::PacketForm;
-use villein_core::wire::message::{
+use villein_core::internal::keyring::Keyring;
+use villein_core::internal::msgpack::{Dialect, Writer};
+use villein_core::internal::types::SeqNo;
+use villein_core::internal::wire::memberlist::PacketForm;
+use villein_core::internal::wire::message::{
     Accused, Ack, Alive, IndirectPing, Intent, Message, Ping, Query, QueryResponse, SerfMessage,
-    UserEvent,
 };
-use villein_core::wire::{Budget, Encoding, Envelope, Incoming};
+use villein_core::internal::wire::{Budget, Envelope, Incoming};
+use villein_core::{
+    Encoding, GossipAddr, Incarnation, Key, LamportTime, Meta, Name, QueryId, Time, UserEvent, Wire,
+};
 
 use super::Network;
 use crate::check::invented_name;
@@ -364,7 +363,7 @@ fn alive(
     match seen {
         Some(view) => Message::Alive(Alive {
             incarnation,
-            meta: villein_core::wire::tags::encode(&view.info.tags()),
+            meta: villein_core::internal::wire::tags::encode(&view.info.tags()),
             versions: view.info.versions,
             ..Alive::new(name.clone(), addr.unwrap_or(view.info.addr))
         }),

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use villein_core::Time;
-use villein_core::time::nanos;
+use villein_core::internal::time::nanos;
 
 use super::past::Past;
 use super::trail::LossCause;

@@ -23,8 +23,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::io::{Host, ResolveError};
-use villein_core::{Activity, Name, Time};
+use villein_core::{Activity, Host, Name, ResolveError, Time};
 
 use self::attacker::Attacker;
 use self::capture::Capture;

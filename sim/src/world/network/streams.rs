@@ -20,8 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::io::{StreamAction, StreamError, StreamEvent, StreamId};
+use villein_core::{StreamAction, StreamError, StreamEvent, StreamId, Time};
 
 use super::capture::Refusal;
 use super::traffic::{SEGMENT_PAYLOAD, ack_bytes, segment_bytes};

@@ -10,8 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::types::Name;
-use villein_core::{Activity, Time};
+use villein_core::{Activity, Name, Time};
 
 use super::capture;
 use super::links::Fate;

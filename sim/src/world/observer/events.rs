@@ -4,12 +4,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use villein_core::Level;
-use villein_core::command::Reply;
-use villein_core::event::{Event, MemberEventKind, MemberInfo, UserEvent};
-use villein_core::io::RequestId;
-use villein_core::log::Log;
-use villein_core::types::Name;
+use villein_core::{
+    Event, Level, Log, MemberEventKind, MemberInfo, Name, Reply, RequestId, UserEvent,
+};
 
 use super::Observer;
 use crate::check::{Broken, INVARIANTS_HOLD};

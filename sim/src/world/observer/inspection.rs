@@ -7,8 +7,7 @@
 
 use std::borrow::Cow;
 
-use villein_core::node::Stats;
-use villein_core::{Log, Node};
+use villein_core::{Log, Node, Stats};
 use villein_page::Process;
 
 use super::Observer;

@@ -25,10 +25,7 @@ pub(super) mod timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use villein_core::command::Command;
-use villein_core::io::Activity;
-use villein_core::types::Name;
-use villein_core::{Output, Stimulus, Time};
+use villein_core::{Activity, Command, Name, Output, Stimulus, Time};
 
 pub(crate) use self::narration::{Narration, ProcessChange};
 use self::operations::{QueryFilters, query_filters};

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use villein_core::log::Accusation;
+use villein_core::internal::log::Accusation;
 use villein_core::{Incarnation, JoinError, Level, Log, MemberEventKind, Name, Time};
 
 use super::Observer;

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::event::QueryEvent;
-use villein_core::{Command, Filter, Name, SwimState};
+use villein_core::{Command, Filter, Name, QueryEvent, SwimState};
 
 use super::Observer;
 use crate::check::Broken;

@@ -8,10 +8,9 @@
 use villein::internal::driver::End;
 use villein::internal::driver::parts::Answer;
 use villein::internal::log::Logger;
-use villein_core::command::{CommandError, JoinErrors, Reply};
-use villein_core::event::Event;
-use villein_core::go::quoted::GoQuoted;
-use villein_core::{Loss, Missed, Name, Note, RunUpdate};
+use villein_core::internal::command::JoinErrors;
+use villein_core::internal::go::quoted::GoQuoted;
+use villein_core::{CommandError, Event, Loss, Missed, Name, Note, Reply, RunUpdate};
 
 use crate::context::{Context, Pending};
 use crate::rpc::clients::Clients;

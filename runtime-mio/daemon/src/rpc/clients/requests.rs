@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use villein::internal::driver::context::Asker;
 use villein::internal::log::Logger;
-use villein_core::command::{Command, KeyRequest, Question};
-use villein_core::go::quoted::GoQuoted;
-use villein_core::keyring::decode_base64;
-use villein_core::types::{JoinTarget, Name};
-use villein_core::{limits, wire};
+use villein_core::internal::go::quoted::GoQuoted;
+use villein_core::internal::keyring::decode_base64;
+use villein_core::internal::limits;
+use villein_core::{Command, JoinTarget, KeyRequest, Name, Question};
 
 use super::Clients;
 use crate::context::{Context, Pending, Ticket};
@@ -278,10 +277,10 @@ fn question(query: &rpc::Query) -> Question {
     let mut filters = Vec::new();
     if !query.filter_nodes.is_empty() {
         let names = query.filter_nodes.iter().map(Name::new);
-        filters.push(wire::Filter::Nodes(names.collect()));
+        filters.push(villein_core::Filter::Nodes(names.collect()));
     }
     for (key, pattern) in &query.filter_tags {
-        filters.push(wire::Filter::Tag {
+        filters.push(villein_core::Filter::Tag {
             key: key.as_slice().into(),
             pattern: pattern.as_slice().into(),
         });

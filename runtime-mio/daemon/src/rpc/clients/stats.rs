@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use villein_core::keyring::SEALED_MAX;
-use villein_core::time::About;
+use villein_core::internal::keyring::SEALED_MAX;
+use villein_core::internal::time::About;
 use villein_core::{Name, Node, Reach, Trouble};
 
 use crate::handler_dispatch::Load;
@@ -188,7 +188,7 @@ fn late_acks(node: &Node, reach: &Reach) -> Pairs {
 
 /// Lists the first items and counts the rest.
 fn shown<T: ToString>(items: &[T]) -> String {
-    villein_core::faults::list(items, SHOWN_MAX)
+    villein_core::internal::faults::list(items, SHOWN_MAX)
 }
 
 /// Returns how much of a key's message limit has been used, in percent. The estimate assumes that

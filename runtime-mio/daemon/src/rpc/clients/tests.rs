@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use villein::internal::driver::parts::Polled;
 use villein::internal::limits::CLIENT_GOODBYE_MAX;
-use villein_core::limits;
+use villein_core::internal::limits;
 use villein_testing::settle;
 
 use super::*;

@@ -27,8 +27,8 @@ use super::{
     RECORDS_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply, Request, SUBSCRIPTIONS_MAX,
     StreamFilter, VERSION, texts,
 };
-use villein_core::log::Level;
-use villein_core::msgpack::{ReadError, Reader, Scan};
+use villein_core::Level;
+use villein_core::internal::msgpack::{ReadError, Reader, Scan};
 
 /// One client connection. The caller passes in received bytes and performs each [`SessionAction`]
 /// in order. Whenever the socket accepts more data, it calls [`Session::next_output`] for the next

@@ -14,7 +14,7 @@
 //! Invariant: the session's counters of bytes and records describe exactly what is in the queue.
 //! [`Session::uncount`] keeps that true for each item that leaves it.
 
-use villein_core::log::Level;
+use villein_core::Level;
 
 use super::{Session, Stream};
 use crate::rpc_protocol::{

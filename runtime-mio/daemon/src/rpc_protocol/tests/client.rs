@@ -1,7 +1,7 @@
 //! The client side, compared with captured connections between Serf's command line and its agent.
 
 use serde_json::Value as Json;
-use villein_core::msgpack::{Reader, Value};
+use villein_core::internal::msgpack::{Reader, Value};
 
 use super::vectors::*;
 use crate::rpc_protocol::{Client, Incoming, Request};

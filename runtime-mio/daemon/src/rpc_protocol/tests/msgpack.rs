@@ -1,7 +1,7 @@
 //! Properties of the MessagePack reader for arbitrary bytes: captured values, every first byte,
 //! truncated and damaged input.
 
-use villein_core::msgpack::{ReadError, Reader, Scan, Value};
+use villein_core::internal::msgpack::{ReadError, Reader, Scan, Value};
 
 use super::vectors::*;
 

@@ -1,7 +1,7 @@
 //! The client side with the replies of all captured agents, including their bodies.
 
 use serde_json::Value as Json;
-use villein_core::msgpack::{Dialect, Reader, Writer};
+use villein_core::internal::msgpack::{Dialect, Reader, Writer};
 
 use super::vectors::*;
 use crate::rpc_protocol::{Body, Client, Incoming, Request};

@@ -72,7 +72,7 @@ fn a_header_has_a_greatest_length() {
         let bytes = header(REQUEST_BYTES_MAX - overhead + surplus);
         session.receive(&bytes[..REQUEST_BYTES_MAX]);
         assert!(!session.wants_input());
-        let too_long = CloseReason::BadHeader(villein_core::msgpack::ReadError::Invalid(
+        let too_long = CloseReason::BadHeader(villein_core::internal::msgpack::ReadError::Invalid(
             "the request is too long",
         ));
         let want = if taken {

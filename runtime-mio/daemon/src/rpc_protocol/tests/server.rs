@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use serde_json::Value as Json;
 use villein_core::Level;
-use villein_core::msgpack::{Reader, Value};
+use villein_core::internal::msgpack::{Reader, Value};
 
 use super::vectors::*;
 use crate::rpc_protocol::{

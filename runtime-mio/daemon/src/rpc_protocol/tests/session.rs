@@ -1,7 +1,7 @@
 //! Session behaviour that the captured connections do not cover.
 
 use villein_core::Level;
-use villein_core::msgpack::{Dialect, ReadError, Reader, Value, Writer};
+use villein_core::internal::msgpack::{Dialect, ReadError, Reader, Value, Writer};
 
 use super::vectors::*;
 use crate::rpc_protocol::{

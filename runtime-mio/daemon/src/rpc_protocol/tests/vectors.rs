@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::Value as Json;
-use villein_core::msgpack::{Limits, Value};
+use villein_core::internal::msgpack::{Limits, Value};
 use villein_testing::unhex;
 
 use crate::rpc_protocol::{

@@ -17,7 +17,7 @@ use signal_hook::consts::{
     SIGABRT, SIGALRM, SIGBUS, SIGFPE, SIGHUP, SIGILL, SIGINT, SIGKILL, SIGPIPE, SIGQUIT, SIGSEGV,
     SIGTERM, SIGTRAP, SIGUSR1, SIGUSR2,
 };
-use villein_core::phrases::{Killed, Signal as Named};
+use villein_core::internal::phrases::{Killed, Signal as Named};
 
 use super::descriptors;
 use crate::sys::Ending;

@@ -12,7 +12,7 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 
 use rustix::io::Errno;
-use villein_core::snapshot::{Line, parse};
+use villein_core::internal::snapshot::{Line, parse};
 
 use self::simulated::{DIRECTORY, Loss, SimulatedDisk, Trouble};
 use super::{AppendFile, Disk, Operation, PRIVATE, RealDisk, SHARED, replace};

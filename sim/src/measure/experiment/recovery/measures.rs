@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::event::{MemberEventKind, Status};
-use villein_core::types::{JoinTarget, Name};
+use villein_core::{JoinTarget, MemberEventKind, Name, Status, Time};
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{HostId, Scenario, addr};

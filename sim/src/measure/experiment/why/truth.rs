@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use villein_core::Name;
-use villein_core::fact::{Fact, Observed};
-use villein_core::time::nanos;
+use villein_core::internal::fact::{Fact, Observed};
+use villein_core::internal::time::nanos;
 
 use crate::scenario::{Block, HostId, Link, Route, Scenario, host_at};
 use crate::units::{Delay, MILLISECOND};
