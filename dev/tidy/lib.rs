@@ -7,5 +7,6 @@ mod layers;
 mod links;
 mod mutants;
 mod open_enums;
+mod public_paths;
 mod systems;
 mod waits;
