@@ -136,16 +136,28 @@ mod tests {
     use super::*;
     use crate::rpc::RpcArgs;
 
+    const HEAD: &str = "\
+# Commands
+
+These are the texts of `serf COMMAND -h`, without the [RPC flags](#rpc-flags). All commands except
+`agent`, `completion`, `demo`, `help`, `keygen`, `version` and `xray` need a running agent. Commands
+exit with 0 on success and 1 on an error. `health`, `run`, `why` and `xray` have further exit codes,
+listed below, and an unknown command exits with 127. As in Serf, `force-leave` exits with 0 even if
+no member has the name, and `query` even if nobody responds. On a full disk, a command that is run
+for its output fails. A running agent or watcher, `health` and the commands that change the cluster
+do not. A closed pipe ends any command with SIGPIPE.
+
+Put flags before all other arguments, and give a boolean flag its value with an equals sign:
+`-coalesce=false`. Likely mistakes get a warning on standard error. To send a name or payload that
+looks like a flag or a boolean, put `--` before the name.
+
+An agent exits with 0 after a leave, and with 1 if it cannot start, stops without a leave, or loses
+a vote about its name.
+";
+
     #[test]
     fn the_reference_lists_every_command() {
-        let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`, without the [RPC flags](#rpc-flags). All commands except `agent`, `completion`, `demo`, `help`, `keygen`, `version` and `xray` need a running agent.\n\
-            Commands exit with 0 on success and 1 on an error. `health`, `run`, `why` and `xray` have further exit codes, listed below, and an unknown command\n\
-            exits with 127. As in Serf, `force-leave` exits with 0 even if no member has the name, and `query` even if nobody responds.\n\
-            On a full disk, a command that is run for its output fails. A running agent or watcher, `health` and the commands that change the cluster do not. A closed pipe ends any command with SIGPIPE.\n\n\
-            Put flags before all other arguments, and give a boolean flag its value with an equals sign: `-coalesce=false`. Likely mistakes get a warning on\n\
-            standard error. To send a name or payload that looks like a flag or a boolean, put `--` before the name.\n\nAn agent exits with 0 \
-            after a leave, and with 1 if it cannot start, stops without a leave, or loses a vote about its name.\n"
-            .to_owned();
+        let mut text = HEAD.to_owned();
         let rpc = RpcArgs::augment_args(Command::new("rpc"));
         let rpc_flags = Vec::from_iter(rpc.get_arguments().map(help::flag));
         text.push_str(&format!(

@@ -59,10 +59,13 @@ mod tests {
     const HEAD: &str = "\
 # Settings of the agent
 
-`serf agent` takes its settings from flags and from JSON files (`-config-file`, also a directory of `.json` files). Files override the defaults in
-their order, and flags override files. Lists and tags of all sources are combined. `false`, `0` and an empty string do not replace a value of an earlier file.
-A join target without a port is tried at the port that this agent advertises, and then at the one that it binds. docs/reference/profiles.md has the defaults
-of the profiles, and the ranges. docs/operators/tags.md shows the format of the tags file, and docs/operators/key-rotation.md that of the keyring file.
+`serf agent` takes its settings from flags and from JSON files (`-config-file`, also a directory of
+`.json` files). Files override the defaults in their order, and flags override files. Lists and tags
+of all sources are combined. `false`, `0` and an empty string do not replace a value of an earlier
+file. A join target without a port is tried at the port that this agent advertises, and then at the
+one that it binds. docs/reference/profiles.md has the defaults of the profiles, and the ranges.
+docs/operators/tags.md shows the format of the tags file, and docs/operators/key-rotation.md that of
+the keyring file.
 
 ```json
 {
@@ -73,12 +76,16 @@ of the profiles, and the ranges. docs/operators/tags.md shows the format of the 
 }
 ```
 
-`serf agent -check` with the same flags shows the result, and the file, flag or profile that each value comes from. It exits with 1 if something would
-prevent a start. It warns about settings without effect, and about event handlers that cannot run. It does not start an agent and writes no files.
-`serf agent -check-reload` checks only what SIGHUP applies, so it accepts the files of a running agent whose host has lost an address.
+`serf agent -check` with the same flags shows the result, and the file, flag or profile that each
+value comes from. It exits with 1 if something would prevent a start. It warns about settings
+without effect, and about event handlers that cannot run. It does not start an agent and writes no
+files. `serf agent -check-reload` checks only what SIGHUP applies, so it accepts the files of a
+running agent whose host has lost an address.
 
-A key such as `mdns.interface` is in an object: `\"mdns\": { \"interface\": \"eth0\" }`. Durations are written as `\"1m30s\"`. SIGHUP applies the settings
-that are marked with \"yes\". For the others, restart the agent. HashiCorp's Serf 0.9.4 refuses keys with a star. If a file cannot be parsed, the old settings stay, and the agent logs the error.
+A key such as `mdns.interface` is in an object: `\"mdns\": { \"interface\": \"eth0\" }`. Durations are
+written as `\"1m30s\"`. SIGHUP applies the settings that are marked with \"yes\". For the others,
+restart the agent. HashiCorp's Serf 0.9.4 refuses keys with a star. If a file cannot be parsed, the
+old settings stay, and the agent logs the error.
 
 | Key | Flag | Value | Default | Meaning | SIGHUP |
 |---|---|---|---|---|---|

@@ -10,12 +10,14 @@ use villein_daemon::config::Setting;
 const HEAD: &str = "\
 # Profiles and settings of the protocol
 
-`-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
-All agents of a cluster should have the same profile. To override one value, set its key in a configuration file.
-The simulator takes the same keys, and those at the end of `sim help scenario`.
+`-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for
+distant sites, and `local` for agents on one machine. All agents of a cluster should have the same
+profile. To override one value, set its key in a configuration file. The simulator takes the same
+keys, and those at the end of `sim help scenario`.
 
-`probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10. A time of zero is shown as
-`off`. In an agent's files, 0 keeps the default, and a negative time sets zero (1 s for `reconnect_interval` and `broadcast_timeout`).
+`probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10. A time of zero is
+shown as `off`. In an agent's files, 0 keeps the default, and a negative time sets zero (1 s for
+`reconnect_interval` and `broadcast_timeout`).
 
 | | Key | Range | lan | wan | local |
 |---|---|---|---|---|---|
@@ -24,8 +26,9 @@ The simulator takes the same keys, and those at the end of `sim help scenario`.
 const SIZES: &str = "
 ## Times that grow with the cluster
 
-A member that does not answer is suspected first. If its host does not refuse connections, as after a loss of power, it is reported when the suspicion ends. That takes
-the shorter time if enough other members get no answer either, and at most the longer one. docs/reliability.md has typical times, and
+A member that does not answer is suspected first. If its host does not refuse connections, as after
+a loss of power, it is reported when the suspicion ends. That takes the shorter time if enough other
+members get no answer either, and at most the longer one. docs/reliability.md has typical times, and
 docs/internals/failure-detection.md the formulas.
 
 | | Members | lan | wan | local |
