@@ -8,7 +8,7 @@ use crate::citations::{files, repository};
 
 /// The modules of `internal` that also define public names. In the others, a name such as
 /// `rotation::Input` is only a namesake of a public one.
-const MIXED: [&str; 12] = [
+const MIXED: [&str; 13] = [
     "command",
     "config",
     "coordinate",
@@ -18,6 +18,7 @@ const MIXED: [&str; 12] = [
     "lamport",
     "log",
     "node",
+    "settings",
     "time",
     "types",
     "wire",
@@ -88,8 +89,8 @@ fn paths(text: &str) -> impl Iterator<Item = Vec<&str>> {
     })
 }
 
-/// Adds the paths of the tree with which `text` begins, such as `a::{b, c}`. Returns the rest of the
-/// text.
+/// Adds the paths of the tree with which `text` begins, such as `a::{b, c}`. Returns the rest of
+/// the text.
 fn read_tree<'a>(text: &'a str, mut path: Vec<&'a str>, paths: &mut Vec<Vec<&'a str>>) -> &'a str {
     if let Some(mut rest) = text.strip_prefix('{') {
         loop {

@@ -42,8 +42,8 @@ pub(crate) const DISK_END_MAX: Duration = SHUTDOWN_MAX
 pub(crate) const DATAGRAMS_QUEUED_MAX: usize = 1_024;
 /// Connections accepted per listener and turn.
 pub(crate) const ACCEPTED_PER_TURN: usize = 32;
-/// Bytes queued for the peers of all streams. `villein_core::internal::limits` has the limit for a single
-/// stream.
+/// Bytes queued for the peers of all streams. `villein_core::internal::limits` has the limit for a
+/// single stream.
 pub(crate) const STREAMS_QUEUED_BYTES_MAX: usize = STREAMS_BYTES_MAX;
 /// Streams that the core has finished but whose data is not completely sent.
 pub(crate) const STREAMS_FINISHING_MAX: usize = 128;

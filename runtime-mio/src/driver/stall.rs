@@ -66,7 +66,8 @@ impl<P: Parts> Driver<P> {
         }
     }
 
-    /// Waits until sources are ready, and records them without any other work. Returns their number.
+    /// Waits until sources are ready, and records them without any other work. Returns their
+    /// number.
     pub(super) fn poll_once(
         &mut self,
         events: &mut Events,

@@ -39,7 +39,7 @@ const TYPE_ANY: u16 = 255;
 pub(crate) struct Flags(u16);
 
 impl Flags {
-    /// Reads the flags of a packet, even if the rest of it is malformed. Missing bytes count as zero.
+    /// Reads the flags of a packet, even if the rest is malformed. Missing bytes count as zero.
     pub(crate) fn of(packet: &[u8]) -> Self {
         let byte = |index: usize| packet.get(index).copied().unwrap_or(0);
         Self(u16::from_be_bytes([byte(2), byte(3)]))

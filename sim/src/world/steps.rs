@@ -347,6 +347,7 @@ impl World<'_> {
             return;
         };
         let opened = process.buffers.open_gate(activity);
+        // The host counts as steady only from the end of the fault.
         self.hosts.disturb(&[host], self.schedule.now());
         for output in opened.held_back {
             self.perform(host, output);

@@ -120,7 +120,8 @@ impl Node {
     }
 
     /// Same as [`Node::restore_exact`], but `change` modifies the configuration first. This shows
-    /// how the node would have behaved with other settings.
+    /// how the node would have behaved with other settings. Retry-join has a copy of its settings,
+    /// which does not change.
     ///
     /// # Errors
     /// Returns an error if the bytes are not a checkpoint of this format, or the configuration is

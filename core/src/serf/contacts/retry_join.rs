@@ -57,14 +57,13 @@ enum Phase {
     Joined,
 }
 
-/// What the timer of retry-join has started.
-pub(super) enum Started {
-    /// No work for an attempt. At most, the seeds are being looked up.
-    Nothing,
+/// What must follow when the timer of retry-join has fired.
+pub(super) enum Next {
+    Wait,
     /// The attempt that still has late dials must [search again](Attempt::search_again).
-    Search,
-    /// A new attempt, which awaits [`Attempt::on_start`].
-    Attempt,
+    SearchAgain,
+    /// A new attempt awaits [`Attempt::on_start`].
+    StartAttempt,
 }
 
 impl RetryJoiner {
@@ -95,18 +94,18 @@ impl RetryJoiner {
             .filter(|attempt| !attempt.is_completed())
     }
 
-    /// Starts an attempt to reach the seeds. If a seed is alive, it only resolves their names again.
-    /// `is_first` is set before this node's first contact with its cluster.
+    /// Starts an attempt to reach the seeds. If a seed is alive, it only resolves their names
+    /// again. `is_first` is set before this node's first contact with its cluster.
     pub(super) fn on_timer(
         &mut self,
         ctx: &mut Ctx<'_>,
         lookups: &mut Lookups,
         contact: Contact,
         is_first: bool,
-    ) -> Started {
+    ) -> Next {
         // An attempt arms the timer again when it has a result.
         if !ctx.is_member() || self.incomplete_attempt().is_some() {
-            return Started::Nothing;
+            return Next::Wait;
         }
         // After an upgrade the names have no addresses, so a full join is needed to find them.
         if self.has_joined() && self.seeds.has_addrs() {
@@ -117,14 +116,14 @@ impl RetryJoiner {
                         lookup.logs_error = true;
                     }
                 }
-                return Started::Nothing;
+                return Next::Wait;
             }
             // Late dials can take minutes, and a new attempt would lose track of them. Only a node
             // that has lost its whole cluster starts over, once each name has had its first answer.
             if let Some(attempt) = &self.attempt
                 && (ctx.table.has_live_others() || attempt.awaits_answer())
             {
-                return Started::Search;
+                return Next::SearchAgain;
             }
             ctx.log(Log::SeedsGone);
         }
@@ -138,10 +137,11 @@ impl RetryJoiner {
         };
         let previous = self.attempt.as_ref();
         self.attempt = Some(Attempt::new(ctx.now, &self.seeds, queued, previous));
-        Started::Attempt
+        Next::StartAttempt
     }
 
-    /// Passes an event to the running attempt, if there is one, and lets it go on.
+    /// Passes an event to the running attempt, if there is one, and lets it go on. Returns `true`
+    /// if the join has completed or the attempt has ended.
     pub(super) fn drive(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -149,16 +149,20 @@ impl RetryJoiner {
         lookups: &mut Lookups,
         contact: Contact,
         event: impl FnOnce(&mut Attempt, &mut Ctx<'_>, &mut Parts<'_>),
-    ) -> Option<Transition> {
-        let attempt = self.attempt.as_mut()?;
+    ) -> bool {
+        let Some(attempt) = &mut self.attempt else {
+            return false;
+        };
         let mut parts = Parts {
             swim,
             seeds: &mut self.seeds,
             lookups,
         };
         event(attempt, ctx, &mut parts);
-        let transition = attempt.advance(ctx, &mut parts)?;
-        match &transition {
+        let Some(transition) = attempt.advance(ctx, &mut parts) else {
+            return false;
+        };
+        match transition {
             Transition::Completed => {
                 self.phase = Phase::Joined;
                 self.arm_seed_check(ctx, contact);
@@ -177,11 +181,11 @@ impl RetryJoiner {
             }
             Transition::Failed(errors) => {
                 self.end_attempt(ctx, swim);
-                self.warn_of_split(ctx, errors);
-                self.retry_later(ctx, errors.clone());
+                self.warn_of_split(ctx, &errors);
+                self.retry_later(ctx, errors);
             }
         }
-        Some(transition)
+        true
     }
 
     fn end_attempt(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {

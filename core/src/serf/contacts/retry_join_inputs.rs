@@ -10,7 +10,7 @@ use crate::api::io::StreamId;
 use crate::base::types::{Addr, GossipAddr};
 use crate::serf::contacts::Contacts;
 use crate::serf::contacts::attempt::{Answerer, Attempt, Parts};
-use crate::serf::contacts::retry_join::{RetryJoiner, Started};
+use crate::serf::contacts::retry_join::{Next, RetryJoiner};
 use crate::serf::contacts::seeds::{NO_SEEDS, Seeds};
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
@@ -32,12 +32,12 @@ impl Contacts {
             return;
         };
         match joiner.on_timer(ctx, &mut self.lookups, contact, is_first) {
-            Started::Nothing => (),
-            Started::Search => {
+            Next::Wait => (),
+            Next::SearchAgain => {
                 self.drive_attempt(ctx, swim, Attempt::search_again);
                 self.arm_seed_check(ctx);
             }
-            Started::Attempt => self.drive_attempt(ctx, swim, Attempt::on_start),
+            Next::StartAttempt => self.drive_attempt(ctx, swim, Attempt::on_start),
         }
     }
 
@@ -52,9 +52,8 @@ impl Contacts {
         let Some(joiner) = &mut self.retry_join else {
             return;
         };
-        let transition = joiner.drive(ctx, swim, &mut self.lookups, contact, event);
         // Start reconnecting if the attempt has found seed addresses that no live member has.
-        if transition.is_some() {
+        if joiner.drive(ctx, swim, &mut self.lookups, contact, event) {
             self.arm_reconnect(ctx);
         }
     }
