@@ -179,7 +179,7 @@ fn name(path: &str) -> Option<String> {
 #[test]
 fn every_way_to_import_is_seen() {
     let text = "use crate::wire::{Ack, Ping};\nuse crate::{node::Node, time};\nuse super::super::swim::Swim;\nuse super::Meta;\n\
-                // crate::comment\nfn f() { crate::limits::X; villein_core::other() }\n#[cfg(test)]\nmod tests {\nuse crate::tests; }\n";
+                // crate::comment\nfn f() { crate::limits::X; other_crate::other() }\n#[cfg(test)]\nmod tests {\nuse crate::tests; }\n";
     assert_eq!(
         used_modules(text, 2).into_iter().collect::<Vec<_>>(),
         ["limits", "node", "swim", "time", "wire"]
