@@ -145,6 +145,18 @@ fn harmless_edits_pass_and_no_secret_is_shown() {
     );
 }
 
+#[cfg(unix)]
+#[test]
+fn a_link_to_the_same_configuration_names_no_other_files() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir, "prod/a.json", "{}");
+    std::os::unix::fs::symlink("prod", dir.path().join("conf")).unwrap();
+    assert_output(&sim(&dir, "init prod/a.json --nodes 3"), 0, &[]);
+    let again = sim(&dir, "init conf/a.json --nodes 3");
+    assert_output(&again, 0, &["kept"]);
+    assert!(!again.1.contains("names other files"), "{}", again.1);
+}
+
 #[test]
 fn an_omitted_scenario_can_be_added_later_and_nothing_is_overwritten() {
     let dir = tempfile::tempdir().unwrap();

@@ -102,14 +102,16 @@ fn a_report_needs_nothing_but_itself() {
 #[test]
 fn a_report_that_cannot_be_written_or_shown_is_bad_usage() {
     let dir = tempfile::tempdir().expect("a directory");
-    let output = sim(&dir, PARTITION, &["--report=nowhere/x.html"]);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{stderr}");
-    assert!(
-        stderr.starts_with("nowhere/x.html: the report cannot be written: "),
-        "{stderr}"
-    );
-    assert_eq!(output.stdout, b"", "nothing is played in vain");
+    for path in ["nowhere/x.html", "nowhere/"] {
+        let output = sim(&dir, PARTITION, &[&format!("--report={path}")]);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{stderr}");
+        assert!(
+            stderr.starts_with(&format!("{path}: the report cannot be written: ")),
+            "{stderr}"
+        );
+        assert_eq!(output.stdout, b"", "nothing is played in vain");
+    }
     let output = sim(
         &dir,
         "[run]\nuntil = \"1s\"\n[cluster]\ncount = 1001\n",

@@ -54,6 +54,9 @@ impl OutputFile {
         // Opening the original path lets the kernel refuse a link that it does not trust.
         match File::options().write(true).open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
+                if names_directory(&target) {
+                    return Err(error);
+                }
                 let probe = temporary_beside(&target);
                 File::create(&probe)?;
                 _ = fs::remove_file(&probe);
@@ -110,6 +113,13 @@ fn follow_links(path: &Path) -> io::Result<PathBuf> {
         }
     }
     Err(link_loop())
+}
+
+/// Returns `true` if a path cannot be that of a file, because it ends like `out/` or `out/.`.
+fn names_directory(path: &Path) -> bool {
+    let whole = path.as_os_str().as_encoded_bytes();
+    path.file_name()
+        .is_none_or(|name| !whole.ends_with(name.as_encoded_bytes()))
 }
 
 /// Returns the number of the open descriptor that a path names, if it does.

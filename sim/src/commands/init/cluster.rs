@@ -58,12 +58,16 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns `true` if the text of a scenario names exactly the paths of this configuration.
-    pub(super) fn is_used_in(&self, scenario: &str) -> bool {
-        config_paths::list(scenario)
-            .iter()
-            .map(Path::new)
-            .eq(&self.configs)
+    /// Returns `true` if the text of a scenario names exactly the files of this configuration. Its
+    /// paths may lead there through other links.
+    pub(super) fn is_used_in(&self, scenario: &Path, text: &str) -> bool {
+        let real = |path: &Path| {
+            let path = scenario.with_file_name(".").join(path);
+            path.canonicalize().unwrap_or(path)
+        };
+        let named = config_paths::list(text);
+        let own = self.configs.iter().map(|path| real(path));
+        named.iter().map(|path| real(Path::new(path))).eq(own)
     }
 
     /// Makes the paths work in a scenario at this place, in any checkout.

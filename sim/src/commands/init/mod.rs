@@ -107,7 +107,7 @@ impl Init {
             print([format!(
                 "kept      {existing} exists; to renew it, delete {name}.toml and {name}.snap"
             )]);
-            if Scenario::read(&path).is_ok_and(|text| !cluster.is_used_in(&text)) {
+            if Scenario::read(&path).is_ok_and(|text| !cluster.is_used_in(&path, &text)) {
                 print(["          warning: its agent_config names other files than this command"]);
             }
             return Ok(());
