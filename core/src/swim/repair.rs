@@ -16,6 +16,8 @@
 //! - One repair runs at a time. It neither waits for a periodic push/pull (`schedule.rs`) nor postpones
 //!   one, because those also spread what a checksum does not cover, such as prunes.
 //! - Repairs have a budget. While they fail or change nothing, it gains only one per push/pull interval.
+//! - It gains even fewer after a repair that has only made this node refute its failure. A node that nobody
+//!   can reach would otherwise keep rejoining and failing, and run the handlers of all members.
 
 use alloc::collections::VecDeque;
 use core::net::SocketAddr;
@@ -53,6 +55,8 @@ pub(crate) struct Repair {
 struct Running {
     /// This node's checksum at the start.
     before: Checksum,
+    /// Its own term in that checksum, which a refutation changes.
+    own_before: Checksum,
     difference: Difference,
 }
 
@@ -94,8 +98,11 @@ impl Repair {
             && let Some((name, to)) = choose_peer(ctx, sender)
             && self.budget.try_spend(ctx.now, &ctx.config.swim)
         {
-            let before = self.checksum(ctx);
-            self.running = Some(Running { before, difference });
+            self.running = Some(Running {
+                before: self.checksum(ctx),
+                own_before: ctx.table.own().checksum(),
+                difference,
+            });
             ctx.notes.push(Note::Repairing(name));
             streams.open_exchange(ctx, ExchangeKind::Repair, to, ctx.active_encoding());
         }
@@ -132,7 +139,12 @@ impl Repair {
 
     /// Handles the end of a repair.
     pub(crate) fn on_end(&mut self, ctx: &Ctx<'_>, has_failed: bool) {
-        let Some(Running { before, difference }) = self.running.take() else {
+        let Some(Running {
+            before,
+            own_before,
+            difference,
+        }) = self.running.take()
+        else {
             return;
         };
         // After a failure, the next peer with the same difference is tried at once.
@@ -141,8 +153,16 @@ impl Repair {
         }
         // A peer merges before it answers, so this node cannot see whether the peer's list has changed.
         // It assumes so, unless the same difference has outlasted an earlier repair.
-        let is_unchanged = self.checksum(ctx) == before && self.repaired.contains(&difference);
-        self.budget.is_slow = has_failed || is_unchanged;
+        let (after, own_after) = (self.checksum(ctx), ctx.table.own().checksum());
+        let is_unchanged = after == before && self.repaired.contains(&difference);
+        let has_only_refuted = after != before && after - own_after == before - own_before;
+        self.budget.rate = if has_only_refuted {
+            Rate::Rare
+        } else if has_failed || is_unchanged {
+            Rate::Slow
+        } else {
+            Rate::Usual
+        };
         self.repaired.push_front(difference);
         self.repaired.truncate(limits::CHECKSUM_DIFFERENCES_KEPT);
     }
@@ -160,14 +180,23 @@ fn choose_peer(ctx: &mut Ctx<'_>, sender: Slot) -> Option<(Name, SocketAddr)> {
     Some((peer.name().clone(), peer.socket_addr()))
 }
 
-/// A token bucket with two rates.
+/// A token bucket whose rate depends on the result of the last repair.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Budget {
     spent: u32,
     /// The time from which the wait for the next token counts.
     gained_at: Time,
-    /// Set if the last repair has failed or changed nothing.
-    is_slow: bool,
+    rate: Rate,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+enum Rate {
+    #[default]
+    Usual,
+    /// The repair has failed or changed nothing.
+    Slow,
+    /// It has only made this node refute.
+    Rare,
 }
 
 impl Budget {
@@ -189,10 +218,11 @@ impl Budget {
         let usual = swim
             .probe_interval
             .saturating_mul(limits::REPAIR_PROBE_INTERVALS);
-        if self.is_slow {
-            usual.max(swim.push_pull_interval)
-        } else {
-            usual
+        let slow = usual.max(swim.push_pull_interval);
+        match self.rate {
+            Rate::Usual => usual,
+            Rate::Slow => slow,
+            Rate::Rare => slow.saturating_mul(limits::REPAIR_PUSH_PULL_INTERVALS),
         }
     }
 }

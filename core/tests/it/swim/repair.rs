@@ -22,6 +22,8 @@ enum Peer {
     Refuses,
     HasNothingNew,
     HasNewIncarnation,
+    /// It cannot reach the node, so it has always declared it dead again.
+    ListsNodeAsDead,
 }
 
 /// Lets node `from` ping once per second for five minutes. Returns the number of repairs.
@@ -43,6 +45,12 @@ fn repairs(mut single: SingleNode, from: usize, peer: Peer, checksum: fn(u32) ->
                     }
                     Peer::HasNothingNew => (),
                     Peer::HasNewIncarnation => state.nodes[0].alive = alive(1, second + 2),
+                    Peer::ListsNodeAsDead => {
+                        let mut own = view_of([0]).nodes.swap_remove(0);
+                        own.alive.incarnation = Incarnation(2 * second + 2);
+                        own.state = SwimState::Dead;
+                        state.nodes.push(own);
+                    }
                 }
                 single.stream(id, StreamEvent::Connected);
                 single.receive_frame(id, &StreamMessage::Digest(OTHER_DIGEST));
@@ -68,6 +76,11 @@ fn repairs_slow_down_while_they_fail_or_change_nothing() {
     assert_eq!(repairs(with_peer(), 1, Peer::HasNewIncarnation, |_| 1), 32);
     assert_eq!(repairs(with_peer(), 1, Peer::HasNothingNew, |_| 1), 12);
     assert_eq!(repairs(with_peer(), 1, Peer::Refuses, |_| 1), 12);
+}
+
+#[test]
+fn repairs_that_only_make_the_node_refute_become_rare() {
+    assert_eq!(repairs(with_peer(), 1, Peer::ListsNodeAsDead, |_| 1), 3);
 }
 
 #[test]
