@@ -13,11 +13,13 @@
 //! | *recent* | The median over the three members that have answered last | The state of this node's own link |
 //!
 //! A member is probed only once per pass over the cluster, so its own samples can be minutes old, or
-//! missing. The estimate for a member is therefore the longer of the two.
+//! missing. The estimate for a member is therefore the longer of the two. The exception is a member on
+//! the local network, while the recent samples merely show the distance of other members.
 //!
 //! # Invariants
 //!
 //! - One slow member, whether it is stalled or behind a full queue, changes nothing for the others.
+//! - A distant site changes nothing for the local members, once all have samples.
 //! - A single slow ack changes no estimate of a member that has an earlier sample.
 //! - Failure detection does not read the estimates. Its timeouts are those of the profile.
 
@@ -68,8 +70,10 @@ pub(crate) struct RoundTrips {
     unqueued: Option<Duration>,
     /// When a link that needs [`NARROW_BYTE_TIME`] would have sent this node's events to all members.
     drained_at: Time,
-    /// When [`Self::is_congested`] was last true while those events could explain it.
-    congested_at: Option<Time>,
+    /// Since when that link would have been busy with them.
+    loaded_since: Time,
+    /// The last time that [`Self::is_congested`] was true while those events could explain it.
+    congestion: Option<Congestion>,
     /// The last sample of a distant member.
     last_distant: Option<Sample>,
     /// The number of pings to any members since the last ack.
@@ -81,6 +85,14 @@ struct SentPing {
     seq: SeqNo,
     target: Slot,
     at: Time,
+}
+
+/// A sign that this node's own events have congested its link.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Congestion {
+    pub(crate) at: Time,
+    /// How long this node had been sending such a load of events.
+    pub(crate) loaded_for: Duration,
 }
 
 /// One measured round trip.
@@ -105,6 +117,8 @@ impl Sample {
 struct Latest {
     member: Slot,
     sample: Duration,
+    /// Set if the member's earlier samples explain this one.
+    is_usual: bool,
     is_queued: bool,
     /// The number of samples since this one.
     age: u8,
@@ -189,11 +203,15 @@ impl RoundTrips {
         self.latest.push_back(Latest {
             member: target,
             sample,
+            is_usual: usual.is_some_and(|usual| sample <= with_margin(usual)),
             is_queued,
             age: 0,
         });
         if self.is_congested() && self.drained_at.since(now) >= BACKLOG_MIN {
-            self.congested_at = Some(now);
+            self.congestion = Some(Congestion {
+                at: now,
+                loaded_for: now.since(self.loaded_since),
+            });
         }
         self.missed = 0;
         Some((target, sample))
@@ -212,6 +230,9 @@ impl RoundTrips {
     /// Records the bytes that it takes to send some of this node's events directly to all members.
     pub(crate) fn on_own_events(&mut self, now: Time, bytes: usize) {
         let time = NARROW_BYTE_TIME.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
+        if self.drained_at <= now {
+            self.loaded_since = now;
+        }
         let backlog = self.drained_at.since(now).saturating_add(time);
         self.drained_at = now + backlog.min(BACKLOG_MAX);
     }
@@ -269,7 +290,16 @@ impl RoundTrips {
 
     /// Returns the time in which a member can be expected to answer.
     pub(crate) fn to(&self, slot: Slot) -> Duration {
-        self.usual(slot).max(self.recent())
+        let (usual, recent) = (self.usual(slot), self.recent());
+        // A local member is not behind this node's uplink. So it is slow only if the whole network has
+        // become slower, and it takes two members to show that.
+        let shows_slowdown = |it: &&Latest| !it.is_usual && it.sample >= recent;
+        let is_local = self.longer_sample(slot).is_some_and(|it| it < LOCAL);
+        if is_local && self.latest.iter().filter(shows_slowdown).count() < 2 {
+            usual
+        } else {
+            usual.max(recent)
+        }
     }
 
     /// Like [`Self::to`], but if only some members are near, a member without a sample counts as distant.
@@ -299,9 +329,8 @@ impl RoundTrips {
         self.last_distant
     }
 
-    /// Returns `true` if this node's own events may have congested its link in the last `period`.
-    pub(crate) fn was_congested(&self, now: Time, period: Duration) -> bool {
-        self.congested_at.is_some_and(|at| now.since(at) < period)
+    pub(crate) const fn congestion(&self) -> Option<Congestion> {
+        self.congestion
     }
 
     /// Returns the round trip to a member if its acks do arrive, but take longer than `timeout`.
@@ -348,6 +377,16 @@ mod tests {
     }
 
     #[test]
+    fn a_distant_site_slows_no_near_member() {
+        let mut round_trips = RoundTrips::default();
+        for _ in 0..2 {
+            measure(&mut round_trips, [(0, 1), (1, 200), (2, 200), (3, 210)]);
+        }
+        assert_eq!(round_trips.to(Slot(0)), ms(1));
+        assert_eq!(round_trips.to(Slot(50)), ms(200));
+    }
+
+    #[test]
     fn a_single_slow_ack_changes_nothing() {
         let mut round_trips = RoundTrips::default();
         measure(&mut round_trips, [(0, 1), (1, 1), (0, 5_000)]);
@@ -387,8 +426,7 @@ mod tests {
             measure(&mut round_trips, (0..3).map(|slot| (slot, 80)));
             round_trips.on_own_events(Time::ZERO, bytes);
             measure(&mut round_trips, (0..3).map(|slot| (slot, 2_000)));
-            let was_congested = round_trips.was_congested(Time::ZERO, Duration::MAX);
-            assert_eq!(was_congested, is_blamed, "{bytes}");
+            assert_eq!(round_trips.congestion().is_some(), is_blamed, "{bytes}");
         }
     }
 

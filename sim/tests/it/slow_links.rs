@@ -287,6 +287,36 @@ fn a_spike_of_latency_leaves_direct_sends_on() {
 }
 
 #[test]
+fn a_spike_of_latency_during_a_stream_of_events_reorders_them_only_briefly() {
+    let event = format!(
+        "event = {{ nodes = 'far', name = '{}', payload = 'v{{}}' }}",
+        "e".repeat(200)
+    );
+    let delay = |time| format!("link = {{ from = 'far', both = true, delay = '{time}' }}");
+    let steps = steps(&[
+        ("20s", &repeated(&event, "100ms", 300)),
+        ("30s", &delay("100ms")),
+        ("32s", &delay("10ms")),
+    ]);
+    let expects = expects(&["from = '37s'\nin_order = true"]);
+    let more = format!("{}{steps}{expects}", distance("10ms"));
+    met(&play(&joined("n1..n9 far", "52s", &more)));
+}
+
+#[test]
+fn a_distant_site_does_not_delay_the_polls_of_a_local_query() {
+    let query = "query = { nodes = 'n1', name = 'report', for = 'n1..n5', timeout = '300ms' }";
+    let more = format!(
+        "answers = {{ report = 'ok' }}\n\
+         [[link]]\nfrom = 'n1..n5'\nto = 'n1..n5'\nloss = '2%'\n\
+         [[link]]\nfrom = 'n1..n5'\nto = 'n6..n15'\nboth = true\ndelay = '100ms'\n{}{}",
+        steps(&[("40s", &repeated(query, "1s", 60))]),
+        expects(&["at = 'n1'\nanswers = { name = 'report', min = 299 }"]),
+    );
+    met(&play(&joined("n1..n15", "102s", &more)));
+}
+
+#[test]
 fn a_short_timeout_leaves_time_for_polls_on_a_lossy_link() {
     let query = "query = { nodes = 'n1', name = 'report', timeout = '1s' }";
     let more = format!(

@@ -17,7 +17,8 @@
 //! ```
 //!
 //! A narrow uplink may have no room for a copy of each event to each member. So after such copies have congested it,
-//! a round of a few events goes only to as many Villein agents as a round of gossip, and those pass it on.
+//! a round of a few events goes only to as many Villein agents as a round of gossip, and those pass it on
+//! (`relief.rs`).
 //!
 //! Invariants:
 //! - Events, queries and polls each have their own lane and pace, so that none waits for another.
@@ -33,6 +34,7 @@
 mod event_push;
 mod lane;
 mod pace;
+mod relief;
 mod unproven;
 
 use alloc::vec::Vec;
@@ -55,6 +57,7 @@ pub(in crate::serf) use event_push::EventWindow;
 use lane::{Lane, Round};
 pub(in crate::serf) use pace::Pace;
 use pace::STEP;
+use relief::Relief;
 use unproven::{Audience, Unproven};
 
 /// A gossip queue counts as long if it has at least this many messages.
@@ -64,9 +67,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Events in a full batch. The lane has room to fill the next batch while one is being sent.
 const BATCH_EVENTS: usize = limits::DIRECT_EVENTS_MAX / 2;
-/// The number of probe intervals after congestion in which events are left to gossip. The queue drains
-/// within seconds, but direct sends would fill it again.
-const GOSSIP_INTERVALS: u32 = 30;
 /// Rounds that are less than this far apart may build up a queue.
 const STREAM_GAP: Duration = Duration::from_secs(1);
 /// Larger batches are always sent directly, because gossip could not carry that load.
@@ -84,6 +84,7 @@ pub(crate) struct Direct {
     hurried: Option<Time>,
     /// Set while this node accepts no new events, and waits for the queued events to be sent.
     pub(in crate::serf) is_draining: bool,
+    relief: Relief,
     large: Option<LargeEvent>,
     unproven: Unproven,
     push: EventPush,
@@ -368,7 +369,11 @@ impl Direct {
                     .on_own_events(ctx.now, bytes.saturating_mul(copies));
                 // A node that is about to end cannot make up for gossip that reaches nobody.
                 let may_gossip = ctx.is_member() && !self.is_draining;
-                if may_gossip && round.messages.len() <= GOSSIPED_BATCH_MAX && was_congested(ctx) {
+                let congestion = ctx.round_trips.congestion();
+                let is_relieved =
+                    self.relief
+                        .update(ctx.now, congestion, ctx.config.swim.probe_interval);
+                if may_gossip && round.messages.len() <= GOSSIPED_BATCH_MAX && is_relieved {
                     round.leave_to_gossip(ctx);
                 } else if is_in_stream && !ctx.round_trips.is_local() {
                     // Probes alone would notice a queue late, because they slow down when it grows.
@@ -416,15 +421,6 @@ impl Direct {
             waiting_max: (count / 2).min(limits::TRANSFERS_MAX),
         });
     }
-}
-
-fn was_congested(ctx: &Ctx<'_>) -> bool {
-    let period = ctx
-        .config
-        .swim
-        .probe_interval
-        .saturating_mul(GOSSIP_INTERVALS);
-    ctx.round_trips.was_congested(ctx.now, period)
 }
 
 /// Returns `true` if an encoded event can be added to the batch of `round`. `datagram_room` is the
