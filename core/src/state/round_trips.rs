@@ -291,8 +291,8 @@ impl RoundTrips {
     /// Returns the time in which a member can be expected to answer.
     pub(crate) fn to(&self, slot: Slot) -> Duration {
         let (usual, recent) = (self.usual(slot), self.recent());
-        // A local member is not behind this node's uplink. So it is slow only if the whole network has
-        // become slower, and it takes two members to show that.
+        // The distance of other members says nothing about a local one. A slowdown of two members
+        // does, because it points to this node's own link.
         let shows_slowdown = |it: &&Latest| !it.is_usual && it.sample >= recent;
         let is_local = self.longer_sample(slot).is_some_and(|it| it < LOCAL);
         if is_local && self.latest.iter().filter(shows_slowdown).count() < 2 {

@@ -155,7 +155,9 @@ impl Repair {
         // It assumes so, unless the same difference has outlasted an earlier repair.
         let (after, own_after) = (self.checksum(ctx), ctx.table.own().checksum());
         let is_unchanged = after == before && self.repaired.contains(&difference);
-        let has_only_refuted = after != before && after - own_after == before - own_before;
+        // The query clock is left out, because any query since the last push/pull advances it.
+        let has_only_refuted = own_after != own_before
+            && after.without_clock() - own_after == before.without_clock() - own_before;
         self.budget.rate = if has_only_refuted {
             Rate::Rare
         } else if has_failed || is_unchanged {

@@ -317,6 +317,22 @@ fn a_distant_site_does_not_delay_the_polls_of_a_local_query() {
 }
 
 #[test]
+fn near_responses_that_queue_in_the_downlink_are_not_polled_again() {
+    let query = "query = { nodes = 'n1', name = 'report', timeout = '5s' }";
+    let more = format!(
+        "compress = false\nanswers = {{ report = {{ payload = {{ bytes = 900 }} }} }}\n\
+         [link]\nfrom = 'n1..n22'\nto = 'n23..n30'\nboth = true\ndelay = '40ms'\n\
+         [uplink]\nnodes = 'n1'\nup = '512kbit/s'\ndown = '512kbit/s'\n{}{}",
+        steps(&[("62s", &repeated(query, "6s", 10))]),
+        expects(&[
+            "at = 'n1'\nanswers = { name = 'report', count = 300 }",
+            "at = 'n1'\nfrom = '62s'\ntraffic = { max_received_bytes = 400_000 }",
+        ]),
+    );
+    met(&play(&joined("n1..n30", "125s", &more)));
+}
+
+#[test]
 fn a_short_timeout_leaves_time_for_polls_on_a_lossy_link() {
     let query = "query = { nodes = 'n1', name = 'report', timeout = '1s' }";
     let more = format!(

@@ -22,7 +22,7 @@ enum Peer {
     Refuses,
     HasNothingNew,
     HasNewIncarnation,
-    /// It cannot reach the node, so it has always declared it dead again.
+    /// It cannot reach the node, so it has always declared it dead again. It also sends queries.
     ListsNodeAsDead,
 }
 
@@ -50,6 +50,7 @@ fn repairs(mut single: SingleNode, from: usize, peer: Peer, checksum: fn(u32) ->
                         own.alive.incarnation = Incarnation(2 * second + 2);
                         own.state = SwimState::Dead;
                         state.nodes.push(own);
+                        state.serf.query_ltime = LamportTime(second.into());
                     }
                 }
                 single.stream(id, StreamEvent::Connected);
