@@ -16,7 +16,7 @@
 //! - One repair runs at a time. It neither waits for a periodic push/pull (`schedule.rs`) nor postpones
 //!   one, because those also spread what a checksum does not cover, such as prunes.
 //! - Repairs have a budget. While they fail or change nothing, it gains only one per push/pull interval.
-//! - It gains even fewer after a repair that has only made this node refute its failure. A node that nobody
+//! - It gains even fewer after a repair that has made this node refute its failure. A node that nobody
 //!   can reach would otherwise keep rejoining and failing, and run the handlers of all members.
 
 use alloc::collections::VecDeque;
@@ -153,12 +153,11 @@ impl Repair {
         }
         // A peer merges before it answers, so this node cannot see whether the peer's list has changed.
         // It assumes so, unless the same difference has outlasted an earlier repair.
-        let (after, own_after) = (self.checksum(ctx), ctx.table.own().checksum());
-        let is_unchanged = after == before && self.repaired.contains(&difference);
-        // The query clock is left out, because any query since the last push/pull advances it.
-        let has_only_refuted = own_after != own_before
-            && after.without_clock() - own_after == before.without_clock() - own_before;
-        self.budget.rate = if has_only_refuted {
+        let is_unchanged = self.checksum(ctx) == before && self.repaired.contains(&difference);
+        // Other changes do not count, because an unreachable node misses all of them. A node that has
+        // merely had an outage still has tokens, and its next repair restores the rate.
+        let has_refuted = ctx.table.own().checksum() != own_before;
+        self.budget.rate = if has_refuted {
             Rate::Rare
         } else if has_failed || is_unchanged {
             Rate::Slow
@@ -197,7 +196,7 @@ enum Rate {
     Usual,
     /// The repair has failed or changed nothing.
     Slow,
-    /// It has only made this node refute.
+    /// It has made this node refute.
     Rare,
 }
 

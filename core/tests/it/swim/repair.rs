@@ -22,7 +22,7 @@ enum Peer {
     Refuses,
     HasNothingNew,
     HasNewIncarnation,
-    /// It cannot reach the node, so it has always declared it dead again. It also sends queries.
+    /// It cannot reach the node, so it has always declared it dead again. It also changes its own entry.
     ListsNodeAsDead,
 }
 
@@ -50,7 +50,7 @@ fn repairs(mut single: SingleNode, from: usize, peer: Peer, checksum: fn(u32) ->
                         own.alive.incarnation = Incarnation(2 * second + 2);
                         own.state = SwimState::Dead;
                         state.nodes.push(own);
-                        state.serf.query_ltime = LamportTime(second.into());
+                        state.nodes[0].alive = alive(1, second + 2);
                     }
                 }
                 single.stream(id, StreamEvent::Connected);
@@ -80,7 +80,7 @@ fn repairs_slow_down_while_they_fail_or_change_nothing() {
 }
 
 #[test]
-fn repairs_that_only_make_the_node_refute_become_rare() {
+fn repairs_that_make_the_node_refute_become_rare() {
     assert_eq!(repairs(with_peer(), 1, Peer::ListsNodeAsDead, |_| 1), 3);
 }
 
