@@ -302,6 +302,18 @@ impl RoundTrips {
         }
     }
 
+    /// Returns the part of [`Self::to`] that is beyond doubt.
+    ///
+    /// A member's own samples can be old. The recent ones can be those of a more distant site, unless
+    /// they show a queue.
+    pub(crate) fn at_least(&self, slot: Slot) -> Duration {
+        if self.latest.iter().any(|it| it.is_queued) {
+            return self.recent();
+        }
+        let own = self.longer_sample(slot).unwrap_or_default();
+        own.min(self.recent())
+    }
+
     /// Like [`Self::to`], but if only some members are near, a member without a sample counts as distant.
     pub(crate) fn assuming_distant(&self, slot: Slot) -> Duration {
         let may_be_distant = self.members.get(slot).is_none() && !self.is_local();
@@ -384,6 +396,16 @@ mod tests {
         }
         assert_eq!(round_trips.to(Slot(0)), ms(1));
         assert_eq!(round_trips.to(Slot(50)), ms(200));
+    }
+
+    #[test]
+    fn only_a_queue_makes_the_recent_round_trip_certain_for_a_nearer_member() {
+        let mut round_trips = RoundTrips::default();
+        measure(&mut round_trips, [(0, 10), (1, 200), (2, 200), (3, 200)]);
+        let at_least = |it: &RoundTrips| [0, 1, 50].map(|slot| it.at_least(Slot(slot)));
+        assert_eq!(at_least(&round_trips), [ms(10), ms(200), ms(0)]);
+        measure(&mut round_trips, [(1, 900), (2, 900)]);
+        assert_eq!(at_least(&round_trips), [ms(900); 3]);
     }
 
     #[test]

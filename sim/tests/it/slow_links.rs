@@ -317,6 +317,20 @@ fn a_distant_site_does_not_delay_the_polls_of_a_local_query() {
 }
 
 #[test]
+fn a_distant_site_leaves_time_for_polls_of_nearer_members() {
+    // The members are not near enough to count as local, and at first the asker has not probed them all.
+    let query = "query = { nodes = 'n1', name = 'report', for = 'n1..n5', timeout = '300ms' }";
+    let more = format!(
+        "answers = {{ report = 'ok' }}\n\
+         [[link]]\nfrom = 'n1..n5'\nto = 'n1..n5'\ndelay = '5ms'\nloss = '5%'\n\
+         [[link]]\nfrom = 'n1..n5'\nto = 'n6..n20'\nboth = true\ndelay = '100ms'\n{}{}",
+        steps(&[("5s", &repeated(query, "400ms", 100))]),
+        expects(&["at = 'n1'\nanswers = { name = 'report', min = 490 }"]),
+    );
+    met(&play(&joined("n1..n20", "46s", &more)));
+}
+
+#[test]
 fn near_responses_that_queue_in_the_downlink_are_not_polled_again() {
     let query = "query = { nodes = 'n1', name = 'report', timeout = '5s' }";
     let more = format!(
