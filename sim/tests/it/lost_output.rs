@@ -8,7 +8,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
-use villein_testing::{poll, wait_until};
+use villein_testing::{poll, repetitions, wait_until};
 
 use super::{incident, joined, replay, write};
 
@@ -63,15 +63,13 @@ fn lost_output_fails_every_command_unless_the_pipe_was_closed() {
     write(&dir, "crash.toml", &crash);
     fs::create_dir(dir.path().join("recording")).unwrap();
     replay::eventful(&dir.path().join("recording"), 1);
-    let log = sim(&dir, "sweep --seeds 0..1 --format json").output();
+    let log = sim(&dir, "sweep --seeds 49..50 --format json").output();
     fs::write(dir.path().join("log"), log.unwrap().stdout).unwrap();
     let lines = [
         "--help",
         "--version",
         "completion bash",
-        "experiment why --seeds 0..1",
         "help scenario",
-        "init --nodes 3",
         "merge log",
         "replay recording",
         "run --example",
@@ -84,7 +82,10 @@ fn lost_output_fails_every_command_unless_the_pipe_was_closed() {
         "serve ok.toml",
         "shrink fails.toml",
         "speed --nodes 3 --seconds 1",
-        "sweep --seeds 0..1",
+        "sweep --seeds 49..50",
+        // These three simulate for a second each, so only a thorough run includes them.
+        "experiment why --seeds 0..1",
+        "init --nodes 3",
         "tune --nodes 3 --seeds 1",
     ];
     let help = incident::sim(&dir, "--help").1;
@@ -93,7 +94,7 @@ fn lost_output_fails_every_command_unless_the_pipe_was_closed() {
         let name = row[2..].split(' ').next().unwrap();
         assert!(lines.iter().any(|line| line.starts_with(name)), "{name}");
     }
-    for line in lines {
+    for line in repetitions(lines.len() - 3, lines) {
         let output = sim(&dir, line).stdout(full()).output().unwrap();
         let stderr = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{line}: {stderr}");

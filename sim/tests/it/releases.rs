@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use villein_testing::releases;
+use villein_testing::{is_thorough, releases};
 
 use crate::{met, play};
 
@@ -42,7 +42,8 @@ fn stored_snapshots_are_unchanged() {
 
 #[test]
 fn the_tests_that_init_has_written_still_pass() {
-    check_snapshots("init/tests", &["--seeds=0..5"]);
+    let seeds = if is_thorough() { "0..5" } else { "0..1" };
+    check_snapshots("init/tests", &["--seeds", seeds]);
 }
 
 #[test]
