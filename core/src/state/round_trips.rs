@@ -302,10 +302,10 @@ impl RoundTrips {
         }
     }
 
-    /// Returns the part of [`Self::to`] that is beyond doubt.
+    /// Returns a low estimate of the round trip to a member, for a wait that must not be too long.
     ///
-    /// A member's own samples can be old. The recent ones can be those of a more distant site, unless
-    /// they show a queue.
+    /// A member's own samples can be old, and the recent ones can be those of a more distant site. But
+    /// if one of them shows a queue, that queue may be this node's own, and delay all members.
     pub(crate) fn at_least(&self, slot: Slot) -> Duration {
         if self.latest.iter().any(|it| it.is_queued) {
             return self.recent();

@@ -55,9 +55,9 @@ pub(crate) struct Repair {
 struct Running {
     /// This node's checksum at the start.
     before: Checksum,
-    /// Its own term in that checksum, which a refutation changes.
-    own_before: Checksum,
     difference: Difference,
+    /// Set once this node has refuted an accusation.
+    has_refuted: bool,
 }
 
 /// How a peer's checksum differs from this node's.
@@ -100,8 +100,8 @@ impl Repair {
         {
             self.running = Some(Running {
                 before: self.checksum(ctx),
-                own_before: ctx.table.own().checksum(),
                 difference,
+                has_refuted: false,
             });
             ctx.notes.push(Note::Repairing(name));
             streams.open_exchange(ctx, ExchangeKind::Repair, to, ctx.active_encoding());
@@ -137,12 +137,19 @@ impl Repair {
         false
     }
 
+    /// Records that this node has refuted an accusation, which the running repair may have brought.
+    pub(super) const fn on_refutation(&mut self) {
+        if let Some(running) = &mut self.running {
+            running.has_refuted = true;
+        }
+    }
+
     /// Handles the end of a repair.
     pub(crate) fn on_end(&mut self, ctx: &Ctx<'_>, has_failed: bool) {
         let Some(Running {
             before,
-            own_before,
             difference,
+            has_refuted,
         }) = self.running.take()
         else {
             return;
@@ -154,9 +161,9 @@ impl Repair {
         // A peer merges before it answers, so this node cannot see whether the peer's list has changed.
         // It assumes so, unless the same difference has outlasted an earlier repair.
         let is_unchanged = self.checksum(ctx) == before && self.repaired.contains(&difference);
-        // Other changes do not count, because an unreachable node misses all of them. A node that has
-        // merely had an outage still has tokens, and its next repair restores the rate.
-        let has_refuted = ctx.table.own().checksum() != own_before;
+        // Other changes do not outweigh a refutation, because an unreachable node misses all of them. A
+        // node that has merely had an outage still has tokens, and a repair without a refutation restores
+        // its rate.
         self.budget.rate = if has_refuted {
             Rate::Rare
         } else if has_failed || is_unchanged {

@@ -24,6 +24,8 @@ enum Peer {
     HasNewIncarnation,
     /// It cannot reach the node, so it has always declared it dead again. It also changes its own entry.
     ListsNodeAsDead,
+    /// It has a new incarnation, and the node changes its own tags while it waits for the answer.
+    AnswersAfterTagChange,
 }
 
 /// Lets node `from` ping once per second for five minutes. Returns the number of repairs.
@@ -45,6 +47,13 @@ fn repairs(mut single: SingleNode, from: usize, peer: Peer, checksum: fn(u32) ->
                     }
                     Peer::HasNothingNew => (),
                     Peer::HasNewIncarnation => state.nodes[0].alive = alive(1, second + 2),
+                    Peer::AnswersAfterTagChange => {
+                        single.command(Command::SetTags {
+                            set: tags(&[("second", &second.to_string())]),
+                            delete: [].into(),
+                        });
+                        state.nodes[0].alive = alive(1, second + 2);
+                    }
                     Peer::ListsNodeAsDead => {
                         let mut own = view_of([0]).nodes.swap_remove(0);
                         own.alive.incarnation = Incarnation(2 * second + 2);
@@ -82,6 +91,14 @@ fn repairs_slow_down_while_they_fail_or_change_nothing() {
 #[test]
 fn repairs_that_make_the_node_refute_become_rare() {
     assert_eq!(repairs(with_peer(), 1, Peer::ListsNodeAsDead, |_| 1), 3);
+}
+
+#[test]
+fn a_tag_change_during_a_repair_is_no_refutation() {
+    assert_eq!(
+        repairs(with_peer(), 1, Peer::AnswersAfterTagChange, |_| 1),
+        32
+    );
 }
 
 #[test]
