@@ -12,12 +12,12 @@ mod queries;
 mod receiver;
 mod unsettled;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use villein_core::internal::snapshot;
 use villein_core::{
-    Event, Log, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Reply, Stimulus,
+    Event, Log, MemberEventKind, MemberInfo, Missed, Name, Node, Note, Output, Reply, Stimulus,
     StreamEvent, Time, UserEvent, Wire,
 };
 
@@ -98,11 +98,13 @@ impl Deliveries {
         let state = &world.hosts[host];
         let Some(node) = state.node() else { return };
         let file = state.disk().snapshot();
-        let has_members = node.config().serf.snapshot.is_some_and(|config| {
+        let mut former_members = BTreeSet::new();
+        if let Some(config) = node.config().serf.snapshot {
             let saved = snapshot::parse(file, config.rejoin_after_leave).book;
-            let mut members = saved.alive().chain(saved.failed());
-            members.any(|(name, _)| name != state.name())
-        });
+            let members = saved.alive().chain(saved.failed());
+            former_members.extend(members.map(|(name, _)| name.clone()));
+            former_members.remove(state.name());
+        }
         // This process knows nobody yet, and may become the first contact of others.
         for other in self.receivers.values_mut() {
             other.process.was_known = false;
@@ -114,7 +116,12 @@ impl Deliveries {
             .filter_map(|&other| world.hosts[other].core())
             .all(|other| other.member(state.name()).is_some());
         let receiver = self.receivers.entry(host).or_default();
-        receiver.start(world.schedule.now(), node.event_clock(), has_members, file);
+        receiver.start(
+            world.schedule.now(),
+            node.event_clock(),
+            former_members,
+            file,
+        );
         receiver.process.was_known = was_known;
     }
 
@@ -193,6 +200,9 @@ impl Deliveries {
                 .iter()
                 .any(|output| adds_member_without_ages(world, output));
         }
+        if self.stream == Some(Direction::Outbound) {
+            self.excuse_further_groups(world, host, node, outputs);
+        }
         if let Some(direction) = self.stream {
             self.after_stream(world, host, node, direction, outputs);
         }
@@ -230,6 +240,37 @@ impl Deliveries {
             if self.accepted.events.contains_key(&id) {
                 self.unsettled.insert(id);
             }
+        }
+    }
+
+    /// Lets a restarted host skip the past events of the further groups that a push/pull has found.
+    fn excuse_further_groups(
+        &mut self,
+        world: WorldState<'_>,
+        host: HostId,
+        node: &Node,
+        outputs: &[Output],
+    ) {
+        let now = world.schedule.now();
+        let replay = world.scenario.nodes[host.index()].options.replay;
+        let process = &self.receivers[&host].process;
+        let new_members = outputs.iter().filter_map(added_member);
+        let found = BTreeSet::from_iter(
+            new_members.filter(|name| process.may_find_group(now, node, replay, name)),
+        );
+        if found.is_empty() {
+            return;
+        }
+        let group = self
+            .receivers
+            .iter()
+            .filter(|&(&other, _)| found.contains(world.hosts[other].name()));
+        let held = group.flat_map(|(_, member)| &member.process.held);
+        let events = held
+            .filter_map(|id| Some((id.ltime, self.accepted.events.get(id)?.at)))
+            .collect();
+        if let Some(receiver) = self.receivers.get_mut(&host) {
+            receiver.on_further_group(events);
         }
     }
 
@@ -299,7 +340,7 @@ impl Deliveries {
                     self.note(incomplete);
                 }
             }
-            Output::Log(log) => receiver.on_log(log),
+            Output::Log(log) => receiver.on_log(world.schedule.now(), log),
             _ => {}
         }
     }
@@ -380,18 +421,23 @@ fn is_event_sent(output: &Output) -> bool {
     matches!(output, Output::Reply { reply, .. } if **reply == Reply::EventSent)
 }
 
-/// Returns `true` for the join of a member that cannot tell the ages of events.
+/// Returns the name of a member that has joined.
 ///
 /// It reads the log, because coalescing delays the member event until after the dial.
-fn adds_member_without_ages(world: WorldState<'_>, output: &Output) -> bool {
+fn added_member(output: &Output) -> Option<&Name> {
     let Output::Log(log) = output else {
-        return false;
+        return None;
     };
-    let Log::MemberJoin(name, _) = &**log else {
-        return false;
-    };
-    world
-        .hosts
-        .iter()
-        .any(|host| host.wire() == Wire::Memberlist && host.name() == name)
+    match &**log {
+        Log::MemberJoin(name, _) => Some(name),
+        _ => None,
+    }
+}
+
+/// Returns `true` for the join of a member that cannot tell the ages of events.
+fn adds_member_without_ages(world: WorldState<'_>, output: &Output) -> bool {
+    added_member(output).is_some_and(|name| {
+        let mut hosts = world.hosts.iter();
+        hosts.any(|host| host.wire() == Wire::Memberlist && host.name() == name)
+    })
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use villein_core::internal::limits::SEEN_TIMES;
-use villein_core::{Command, Log, Loss, Missed, Node, RequestId, RetryJoin, Time, UserEvent};
+use villein_core::{Command, Log, Loss, Missed, Name, Node, RequestId, RetryJoin, Time, UserEvent};
 
 use crate::check::mismatch::{WrongDelivery, WrongReport};
 use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};
@@ -31,6 +31,9 @@ pub(super) struct Receiver {
     skips_before: Option<Time>,
     /// The same, because a late dial has found a group that tells no ages.
     skips_group_before: Option<Time>,
+    /// The past events of the further groups that its first attempt of retry-join has found after a
+    /// restart. Each is a Lamport time, with the time at which the event was accepted.
+    past_of_groups: BTreeSet<(u64, Time)>,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
     pub(super) cluster_clock: u64,
@@ -78,8 +81,12 @@ pub(super) struct Process {
     pub(super) held: BTreeSet<EventId>,
     /// What the host was allowed to skip before this process started.
     inherited_skip: Skip,
+    /// The other members in its snapshot.
+    former_members: BTreeSet<Name>,
     /// Set once its first join attempt has ended.
     has_tried_join: bool,
+    /// When that attempt has ended, if it has succeeded.
+    first_join_end: Option<Time>,
     /// Its event clock after the last input.
     pub(super) clock: u64,
     /// It must skip the events of others below this Lamport time.
@@ -117,6 +124,27 @@ impl Process {
         }
         node.config().serf.retry_join.as_ref()
     }
+
+    /// Returns `true` if a new member in an outbound push/pull may belong to a further group, whose past
+    /// events a process with a snapshot skips. `replay` is the agent's setting.
+    pub(super) fn may_find_group(
+        &self,
+        now: Time,
+        node: &Node,
+        replay: bool,
+        member: &Name,
+    ) -> bool {
+        let config = node.config();
+        let retry_join = config.serf.retry_join.as_ref();
+        let skips_past = !replay && retry_join.is_some_and(|retry| !retry.replay);
+        // The outputs do not show when the late dials end. A later push/pull may be that of a heal, whose
+        // events are owed, so only the dials that were running at the end of the attempt count.
+        let may_still_dial = |end: Time| now.since(end) <= config.swim.stream_timeout;
+        let is_in_first_attempt =
+            !self.has_tried_join || self.first_join_end.is_some_and(may_still_dial);
+        let is_further = self.clock <= 1 || !self.former_members.contains(member);
+        self.has_history && self.has_contact && skips_past && is_in_first_attempt && is_further
+    }
 }
 
 /// The side that has opened a stream.
@@ -128,10 +156,17 @@ pub(super) enum Direction {
 
 impl Receiver {
     /// Records the start of a process with this event clock, from this snapshot file.
-    pub(super) fn start(&mut self, now: Time, clock: u64, has_members: bool, snapshot: &[u8]) {
+    pub(super) fn start(
+        &mut self,
+        now: Time,
+        clock: u64,
+        former_members: BTreeSet<Name>,
+        snapshot: &[u8],
+    ) {
         let mut process = Process {
             started_at: now,
-            has_history: has_members || clock > 1,
+            has_history: !former_members.is_empty() || clock > 1,
+            former_members,
             clock,
             ..Process::default()
         };
@@ -150,6 +185,7 @@ impl Receiver {
             self.cluster_clock = 0;
             self.skips_before = None;
             self.skips_group_before = None;
+            self.past_of_groups.clear();
             self.skip = Skip {
                 below: process.clock,
                 at: now,
@@ -182,7 +218,7 @@ impl Receiver {
         }
     }
 
-    pub(super) fn on_log(&mut self, log: &Log) {
+    pub(super) fn on_log(&mut self, now: Time, log: &Log) {
         match log {
             Log::RetryJoin(replay) => {
                 let process = &mut self.process;
@@ -190,7 +226,12 @@ impl Receiver {
                     !replay && !process.has_contact && !process.has_history;
             }
             Log::Joining(..) => self.process.is_in_first_join = !self.process.has_contact,
-            Log::Joined(_) => self.end_join(false),
+            Log::Joined(_) => {
+                if !self.process.has_tried_join {
+                    self.process.first_join_end = Some(now);
+                }
+                self.end_join(false);
+            }
             Log::JoinFailed(_) => self.end_join(true),
             _ => {}
         }
@@ -285,6 +326,14 @@ impl Receiver {
         }
     }
 
+    /// Lets the host skip those events of a further group that were sent before its start. Each is a
+    /// Lamport time, with the time at which the event was accepted.
+    pub(super) fn on_further_group(&mut self, events: Vec<(u64, Time)>) {
+        let started_at = self.process.started_at;
+        let past = events.into_iter().filter(|&(_, at)| at < started_at);
+        self.past_of_groups.extend(past);
+    }
+
     /// Records and checks a delivery.
     pub(super) fn on_event(
         &mut self,
@@ -375,6 +424,9 @@ impl Receiver {
             .skips_before
             .is_some_and(|start| at < start || at < start + unnoticed_jumps(world, at))
         {
+            return Some(Skipped::SentBefore);
+        }
+        if self.past_of_groups.contains(&(ltime, at)) {
             return Some(Skipped::SentBefore);
         }
         let skipped_at = if ltime < self.skip.below {
