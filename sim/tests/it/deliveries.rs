@@ -258,7 +258,7 @@ fn restart_beside_a_further_group(heal: &str) -> String {
 
 #[test]
 fn the_rule_excuses_the_past_of_a_group_only_if_the_first_attempt_finds_it() {
-    for (heal, excused) in [("49.3s", "past 1"), ("80s", "none")] {
+    for (heal, excused) in [("49.085s", "past 1"), ("49.3s", "past 1"), ("80s", "none")] {
         let outcome = play(&restart_beside_a_further_group(heal));
         met(&outcome);
         let wanted = format!("4 deliveries owed; excused: {excused}");

@@ -13,6 +13,7 @@ use villein_core::{Command, Log, Loss, Missed, Name, Node, RequestId, RetryJoin,
 
 use crate::check::mismatch::{WrongDelivery, WrongReport};
 use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};
+use crate::world::deliveries::groups::FurtherGroups;
 use crate::world::state::WorldState;
 
 /// One host. A `Time` is a true time, and a plain number a Lamport time.
@@ -33,7 +34,7 @@ pub(super) struct Receiver {
     skips_group_before: Option<Time>,
     /// The past events of the further groups that its first attempt of retry-join has found after a
     /// restart. Each is a Lamport time, with the time at which the event was accepted.
-    past_of_groups: BTreeSet<(u64, Time)>,
+    pub(super) past_of_groups: BTreeSet<(u64, Time)>,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
     pub(super) cluster_clock: u64,
@@ -71,7 +72,7 @@ pub(super) enum Skipped {
 /// The current or last process of a host.
 #[derive(Default)]
 pub(super) struct Process {
-    started_at: Time,
+    pub(super) started_at: Time,
     /// Set if its snapshot tells which events it has missed.
     pub(super) has_history: bool,
     pub(super) has_contact: bool,
@@ -81,12 +82,10 @@ pub(super) struct Process {
     pub(super) held: BTreeSet<EventId>,
     /// What the host was allowed to skip before this process started.
     inherited_skip: Skip,
-    /// The other members in its snapshot.
-    former_members: BTreeSet<Name>,
+    inherited_past_of_groups: BTreeSet<(u64, Time)>,
+    pub(super) groups: FurtherGroups,
     /// Set once its first join attempt has ended.
     has_tried_join: bool,
-    /// When that attempt has ended, if it has succeeded.
-    first_join_end: Option<Time>,
     /// Its event clock after the last input.
     pub(super) clock: u64,
     /// It must skip the events of others below this Lamport time.
@@ -125,25 +124,12 @@ impl Process {
         node.config().serf.retry_join.as_ref()
     }
 
-    /// Returns `true` if a new member in an outbound push/pull may belong to a further group, whose past
-    /// events a process with a snapshot skips. `replay` is the agent's setting.
-    pub(super) fn may_find_group(
-        &self,
-        now: Time,
-        node: &Node,
-        replay: bool,
-        member: &Name,
-    ) -> bool {
-        let config = node.config();
-        let retry_join = config.serf.retry_join.as_ref();
-        let skips_past = !replay && retry_join.is_some_and(|retry| !retry.replay);
-        // The outputs do not show when the late dials end. A later push/pull may be that of a heal, whose
-        // events are owed, so only the dials that were running at the end of the attempt count.
-        let may_still_dial = |end: Time| now.since(end) <= config.swim.stream_timeout;
-        let is_in_first_attempt =
-            !self.has_tried_join || self.first_join_end.is_some_and(may_still_dial);
-        let is_further = self.clock <= 1 || !self.former_members.contains(member);
-        self.has_history && self.has_contact && skips_past && is_in_first_attempt && is_further
+    /// Returns `true` if it has a snapshot, and skips the past events of further groups. `replay` is the
+    /// agent's setting.
+    pub(super) fn skips_further_groups(&self, node: &Node, replay: bool) -> bool {
+        let retry_join = node.config().serf.retry_join.as_ref();
+        let wants_replay = replay || self.has_join(JoinKind::Replaying);
+        self.has_history && !wants_replay && retry_join.is_some_and(|retry| !retry.replay)
     }
 }
 
@@ -166,7 +152,7 @@ impl Receiver {
         let mut process = Process {
             started_at: now,
             has_history: !former_members.is_empty() || clock > 1,
-            former_members,
+            groups: FurtherGroups::new(former_members),
             clock,
             ..Process::default()
         };
@@ -192,6 +178,7 @@ impl Receiver {
             };
         }
         process.inherited_skip = self.skip;
+        process.inherited_past_of_groups = self.past_of_groups.clone();
         self.process = process;
     }
 
@@ -226,13 +213,8 @@ impl Receiver {
                     !replay && !process.has_contact && !process.has_history;
             }
             Log::Joining(..) => self.process.is_in_first_join = !self.process.has_contact,
-            Log::Joined(_) => {
-                if !self.process.has_tried_join {
-                    self.process.first_join_end = Some(now);
-                }
-                self.end_join(false);
-            }
-            Log::JoinFailed(_) => self.end_join(true),
+            Log::Joined(_) => self.end_join(now, false),
+            Log::JoinFailed(_) => self.end_join(now, true),
             _ => {}
         }
     }
@@ -253,12 +235,16 @@ impl Receiver {
 
     /// Handles the end of a join. One that has succeeded may have reached only this process, so
     /// the missed events are required only after a first attempt that has failed.
-    fn end_join(&mut self, has_failed: bool) {
+    fn end_join(&mut self, now: Time, has_failed: bool) {
         self.allow_missed();
         let process = &mut self.process;
         if has_failed && !process.has_tried_join && process.has_history && process.joins.is_empty()
         {
             self.skip = process.inherited_skip;
+            self.past_of_groups = process.inherited_past_of_groups.clone();
+        }
+        if !process.has_tried_join {
+            process.groups.on_attempt_end(now, has_failed);
         }
         process.has_tried_join = true;
     }
@@ -324,14 +310,6 @@ impl Receiver {
         } else if is_own_contact && skips_by_itself && !wants_replay && clock > process.clock {
             process.must_skip = clock;
         }
-    }
-
-    /// Lets the host skip those events of a further group that were sent before its start. Each is a
-    /// Lamport time, with the time at which the event was accepted.
-    pub(super) fn on_further_group(&mut self, events: Vec<(u64, Time)>) {
-        let started_at = self.process.started_at;
-        let past = events.into_iter().filter(|&(_, at)| at < started_at);
-        self.past_of_groups.extend(past);
     }
 
     /// Records and checks a delivery.
