@@ -267,7 +267,8 @@ impl Deliveries {
         process.groups.on_added(&added);
         let is_dial = may_dial && self.stream == Some(Direction::Outbound);
         let finds_group = is_dial && process.groups.is_further_group(&added, process.clock <= 1);
-        if !finds_group && !(is_skipping && self.stream.is_some()) {
+        let may_skip_more = is_skipping && self.stream.is_some();
+        if !finds_group && !may_skip_more {
             return;
         }
         let past = self.past_of_found_members(world, host);
