@@ -16,7 +16,7 @@
 //! - One repair runs at a time. It neither waits for a periodic push/pull (`schedule.rs`) nor postpones
 //!   one, because those also spread what a checksum does not cover, such as prunes.
 //! - Repairs have a budget. While they fail or change nothing, it gains only one per push/pull interval.
-//! - It gains even fewer after a repair that has made this node refute its failure. A node that nobody
+//! - It gains even fewer after a repair that has made this node refute an accusation. A node that nobody
 //!   can reach would otherwise keep rejoining and failing, and run the handlers of all members.
 
 use alloc::collections::VecDeque;
