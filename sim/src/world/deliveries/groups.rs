@@ -7,9 +7,15 @@
 //! dials within a stream timeout of the attempt's end. A later heal still owes its events.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use villein_core::{Name, Time};
+use villein_core::{Config, Name, Output, Time};
+
+use crate::scenario::HostId;
+use crate::world::deliveries::receiver::{
+    Direction, FirstAttempt, JoinKind, Process, wants_replay,
+};
+use crate::world::deliveries::{Deliveries, added_member};
+use crate::world::state::WorldState;
 
 /// What one process has found after its first contact.
 #[derive(Default)]
@@ -18,17 +24,8 @@ pub(super) struct FurtherGroups {
     former: BTreeSet<Name>,
     /// The members that it has added since its first contact, by a push/pull or by gossip.
     found: BTreeSet<Name>,
-    attempt: FirstAttempt,
-    /// When a dial has last shown the events of a further group.
+    /// When a dial has last shown the past events of a further group.
     shown_at: Option<Time>,
-}
-
-#[derive(Clone, Copy, Default)]
-enum FirstAttempt {
-    #[default]
-    Running,
-    Succeeded(Time),
-    Failed,
 }
 
 impl FurtherGroups {
@@ -38,50 +35,273 @@ impl FurtherGroups {
             ..Self::default()
         }
     }
+}
 
-    pub(super) const fn found(&self) -> &BTreeSet<Name> {
-        &self.found
-    }
+/// One input of a process, with its outputs.
+#[derive(Clone, Copy)]
+struct Input<'a> {
+    now: Time,
+    /// Set if the input has bytes of a stream.
+    stream: Option<Direction>,
+    outputs: &'a [Output],
+}
 
-    pub(super) fn on_added(&mut self, members: &[&Name]) {
-        self.found.extend(members.iter().copied().cloned());
-    }
+/// Why an input lets a process skip the past events of the members that it has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Excuse {
+    /// It may be a dial that has reached a further group.
+    FurtherGroup,
+    /// It is a stream, and such a dial has shown past events within the last stream timeout.
+    StillSkipping,
+}
 
-    /// Records the end of the first attempt.
-    pub(super) const fn on_attempt_end(&mut self, now: Time, has_failed: bool) {
-        if has_failed {
-            self.attempt = FirstAttempt::Failed;
-            self.shown_at = None;
-        } else {
-            self.attempt = FirstAttempt::Succeeded(now);
+impl Deliveries {
+    /// Lets a restarted host skip the past events of the further groups that it finds.
+    pub(super) fn excuse_further_groups(
+        &mut self,
+        world: WorldState<'_>,
+        host: HostId,
+        config: &Config,
+        outputs: &[Output],
+    ) {
+        let Some(receiver) = self.receivers.get_mut(&host) else {
+            return;
+        };
+        let replay = world.scenario.nodes[host.index()].options.replay;
+        let input = Input {
+            now: world.schedule.now(),
+            stream: self.stream,
+            outputs,
+        };
+        let Some(excuse) = on_input(&mut receiver.process, config, replay, input) else {
+            return;
+        };
+        let past = self.past_of_found_members(world, host);
+        if let Some(receiver) = self.receivers.get_mut(&host) {
+            if excuse == Excuse::FurtherGroup && !past.is_empty() {
+                receiver.process.groups.shown_at = Some(input.now);
+            }
+            receiver.past_of_groups.extend(past);
         }
     }
 
-    /// Returns `true` if a stream of this process may be a dial of the first attempt.
-    pub(super) fn may_dial(&self, now: Time, stream_timeout: Duration) -> bool {
-        match self.attempt {
-            FirstAttempt::Running => true,
-            FirstAttempt::Succeeded(at) => now.since(at) <= stream_timeout,
-            FirstAttempt::Failed => false,
+    /// Returns the events from before the start of `host` that the members hold which it has found since
+    /// its first contact. Each is a Lamport time, with the time at which the event was accepted.
+    fn past_of_found_members(&self, world: WorldState<'_>, host: HostId) -> Vec<(u64, Time)> {
+        let process = &self.receivers[&host].process;
+        let is_found = |other: HostId| process.groups.found.contains(world.hosts[other].name());
+        let members = self.receivers.iter().filter(|&(&other, _)| is_found(other));
+        let held = members.flat_map(|(_, member)| &member.process.held);
+        let events = held.filter_map(|id| Some((id.ltime, self.accepted.events.get(id)?.at)));
+        events.filter(|&(_, at)| at < process.started_at).collect()
+    }
+}
+
+/// Records the members that an input has added, and returns its excuse, if it has one. `replay` is the
+/// agent's setting.
+fn on_input(
+    process: &mut Process,
+    config: &Config,
+    replay: bool,
+    input: Input<'_>,
+) -> Option<Excuse> {
+    if !skips_further_groups(process, config, replay) {
+        return None;
+    }
+    let is_recent = |at: Time| input.now.since(at) <= config.swim.stream_timeout;
+    let may_dial = match process.first_attempt {
+        FirstAttempt::Pending => true,
+        FirstAttempt::Succeeded(at) => is_recent(at),
+        FirstAttempt::Failed => return None,
+    };
+    let is_skipping = process.groups.shown_at.is_some_and(is_recent);
+    if !may_dial && !is_skipping {
+        return None;
+    }
+    let added = Vec::from_iter(input.outputs.iter().filter_map(added_member));
+    process.groups.found.extend(added.iter().copied().cloned());
+
+    let is_dial = may_dial && input.stream == Some(Direction::Outbound);
+    if is_dial && is_further_group(process, &added) {
+        Some(Excuse::FurtherGroup)
+    } else if is_skipping && input.stream.is_some() {
+        Some(Excuse::StillSkipping)
+    } else {
+        None
+    }
+}
+
+/// Returns `true` if a process has a snapshot and a first contact, and its retry-join skips past events.
+fn skips_further_groups(process: &Process, config: &Config, replay: bool) -> bool {
+    let retry_join = config.serf.retry_join.as_ref();
+    process.has_history
+        && process.has_contact
+        && retry_join.is_some()
+        && !wants_replay(replay, retry_join)
+        && !process.has_join(JoinKind::Replaying)
+}
+
+/// Returns `true` if a dial that has added these members has reached a further group.
+///
+/// A blank process cannot have missed any event of its own group. So it also takes the members that its
+/// snapshot or gossip has named for a further group.
+fn is_further_group(process: &Process, added: &[&Name]) -> bool {
+    let is_former = |name: &&Name| process.groups.former.contains(*name);
+    process.is_blank() || (!added.is_empty() && !added.iter().any(is_former))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+    use std::time::Duration;
+
+    use villein_core::{Command, GossipAddr, Log, Profile, RequestId, RetryJoin};
+
+    use super::*;
+    use crate::world::deliveries::receiver::Receiver;
+
+    const DIAL: Option<Direction> = Some(Direction::Outbound);
+    const INBOUND: Option<Direction> = Some(Direction::Inbound);
+    const FURTHER: Option<Excuse> = Some(Excuse::FurtherGroup);
+
+    fn at(seconds: u64) -> Time {
+        Time::from_millis(seconds * 1_000)
+    }
+
+    fn addr() -> GossipAddr {
+        SocketAddr::from(([127, 0, 0, 1], 7946)).into()
+    }
+
+    /// A host that has restarted at 0 s with the member `former` in its snapshot, and has had its first
+    /// contact. Its first attempt of retry-join is running.
+    struct Restarted {
+        receiver: Receiver,
+        config: Config,
+        replay: bool,
+    }
+
+    impl Restarted {
+        fn new() -> Self {
+            Self::with_clock(5)
+        }
+
+        fn with_clock(clock: u64) -> Self {
+            let mut config = Config::new(Name::from("own"), addr(), Profile::Lan);
+            config.serf.retry_join = Some(RetryJoin {
+                targets: Vec::new(),
+                interval: Duration::from_secs(30),
+                max: 0,
+                replay: false,
+            });
+            let mut receiver = Receiver::default();
+            receiver.start(at(0), clock, BTreeSet::from([Name::from("former")]), &[]);
+            receiver.process.has_contact = true;
+            Self {
+                receiver,
+                config,
+                replay: false,
+            }
+        }
+
+        /// Returns the excuse of an input that adds these members.
+        fn adds(
+            &mut self,
+            second: u64,
+            stream: Option<Direction>,
+            names: &[&str],
+        ) -> Option<Excuse> {
+            let join = |&name: &&str| Output::Log(Log::MemberJoin(Name::from(name), addr()).into());
+            let outputs = Vec::from_iter(names.iter().map(join));
+            let input = Input {
+                now: at(second),
+                stream,
+                outputs: &outputs,
+            };
+            on_input(&mut self.receiver.process, &self.config, self.replay, input)
         }
     }
 
-    /// Returns `true` if a dial that has added these members has reached a further group.
-    ///
-    /// A process is *blank* if its own group has had no events. It cannot have missed any of them, so
-    /// it also takes the members that its snapshot or gossip has named for a further group.
-    pub(super) fn is_further_group(&self, added: &[&Name], is_blank: bool) -> bool {
-        is_blank || (!added.is_empty() && !added.iter().any(|it| self.former.contains(*it)))
+    #[test]
+    fn only_a_dial_that_adds_unknown_members_finds_a_group() {
+        assert_eq!(Restarted::new().adds(1, DIAL, &["new"]), FURTHER);
+        assert_eq!(Restarted::new().adds(1, DIAL, &[]), None);
+        assert_eq!(Restarted::new().adds(1, INBOUND, &["new"]), None);
+        assert_eq!(Restarted::new().adds(1, None, &["new"]), None);
     }
 
-    /// Records that a dial has shown the past events of a further group.
-    pub(super) const fn on_shown(&mut self, now: Time) {
-        self.shown_at = Some(now);
+    #[test]
+    fn a_member_from_the_snapshot_marks_the_own_group_unless_that_has_had_no_events() {
+        let added = ["new", "former"];
+        assert_eq!(Restarted::new().adds(1, DIAL, &added), None);
+        assert_eq!(Restarted::with_clock(1).adds(1, DIAL, &added), FURTHER);
     }
 
-    /// Returns `true` while the process skips the events from before its start.
-    pub(super) fn skips_past(&self, now: Time, stream_timeout: Duration) -> bool {
-        self.shown_at
-            .is_some_and(|at| now.since(at) <= stream_timeout)
+    #[test]
+    fn a_process_without_a_snapshot_a_contact_or_a_retry_join_has_no_excuse() {
+        let changes: [fn(&mut Restarted); 3] = [
+            |host| host.receiver.process.has_history = false,
+            |host| host.receiver.process.has_contact = false,
+            |host| host.config.serf.retry_join = None,
+        ];
+        for change in changes {
+            let mut host = Restarted::new();
+            change(&mut host);
+            assert_eq!(host.adds(1, DIAL, &["new"]), None);
+        }
+    }
+
+    #[test]
+    fn any_replay_leaves_no_excuse() {
+        let changes: [fn(&mut Restarted); 3] = [
+            |host| host.replay = true,
+            |host| host.config.serf.retry_join.as_mut().unwrap().replay = true,
+            |host| {
+                let join = Command::Join {
+                    targets: Vec::new(),
+                    replay: true,
+                };
+                host.receiver.on_command(RequestId(1), &join);
+            },
+        ];
+        for change in changes {
+            let mut host = Restarted::new();
+            change(&mut host);
+            assert_eq!(host.adds(1, DIAL, &["new"]), None);
+        }
+    }
+
+    #[test]
+    fn a_failed_first_attempt_takes_back_its_excuses_and_leaves_none_for_the_next() {
+        let mut host = Restarted::new();
+        host.receiver.past_of_groups.insert((1, at(0)));
+        host.receiver.process.groups.shown_at = Some(at(1));
+        host.receiver.on_log(at(2), &Log::JoinFailed(Vec::new()));
+        assert!(host.receiver.past_of_groups.is_empty());
+
+        host.receiver.on_log(at(3), &Log::Joined(1));
+        assert_eq!(host.adds(3, DIAL, &["new"]), None);
+    }
+
+    #[test]
+    fn dials_count_for_one_stream_timeout_after_the_first_attempt() {
+        let mut host = Restarted::new();
+        host.receiver.on_log(at(2), &Log::Joined(1));
+        host.receiver.on_log(at(9), &Log::Joined(1));
+        assert_eq!(host.adds(12, DIAL, &["new"]), FURTHER);
+        assert_eq!(host.adds(13, DIAL, &["later"]), None);
+    }
+
+    #[test]
+    fn a_heal_is_excused_for_one_stream_timeout_after_a_dial_has_shown_past_events() {
+        let mut host = Restarted::new();
+        host.receiver.on_log(at(2), &Log::Joined(1));
+        host.receiver.process.groups.shown_at = Some(at(8));
+        assert_eq!(host.adds(17, None, &["gossiped"]), None);
+        let excuse = host.adds(18, INBOUND, &["former"]);
+        assert_eq!(excuse, Some(Excuse::StillSkipping));
+        assert_eq!(host.adds(19, INBOUND, &["later"]), None);
+
+        let found = BTreeSet::from(["former", "gossiped"].map(Name::from));
+        assert_eq!(host.receiver.process.groups.found, found);
     }
 }

@@ -201,7 +201,7 @@ impl Deliveries {
                 .iter()
                 .any(|output| adds_member_without_ages(world, output));
         }
-        self.excuse_further_groups(world, host, node, outputs);
+        self.excuse_further_groups(world, host, node.config(), outputs);
         if let Some(direction) = self.stream {
             self.after_stream(world, host, node, direction, outputs);
         }
@@ -240,55 +240,6 @@ impl Deliveries {
                 self.unsettled.insert(id);
             }
         }
-    }
-
-    /// Lets a restarted host skip the past events of the further groups that it finds (`groups.rs`).
-    fn excuse_further_groups(
-        &mut self,
-        world: WorldState<'_>,
-        host: HostId,
-        node: &Node,
-        outputs: &[Output],
-    ) {
-        let (now, timeout) = (world.schedule.now(), node.config().swim.stream_timeout);
-        let replay = world.scenario.nodes[host.index()].options.replay;
-        let Some(Receiver { process, .. }) = self.receivers.get_mut(&host) else {
-            return;
-        };
-        let may_dial = process.groups.may_dial(now, timeout);
-        let is_skipping = process.groups.skips_past(now, timeout);
-        if !(process.has_contact
-            && process.skips_further_groups(node, replay)
-            && (may_dial || is_skipping))
-        {
-            return;
-        }
-        let added = Vec::from_iter(outputs.iter().filter_map(added_member));
-        process.groups.on_added(&added);
-        let is_dial = may_dial && self.stream == Some(Direction::Outbound);
-        let finds_group = is_dial && process.groups.is_further_group(&added, process.clock <= 1);
-        let may_skip_more = is_skipping && self.stream.is_some();
-        if !finds_group && !may_skip_more {
-            return;
-        }
-        let past = self.past_of_found_members(world, host);
-        if let Some(receiver) = self.receivers.get_mut(&host) {
-            if finds_group && !past.is_empty() {
-                receiver.process.groups.on_shown(now);
-            }
-            receiver.past_of_groups.extend(past);
-        }
-    }
-
-    /// Returns the events from before the start of `host` that the members hold which it has found since
-    /// its first contact. Each is a Lamport time, with the time at which the event was accepted.
-    fn past_of_found_members(&self, world: WorldState<'_>, host: HostId) -> Vec<(u64, Time)> {
-        let process = &self.receivers[&host].process;
-        let is_found = |other: HostId| process.groups.found().contains(world.hosts[other].name());
-        let members = self.receivers.iter().filter(|&(&other, _)| is_found(other));
-        let held = members.flat_map(|(_, member)| &member.process.held);
-        let events = held.filter_map(|id| Some((id.ltime, self.accepted.events.get(id)?.at)));
-        events.filter(|&(_, at)| at < process.started_at).collect()
     }
 
     /// Handles bytes of a stream, which may have ended a push/pull.

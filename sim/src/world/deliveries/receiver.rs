@@ -16,6 +16,9 @@ use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};
 use crate::world::deliveries::groups::FurtherGroups;
 use crate::world::state::WorldState;
 
+/// The event clock of a process that has seen no event.
+const BLANK_CLOCK: u64 = 1;
+
 /// One host. A `Time` is a true time, and a plain number a Lamport time.
 #[derive(Default)]
 pub(super) struct Receiver {
@@ -80,12 +83,9 @@ pub(super) struct Process {
     pub(super) was_known: bool,
     /// The events that it has sent or handled, and so can pass on.
     pub(super) held: BTreeSet<EventId>,
-    /// What the host was allowed to skip before this process started.
-    inherited_skip: Skip,
-    inherited_past_of_groups: BTreeSet<(u64, Time)>,
+    inherited: Inherited,
     pub(super) groups: FurtherGroups,
-    /// Set once its first join attempt has ended.
-    has_tried_join: bool,
+    pub(super) first_attempt: FirstAttempt,
     /// Its event clock after the last input.
     pub(super) clock: u64,
     /// It must skip the events of others below this Lamport time.
@@ -103,6 +103,24 @@ pub(super) struct Process {
     newest: BTreeMap<Box<[u8]>, u64>,
 }
 
+/// What the host was allowed to skip before a process started. If the first attempt of a process with a
+/// snapshot fails, it may skip no more than that.
+#[derive(Default)]
+struct Inherited {
+    skip: Skip,
+    past_of_groups: BTreeSet<(u64, Time)>,
+}
+
+/// The first join attempt of a process.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum FirstAttempt {
+    /// It is running, or has not begun.
+    #[default]
+    Pending,
+    Succeeded(Time),
+    Failed,
+}
+
 /// What the join of an operator does with past events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JoinKind {
@@ -111,26 +129,28 @@ pub(super) enum JoinKind {
 }
 
 impl Process {
-    fn has_join(&self, kind: JoinKind) -> bool {
+    pub(super) fn has_join(&self, kind: JoinKind) -> bool {
         self.joins.values().any(|&running| running == kind)
     }
 
     /// Returns the node's retry-join, if that decides about past events. With a snapshot, only its
     /// first attempt does.
     fn deciding_retry_join<'n>(&self, node: &'n Node) -> Option<&'n RetryJoin> {
-        if self.has_history && self.has_tried_join {
+        if self.has_history && self.first_attempt != FirstAttempt::Pending {
             return None;
         }
         node.config().serf.retry_join.as_ref()
     }
 
-    /// Returns `true` if it has a snapshot, and skips the past events of further groups. `replay` is the
-    /// agent's setting.
-    pub(super) fn skips_further_groups(&self, node: &Node, replay: bool) -> bool {
-        let retry_join = node.config().serf.retry_join.as_ref();
-        let wants_replay = replay || self.has_join(JoinKind::Replaying);
-        self.has_history && !wants_replay && retry_join.is_some_and(|retry| !retry.replay)
+    /// Returns `true` if it had seen no event before the current input.
+    pub(super) const fn is_blank(&self) -> bool {
+        self.clock <= BLANK_CLOCK
     }
+}
+
+/// Returns `true` if the agent's setting `replay`, or that of a retry-join, asks for past events.
+pub(super) fn wants_replay(replay: bool, retry_join: Option<&RetryJoin>) -> bool {
+    replay || retry_join.is_some_and(|retry| retry.replay)
 }
 
 /// The side that has opened a stream.
@@ -151,7 +171,7 @@ impl Receiver {
     ) {
         let mut process = Process {
             started_at: now,
-            has_history: !former_members.is_empty() || clock > 1,
+            has_history: !former_members.is_empty() || clock > BLANK_CLOCK,
             groups: FurtherGroups::new(former_members),
             clock,
             ..Process::default()
@@ -177,8 +197,10 @@ impl Receiver {
                 at: now,
             };
         }
-        process.inherited_skip = self.skip;
-        process.inherited_past_of_groups = self.past_of_groups.clone();
+        process.inherited = Inherited {
+            skip: self.skip,
+            past_of_groups: self.past_of_groups.clone(),
+        };
         self.process = process;
     }
 
@@ -213,8 +235,8 @@ impl Receiver {
                     !replay && !process.has_contact && !process.has_history;
             }
             Log::Joining(..) => self.process.is_in_first_join = !self.process.has_contact,
-            Log::Joined(_) => self.end_join(now, false),
-            Log::JoinFailed(_) => self.end_join(now, true),
+            Log::Joined(_) => self.end_join(FirstAttempt::Succeeded(now)),
+            Log::JoinFailed(_) => self.end_join(FirstAttempt::Failed),
             _ => {}
         }
     }
@@ -235,18 +257,17 @@ impl Receiver {
 
     /// Handles the end of a join. One that has succeeded may have reached only this process, so
     /// the missed events are required only after a first attempt that has failed.
-    fn end_join(&mut self, now: Time, has_failed: bool) {
+    fn end_join(&mut self, result: FirstAttempt) {
         self.allow_missed();
         let process = &mut self.process;
-        if has_failed && !process.has_tried_join && process.has_history && process.joins.is_empty()
-        {
-            self.skip = process.inherited_skip;
-            self.past_of_groups = process.inherited_past_of_groups.clone();
+        if process.first_attempt != FirstAttempt::Pending {
+            return;
         }
-        if !process.has_tried_join {
-            process.groups.on_attempt_end(now, has_failed);
+        process.first_attempt = result;
+        if result == FirstAttempt::Failed && process.has_history && process.joins.is_empty() {
+            self.skip = process.inherited.skip;
+            self.past_of_groups = process.inherited.past_of_groups.clone();
         }
-        process.has_tried_join = true;
     }
 
     /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
@@ -270,7 +291,7 @@ impl Receiver {
         }
         let is_outbound = direction == Direction::Outbound;
         let retry_join = process.deciding_retry_join(node);
-        let wants_replay = replay || retry_join.is_some_and(|retry| retry.replay);
+        let wants_replay = wants_replay(replay, retry_join);
         // These two rows of the table skip past events without an operator's command.
         let skips_by_itself = !process.has_history || retry_join.is_some();
         let has_skipping_join = process.has_join(JoinKind::Skipping);
@@ -278,7 +299,7 @@ impl Receiver {
 
         // It *may* skip up to its new clock. Until its first join has shown it any event, that also holds
         // for later exchanges of that join.
-        let has_seen_nothing = process.is_in_first_join && is_outbound && process.clock <= 1;
+        let has_seen_nothing = process.is_in_first_join && is_outbound && process.is_blank();
         if (skips_past && (is_first_contact || has_seen_nothing))
             || (is_outbound && has_skipping_join)
         {
