@@ -241,31 +241,6 @@ fn the_rule_owes_an_event_that_only_its_sender_has() {
     );
 }
 
-/// Returns two groups that have never met, of which one has had an event. Then `b` restarts from
-/// its snapshot, and the partition heals at `heal`.
-fn restart_beside_a_further_group(heal: &str) -> String {
-    let cluster = "[run]\nuntil = '120s'\n\
-        [cluster]\nnodes = ['a', 'b', 'c', 'd']\nstart = 'apart'\nsnapshot = true\n\
-        retry_join = { targets = ['a', 'b', 'c'], interval = '5s' }\n";
-    let script = [
-        ("0s", "cut = [['a', 'b'], ['c', 'd']]"),
-        ("13s", "event = { nodes = 'd', name = 'e' }"),
-        ("49s", "restart = 'b'"),
-        (heal, "heal = 'all'"),
-    ];
-    format!("{cluster}{}{}", steps(&script), expects(&[DELIVERED]))
-}
-
-#[test]
-fn the_rule_excuses_the_past_of_a_group_only_if_the_first_attempt_finds_it() {
-    for (heal, excused) in [("49.085s", "past 1"), ("49.3s", "past 1"), ("80s", "none")] {
-        let outcome = play(&restart_beside_a_further_group(heal));
-        met(&outcome);
-        let wanted = format!("4 deliveries owed; excused: {excused}");
-        assert_eq!(outcome.owed.line(), wanted, "{heal}");
-    }
-}
-
 #[test]
 fn members_that_skip_past_events_cause_no_warning_of_a_busy_sender() {
     let busy =

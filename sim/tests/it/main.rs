@@ -18,6 +18,7 @@ mod editions;
 mod expectations;
 mod experiment;
 mod faults;
+mod further_groups;
 mod hashicorp;
 mod hints;
 mod incident;

@@ -1,18 +1,23 @@
 //! The further groups whose past events a process with a snapshot may skip.
 //!
-//! If the first attempt of a retry-join finds another group after the first contact, the agent skips
-//! events from before its start for one stream timeout ("Join targets that lead to separate groups" in
-//! docs/reference/events.md). The outputs show neither which stream is a dial nor when the late dials
-//! end. So the excuse is kept narrow: it covers only the events that newly found members hold, and only
-//! dials within a stream timeout of the attempt's end. A later heal still owes its events.
+//! If the first attempt of a retry-join finds another group after the first contact, and that group has
+//! new events, the agent skips all events from before its start for one stream timeout ("Join targets
+//! that lead to separate groups" in docs/reference/events.md).
+//!
+//! The outputs show neither which stream is a dial nor when the late dials end. So any outbound stream
+//! counts as a dial, until one stream timeout after `Join completed`. Two rare cases are still owed,
+//! although the manual lets the agent skip them, because an excuse would hide real losses:
+//! - the events of a group that an even later dial finds,
+//! - the events that a group without ages has sent since the start of the process.
 
 use std::collections::BTreeSet;
 
 use villein_core::{Config, Name, Output, Time};
 
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Route};
+use crate::world::deliveries::accepted::EventId;
 use crate::world::deliveries::receiver::{
-    Direction, FirstAttempt, JoinKind, Process, wants_replay,
+    Direction, FirstAttempt, Handled, JoinKind, Process, wants_replay,
 };
 use crate::world::deliveries::{Deliveries, added_member};
 use crate::world::state::WorldState;
@@ -22,9 +27,10 @@ use crate::world::state::WorldState;
 pub(super) struct FurtherGroups {
     /// The other members in its snapshot.
     former: BTreeSet<Name>,
-    /// The members that it has added since its first contact, by a push/pull or by gossip.
+    /// The members that it has added since its first contact, by a push/pull or by gossip, while it could
+    /// dial or was skipping.
     found: BTreeSet<Name>,
-    /// When a dial has last shown the past events of a further group.
+    /// When a dial has last shown new events of a further group.
     shown_at: Option<Time>,
 }
 
@@ -34,6 +40,10 @@ impl FurtherGroups {
             former,
             ..Self::default()
         }
+    }
+
+    fn has_found(&self, world: WorldState<'_>, host: HostId) -> bool {
+        self.found.contains(world.hosts[host].name())
     }
 }
 
@@ -46,12 +56,12 @@ struct Input<'a> {
     outputs: &'a [Output],
 }
 
-/// Why an input lets a process skip the past events of the members that it has found.
+/// Why an input may let a process skip past events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Excuse {
     /// It may be a dial that has reached a further group.
     FurtherGroup,
-    /// It is a stream, and such a dial has shown past events within the last stream timeout.
+    /// It is a stream, and such a dial has shown new events within the last stream timeout.
     StillSkipping,
 }
 
@@ -73,33 +83,55 @@ impl Deliveries {
             stream: self.stream,
             outputs,
         };
-        let Some(excuse) = on_input(&mut receiver.process, config, replay, input) else {
+        let Some(excuse) = excuse_for(&mut receiver.process, config, replay, input) else {
             return;
         };
-        let past = self.past_of_found_members(world, host);
+        let is_shown = excuse == Excuse::FurtherGroup && self.group_has_new_events(world, host);
+        if !is_shown && !is_skipping(&self.receivers[&host].process, config, input.now) {
+            return;
+        }
+        let past = self.past_within_reach(world, host);
         if let Some(receiver) = self.receivers.get_mut(&host) {
-            if excuse == Excuse::FurtherGroup && !past.is_empty() {
+            if is_shown {
                 receiver.process.groups.shown_at = Some(input.now);
             }
             receiver.past_of_groups.extend(past);
         }
     }
 
-    /// Returns the events from before the start of `host` that the members hold which it has found since
-    /// its first contact. Each is a Lamport time, with the time at which the event was accepted.
-    fn past_of_found_members(&self, world: WorldState<'_>, host: HostId) -> Vec<(u64, Time)> {
+    /// Returns `true` if a member that `host` has found holds an event that may be new to it.
+    fn group_has_new_events(&self, world: WorldState<'_>, host: HostId) -> bool {
+        let receiver = &self.receivers[&host];
+        let is_found = |other| receiver.process.groups.has_found(world, other);
+        self.held_by(is_found)
+            .any(|id| !matches!(receiver.handled.get(id), Some(Handled::At(_))))
+    }
+
+    /// Returns the events that were sent before `host` started, and that it could fetch now. Each is a
+    /// Lamport time, with the time at which the event was accepted.
+    fn past_within_reach(&self, world: WorldState<'_>, host: HostId) -> Vec<(u64, Time)> {
         let process = &self.receivers[&host].process;
-        let is_found = |other: HostId| process.groups.found.contains(world.hosts[other].name());
-        let members = self.receivers.iter().filter(|&(&other, _)| is_found(other));
-        let held = members.flat_map(|(_, member)| &member.process.held);
+        let is_within_reach = |other| {
+            let route = Route::new(other, host);
+            process.groups.has_found(world, other)
+                || (world.lists(host, other) && !world.network.links.is_cut(route))
+        };
+        let held = self.held_by(is_within_reach);
         let events = held.filter_map(|id| Some((id.ltime, self.accepted.events.get(id)?.at)));
         events.filter(|&(_, at)| at < process.started_at).collect()
+    }
+
+    /// Returns the events that the selected hosts hold, once per holder.
+    fn held_by(&self, is_selected: impl Fn(HostId) -> bool) -> impl Iterator<Item = &EventId> {
+        let receivers = self.receivers.iter();
+        let selected = receivers.filter(move |&(&host, _)| is_selected(host));
+        selected.flat_map(|(_, receiver)| &receiver.process.held)
     }
 }
 
 /// Records the members that an input has added, and returns its excuse, if it has one. `replay` is the
 /// agent's setting.
-fn on_input(
+fn excuse_for(
     process: &mut Process,
     config: &Config,
     replay: bool,
@@ -108,13 +140,12 @@ fn on_input(
     if !skips_further_groups(process, config, replay) {
         return None;
     }
-    let is_recent = |at: Time| input.now.since(at) <= config.swim.stream_timeout;
     let may_dial = match process.first_attempt {
-        FirstAttempt::Pending => true,
-        FirstAttempt::Succeeded(at) => is_recent(at),
+        FirstAttempt::Pending | FirstAttempt::Succeeded => true,
+        FirstAttempt::Completed(at) => input.now.since(at) <= config.swim.stream_timeout,
         FirstAttempt::Failed => return None,
     };
-    let is_skipping = process.groups.shown_at.is_some_and(is_recent);
+    let is_skipping = is_skipping(process, config, input.now);
     if !may_dial && !is_skipping {
         return None;
     }
@@ -131,6 +162,12 @@ fn on_input(
     }
 }
 
+/// Returns `true` while a process skips the events from before its start.
+fn is_skipping(process: &Process, config: &Config, now: Time) -> bool {
+    let is_recent = |at: Time| now.since(at) <= config.swim.stream_timeout;
+    process.groups.shown_at.is_some_and(is_recent)
+}
+
 /// Returns `true` if a process has a snapshot and a first contact, and its retry-join skips past events.
 fn skips_further_groups(process: &Process, config: &Config, replay: bool) -> bool {
     let retry_join = config.serf.retry_join.as_ref();
@@ -143,8 +180,8 @@ fn skips_further_groups(process: &Process, config: &Config, replay: bool) -> boo
 
 /// Returns `true` if a dial that has added these members has reached a further group.
 ///
-/// A blank process cannot have missed any event of its own group. So it also takes the members that its
-/// snapshot or gossip has named for a further group.
+/// A blank process has seen no events, so the agent treats any group as a further one, even if its
+/// snapshot or gossip has named the members.
 fn is_further_group(process: &Process, added: &[&Name]) -> bool {
     let is_former = |name: &&Name| process.groups.former.contains(*name);
     process.is_blank() || (!added.is_empty() && !added.iter().any(is_former))
@@ -203,6 +240,11 @@ mod tests {
             }
         }
 
+        fn complete_join(&mut self, second: u64) {
+            self.receiver.on_log(at(second), &Log::Joined(1));
+            self.receiver.on_log(at(second), &Log::JoinCompleted(1));
+        }
+
         /// Returns the excuse of an input that adds these members.
         fn adds(
             &mut self,
@@ -217,12 +259,12 @@ mod tests {
                 stream,
                 outputs: &outputs,
             };
-            on_input(&mut self.receiver.process, &self.config, self.replay, input)
+            excuse_for(&mut self.receiver.process, &self.config, self.replay, input)
         }
     }
 
     #[test]
-    fn only_a_dial_that_adds_unknown_members_finds_a_group() {
+    fn a_process_with_events_finds_a_group_only_by_a_dial_that_adds_members() {
         assert_eq!(Restarted::new().adds(1, DIAL, &["new"]), FURTHER);
         assert_eq!(Restarted::new().adds(1, DIAL, &[]), None);
         assert_eq!(Restarted::new().adds(1, INBOUND, &["new"]), None);
@@ -230,10 +272,11 @@ mod tests {
     }
 
     #[test]
-    fn a_member_from_the_snapshot_marks_the_own_group_unless_that_has_had_no_events() {
+    fn a_former_member_rules_out_a_further_group_unless_the_process_is_blank() {
         let added = ["new", "former"];
         assert_eq!(Restarted::new().adds(1, DIAL, &added), None);
         assert_eq!(Restarted::with_clock(1).adds(1, DIAL, &added), FURTHER);
+        assert_eq!(Restarted::with_clock(1).adds(1, DIAL, &[]), FURTHER);
     }
 
     #[test]
@@ -251,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn any_replay_leaves_no_excuse() {
+    fn a_replay_setting_or_a_running_join_with_replay_leaves_no_excuse() {
         let changes: [fn(&mut Restarted); 3] = [
             |host| host.replay = true,
             |host| host.config.serf.retry_join.as_mut().unwrap().replay = true,
@@ -274,34 +317,43 @@ mod tests {
     fn a_failed_first_attempt_takes_back_its_excuses_and_leaves_none_for_the_next() {
         let mut host = Restarted::new();
         host.receiver.past_of_groups.insert((1, at(0)));
+        host.receiver.end(b"snapshot", at(0));
+        host.receiver.start(at(0), 5, BTreeSet::new(), b"snapshot");
+        host.receiver.process.has_contact = true;
+
+        host.receiver.past_of_groups.insert((2, at(0)));
         host.receiver.process.groups.shown_at = Some(at(1));
         host.receiver.on_log(at(2), &Log::JoinFailed(Vec::new()));
-        assert!(host.receiver.past_of_groups.is_empty());
+        assert_eq!(host.receiver.past_of_groups, BTreeSet::from([(1, at(0))]));
 
-        host.receiver.on_log(at(3), &Log::Joined(1));
+        host.complete_join(3);
         assert_eq!(host.adds(3, DIAL, &["new"]), None);
     }
 
     #[test]
-    fn dials_count_for_one_stream_timeout_after_the_first_attempt() {
+    fn dials_count_until_one_stream_timeout_after_the_first_join_has_completed() {
         let mut host = Restarted::new();
         host.receiver.on_log(at(2), &Log::Joined(1));
-        host.receiver.on_log(at(9), &Log::Joined(1));
-        assert_eq!(host.adds(12, DIAL, &["new"]), FURTHER);
-        assert_eq!(host.adds(13, DIAL, &["later"]), None);
+        assert_eq!(host.adds(20, DIAL, &["slow"]), FURTHER);
+        host.receiver.on_log(at(22), &Log::JoinCompleted(1));
+        host.complete_join(29);
+        assert_eq!(host.adds(32, DIAL, &["new"]), FURTHER);
+        assert_eq!(host.adds(33, DIAL, &["later"]), None);
     }
 
     #[test]
-    fn a_heal_is_excused_for_one_stream_timeout_after_a_dial_has_shown_past_events() {
+    fn a_heal_is_excused_for_one_stream_timeout_after_a_dial_has_shown_new_events() {
         let mut host = Restarted::new();
-        host.receiver.on_log(at(2), &Log::Joined(1));
+        host.complete_join(2);
         host.receiver.process.groups.shown_at = Some(at(8));
         assert_eq!(host.adds(17, None, &["gossiped"]), None);
-        let excuse = host.adds(18, INBOUND, &["former"]);
-        assert_eq!(excuse, Some(Excuse::StillSkipping));
+        for stream in [INBOUND, DIAL] {
+            let excuse = host.adds(18, stream, &["healed"]);
+            assert_eq!(excuse, Some(Excuse::StillSkipping));
+        }
         assert_eq!(host.adds(19, INBOUND, &["later"]), None);
 
-        let found = BTreeSet::from(["former", "gossiped"].map(Name::from));
+        let found = BTreeSet::from(["gossiped", "healed"].map(Name::from));
         assert_eq!(host.receiver.process.groups.found, found);
     }
 }

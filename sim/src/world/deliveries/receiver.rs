@@ -117,7 +117,10 @@ pub(super) enum FirstAttempt {
     /// It is running, or has not begun.
     #[default]
     Pending,
-    Succeeded(Time),
+    /// It has succeeded, but a target may still be resolving.
+    Succeeded,
+    /// Retry-join has logged its result at this time. Only late dials can follow.
+    Completed(Time),
     Failed,
 }
 
@@ -235,8 +238,14 @@ impl Receiver {
                     !replay && !process.has_contact && !process.has_history;
             }
             Log::Joining(..) => self.process.is_in_first_join = !self.process.has_contact,
-            Log::Joined(_) => self.end_join(FirstAttempt::Succeeded(now)),
+            Log::Joined(_) => self.end_join(FirstAttempt::Succeeded),
             Log::JoinFailed(_) => self.end_join(FirstAttempt::Failed),
+            // Retry-join can fail after another kind of join has succeeded.
+            Log::JoinCompleted(_) | Log::RetryJoinFailed(..)
+                if self.process.first_attempt == FirstAttempt::Succeeded =>
+            {
+                self.process.first_attempt = FirstAttempt::Completed(now);
+            }
             _ => {}
         }
     }
