@@ -5,8 +5,8 @@
 //! that lead to separate groups" in docs/reference/events.md).
 //!
 //! The outputs show neither which stream is a dial nor when the late dials end. So any outbound stream
-//! counts as a dial, until one stream timeout after `Join completed`. Two rare cases are still owed,
-//! although the manual lets the agent skip them, because an excuse would hide real losses:
+//! counts as a dial, until one stream timeout after `Join completed`. The rule still requires two kinds
+//! of events that the manual lets the agent skip, because an excuse would hide real losses:
 //! - the events of a group that an even later dial finds,
 //! - the events that a group without ages has sent since the start of the process.
 
@@ -112,9 +112,9 @@ impl Deliveries {
     fn past_within_reach(&self, world: WorldState<'_>, host: HostId) -> Vec<(u64, Time)> {
         let process = &self.receivers[&host].process;
         let is_within_reach = |other| {
-            let route = Route::new(other, host);
-            process.groups.has_found(world, other)
-                || (world.lists(host, other) && !world.network.links.is_cut(route))
+            let is_cut = world.network.links.is_cut(Route::new(other, host));
+            let can_answer = world.hosts[other].runs() && !is_cut;
+            process.groups.has_found(world, other) || (world.lists(host, other) && can_answer)
         };
         let held = self.held_by(is_within_reach);
         let events = held.filter_map(|id| Some((id.ltime, self.accepted.events.get(id)?.at)));
@@ -339,6 +339,24 @@ mod tests {
         host.complete_join(29);
         assert_eq!(host.adds(32, DIAL, &["new"]), FURTHER);
         assert_eq!(host.adds(33, DIAL, &["later"]), None);
+    }
+
+    #[test]
+    fn no_dial_counts_after_retry_join_has_failed_beside_a_successful_join() {
+        let mut host = Restarted::new();
+        host.receiver.on_log(at(1), &Log::Joined(1));
+        let failure = Log::RetryJoinFailed(Vec::new(), Duration::from_secs(5));
+        host.receiver.on_log(at(10), &failure);
+        assert_eq!(host.adds(15, DIAL, &["new"]), None);
+    }
+
+    #[test]
+    fn a_rejoin_ends_the_wait_for_an_attempt_that_never_completes() {
+        let mut host = Restarted::new();
+        host.receiver.on_log(at(1), &Log::Joined(1));
+        host.receiver.on_command(RequestId(1), &Command::Leave);
+        host.receiver.on_command(RequestId(2), &Command::Rejoin);
+        assert_eq!(host.adds(31, DIAL, &["new"]), None);
     }
 
     #[test]

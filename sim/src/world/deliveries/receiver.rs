@@ -119,8 +119,9 @@ pub(super) enum FirstAttempt {
     Pending,
     /// It has succeeded, but a target may still be resolving.
     Succeeded,
-    /// Retry-join has logged its result at this time. Only late dials can follow.
+    /// It has completed at this time. Only late dials can follow.
     Completed(Time),
+    /// It has failed, or a leave has ended it.
     Failed,
 }
 
@@ -143,6 +144,13 @@ impl Process {
             return None;
         }
         node.config().serf.retry_join.as_ref()
+    }
+
+    /// Ends the wait for the targets of a first attempt that has succeeded.
+    fn close_attempt(&mut self, result: FirstAttempt) {
+        if self.first_attempt == FirstAttempt::Succeeded {
+            self.first_attempt = result;
+        }
     }
 
     /// Returns `true` if it had seen no event before the current input.
@@ -227,6 +235,9 @@ impl Receiver {
             self.process.joins.insert(id, kind);
         } else if *command == Command::Leave {
             self.allow_missed();
+        } else if *command == Command::Rejoin {
+            // An attempt that the leave has ended never logs its completion.
+            self.process.close_attempt(FirstAttempt::Failed);
         }
     }
 
@@ -240,12 +251,9 @@ impl Receiver {
             Log::Joining(..) => self.process.is_in_first_join = !self.process.has_contact,
             Log::Joined(_) => self.end_join(FirstAttempt::Succeeded),
             Log::JoinFailed(_) => self.end_join(FirstAttempt::Failed),
+            Log::JoinCompleted(_) => self.process.close_attempt(FirstAttempt::Completed(now)),
             // Retry-join can fail after another kind of join has succeeded.
-            Log::JoinCompleted(_) | Log::RetryJoinFailed(..)
-                if self.process.first_attempt == FirstAttempt::Succeeded =>
-            {
-                self.process.first_attempt = FirstAttempt::Completed(now);
-            }
+            Log::RetryJoinFailed(..) => self.process.close_attempt(FirstAttempt::Failed),
             _ => {}
         }
     }
