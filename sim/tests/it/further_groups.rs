@@ -50,9 +50,11 @@ fn assert_excused(outcome: &Outcome, past: u64) {
 
 #[test]
 fn the_past_of_a_group_is_excused_only_if_the_first_attempt_finds_it() {
-    for (heal, past) in [("49.085s", 1), ("49.3s", 1), ("80s", 0)] {
+    for (heal, excused) in [("49.085s", "past 1"), ("49.3s", "past 1"), ("80s", "none")] {
         let outcome = behind_a_partition(&[OLD_EVENT, (heal, "heal = 'all'")]);
-        assert_excused(&outcome, past);
+        met(&outcome);
+        let wanted = format!("6 deliveries owed; excused: {excused}");
+        assert_eq!(outcome.owed.line(), wanted, "{heal}");
     }
 }
 
