@@ -17,7 +17,7 @@ use villein_core::{Config, Name, Output, Time};
 use crate::scenario::{HostId, Route};
 use crate::world::deliveries::accepted::EventId;
 use crate::world::deliveries::receiver::{
-    Direction, FirstAttempt, Handled, JoinKind, Process, wants_replay,
+    Direction, FirstAttempt, JoinKind, Process, wants_replay,
 };
 use crate::world::deliveries::{Deliveries, added_member};
 use crate::world::state::WorldState;
@@ -103,8 +103,7 @@ impl Deliveries {
     fn group_has_new_events(&self, world: WorldState<'_>, host: HostId) -> bool {
         let receiver = &self.receivers[&host];
         let is_found = |other| receiver.process.groups.has_found(world, other);
-        self.held_by(is_found)
-            .any(|id| !matches!(receiver.handled.get(id), Some(Handled::At(_))))
+        self.held_by(is_found).any(|id| !receiver.remembers(id))
     }
 
     /// Returns the events that were sent before `host` started, and that it could fetch now. Each is a
@@ -263,6 +262,16 @@ mod tests {
         }
     }
 
+    /// Checks each change on a host whose dial would otherwise find a further group.
+    #[track_caller]
+    fn assert_each_leaves_no_excuse(changes: &[fn(&mut Restarted)]) {
+        for change in changes {
+            let mut host = Restarted::new();
+            change(&mut host);
+            assert_eq!(host.adds(1, DIAL, &["new"]), None);
+        }
+    }
+
     #[test]
     fn a_process_with_events_finds_a_group_only_by_a_dial_that_adds_members() {
         assert_eq!(Restarted::new().adds(1, DIAL, &["new"]), FURTHER);
@@ -281,21 +290,16 @@ mod tests {
 
     #[test]
     fn a_process_without_a_snapshot_a_contact_or_a_retry_join_has_no_excuse() {
-        let changes: [fn(&mut Restarted); 3] = [
+        assert_each_leaves_no_excuse(&[
             |host| host.receiver.process.has_history = false,
             |host| host.receiver.process.has_contact = false,
             |host| host.config.serf.retry_join = None,
-        ];
-        for change in changes {
-            let mut host = Restarted::new();
-            change(&mut host);
-            assert_eq!(host.adds(1, DIAL, &["new"]), None);
-        }
+        ]);
     }
 
     #[test]
     fn a_replay_setting_or_a_running_join_with_replay_leaves_no_excuse() {
-        let changes: [fn(&mut Restarted); 3] = [
+        assert_each_leaves_no_excuse(&[
             |host| host.replay = true,
             |host| host.config.serf.retry_join.as_mut().unwrap().replay = true,
             |host| {
@@ -305,12 +309,7 @@ mod tests {
                 };
                 host.receiver.on_command(RequestId(1), &join);
             },
-        ];
-        for change in changes {
-            let mut host = Restarted::new();
-            change(&mut host);
-            assert_eq!(host.adds(1, DIAL, &["new"]), None);
-        }
+        ]);
     }
 
     #[test]

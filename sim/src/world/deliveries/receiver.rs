@@ -35,8 +35,8 @@ pub(super) struct Receiver {
     skips_before: Option<Time>,
     /// The same, because a late dial has found a group that tells no ages.
     skips_group_before: Option<Time>,
-    /// The past events of the further groups that its first attempt of retry-join has found after a
-    /// restart. Each is a Lamport time, with the time at which the event was accepted.
+    /// The past events that it may skip because its first attempt of retry-join has found a further
+    /// group after a restart. Each is a Lamport time, with the time at which the event was accepted.
     pub(super) past_of_groups: BTreeSet<(u64, Time)>,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
@@ -388,7 +388,7 @@ impl Receiver {
         let mut unhandled = 0;
         let mut since_join = 0;
         for (id, acceptance) in accepted.with_times(times) {
-            if !matches!(self.handled.get(id), Some(Handled::At(_))) {
+            if !self.remembers(id) {
                 unhandled += 1;
                 let looks_newer = self.joined_clock.is_some_and(|clock| id.ltime >= clock);
                 since_join += u64::from(acceptance.at >= joined_at || looks_newer);
@@ -405,6 +405,11 @@ impl Receiver {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns `true` if it has handled an event, and is not allowed to have forgotten that.
+    pub(super) fn remembers(&self, id: &EventId) -> bool {
+        matches!(self.handled.get(id), Some(Handled::At(_)))
     }
 
     /// Returns the number of Lamport times between the handled events before and after `id`.
