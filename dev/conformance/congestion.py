@@ -7,8 +7,8 @@ In each cluster, one of 20 hosts is behind the slow link. It asks 15 queries wit
 900 bytes, one every 2 s, and then sends 150 events of 400 bytes in 30 s. Each cell of the table
 has Villein's figure, then Serf's, and for bytes the simulator's prediction for Villein.
 
-The traffic on a congested link depends on when the sender notices the queue, so links with a rate
-are run several times. Bytes and suspicions are medians, and the other figures are the worst.
+The traffic on a congested link depends on which packets are dropped, so links with a rate are run
+several times. Bytes and suspicions are medians, and the other figures are the worst.
 
 Exits with 1 if Villein delivers less than Serf, reports more failures, or receives more than
 1.3 times its bytes for the queries, or if a prediction is off by more than a factor of 1.5.
@@ -98,7 +98,7 @@ def summary(runs: list[Result]) -> Result:
     )
 
 
-def scenario_text(link: Link, like: str, size: int) -> str:
+def scenario_text(link: Link, like: str, size: int, direct_send: bool) -> str:
     generator = random.Random(1)
 
     def noise(size: int) -> str:
@@ -110,6 +110,7 @@ def scenario_text(link: Link, like: str, size: int) -> str:
         f'event = {{ nodes = "n1", name = "reading", payload = "{noise(400)}" }}\n\n'
         for number in range(EVENTS)
     )
+    sender = "" if direct_send else '[[node]]\nname = "n1"\ndirect_send = false\n'
     return f"""
 [run]
 edition = 2
@@ -123,6 +124,7 @@ profile = "{link.profile}"
 encrypt = true
 answers = {{ noise = "{noise(900)}" }}
 
+{sender}
 [link]
 from = "n1"
 both = true
@@ -262,7 +264,8 @@ def compare(options: argparse.Namespace) -> None:
 
     def write(link: Link, like: str, label: str) -> Path:
         path: Path = options.out / (re.sub(r"\W+", "-", f"{link} {like} {label}") + ".toml")
-        path.write_text(scenario_text(link, like, options.size))
+        direct_send = like != "villein" or not options.disable_direct_send
+        path.write_text(scenario_text(link, like, options.size, direct_send))
         return path
 
     def run(link: Link, like: str, number: int) -> Result:
@@ -298,6 +301,7 @@ def main() -> None:
     add("--round-trip", type=int, nargs="+", default=[80, 300, 600], help="in milliseconds")
     add("--rate", nargs="+", default=["none", "256kbit/s"], help="in each direction")
     add("--profile", nargs="+", default=["lan", "wan"])
+    add("--disable-direct-send", action="store_true", help="on Villein's distant host")
     add("--size", type=int, default=20, help="number of hosts (default: 20)")
     add("--runs", type=int, default=3, help="runs on each link with a rate (default: 3)")
     add("--jobs", type=int, default=6, help="clusters at a time (default: 6)")

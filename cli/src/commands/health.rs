@@ -323,7 +323,8 @@ fn late_acks(stats: &Stats) -> Option<String> {
         "the link may be congested. Run 'serf why'"
     };
     Some(format!(
-        "acks from {names} take up to {round_trip} ms, but the probe timeout is {timeout} ms: {advice}"
+        "acks from {names} take up to {round_trip} ms, but the probe timeout is {timeout} ms: {advice}. \
+         If a host's events fill its uplink, set disable_direct_send there"
     ))
 }
 
@@ -621,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn late_acks_point_to_the_wan_profile_and_keep_the_state() {
+    fn late_acks_name_the_settings_and_keep_the_state() {
         let silent = [("silent", "2"), ("silent_members", "b, c")];
         for (signs, late_and_silent, wanted, blames_firewall) in [
             (&[][..], "0", State::Ok, false),
@@ -638,6 +639,7 @@ mod tests {
             let (state, line) = unreached_and_late("7", signs, &late);
             assert_eq!(state, wanted, "{line}");
             assert_eq!(line.matches("wan profile").count(), 1, "{line}");
+            assert_eq!(line.matches("disable_direct_send").count(), 1, "{line}");
             assert_eq!(line.contains("firewall"), blames_firewall, "{line}");
         }
     }

@@ -47,11 +47,6 @@ const RECENT_SAMPLES: u8 = 8;
 const QUEUE_MARGIN: Duration = Duration::from_millis(100);
 /// The same for a member's first sample, which is compared with that of another, perhaps nearer member.
 const DISTANCE_MARGIN: Duration = Duration::from_millis(500);
-/// The time for one byte at 64 kbit/s. Events that such a link can carry are not taken for the cause of a queue.
-const NARROW_BYTE_TIME: Duration = Duration::from_micros(125);
-/// The backlog on that link from which they are, and the longest one that is remembered.
-const BACKLOG_MIN: Duration = Duration::from_secs(1);
-const BACKLOG_MAX: Duration = Duration::from_secs(5);
 /// After more pings than this without an ack, the samples of a member no longer describe its link.
 const MISSES_MAX: u8 = 3;
 
@@ -68,12 +63,6 @@ pub(crate) struct RoundTrips {
     distant_for: u8,
     /// The last sample of a distant member that showed no queue.
     unqueued: Option<Duration>,
-    /// When a link that needs [`NARROW_BYTE_TIME`] would have sent this node's events to all members.
-    drained_at: Time,
-    /// Since when that link would have been busy with them.
-    loaded_since: Time,
-    /// The last time that [`Self::is_congested`] was true while those events could explain it.
-    congestion: Option<Congestion>,
     /// The last sample of a distant member.
     last_distant: Option<Sample>,
     /// The number of pings to any members since the last ack.
@@ -85,14 +74,6 @@ struct SentPing {
     seq: SeqNo,
     target: Slot,
     at: Time,
-}
-
-/// A sign that this node's own events have congested its link.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Congestion {
-    pub(crate) at: Time,
-    /// How long this node had been sending such a load of events.
-    pub(crate) loaded_for: Duration,
 }
 
 /// One measured round trip.
@@ -207,12 +188,6 @@ impl RoundTrips {
             is_queued,
             age: 0,
         });
-        if self.is_congested() && self.drained_at.since(now) >= BACKLOG_MIN {
-            self.congestion = Some(Congestion {
-                at: now,
-                loaded_for: now.since(self.loaded_since),
-            });
-        }
         self.missed = 0;
         Some((target, sample))
     }
@@ -225,16 +200,6 @@ impl RoundTrips {
             (None, Some(other)) => sample > other.saturating_mul(2) + DISTANCE_MARGIN,
             (None, None) => false,
         }
-    }
-
-    /// Records the bytes that it takes to send some of this node's events directly to all members.
-    pub(crate) fn on_own_events(&mut self, now: Time, bytes: usize) {
-        let time = NARROW_BYTE_TIME.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
-        if self.drained_at <= now {
-            self.loaded_since = now;
-        }
-        let backlog = self.drained_at.since(now).saturating_add(time);
-        self.drained_at = now + backlog.min(BACKLOG_MAX);
     }
 
     /// Records the time that a push/pull took to connect, so that a node that has just joined has an
@@ -331,18 +296,8 @@ impl RoundTrips {
         self.distant_for == 0 && self.recent() < LOCAL
     }
 
-    /// Returns `true` if the round trips to all recent members are far above their usual values, which
-    /// points to this node's own link.
-    pub(crate) fn is_congested(&self) -> bool {
-        self.latest.len() > 1 && self.latest.iter().all(|it| it.is_queued)
-    }
-
     pub(crate) const fn last_distant(&self) -> Option<Sample> {
         self.last_distant
-    }
-
-    pub(crate) const fn congestion(&self) -> Option<Congestion> {
-        self.congestion
     }
 
     /// Returns the round trip to a member if its acks do arrive, but take longer than `timeout`.
@@ -423,7 +378,6 @@ mod tests {
         measure(&mut round_trips, (0..3).map(|slot| (slot, 80)));
         measure(&mut round_trips, [(0, 2_000); 3]);
         assert_eq!(round_trips.to(Slot(1)), ms(80));
-        assert!(!round_trips.is_congested());
     }
 
     #[test]
@@ -435,33 +389,13 @@ mod tests {
     }
 
     #[test]
-    fn two_peers_are_enough_to_show_congestion() {
-        let mut round_trips = RoundTrips::default();
-        measure(&mut round_trips, [(0, 80), (1, 80), (0, 2_000), (1, 2_000)]);
-        assert!(round_trips.is_congested());
-    }
-
-    #[test]
-    fn only_enough_events_are_blamed_for_a_queue() {
-        for (bytes, is_blamed) in [(2_000, false), (40_000, true)] {
-            let mut round_trips = RoundTrips::default();
-            measure(&mut round_trips, (0..3).map(|slot| (slot, 80)));
-            round_trips.on_own_events(Time::ZERO, bytes);
-            measure(&mut round_trips, (0..3).map(|slot| (slot, 2_000)));
-            assert_eq!(round_trips.congestion().is_some(), is_blamed, "{bytes}");
-        }
-    }
-
-    #[test]
     fn a_queue_counts_for_all_members_until_it_has_drained() {
         let mut round_trips = RoundTrips::default();
         measure(&mut round_trips, (0..5).map(|slot| (slot, 80)));
         measure(&mut round_trips, [(0, 2_000), (1, 2_000), (2, 2_000)]);
         assert_eq!(round_trips.to(Slot(4)), ms(2_000));
-        assert!(round_trips.is_congested());
         measure(&mut round_trips, [(3, 80), (4, 80)]);
         assert_eq!(round_trips.to(Slot(0)), ms(80));
-        assert!(!round_trips.is_congested());
     }
 
     #[test]

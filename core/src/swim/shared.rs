@@ -268,15 +268,6 @@ impl Shared {
         self.measuring_pings.left(now) > 0
     }
 
-    /// Measures the round trip to a random member.
-    pub(crate) fn measure_any(&mut self, ctx: &mut Ctx<'_>) {
-        if self.may_measure(ctx.now)
-            && let Some(slot) = ctx.draw_others(Purpose::Relay, 1, |it| it.is_proven).pop()
-        {
-            self.measure(ctx, slot);
-        }
-    }
-
     fn ping_member(
         &mut self,
         ctx: &mut Ctx<'_>,

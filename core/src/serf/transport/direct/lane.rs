@@ -9,13 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::api::io::Activity;
 use crate::api::measurement::Measurement;
 use crate::base::limits;
-use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::serf::transport::direct::pace::Pace;
 use crate::serf::transport::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::{Ctx, IfTooLong};
-use crate::state::members::Member;
 use crate::state::query_queue::{default_timeout, lifetime};
 use crate::state::queues::transcode;
 use crate::wire::{Encoding, Mark, Message, SerfMessage, memberlist};
@@ -44,8 +42,6 @@ pub(super) struct Round {
     queued_at: Time,
     /// Set if the round was queued for all members.
     is_for_all: bool,
-    /// Set by [`Self::leave_to_gossip`].
-    pub(super) is_left_to_gossip: bool,
     /// Set if the round's packets begin with [`Mark::Direct`].
     pub(super) is_marked: bool,
     /// The members that have yet to get the batch, in reverse order of sending. In a round for all
@@ -138,26 +134,9 @@ impl Round {
             messages: [message].into(),
             queued_at: now,
             is_for_all: targets.is_none(),
-            is_left_to_gossip: false,
             is_marked: false,
             targets,
         }
-    }
-
-    /// Begins the round with only a few of the Villein agents. Without the mark, they gossip each message.
-    /// Other agents stay in the round, because they cannot fetch what gossip misses.
-    pub(super) fn leave_to_gossip(&mut self, ctx: &mut Ctx<'_>) {
-        let count = ctx.config.swim.gossip_nodes as usize;
-        let is_usable = |it: &Member| it.is_alive() && it.is_proven && it.supports_native();
-        let mut targets = ctx.draw_others(Purpose::Relay, count, is_usable);
-        if targets.is_empty() {
-            return;
-        }
-        let cannot_fetch =
-            |&slot: &Slot| ctx.table.find(slot).is_some_and(|it| !it.supports_native());
-        targets.extend(ctx.table.live().iter().copied().filter(cannot_fetch));
-        self.targets = Some(targets);
-        (self.is_left_to_gossip, self.is_marked) = (true, false);
     }
 
     /// Returns `true` once a round for all members has taken its list of members.

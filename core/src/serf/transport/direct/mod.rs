@@ -16,12 +16,10 @@
 //! poll  -> lane -> datagrams      (asks for a missing response, see query/retry.rs)
 //! ```
 //!
-//! A narrow uplink may have no room for a copy of each event to each member. So after such copies have congested it,
-//! a round of a few events goes only to as many Villein agents as a round of gossip, and those pass it on
-//! (`relief.rs`).
-//!
 //! Invariants:
 //! - Events, queries and polls each have their own lane and pace, so that none waits for another.
+//! - Every member gets its copy of an event, however slow the acks are. Latency does not show whose link is
+//!   full, and gossip may not reach a member at all. A host with a narrow uplink turns direct sends off.
 //! - The lane never drops or reorders events. Instead, the caller waits for [`Direct::has_room`].
 //! - A message in a lane is gossiped only after its round, so that it cannot overtake older
 //!   messages. Those could otherwise be lost: all agents reject queries that are
@@ -34,7 +32,6 @@
 mod event_push;
 mod lane;
 mod pace;
-mod relief;
 mod unproven;
 
 use alloc::vec::Vec;
@@ -57,7 +54,6 @@ pub(in crate::serf) use event_push::EventWindow;
 use lane::{Lane, Round};
 pub(in crate::serf) use pace::Pace;
 use pace::STEP;
-use relief::Relief;
 use unproven::{Audience, Unproven};
 
 /// A gossip queue counts as long if it has at least this many messages.
@@ -67,10 +63,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Events in a full batch. The lane has room to fill the next batch while one is being sent.
 const BATCH_EVENTS: usize = limits::DIRECT_EVENTS_MAX / 2;
-/// Rounds that are less than this far apart may build up a queue.
-const STREAM_GAP: Duration = Duration::from_secs(1);
-/// Larger batches are always sent directly, because gossip could not carry that load.
-const GOSSIPED_BATCH_MAX: usize = 4;
 
 /// The messages that wait to be sent directly.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -84,7 +76,6 @@ pub(crate) struct Direct {
     hurried: Option<Time>,
     /// Set while this node accepts no new events, and waits for the queued events to be sent.
     pub(in crate::serf) is_draining: bool,
-    relief: Relief,
     large: Option<LargeEvent>,
     unproven: Unproven,
     push: EventPush,
@@ -353,7 +344,6 @@ impl Direct {
                     gossip_if_idle(ctx, event, &[]);
                     continue;
                 }
-                let is_in_stream = self.pause.is_some_and(|it| ctx.now < it.began + STREAM_GAP);
                 match self.pause.filter(|pause| ctx.now < pause.end()) {
                     Some(pause) if may_pause => return Some(pause.end()),
                     // A round that skips the pause does not start a new one.
@@ -363,31 +353,12 @@ impl Direct {
                 // Add `Mark::Direct` if the batch has several events, or if other events are waiting
                 // for gossip. Otherwise leave it out, so that every receiver gossips the event.
                 round.is_marked = round.messages.len() > 1 || !ctx.queues.events.is_empty();
-                let bytes: usize = round.messages.iter().map(Vec::len).sum();
-                let copies = ctx.table.live().len();
-                ctx.round_trips
-                    .on_own_events(ctx.now, bytes.saturating_mul(copies));
-                // A node that is about to end cannot make up for gossip that reaches nobody.
-                let may_gossip = ctx.is_member() && !self.is_draining;
-                let congestion = ctx.round_trips.congestion();
-                let is_relieved =
-                    self.relief
-                        .update(ctx.now, congestion, ctx.config.swim.probe_interval);
-                if may_gossip && round.messages.len() <= GOSSIPED_BATCH_MAX && is_relieved {
-                    round.leave_to_gossip(ctx);
-                } else if is_in_stream && !ctx.round_trips.is_local() {
-                    // Probes alone would notice a queue late, because they slow down when it grows.
-                    swim.shared.measure_any(ctx);
-                }
             }
             if !round.send(ctx, &mut self.unproven, &mut self.events.pace) {
                 return Some(self.events.pace.until);
             }
-            let round = self.events.pop()?;
-            if !round.is_left_to_gossip {
-                for message in round.messages {
-                    gossip_if_idle(ctx, decode_event(&message)?, &[]);
-                }
+            for message in self.events.pop()?.messages {
+                gossip_if_idle(ctx, decode_event(&message)?, &[]);
             }
         }
     }
