@@ -375,6 +375,49 @@ fn a_hidden_value_keeps_no_entry_in_a_pool_that_it_has_left() {
 }
 
 #[test]
+fn a_hidden_value_keeps_no_line_that_its_member_has_lost() {
+    for (primary, replica) in [
+        ("write {{ m.name }}", "read {{ m.name }}"),
+        ("{{ m.name }} weight 100", "{{ m.name }} weight 1"),
+        ("{{ m.name }}\nwrite", "{{ m.name }}"),
+    ] {
+        let line = format!(
+            "{{% if 'primary' in m.tags.role %}}\n{primary}:{{{{ m.tags.port }}}}\n\
+             {{% elif 'replica' in m.tags.role %}}\n{replica}:{{{{ m.tags.port }}}}\n{{% endif %}}"
+        );
+        for (tags, stays) in [
+            ("role=replica,backup/port=80", false),
+            ("role=replica,backup/port=", false),
+            ("role=primary,backup/port=80", true),
+            ("role=primary,backup/port=", true),
+        ] {
+            let old = "role=primary/port=80";
+            assert_eq!(stays_listed(&line, old, tags), stays, "{line}: {tags}");
+        }
+    }
+}
+
+#[test]
+fn a_move_within_one_line_is_noticed() {
+    let line = "{% if 'primary' in m.tags.role %}write={{ m.name }}\
+        {% elif 'replica' in m.tags.role %}read={{ m.name }}{% endif %}";
+    assert!(!stays_listed(line, "role=primary", "role=replica,backup"));
+    assert!(stays_listed(line, "role=primary", "role=primary,backup"));
+}
+
+#[test]
+fn a_further_pool_and_a_changed_total_are_no_move() {
+    for end in [" ", "\n"] {
+        let line = "{% if loop.first %}{% set total = namespace(entries=0) %}\
+            {% for m in members %}{% for pool in ['web', 'cache'] if pool in m.tags.role %}\
+            {% set total.entries = total.entries + 1 %}{{ pool }} {{ m.name }}END\
+            {% endfor %}{% endfor %}total {{ total.entries }}END{% endif %}";
+        let line = line.replace("END", end);
+        assert!(stays_listed(&line, "role=web", "role=web,cache"), "{line}");
+    }
+}
+
+#[test]
 fn a_hidden_value_that_still_selects_is_not_printed() {
     let mut watcher = Watcher::new(
         "{% set role = m.tags.role %}{% if 'web' in role %}{{ m.name }}{{ role[3:] }}{% endif %}",

@@ -7,7 +7,7 @@
 //! `role=web,cache` is hidden too, but still meets `if "web" in m.tags.role`. So one trial has the real
 //! value. No trial's output or error leaves this module, because a hidden value must not reach the file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use minijinja::Value;
@@ -60,7 +60,7 @@ fn is_still_selected(
 ) -> bool {
     let member = &search.list[tag.member];
     // A deleted tag gets no value, because a deletion always removes the member.
-    let real_values = BTreeMap::from_iter(member.tags.iter().map(|(key, value)| {
+    let mut real_values = BTreeMap::from_iter(member.tags.iter().map(|(key, value)| {
         let key = lossy(key);
         (Miss { key, ..*tag }, Value::from(lossy(value)))
     }));
@@ -68,7 +68,7 @@ fn is_still_selected(
         // The error may be about another hidden value, such as `port=`, which removes no member.
         let mut substitutes = old_values.clone();
         substitutes.retain(|it, _| real_values.contains_key(it));
-        substitutes.extend(real_values.into_iter().filter(|(it, _)| it == tag));
+        substitutes.extend(real_values.clone().remove_entry(tag));
         search.attempt(substitutes)
     });
     let Ok(output) = output else {
@@ -77,9 +77,47 @@ fn is_still_selected(
     // What stays is the installed entry, so it must not stay in a pool that the member has left.
     let has_moved = search.attempt(old_values.clone()).is_ok_and(|old_output| {
         let [old, new] = [&old_output, &output].map(|it| changed_part(without_member, it));
-        old.end() < new.start() || new.end() < old.start()
+        // Only the selecting tag changes in this trial, because other hidden values remove no member.
+        let mut substitutes = old_values.clone();
+        substitutes.extend(real_values.remove_entry(tag));
+        let loses_line = |output: Vec<u8>| lacks_own_line(&output, &old_output, without_member);
+        old.end() < new.start()
+            || new.end() < old.start()
+            || search.attempt(substitutes).is_ok_and(loses_line)
     });
     !prints_nothing(member, &output, without_member) && !has_moved
+}
+
+/// Returns `true` if `output` lacks one of the lines that a member has added to `old_output`. If the
+/// member only shares lines with others, as in a list on one line, its words stand for them.
+fn lacks_own_line(output: &[u8], old_output: &[u8], without_member: &[u8]) -> bool {
+    let breaks = |text: &[u8]| text.iter().filter(|&&byte| byte == b'\n').count();
+    let has_own_lines = breaks(old_output) > breaks(without_member);
+    let split = if has_own_lines { lines } else { words };
+    let [new, old, others] = [output, old_output, without_member].map(split);
+    let form = |part: &String| Vec::from_iter(outline(part.as_bytes()));
+    // A total changes with the member too, but the member adds no part of that form.
+    let own_forms = surplus(old.iter().map(form), others.iter().map(form));
+    let own = surplus(old.iter(), others.iter());
+    let lost = surplus(old.iter(), new.iter());
+    own.intersection(&lost)
+        .any(|part| own_forms.contains(&form(part)))
+}
+
+/// Returns the lines that are not blank, without their indentation.
+fn lines(text: &[u8]) -> Vec<String> {
+    let lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
+    lines.filter(|line| !line.is_empty()).map(lossy).collect()
+}
+
+/// Returns the items that occur more often in `items` than in `others`.
+fn surplus<T: Ord>(items: impl Iterator<Item = T>, others: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut counts = BTreeMap::<T, isize>::new();
+    for (item, change) in items.map(|it| (it, 1)).chain(others.map(|it| (it, -1))) {
+        *counts.entry(item).or_default() += change;
+    }
+    counts.retain(|_, count| *count > 0);
+    counts.into_keys().collect()
 }
 
 /// Returns the positions in the [`outline`] of `text` between which `other` differs from it. If repeated
