@@ -24,6 +24,7 @@
 //! - The payloads of runs to distant members start a few at a time ([`Uplink`]).
 //! - Only a member that has answered since the last try gets more time to connect
 //!   ([`Transfers::add_again`]), so a dead one keeps its stream no longer than at the first try.
+//!   For a run, its round trip must also be long, because of its distance or a queue.
 //! - A transfer has no total time limit. It is aborted when its owner no longer needs it, or when
 //!   it makes no progress (`swim/stream.rs`).
 //! - The owner builds the request only once the stream is connected, so that the wait in this queue
@@ -50,6 +51,9 @@ use crate::swim::{Streams, Swim};
 
 /// A transfer that takes this long is slow. The value allows for a lost TCP segment.
 pub(in crate::serf) const SLOW: Duration = Duration::from_millis(1_500);
+
+/// From this round trip, a handshake that has to be repeated may not fit into the usual time to connect.
+const LONG_ROUND_TRIP: Duration = Duration::from_millis(250);
 
 /// Maximum streams to one member, and to all slow members together.
 const SHARE: usize = limits::TRANSFERS_MAX / 3;
@@ -487,7 +491,14 @@ fn connect(ctx: &mut Ctx<'_>, streams: &mut Streams, transfer: &mut Transfer) ->
         .filter(|it| it.is_live())?
         .socket_addr();
     let round_trip = ctx.round_trips.to(slot);
-    let stream = streams.open_transfer(ctx, to, round_trip, transfer.earlier_tries)?;
+    // A run ends only after all its tries. If acks are quick, the link is not why they have failed, and more
+    // time would only delay the result for a member behind a firewall.
+    let earlier_tries = if transfer.is_of_run() && round_trip < LONG_ROUND_TRIP {
+        0
+    } else {
+        transfer.earlier_tries
+    };
+    let stream = streams.open_transfer(ctx, to, round_trip, earlier_tries)?;
     transfer.opened = ctx.now;
     transfer.round_trip = ctx.round_trips.assuming_distant(slot);
     Some(stream)
