@@ -19,6 +19,10 @@ const LASTS: u64 = 10_000;
 /// Time for the members to catch up, in milliseconds.
 const SETTLES: u64 = 50_000;
 
+/// Without packet loss, a member that the sender reaches directly gets a small event within this
+/// time, in milliseconds.
+const ARRIVES: u64 = 10_000;
+
 /// A stream or a burst of events from one sender.
 pub(super) struct Stream<'a> {
     /// Time of the first event, in milliseconds.
@@ -77,13 +81,14 @@ pub(super) fn scenario(seed: u64) -> String {
         streams: Vec::new(),
         delays: &["0.2ms", "1ms..5ms", "5ms..50ms", "80ms"],
     };
-    let (title, has_loss, until) = match load.draw.below(24) {
+    let (title, has_loss, until) = match load.draw.below(32) {
         0..5 => ("load beside queries and runs", true, load.beside_others()),
         5..11 => ("a member is away under load", true, load.away()),
         11..14 => ("a partition under load", true, load.partition()),
         14..17 => ("a repair in order", false, load.in_order()),
         17..19 => ("a sender leaves under load", false, load.sender_leaves()),
         19..23 => ("events during a pause", false, load.short_pauses()),
+        23..31 => ("load on an uneven network", false, load.uneven()),
         _ => ("more load than members remember", false, load.overflow()),
     };
     let head = load.head(has_loss);
@@ -277,6 +282,64 @@ impl Load {
         self.streams.push(("step".to_owned(), events));
         self.expect_all(&paused);
         at + SETTLES
+    }
+
+    /// A steady stream of small events meets spikes of latency, branches that reach only a hub, and a
+    /// member without TCP. Gossip and repairs are of little help there, so the direct sends must arrive.
+    fn uneven(&mut self) -> u64 {
+        const DELAY: &str = "20ms";
+        self.delays = &[DELAY];
+        let count = self.draw.one_of(&[4, 8, 12, 20]);
+        self.names = Vec::from_iter((1..=count).map(|number| format!("n{number}")));
+        let names = self.names.clone();
+        let (hubs, branches) = names.split_at(self.draw.one_of(&[1, 1, 2, count]));
+        if !branches.is_empty() {
+            let keys = format!("from = {branches:?}, to = {branches:?}, block = \"all\"");
+            self.writer.table(0, "link", &keys);
+        }
+        if self.draw.chance(50) {
+            let member = self.draw.one_of(&names);
+            // Between branches, nothing passes anyway.
+            let peers = if hubs.contains(&member) { &names } else { hubs };
+            let keys = format!("from = {member:?}, to = {peers:?}, both = true, block = \"tcp\"");
+            self.writer.table(0, "link", &keys);
+        }
+        let senders = if self.draw.chance(80) { hubs } else { &names };
+        let sender = self.draw.one_of(senders);
+        let reached = if hubs.contains(&sender) { &names } else { hubs };
+        // By then the sender has measured the usual round trip to each member.
+        let begin = BEGIN + 2_000 * count as u64;
+        let seconds = 10 + self.draw.below(20);
+        for _ in 0..self.draw.below(4) {
+            let at = begin + self.draw.below(seconds * 1_000);
+            let ends = at + 1_000 + self.draw.below(4_000);
+            let delay = self.draw.one_of(&["120ms", "200ms"]);
+            for (time, delay) in [(at, delay), (ends, DELAY)] {
+                let keys = format!("from = {sender:?}, both = true, delay = {delay:?}");
+                self.writer.table(time, "link", &keys);
+            }
+        }
+        let rate = self.draw.one_of(&[2, 5, 10, 20]);
+        let bytes = self.draw.one_of(&[100, 400, 900]);
+        // The events of each second have their own name, so that each has its own deadline.
+        for second in 0..seconds {
+            let at = begin + second * 1_000;
+            let name = format!("name = \"second{second}\"");
+            let keys = format!("{name}, coalesce = false, payload = {{ bytes = {bytes} }}");
+            let event = format!("event = {{ nodes = {sender:?}, {keys} }}");
+            let every = 1_000 / rate;
+            self.writer.step(
+                at,
+                &format!("every = \"{every}ms\"\ntimes = {rate}\n{event}"),
+            );
+            let events = format!("events = {{ kind = \"user\", {name}, count = {rate} }}");
+            self.writer
+                .expect_by(at + ARRIVES, &format!("at = {reached:?}\n{events}"));
+        }
+        // `delivered` expects the events that the others have to fetch.
+        let ends = begin + seconds * 1_000 + ARRIVES;
+        self.writer.table(ends, "link", "block = \"none\"");
+        ends + SETTLES
     }
 
     /// A member leaves right after a burst.
