@@ -1,6 +1,7 @@
 //! Output and conditions that tests wait for.
 
 use std::io::{self, Write};
+use std::process::Command;
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -87,6 +88,8 @@ pub fn untimed(line: &str, replacement: &str) -> String {
 
 #[derive(Default)]
 struct Printed {
+    /// Who prints the text, for the message of a failure.
+    source: String,
     text: String,
     ended: bool,
 }
@@ -96,6 +99,20 @@ struct Printed {
 pub struct Output(Arc<(Mutex<Printed>, Condvar)>);
 
 impl Output {
+    /// Returns an output whose failures name its command, because many tests run several programs.
+    pub fn of(command: &Command) -> Self {
+        let printed = Printed {
+            source: format!(" ({command:?})"),
+            ..Printed::default()
+        };
+        Self(Arc::new((Mutex::new(printed), Condvar::new())))
+    }
+
+    /// Returns the words that name its command in a failure, if it has one.
+    pub fn source(&self) -> String {
+        self.0.0.lock().expect("no panic").source.clone()
+    }
+
     /// Returns the output so far.
     pub fn text(&self) -> String {
         self.0.0.lock().expect("no panic").text.clone()
@@ -142,7 +159,8 @@ impl Output {
             .expect("no panic");
         let (came, text) = (holds(&printed), printed.text.clone());
         drop(printed);
-        assert!(came, "{what:?} does not come; so far:\n{text}");
+        let source = self.source();
+        assert!(came, "{what:?} does not come{source}; so far:\n{text}");
         text
     }
 }

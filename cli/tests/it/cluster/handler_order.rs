@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use villein_testing::{Folder, side_by_side};
 
 use crate::support::events::{blocking_handler, seen_until, send, wait_for_info};
-use crate::support::process::{Agent, Program, original};
+use crate::support::process::{Agent, with_each_program};
 use crate::support::runs::unblock;
 
 /// Returns a handler that appends the kind of each event, and its member or payload, to `seen`.
@@ -16,7 +16,7 @@ fn recording_handler(folder: &Folder) -> String {
 
 #[test]
 fn handlers_run_in_the_order_of_arrival_as_in_hashicorps_agent() {
-    side_by_side([Program::Ours].into_iter().chain(original()), |program| {
+    with_each_program(|program| {
         let (net, folder) = (net!(), Folder::new());
         let handlers = [blocking_handler(&folder), recording_handler(&folder)];
         let flags = handlers.each_ref().map(String::as_str);
@@ -40,10 +40,13 @@ fn handlers_run_in_the_order_of_arrival_as_in_hashicorps_agent() {
         send(&agent, "block", "");
         send(&agent, "job", "1");
         web.ask(&["tags", "-set", "role=web"]);
+        let members = |agent: &Agent| agent.ask(&["members", "-name=web"]);
+        agent.wait_until("the tag", members, |it| it.contains("role=web"));
         settle("member-update");
         agent.ask(&["query", "-timeout=200ms", "load", "2"]);
         send(&agent, "job", "3");
         web.ask(&["leave"]);
+        agent.wait_until("the leave", members, |it| it.contains("left"));
         settle("member-leave");
         send(&agent, "job", "4");
         unblock(&folder);

@@ -4,9 +4,11 @@ use std::fs;
 
 use rustix::process::Signal;
 use villein_core::Key;
-use villein_testing::{Folder, KEY as OLD, THIRD_KEY as NEW, side_by_side};
+use villein_testing::{Folder, KEY as OLD, THIRD_KEY as NEW};
 
-use crate::support::process::{Agent, Net, Program, original, three, wait_for_members};
+use crate::support::process::{
+    Agent, Net, Program, original, three, wait_for_members, with_each_program,
+};
 use crate::support::serf::{Finished, command, serf};
 
 fn shown(text: &str) -> String {
@@ -278,7 +280,7 @@ fn an_agent_can_keep_its_keys_to_itself() {
 
 #[test]
 fn a_rotation_does_not_switch_while_a_member_cannot_save_the_key() {
-    side_by_side([Program::Ours].into_iter().chain(original()), |program| {
+    with_each_program(|program| {
         let (net, folder) = (net!(), Folder::new());
         let path = folder.write("n2", &format!("[\"{OLD}\"]"));
         let one = Agent::start(net, 11, "n1", &["-encrypt", OLD]);

@@ -10,7 +10,7 @@ use serde_json::Value;
 use villein_testing::{Folder, KEY, OTHER_KEY, installed, poll, side_by_side};
 
 use crate::support::mixed::{mixed, no_complaints};
-use crate::support::process::{Agent, Process, Program, original, three};
+use crate::support::process::{Agent, Process, original, programs, three};
 use crate::support::serf::{command, serf};
 
 /// Returns the JSON of one look. Checks that the exit code goes with it.
@@ -98,7 +98,7 @@ fn a_wrong_setting_is_named_with_its_cure_after_one_member_was_asked() {
         (&[], &["-encrypt", KEY], "is not encrypted. Omit the key"),
         (&[], &["-label=staging"], "-label"),
     ];
-    for program in [Program::Ours].into_iter().chain(original()) {
+    for program in programs() {
         side_by_side(cases, |(words, flags, cure)| {
             let net = net!();
             let [asked, spared] =
@@ -215,7 +215,7 @@ fn alertmanagers_are_shown_by_address_with_their_links_and_the_number_of_silence
 #[test]
 fn any_key_of_a_file_opens_the_cluster_and_a_bad_file_advises_no_new_key() {
     let (folder, net) = (Folder::new(), net!());
-    for (host, program) in (1..).zip([Program::Ours].into_iter().chain(original())) {
+    for (host, program) in (1..).zip(programs()) {
         let agent = Agent::start_program(program, net, host, "n1", &["-encrypt", KEY]);
         for text in [
             format!("[\"{OTHER_KEY}\", \"{KEY}\"]"),
@@ -319,7 +319,7 @@ fn watching_tells_a_restart_between_two_scans_from_a_prune() {
 
 #[test]
 fn an_agent_at_the_advertised_address_of_another_is_not_taken_for_it() {
-    for program in [Program::Ours].into_iter().chain(original()) {
+    for program in programs() {
         let net = net!();
         // n1 listens at the address that n2 advertises.
         let advertise = |host| format!("-advertise={}", net.ip(host));

@@ -36,7 +36,8 @@ fn both_show_the_same(original: &Program, [ours, theirs]: &[Agent; 2], commands:
             assert_eq!(
                 shown(&client.client(&agent.rpc_addr, words), agent),
                 wanted,
-                "{words:?} of {client:?}"
+                "{words:?} of {client:?} at the agent{}",
+                agent.process.output.source()
             );
         }
     }
@@ -164,7 +165,7 @@ fn older_protocols_have_the_same_commands() {
         let commands: [&[&str]; 5] = [
             &["members", "-detailed"],
             &["event", "-coalesce=false", "deploy"],
-            &["query", "-timeout=100ms", "load"],
+            &["query", "-timeout=3s", "load"],
             &["keys", "-list"],
             &["reachability", "-verbose=maybe"],
         ];

@@ -4,7 +4,7 @@
 use rustix::process::Signal;
 use villein_testing::{Folder, KEY, OTHER_KEY};
 
-use crate::support::mixed::{ALL, mixed};
+use crate::support::mixed::{ALL, all_answer, mixed};
 use crate::support::process::{Agent, Program, original, wait_for_members};
 
 /// Index of our agent among the three of a mixed cluster.
@@ -117,19 +117,6 @@ fn an_agent_is_replaced_in_place_by_the_other_program_and_back() {
                 .wait_for(&format!("Received event: user-event: {event}\n"));
         }
     }
-}
-
-/// Repeats a key command until all three members respond, and returns its output. With the profile
-/// `local` a query is sent twice, and HashiCorp's Serf may pick the same member both times. Even
-/// clusters of HashiCorp's Serf alone miss a response in about 1 percent of queries.
-fn all_answer(agent: &Agent, words: &[&str]) -> String {
-    let ask = |agent: &Agent| {
-        let run = agent.run(words);
-        (run.code, run.stdout)
-    };
-    agent
-        .wait_until("the answer of all", ask, |(code, _)| *code == Some(0))
-        .1
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use villein_testing::side_by_side;
 
-use crate::support::process::Program;
-use crate::support::surroundings::{Host, programs};
+use crate::support::process::{Program, programs};
+use crate::support::surroundings::Host;
 
 /// Hosts, and the address that both programs announce there.
 const HOSTS: [(&str, &str); 13] = [

@@ -7,42 +7,44 @@ use std::time::Duration;
 use villein_testing::{Folder, PATIENCE, wait_until};
 
 use crate::support::process::{Agent, Process, Program, UP};
-use crate::support::surroundings::{Host, programs};
+use crate::support::surroundings::Host;
 
 /// Members that join at once. The queue of a syslog socket has room for ten lines, unless systemd
 /// has raised that.
 const MEMBERS: usize = 24;
 
+/// HashiCorp's agent is no measure here: it drops a line if the syslog does not take it in time.
 #[test]
 fn a_syslog_with_a_short_queue_gets_every_line_of_a_burst() {
-    for program in programs() {
-        let Some(host) = Host::new(
-            "mount -t tmpfs none /run; [ ! -e /dev/log ] || mount --bind /dev/null /dev/log",
-        ) else {
-            return;
-        };
-        let syslog = host.spawn_test("hosts::daemons::reads_slowly");
-        syslog.output.wait_for("reading slowly\n");
-        let member = |number: usize| -> Process {
-            let (name, bind) = (
-                format!("-node=m{number}"),
-                format!("-bind=127.0.2.{number}"),
-            );
-            host.agent(
-                &Program::Ours,
-                &[&name, &bind, "-rpc-addr=off", "-retry-join=127.0.2.1"],
-            )
-        };
-        let members: Vec<Process> = (1..=MEMBERS).map(member).collect();
-        members[0].output.wait_until("all members", |text| {
-            text.matches("EventMemberJoin: m").count() == MEMBERS
-        });
-        let agent = host.agent(&program, &["-bind=127.0.1.1", "-syslog", "-join=127.0.2.1"]);
-        agent.output.wait_for(UP);
-        let joined = |text: &str| text.matches("EventMemberJoin: ").count() == MEMBERS + 1;
-        agent.output.wait_until("all members", joined);
-        syslog.output.wait_until("all members", joined);
-    }
+    let Some(host) =
+        Host::new("mount -t tmpfs none /run; [ ! -e /dev/log ] || mount --bind /dev/null /dev/log")
+    else {
+        return;
+    };
+    let syslog = host.spawn_test("hosts::daemons::reads_slowly");
+    syslog.output.wait_for("reading slowly\n");
+    let member = |number: usize| -> Process {
+        let (name, bind) = (
+            format!("-node=m{number}"),
+            format!("-bind=127.0.2.{number}"),
+        );
+        host.agent(
+            &Program::Ours,
+            &[&name, &bind, "-rpc-addr=off", "-retry-join=127.0.2.1"],
+        )
+    };
+    let members: Vec<Process> = (1..=MEMBERS).map(member).collect();
+    members[0].output.wait_until("all members", |text| {
+        text.matches("EventMemberJoin: m").count() == MEMBERS
+    });
+    let agent = host.agent(
+        &Program::Ours,
+        &["-bind=127.0.1.1", "-syslog", "-join=127.0.2.1"],
+    );
+    agent.output.wait_for(UP);
+    let joined = |text: &str| text.matches("EventMemberJoin: ").count() == MEMBERS + 1;
+    agent.output.wait_until("all members", joined);
+    syslog.output.wait_until("all members", joined);
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use villein_testing::installed;
 
-use crate::support::process::UP;
-use crate::support::surroundings::{Host, programs};
+use crate::support::process::{UP, programs};
+use crate::support::surroundings::Host;
 
 #[test]
 fn tags_and_the_snapshot_are_kept_in_a_folder_that_the_agent_cannot_list() {

@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, UdpSocket};
 use std::thread;
 
-use crate::support::process::{Process, Program, UP};
-use crate::support::surroundings::{Host, programs};
+use crate::support::process::{Process, Program, UP, programs};
+use crate::support::surroundings::Host;
 
 /// Waits for agents on these addresses, which are on `lo`.
 fn listening(host: &Host, ips: &[&str]) -> Vec<Process> {

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::support::process::{Program, UP};
-use crate::support::surroundings::{Host, programs};
+use crate::support::process::{Program, UP, programs};
+use crate::support::surroundings::Host;
 
 #[test]
 fn a_command_is_retried_and_its_arguments_stay_secret() {

@@ -11,12 +11,13 @@ use socket2::{Domain, Socket, Type};
 use villein_core::internal::msgpack::{Dialect, Writer};
 use villein_core::internal::wire::{Alive, Intent, Message, Query, QueryResponse, SerfMessage};
 use villein_core::{GossipAddr, LamportTime, Meta, QueryId, UserEvent};
-use villein_testing::{KEY, OTHER_KEY, PATIENCE, side_by_side};
+use villein_testing::{KEY, OTHER_KEY, PATIENCE};
 
 use crate::security::floods::is_closed;
 use crate::support::attacker::{Attacker, accused, addr, alive};
+use crate::support::mixed::all_answer;
 use crate::support::open_files::can_open;
-use crate::support::process::{Agent, Net, Program, original, three_with};
+use crate::support::process::{Agent, Net, programs, three_with, with_each_program};
 
 /// Largest incarnation that agents accept.
 const INCARNATION_MAX: u32 = (1 << 31) - 1;
@@ -24,13 +25,10 @@ const INCARNATION_MAX: u32 = (1 << 31) - 1;
 /// Runs the attack against three of our agents. In parallel it runs against a cluster whose n1 is
 /// HashiCorp's Serf, if that is installed.
 fn against_both(words: &[&str], attack: impl Fn(Net, [Agent; 3]) + Sync) {
-    side_by_side(
-        [Some(Program::Ours), original()].into_iter().flatten(),
-        |first| {
-            let net = net!();
-            attack(net, three_with(first, net, words));
-        },
-    );
+    with_each_program(|first| {
+        let net = net!();
+        attack(net, three_with(first, net, words));
+    });
 }
 
 /// Waits until `agent` lists `member` with this status and its real address.
@@ -336,8 +334,8 @@ fn a_recorded_key_operation_is_not_repeated_after_a_restart() {
         let attacker = Attacker::with_key(&net.ip(67), KEY);
         attacker.send(&agents, &[Message::Alive(alive("x", listener.addr(), 1))]);
         let [one, two, three] = agents;
-        one.ask(&["keys", "-install", OTHER_KEY]);
-        one.ask(&["keys", "-remove", OTHER_KEY]);
+        all_answer(&one, &["keys", "-install", OTHER_KEY]);
+        all_answer(&one, &["keys", "-remove", OTHER_KEY]);
         let recorded = Message::Serf(SerfMessage::Query(Box::new(
             recorded.recv_timeout(PATIENCE).expect("a key is installed"),
         )));
@@ -400,10 +398,12 @@ fn silent_connections_keep_nobody_from_joining() {
             .process
             .output
             .wait_for("[WARN] serf: inbound streams exceeds limit (128), dropping");
-        for (host, program) in (12..).zip([Some(Program::Ours), original()].into_iter().flatten()) {
+        for (host, program) in (12..).zip(programs()) {
             let newcomer =
                 Agent::start_program(program, net, host, &format!("n{host}"), &["-profile=lan"]);
-            newcomer.ask(&["join", &target.ip]);
+            // A newcomer that is stalled before its first byte looks like one of the crowd.
+            let joins = |_| newcomer.run(&["join", &target.ip]).code == Some(0);
+            assert!((0..3).any(joins), "three joins have failed");
             wait_for_member(&target, &newcomer, "alive");
         }
     });

@@ -41,6 +41,20 @@ pub(crate) fn no_complaints(agents: &[Agent]) {
         let complaint = text
             .lines()
             .find(|line| line.contains("[ERR]") || line.contains("[WARN]"));
-        assert_eq!(complaint, None, "{}", agent.name);
+        let source = agent.process.output.source();
+        assert_eq!(complaint, None, "{}{source}", agent.name);
     }
+}
+
+/// Repeats a key command until all members respond, and returns its output. With the profile
+/// `local` a query is sent twice, and HashiCorp's Serf may pick the same member both times. Even
+/// clusters of HashiCorp's Serf alone miss a response in about 1 percent of queries.
+pub(crate) fn all_answer(agent: &Agent, words: &[&str]) -> String {
+    let ask = |agent: &Agent| {
+        let run = agent.run(words);
+        (run.code, run.stdout)
+    };
+    agent
+        .wait_until("the answer of all", ask, |(code, _)| *code == Some(0))
+        .1
 }

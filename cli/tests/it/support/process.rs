@@ -97,7 +97,7 @@ impl Process {
             .spawn()
             .expect("the binary starts");
         let mut stdout = child.stdout.take().expect("a pipe");
-        let output = Output::default();
+        let output = Output::of(command);
         let mut copy = output.clone();
         thread::spawn(move || {
             // An error ends the output, too.
@@ -139,8 +139,9 @@ impl Process {
     /// Waits until the process ends with this exit code. Returns its stdout.
     #[track_caller]
     pub(crate) fn end_with(self, wanted: i32) -> String {
+        let source = self.output.source();
         let (code, text) = self.end();
-        assert_eq!(code, Some(wanted), "{text}");
+        assert_eq!(code, Some(wanted), "the exit code{source}:\n{text}");
         text
     }
 
@@ -268,7 +269,9 @@ impl Agent {
         assert_eq!(
             (run.code, run.stderr.as_str()),
             (Some(0), ""),
-            "{words:?} {}",
+            "{words:?} at {}{}: {}",
+            self.name,
+            self.process.output.source(),
             run.stdout
         );
         run.stdout
@@ -324,8 +327,9 @@ impl Agent {
         match result {
             Ok(shown) => shown,
             Err(last) => panic!(
-                "{} shows {last:?}, not {what:?}; it printed:\n{}",
+                "{}{} shows {last:?}, not {what:?}; it printed:\n{}",
                 self.name,
+                self.process.output.source(),
                 self.process.output.text()
             ),
         }
@@ -378,6 +382,25 @@ pub(crate) fn three_with(first: Program, net: Net, words: &[&str]) -> [Agent; 3]
 /// Returns HashiCorp's Serf, or `None` if it is not installed.
 pub(crate) fn original() -> Option<Program> {
     hashicorp_serf().map(Program::Original)
+}
+
+/// Returns this program, and then HashiCorp's if it is installed. Each is printed when its turn comes, so
+/// that the output of a failed test names it.
+pub(crate) fn programs() -> impl Iterator<Item = Program> {
+    let programs = std::iter::once(Program::Ours).chain(original());
+    programs.inspect(|program| println!("with {program:?}"))
+}
+
+/// Calls `play` with each of the [`programs`] at the same time. A panic names the program with its thread.
+pub(crate) fn with_each_program(play: impl Fn(Program) + Sync) {
+    let test = thread::current().name().unwrap_or("a test").to_owned();
+    thread::scope(|scope| {
+        for program in programs() {
+            let builder = thread::Builder::new().name(format!("{test} with {program:?}"));
+            let thread = builder.spawn_scoped(scope, || play(program));
+            thread.expect("a thread");
+        }
+    });
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::Command;
 use villein_testing::Folder;
 
 use crate::support::namespaces::{Namespace, not_permitted};
-use crate::support::process::{Process, Program, original};
+use crate::support::process::{Process, Program};
 
 /// A host with its own network and its own files in /etc and /run.
 pub(crate) struct Host {
@@ -57,9 +57,4 @@ impl Host {
     pub(crate) fn agent(&self, program: &Program, words: &[&str]) -> Process {
         self.spawn(program.command(&[&["agent", "-node=n1"], words].concat()))
     }
-}
-
-/// Returns this program, and HashiCorp's if it is installed.
-pub(crate) fn programs() -> Vec<Program> {
-    std::iter::once(Program::Ours).chain(original()).collect()
 }

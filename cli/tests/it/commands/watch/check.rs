@@ -5,7 +5,7 @@ use villein_testing::wait_until;
 
 use super::{LIST, Site};
 use crate::support::fake_agent::{FakeAgent, Step};
-use crate::support::process::{Agent, Program, original};
+use crate::support::process::{Agent, programs};
 use crate::support::serf::serf;
 
 #[track_caller]
@@ -107,11 +107,13 @@ fn the_first_result_counts_at_once_and_a_change_needs_two() {
 #[test]
 fn the_tag_is_set_once_and_restored_after_a_reload_or_restart() {
     let site = Site::new(net!());
-    for program in [Some(Program::Ours), original()].into_iter().flatten() {
+    for program in programs() {
         let start = || Agent::start_program(program.clone(), site.net, 1, "web1", &[]);
         let agent = start();
         let checker = site.client(&agent, "check -interval=1h app -- true");
         wait_for_tag(&agent, "passing");
+        // HashiCorp's agent serves RPC before it handles signals.
+        agent.process.output.wait_for("Received event: member-");
         agent.process.signal(Signal::HUP);
         let has_set = |count| move |log: &str| log.matches("Set the tag").count() >= count;
         checker.output.wait_until("a restored tag", has_set(2));
