@@ -37,6 +37,7 @@ impl ClientCommand for Event {
             name: name.into_encoded_bytes(),
             payload: payload.map(OsString::into_encoded_bytes),
             coalesce: self.coalesce,
+            awaits_join: true,
         };
         let mut client = Client::connect(&self.rpc)?;
         let stats = client

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,7 @@ use crate::api::command::ExchangeError;
 use crate::api::config::Wire;
 use crate::api::io::{Activity, StreamError};
 use crate::base::limits;
+use crate::base::time::Time;
 use crate::state::evidence::Tcp;
 use crate::swim::exchange::{Exchange, ExchangeKind};
 use crate::wire::memberlist::Progress;
@@ -26,6 +28,15 @@ pub(super) struct Stream {
     pub(super) progress: Progress,
     /// `true` once the peer's digest has arrived. Each side sends only one.
     pub(super) digest_received: bool,
+    /// Set if the digests have shown that both sides have the same user events.
+    pub(super) has_same_events: bool,
+    opened_at: Time,
+    /// The bytes that the stream has moved since `advanced_at`.
+    moved: usize,
+    /// When the stream last completed [`limits::STREAM_PROGRESS_BYTES`].
+    advanced_at: Option<Time>,
+    /// Set once the join that has started this push/pull has gone on with its other targets.
+    pub(super) is_passed_over: bool,
 }
 
 /// The purpose of a stream, which determines the messages that it accepts.
@@ -57,7 +68,7 @@ pub(crate) enum Check {
 }
 
 impl Stream {
-    pub(super) const fn new(peer: SocketAddr, role: Role, encoding: Encoding) -> Self {
+    pub(super) const fn new(now: Time, peer: SocketAddr, role: Role, encoding: Encoding) -> Self {
         Self {
             peer,
             connected: matches!(role, Role::Inbound),
@@ -66,19 +77,37 @@ impl Stream {
             received: Pieces::NEW,
             progress: Progress::NEW,
             digest_received: false,
+            has_same_events: false,
+            opened_at: now,
+            moved: 0,
+            advanced_at: None,
+            is_passed_over: false,
         }
     }
 
-    /// Returns `true` if receiving `count` more bytes restarts the timeout.
-    pub(super) fn earns_more_time(&self, count: usize) -> bool {
-        let before = self.received.len();
-        match self.role {
-            Role::Transfer => true,
-            // Restart the timeout only once per `STREAM_PROGRESS_BYTES`. A large request can then
-            // cross a slow link, but a peer cannot keep a stream open by trickling bytes.
-            Role::Inbound => timeouts_for(before) < timeouts_for(before.saturating_add(count)),
-            Role::Ping(_) | Role::Exchange(_) | Role::Check(_) => false,
+    /// Records bytes that have arrived, or that the driver has sent after a wait.
+    pub(super) const fn on_moved(&mut self, now: Time, count: usize) {
+        self.moved = self.moved.saturating_add(count);
+        if self.moved >= limits::STREAM_PROGRESS_BYTES {
+            self.moved %= limits::STREAM_PROGRESS_BYTES;
+            self.advanced_at = Some(now);
         }
+    }
+
+    /// Returns the deadline that the stream has earned by its progress, if any.
+    pub(super) fn earned_deadline(&self, timeout: Duration) -> Option<Time> {
+        match self.role {
+            Role::Inbound | Role::Exchange(_) => {
+                let latest = self.opened_at + timeout.saturating_mul(limits::STREAM_TIMEOUTS_MAX);
+                Some(latest.min(self.advanced_at? + timeout))
+            }
+            Role::Ping(_) | Role::Check(_) | Role::Transfer => None,
+        }
+    }
+
+    /// Returns `true` once the stream has moved [`limits::STREAM_PROGRESS_BYTES`].
+    pub(super) const fn has_advanced(&self) -> bool {
+        self.advanced_at.is_some()
     }
 
     /// Returns `true` if the peer began with printable text or a TLS handshake, as monitoring
@@ -142,8 +171,8 @@ impl Role {
 
 /// Returns how long a request of this size may take, as a multiple of the stream timeout.
 pub(super) fn timeouts_for(bytes: usize) -> u32 {
-    let steps = bytes.min(limits::STREAM_SLOW_BYTES_MAX) / limits::STREAM_PROGRESS_BYTES;
-    u32::try_from(steps).unwrap_or_default().saturating_add(1)
+    let steps = u32::try_from(bytes / limits::STREAM_PROGRESS_BYTES).unwrap_or(u32::MAX);
+    steps.saturating_add(1).min(limits::STREAM_TIMEOUTS_MAX)
 }
 
 /// Returns what the error of a [`Check`] shows about its target.

@@ -14,7 +14,8 @@
 //! - An equal checksum clears the differences. So the member that agrees with nobody starts the repair,
 //!   instead of all the others.
 //! - One repair runs at a time. It neither waits for a periodic push/pull (`schedule.rs`) nor postpones
-//!   one, because those also spread what a checksum does not cover, such as prunes.
+//!   one, because those also spread what a checksum does not cover, such as prunes. Only a large state that
+//!   is still crossing the link delays both (`stream.rs`).
 //! - Repairs have a budget. While they fail or change nothing, it gains only one per push/pull interval.
 //! - It gains even fewer after a repair that has made this node refute an accusation. A node that nobody
 //!   can reach would otherwise keep rejoining and failing, and run the handlers of all members.
@@ -96,6 +97,7 @@ impl Repair {
             && is_enabled
             && self.running.is_none()
             && let Some((name, to)) = choose_peer(ctx, sender)
+            && !streams.is_busy_for(to)
             && self.budget.try_spend(ctx.now, &ctx.config.swim)
         {
             self.running = Some(Running {

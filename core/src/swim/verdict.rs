@@ -514,7 +514,7 @@ impl Suspects {
         }
         self.restart(ctx, &mut shared.pings, slot);
         ctx.log(Log::SuspectAnswered(name));
-        if had_answered {
+        if had_answered && !shared.streams.is_busy_for(to) {
             // The suspect keeps answering, but no refutation arrives. It may have restarted and
             // know no members to gossip its refutation to. A push/pull gives it the member list.
             shared.streams.contact(ctx, ExchangeKind::Reconnect, to);

@@ -4,6 +4,7 @@
 //! and the loop carries them out after the call. Each reply comes back with a [`Ticket`], which
 //! says who waits for it.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 
 use villein::internal::driver::context;
@@ -43,12 +44,14 @@ pub(crate) struct Response {
 }
 
 /// A client's request that waits for the core.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Pending {
     pub(crate) client: u64,
     /// The request's sequence number, which query records carry.
     pub(crate) seq: u64,
     pub(crate) request: Request,
+    /// Set if the client has its reply, although the core's is still to come.
+    pub(crate) is_confirmed: Cell<bool>,
 }
 
 /// Returns the reason if a join has reached nobody.

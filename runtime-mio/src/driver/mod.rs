@@ -197,6 +197,9 @@ impl<P: Parts> Driver<P> {
         if self.node.was_stalled(now) {
             self.catch_up(now);
         }
+        for progress in self.network.take_progress() {
+            self.feed_request(self.node.before_timers(now), RequestId(0), progress);
+        }
         self.take_network(now);
         if self.core_deadline().is_some_and(|at| at <= now) {
             self.feed(now, Stimulus::Tick);

@@ -314,6 +314,12 @@ impl Network {
         })
     }
 
+    /// Returns what the core should know of the uploads that have progressed.
+    pub(crate) fn take_progress(&mut self) -> impl Iterator<Item = Request> + use<> {
+        let sent = std::mem::take(&mut self.streams.sent).into_iter();
+        sent.map(|(id, bytes)| Request::StreamSent(id, bytes))
+    }
+
     /// Closes finished streams whose peers have stopped reading. Others get the deadline `next`.
     pub(crate) fn expire(&mut self, now: Time, next: Time) {
         self.streams.expire(now, next);

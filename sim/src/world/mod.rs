@@ -268,7 +268,7 @@ impl<'a> World<'a> {
         let now = self.now();
         let overdue = self
             .pending_commands
-            .overdue(&self.hosts, now)
+            .overdue(&self.hosts, now, |host| self.network.has_streams(host))
             .or_else(|| self.runs.overdue(&self.hosts, now));
         if let Some((host, broken)) = overdue {
             self.observer.fail(&self.schedule, Some(host), broken);

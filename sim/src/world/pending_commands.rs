@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use villein_core::internal::limits::STREAM_TIMEOUTS_MAX;
 use villein_core::internal::scale::ceil_log10;
 use villein_core::internal::time::scaled;
 use villein_core::{Command, MemberView, Question, Reply, RequestId, Status, Time};
@@ -59,9 +60,10 @@ struct Pending<'a> {
     whole_text: Option<String>,
     /// `true` for a leave or a stop.
     is_ending: bool,
+    is_join: bool,
     then: AfterReply,
     given_at: Time,
-    due_at: Time,
+    time_limit: Duration,
     /// The step that gave it.
     step: Option<&'a Step>,
     tally: QueryTally,
@@ -121,9 +123,10 @@ impl<'a> PendingCommands<'a> {
             whole_text,
             text: invocation.text.clone(),
             is_ending: matches!(invocation.command, Command::Leave | Command::Stop),
+            is_join: matches!(invocation.command, Command::Join { .. }),
             then: invocation.then,
             given_at: now,
-            due_at: now + self.time_limit(host, &invocation.command, addresses_max),
+            time_limit: self.time_limit(host, &invocation.command, addresses_max),
             step: self.step,
             tally,
         };
@@ -210,10 +213,19 @@ impl<'a> PendingCommands<'a> {
     }
 
     /// Returns a command that has no reply in time. Skips nodes that are frozen, stalled or still
-    /// reading a backlog.
-    pub(crate) fn overdue(&self, hosts: &Hosts<'_>, now: Time) -> Option<(HostId, Broken)> {
+    /// reading a backlog. A join gets the longest time of its push/pulls while its host `is_exchanging`.
+    pub(crate) fn overdue(
+        &self,
+        hosts: &Hosts<'_>,
+        now: Time,
+        is_exchanging: impl Fn(HostId) -> bool,
+    ) -> Option<(HostId, Broken)> {
         for (&(host, _), pending) in &self.pending {
-            if hosts[host].steady_since().is_some() && pending.due_at <= now {
+            let is_overdue = |factor| now.since(pending.given_at) >= pending.time_limit * factor;
+            if hosts[host].steady_since().is_some()
+                && is_overdue(1)
+                && (!pending.is_join || !is_exchanging(host) || is_overdue(STREAM_TIMEOUTS_MAX))
+            {
                 let seen = format!("\"{}\" was never answered", pending.text);
                 return Some((
                     host,

@@ -216,6 +216,40 @@ fn members_behind_a_firewall_do_not_hold_up_the_payloads_of_others() {
 }
 
 #[test]
+fn a_run_gives_up_on_blocked_tcp_soon_unless_the_round_trip_is_long() {
+    let step = "run = { nodes = 'far', name = 'deploy', payload = { bytes = 5000 } }";
+    let result = "replies = { exactly = 'run deploy: 4 ok, 1 unreachable' }";
+    for (delay, when) in [("0.2ms", "by"), ("40ms", "by"), ("400ms", "from")] {
+        let more = format!(
+            "answers = {{ deploy = 'done' }}\n{}{}{}",
+            distance(delay),
+            steps(&[
+                ("29s", "link = { from = 'far', to = 'n1', block = 'tcp' }"),
+                ("30s", step),
+            ]),
+            expects(&[&format!("at = 'far'\n{when} = '38s'\n{result}")]),
+        );
+        met(&play(&joined("n1..n4 far", "60s", &more)));
+    }
+}
+
+#[test]
+fn a_join_uploads_a_large_state_over_a_narrow_link() {
+    let event = "event = { nodes = 'far', name = 'e', count = 500, payload = { bytes = 450 } }";
+    let scenario = format!(
+        "[run]\nuntil = '60s'\n[cluster]\nnodes = ['a', 'far']\nstart = 'apart'\ncompress = false\n\
+         {}[uplink]\nnodes = 'far'\nup = '80kbit/s'\nqueue = 16_000\n{}{}",
+        distance("20ms"),
+        steps(&[
+            ("1s", event),
+            ("10s", "join = { nodes = 'far', targets = ['a'] }")
+        ]),
+        expects(&["at = 'far'\nfrom = '30s'\nreplies = 'contacted 1'"]),
+    );
+    met(&play(&scenario));
+}
+
+#[test]
 fn the_narrow_link_of_another_member_leaves_direct_sends_on() {
     let event = "event = { nodes = 'a', name = 'e', payload = { bytes = 400 } }";
     let more = format!(
@@ -287,7 +321,7 @@ fn a_spike_of_latency_leaves_direct_sends_on() {
 }
 
 #[test]
-fn a_spike_of_latency_during_a_stream_of_events_reorders_them_only_briefly() {
+fn a_spike_of_latency_during_a_stream_of_events_does_not_reorder_them_for_long() {
     let event = format!(
         "event = {{ nodes = 'far', name = '{}', payload = 'v{{}}' }}",
         "e".repeat(200)
@@ -298,7 +332,7 @@ fn a_spike_of_latency_during_a_stream_of_events_reorders_them_only_briefly() {
         ("30s", &delay("100ms")),
         ("32s", &delay("10ms")),
     ]);
-    let expects = expects(&["from = '37s'\nin_order = true"]);
+    let expects = expects(&["from = '33s'\nin_order = true"]);
     let more = format!("{}{steps}{expects}", distance("10ms"));
     met(&play(&joined("n1..n9 far", "52s", &more)));
 }

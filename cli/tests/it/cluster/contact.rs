@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use villein_testing::Folder;
 
-use crate::support::process::{Agent, original, three};
+use crate::support::process::{Agent, original, three, wait_for_members};
 
 #[track_caller]
 fn wait_for_contact(agent: &Agent, state: &str) {
@@ -66,6 +66,45 @@ fn commands_warn_while_the_agent_is_joining_or_cut_off() {
     two.ask(&["leave"]);
     wait_for_contact(&one, "alone");
     one.ask(&["members"]);
+}
+
+#[test]
+fn a_client_gets_its_reply_while_its_event_waits_for_the_join() {
+    let net = net!();
+    // On a busy machine, an agent may have stopped waiting before it gets the events.
+    let waiting = (11..16).find_map(|host| {
+        let agent = Agent::start(net, host, "n1", &["-retry-join", &net.ip(20)]);
+        let mut client = agent.client();
+        (0..3).for_each(|_| client.event("booted", ""));
+        (agent.stat("event_time") == 1).then_some((agent, client))
+    });
+    let (agent, mut client) = waiting.expect("the replies come before the events are sent");
+    // `serf event` still waits, behind those three. Their late replies do not reach the client.
+    agent.run(&["event", "last"]);
+    assert_eq!(agent.stat("event_time"), 5);
+    assert_eq!(client.members(), "n1 alive");
+}
+
+#[test]
+fn a_stop_sends_the_events_that_a_client_was_told_of() {
+    let (net, folder) = (net!(), Folder::new());
+    let log = folder.write("log", "");
+    let handler = format!("-event-handler=user=echo $SERF_USER_EVENT >>{log}");
+    let one = Agent::start(net, 11, "n1", &["-profile=lan", &handler]);
+    // The events wait for the slow command, which may lead to an older cluster.
+    let words = [
+        "-profile=lan",
+        "-retry-join",
+        &one.ip,
+        "-retry-join=exec=sleep 20",
+    ];
+    let two = Agent::start(net, 12, "n2", &words);
+    wait_for_members([&one, &two], "n1 alive, n2 alive");
+    let mut client = two.client();
+    let names = Vec::from_iter((0..5).map(|number| format!("booted{number}\n")));
+    names.iter().for_each(|it| client.event(it.trim(), ""));
+    two.process.signal(Signal::TERM);
+    one.wait_until("all", |_| folder.read("log"), |it| *it == names.concat());
 }
 
 #[test]

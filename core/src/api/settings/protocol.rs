@@ -97,7 +97,7 @@ tunables! {
         /// Zero disables this. A process that restarts within this time and one more probe interval
         /// is not reported. It is longer in `local` than in `lan`, because probes end earlier there.
         refused_grace: Duration = [millis(900), millis(4_500), millis(1_500)], Any, only villein;
-        /// Maximum duration of an exchange over TCP.
+        /// Time for an exchange over TCP. A large push/pull gets more while it makes progress.
         stream_timeout: Duration = [secs(10), secs(30), secs(1)], Positive;
         /// Whether a ping over TCP is sent in parallel with the indirect probes.
         stream_ping: bool = [true], Any;

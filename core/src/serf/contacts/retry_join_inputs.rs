@@ -88,9 +88,9 @@ impl Contacts {
     }
 
     /// Handles the peer's state in an attempt's push/pull. The end of the exchange follows.
-    pub(in crate::serf) fn on_seed_state(&mut self, answerer: Answerer) {
+    pub(in crate::serf) fn on_seed_state(&mut self, to: Addr, answerer: Answerer) {
         if let Some(attempt) = self.attempt_mut() {
-            attempt.set_answerer(answerer);
+            attempt.set_answerer(to, answerer);
         }
     }
 

@@ -45,7 +45,7 @@ use crate::serf::transport::control::{Control, MemberControl};
 use crate::serf::transport::direct::Direct;
 use crate::serf::transport::transfers::{Job, Need, Transfer, Transfers};
 use crate::state::ctx::{Channel, Ctx};
-use crate::swim::{ExchangeKind, Swim};
+use crate::swim::Swim;
 use crate::wire::{Clocks, EventsAt, SerfState};
 
 /// How far [`Delivery::witness_clocks`] follows the clocks of a peer.
@@ -303,9 +303,9 @@ impl Delivery<'_> {
         peer: Peer,
         state: &SerfState,
     ) -> PendingMerge {
-        let is_retry_join = peer.kind == Some(ExchangeKind::RetryJoin);
-        if is_retry_join {
-            self.contacts.on_seed_state(peer.answerer());
+        let is_retry_join = peer.seed_addr().is_some();
+        if let Some(to) = peer.seed_addr() {
+            self.contacts.on_seed_state(to, peer.answerer());
         }
         let before = self.events.log().time();
         let is_blank = before <= LamportTime(1) || (is_retry_join && self.has_only_a_clock(ctx));

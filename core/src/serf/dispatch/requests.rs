@@ -28,6 +28,7 @@ impl Serf {
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
             Request::SendError(to, error) => ctx.evidence.explain_send_error(to.into(), error),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
+            Request::StreamSent(stream, bytes) => swim.streams().on_sent(ctx.now, stream, bytes),
             // The node handles this one itself, like any datagram.
             Request::TakeAnswers(..) => (),
 

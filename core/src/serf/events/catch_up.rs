@@ -371,6 +371,7 @@ impl CatchUp {
     pub(super) fn push_pull(&mut self, ctx: &mut Ctx<'_>, streams: &mut Streams, slot: Slot) {
         if ctx.now >= self.next_push_pull
             && let Some(to) = ctx.to_slot(slot)
+            && !streams.is_busy_for(to.addr)
         {
             let [.., previous, current] = self.round_clocks;
             let times_per_round = current.0.saturating_sub(previous.0);

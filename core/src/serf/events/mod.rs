@@ -182,7 +182,10 @@ impl UserEvents {
         }
         if !self.outbox.is_empty() {
             match self.held_until() {
-                Some(at) => wake_by(ctx, at),
+                Some(at) => {
+                    self.outbox.promise(ctx);
+                    wake_by(ctx, at);
+                }
                 None => self.needs_advance = true,
             }
         }
@@ -195,6 +198,9 @@ impl UserEvents {
     /// Sends the accepted events and those that wait for a join without a pause, because this node is
     /// about to leave or stop.
     pub(super) fn send_at_once(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
+        while self.outbox.has_promised() {
+            self.accept_next(ctx, direct);
+        }
         if self.join_wait.take().is_some() {
             self.accept_commands(ctx, direct);
         }
@@ -218,21 +224,29 @@ impl UserEvents {
         while direct.has_room()
             && self.flow.has_room()
             && self.held_until().is_none()
-            && let Some(Queued { id, mut event }) = self.outbox.pop()
+            && !self.outbox.is_empty()
         {
-            event.ltime = self.log.time();
-            self.log.clock_mut().increment();
-            let logged = Logged::from(event.clone());
-            // Count the event for flow control only if direct sends are enabled.
-            if direct.is_enabled() {
-                self.flow.on_sent(log::cost(&logged.fired));
-            }
-            self.own.on_sent(event.ltime);
-            self.receive(ctx, &logged, Via::Command);
-            self.release_unless_held(ctx);
-            direct.add_event(ctx, event);
-            reply(ctx, id, Reply::EventSent);
+            self.accept_next(ctx, direct);
         }
+    }
+
+    /// Sends the first event in the outbox.
+    fn accept_next(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
+        let Some(Queued { id, mut event }) = self.outbox.pop() else {
+            return;
+        };
+        event.ltime = self.log.time();
+        self.log.clock_mut().increment();
+        let logged = Logged::from(event.clone());
+        // Count the event for flow control only if direct sends are enabled.
+        if direct.is_enabled() {
+            self.flow.on_sent(log::cost(&logged.fired));
+        }
+        self.own.on_sent(event.ltime);
+        self.receive(ctx, &logged, Via::Command);
+        self.release_unless_held(ctx);
+        direct.add_event(ctx, event);
+        reply(ctx, id, Reply::EventSent);
     }
 
     /// Speeds up the sending of accepted events and fails the commands in the outbox, because this
@@ -516,7 +530,8 @@ impl UserEvents {
     /// Returns `true` if this node must still send one of its own events to other members.
     pub(super) fn has_unsent(&self, direct: &Direct) -> bool {
         // Once one member has confirmed the large events, slower members can fetch them from there.
-        direct.has_events_except_transfers()
+        self.outbox.has_promised()
+            || direct.has_events_except_transfers()
             || (direct.has_events() && !self.own.is_all_confirmed())
     }
 

@@ -4,6 +4,12 @@
 //! queue for direct sends and the flow control both have room. Then the event gets its Lamport
 //! time, and the command gets its reply. A command that is refused has not used up a Lamport time,
 //! so it leaves no hole. After the node's start, a command can also wait for the join (`join_wait.rs`).
+//!
+//! That wait can outlast the timeout of a client. So the node *promises* to send the first events that
+//! wait for the join, and the driver may confirm those at once ([`Note::EventHeld`]). The further ones
+//! get only their reply, whose delay is what slows a sender down.
+//!
+//! Invariant: the promised events are the first in the queue, and neither a leave nor a stop drops them.
 
 use alloc::collections::VecDeque;
 
@@ -11,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::{CommandError, Reply};
 use crate::api::io::RequestId;
+use crate::api::open::Note;
 use crate::base::limits;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
@@ -21,6 +28,8 @@ pub(super) struct Outbox {
     commands: VecDeque<Queued>,
     /// The bytes of all queued names and payloads.
     bytes: usize,
+    /// The number of commands whose events are promised.
+    promised: usize,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,12 +64,25 @@ impl Outbox {
         reply(ctx, id, Reply::Failed(error));
     }
 
+    /// Promises the events that wait, up to the limit.
+    pub(super) fn promise(&mut self, ctx: &mut Ctx<'_>) {
+        let first = self.commands.iter().take(limits::EVENTS_PROMISED_MAX);
+        let ids = first.skip(self.promised).map(|it| it.id);
+        ctx.notes.extend(ids.map(Note::EventHeld));
+        self.promised = self.commands.len().min(limits::EVENTS_PROMISED_MAX);
+    }
+
+    pub(super) const fn has_promised(&self) -> bool {
+        self.promised > 0
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
 
     pub(super) fn pop(&mut self) -> Option<Queued> {
         let queued = self.commands.pop_front()?;
+        self.promised = self.promised.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes(&queued.event));
         if self.commands.is_empty() {
             // Free the memory that a burst has taken.

@@ -133,3 +133,26 @@ fn a_leave_or_a_stop_sends_a_waiting_event_first() {
         .request(single.now, RequestId(9), Request::DrainEvents);
     assert_eq!(single.replies(), [Reply::EventSent]);
 }
+
+#[test]
+fn the_first_waiting_events_are_promised_and_sent_at_a_stop_whatever_their_size() {
+    let mut options = Options::default();
+    options.events_await_join = true;
+    let mut single = SingleNode::with_options(&options, |config| {
+        config.serf.retry_join = retry_join(&["seeds.example"], 30 * SECOND, 0);
+        config.serf.user_event_bytes = 9_216;
+    });
+    for number in 0..limits::EVENTS_PROMISED_MAX + 2 {
+        single.command(send_event("booted", &[7; 9_000]));
+        let is_promised = single.node.notes().contains(&Note::EventHeld(RequestId(1)));
+        assert_eq!(is_promised, number < limits::EVENTS_PROMISED_MAX);
+    }
+    assert_eq!(single.replies(), []);
+    assert!(single.node.is_sending_events());
+    single.out = single
+        .node
+        .request(single.now, RequestId(9), Request::DrainEvents);
+    let mut expected = vec![Reply::EventSent; limits::EVENTS_PROMISED_MAX];
+    expected.extend(vec![Reply::Failed(CommandError::LeaveInProgress); 2]);
+    assert_eq!(single.replies(), expected);
+}

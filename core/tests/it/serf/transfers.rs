@@ -173,7 +173,8 @@ fn a_request_gets_more_time_while_it_arrives_at_a_minimum_rate() {
     for (bytes, piece, arrives) in [
         (60_000, 9_000, true),
         (60_000, 4_000, false),
-        (200_000, 9_000, false),
+        (200_000, 9_000, true),
+        (700_000, 9_000, false),
     ] {
         let mut single = SingleNode::with_peers(1, raised);
         let asked = Query {

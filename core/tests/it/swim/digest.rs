@@ -353,3 +353,30 @@ fn where_everything_would_have_to_be_told_the_first_push_pull_waits_for_its_time
     single.stream(id, StreamEvent::Bytes(&bytes));
     assert!((30.0..=60.0).contains(&due(&single)), "{}", due(&single));
 }
+
+/// Returns the number of Lamport times with events in the one state that the node has written.
+fn events_said(single: &mut SingleNode, id: StreamId) -> usize {
+    match &said(single, id).0[..] {
+        [StreamMessage::PushPull(state)] => state.serf.events.len(),
+        messages => panic!("{messages:?}"),
+    }
+}
+
+#[test]
+fn both_states_leave_out_the_events_if_only_the_members_differ() {
+    for (difference, events) in [(0, 0), (1, 1)] {
+        let mut single = knowing(&[alive(1, 1)]);
+        single.hear(1, &[event(1, "deploy")]);
+        let (outbound, mut theirs) = begin(&mut single);
+        theirs.members ^= 1;
+        theirs.events ^= difference;
+        let answer = frame(&StreamMessage::Digest(theirs), false);
+        single.stream(outbound, StreamEvent::Bytes(&answer));
+        assert_eq!(events_said(&mut single, outbound), events);
+
+        let inbound = StreamId(99);
+        ask(&mut single, inbound, theirs);
+        single.receive_state_on(inbound, view_of([1]));
+        assert_eq!(events_said(&mut single, inbound), events);
+    }
+}

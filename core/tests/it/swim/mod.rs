@@ -9,6 +9,7 @@ mod relays;
 mod repair;
 mod rules_alive;
 mod rules_suspect_dead;
+mod slow_exchanges;
 mod stopping;
 mod tunnels;
 mod verdict;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use villein_core::{
     Amount, Cause, Coalesce, Command, Config, InheritedHandlers, InheritedRun, JoinTarget, Key,
     KeyRequest, Loss, Options, Profile, QueryId, QueryKey, Question, Request, RequestId, RetryJoin,
-    Run, RunResult, RunStatus, SendError, SnapshotConfig, Tags, Wire,
+    Run, RunResult, RunStatus, SendError, SnapshotConfig, StreamId, Tags, Wire,
 };
 
 use super::forge::{filters, ltime, member, text};
@@ -117,7 +117,7 @@ pub(super) fn command(host: &Host, pick: &mut Pick<'_>) -> Command {
 }
 
 pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
-    match pick.below(28) {
+    match pick.below(29) {
         0 => Request::JoinDiscovered(pick.list(3, target)),
         1 => Request::Decline(query(host, pick)),
         2 => Request::PauseResponses(running(host, pick)),
@@ -165,6 +165,10 @@ pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
                 SendError::NotPermitted,
                 SendError::NoRoute,
             ]),
+        ),
+        22 => Request::StreamSent(
+            pick.among(&host.streams).unwrap_or(StreamId(0)),
+            pick.one_of(&[0, 10_000, usize::MAX]),
         ),
         _ => Request::Run(run(pick).into()),
     }

@@ -150,6 +150,9 @@ commands! {
     } -> None,
     /// Sends a user event.
     "event" => Event {
+        /// Set if the reply should wait while the event waits for the agent's join. Only our agents
+        /// support this field.
+        3 b"AwaitJoin" awaits_join: bool = Reader::boolean => omit_false,
         /// Set if receivers may coalesce it.
         2 b"Coalesce" coalesce: bool = Reader::boolean,
         /// Its name.

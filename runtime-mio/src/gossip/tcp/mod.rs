@@ -9,6 +9,8 @@
 //! | Open | The core finishes or aborts it, or it fails |
 //! | Finishing | Its last frame is written, or its peer has read nothing until a deadline |
 //!
+//! The core cannot see an upload progress, so it is told when a socket takes bytes that had to wait.
+//!
 //! The core has forgotten a finishing stream and gets no more events of it. So its limits are enforced
 //! here: a peer that does not read must not make the agent hold memory or sockets without end.
 
@@ -25,7 +27,11 @@ use crate::gossip::Arrival;
 use crate::limits::{STREAMS_FINISHING_MAX, STREAMS_QUEUED_BYTES_MAX};
 use crate::os::address::connectable;
 use crate::os::errors::attempt;
-use crate::os::{sockets, tokens};
+use crate::os::{sockets, sys, tokens};
+
+/// The bytes that may wait in the socket of an outbound stream. By default the system takes a whole
+/// state at once, which hides how the upload progresses.
+const UNSENT_BYTES_MAX: u32 = 16 << 10;
 
 /// All gossip streams.
 #[derive(Debug, Default)]
@@ -41,6 +47,8 @@ pub(crate) struct Streams {
     /// Finished streams that were closed early to stay within the limits, since this was last
     /// logged.
     pub(super) shed: u64,
+    /// The queued bytes that open streams have taken, since the core was last told.
+    pub(super) sent: Vec<(StreamId, usize)>,
 }
 
 #[derive(Debug)]
@@ -95,6 +103,7 @@ impl Streams {
     ) -> Result<(), StreamError> {
         let socket = TcpStream::connect(connectable(to)).map_err(|error| stream_error(&error))?;
         sockets::keep_alive(&socket);
+        sys::limit_unsent(&socket, UNSENT_BYTES_MAX);
         self.add(id, Stream::new(socket, to.ip(), true), registry)
             .map_err(|error| stream_error(&error))
     }
@@ -225,12 +234,16 @@ impl Streams {
     /// Handles a writable socket. Returns an event if the stream is now connected or has failed.
     pub(crate) fn writable(&mut self, id: StreamId) -> Option<StreamEvent<'static>> {
         let stream = self.open.get_mut(&id)?;
+        let unwritten = stream.unwritten();
         let result = if stream.is_connecting {
             stream.connected()
         } else {
             stream.flush().map(|()| false)
         };
         let is_finishing = stream.finish_by.is_some();
+        if !is_finishing && stream.unwritten() < unwritten {
+            self.sent.push((id, unwritten - stream.unwritten()));
+        }
         let event = match result {
             Ok(has_connected) => {
                 self.close_if_done(id);
@@ -318,6 +331,10 @@ impl Stream {
         }
     }
 
+    const fn unwritten(&self) -> usize {
+        self.queued - self.written
+    }
+
     /// Checks if the connection is established. If so, writes the queued frames.
     fn connected(&mut self) -> io::Result<bool> {
         if let Some(error) = self.socket.take_error()? {
@@ -382,7 +399,7 @@ fn stream_error(error: &io::Error) -> StreamError {
         ErrorKind::HostUnreachable => StreamError::HostUnreachable,
         ErrorKind::NetworkUnreachable => StreamError::NetworkUnreachable,
         ErrorKind::UnexpectedEof => StreamError::Closed,
-        _ => StreamError::Other(crate::os::sys::linux_errno(error)),
+        _ => StreamError::Other(sys::linux_errno(error)),
     }
 }
 

@@ -156,7 +156,7 @@ fn fill(streams: &mut Streams, id: StreamId) -> usize {
 }
 
 fn unsent(streams: &Streams, id: StreamId) -> usize {
-    streams.open[&id].queued - streams.open[&id].written
+    streams.open[&id].unwritten()
 }
 
 #[test]
@@ -198,6 +198,26 @@ fn a_peer_that_reads_slowly_gets_more_time() {
     });
     streams.expire(by, next);
     assert_eq!(streams.deadline(), Some(next));
+}
+
+#[test]
+fn bytes_that_had_to_wait_are_reported_when_the_socket_takes_them() {
+    let Pair {
+        mut poll,
+        mut streams,
+        mut peer,
+        id,
+    } = pair();
+    streams.sent.clear();
+    let sent = fill(&mut streams, id);
+    assert_eq!(streams.sent, []);
+    let before = unsent(&streams, id);
+    peer.read_exact(&mut vec![0; sent]).expect("arrives");
+    wait(&mut poll, |_| {
+        streams.writable(id);
+        (!streams.sent.is_empty()).then_some(())
+    });
+    assert_eq!(streams.sent, [(id, before - unsent(&streams, id))]);
 }
 
 /// Streams that never finish connecting, so that all written data stays queued. Their ids are

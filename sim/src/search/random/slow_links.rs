@@ -1,4 +1,5 @@
-//! Random distant and narrow links, with a load of queries, events, a run or `serf why`.
+//! Random distant and narrow links, with a load of queries, events, a run, `serf why`, or a
+//! large state after a restart.
 //!
 //! A repair that congests its link causes further losses, and can sustain itself long after the load.
 //! The other kinds of scenario have no bandwidth, and would only see that everything arrives. Here the
@@ -51,7 +52,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let is_lossy = draw.chance(30);
     let head = format!(
         "[cluster]\nnodes = {names:?}\nstart = \"joined\"\nprofile = {profile:?}\nwire = {:?}\nencrypt = {}\ncompress = false\n\
-        config = {{ coordinates = {}, query_response_bytes = 8000 }}\n\
+        config = {{ coordinates = {}, query_response_bytes = 8000, user_event_bytes = 9216 }}\n\
         answers = {{ small = {{ payload = {{ bytes = 900 }}, after = {:?} }}, large = {{ payload = {{ bytes = 3000 }} }}, size = \"ok\" }}\n\n\
         [link]\nfrom = {distant:?}\nto = {near:?}\nboth = true\ndelay = \"{}ms..{}ms\"\nloss = \"{}%\"\n",
         draw.one_of(&["native", "auto"]),
@@ -80,11 +81,12 @@ pub(super) fn scenario(seed: u64) -> String {
         is_lossy,
         begin,
     };
-    match links.draw.below(6) {
+    match links.draw.below(7) {
         0 | 1 => links.queries(),
         2 | 3 => links.events(),
         4 => links.run(),
-        _ => links.why(),
+        5 => links.why(),
+        _ => links.restart(),
     }
     let idle = begin + LOAD + SETTLING * interval;
     let is_late = round_trip > probe_timeout;
@@ -148,6 +150,22 @@ impl SlowLinks {
             "at = {asker:?}\nreplies = {{ exactly = \"run size: {} ok\" }}",
             self.names.len()
         ));
+    }
+
+    /// Restarts a distant host after so many events that its push/pulls can outlast the stream timeout.
+    fn restart(&mut self) {
+        let near = &self.names[self.distant.len()..];
+        // Each host behind the link needs its own copies.
+        let count = self.draw.one_of(&[20, 40]) / self.distant.len() as u64;
+        let keys = "name = \"report\", payload = { bytes = 8000 }";
+        for number in 0..count {
+            let at = self.begin + number * LOAD / 2 / count;
+            self.writer.with(at, "event", &near[..1], keys);
+        }
+        let targets = &near[..self.draw.one_of(&[1, 2])];
+        let keys = format!("join = {targets:?}");
+        self.writer
+            .with(self.begin + LOAD, "restart", &self.distant[..1], &keys);
     }
 
     /// Adds a diagnosis, and expects that it does not invent packet loss.

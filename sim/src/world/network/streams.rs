@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::{StreamAction, StreamError, StreamEvent, StreamId, Time};
+use villein_core::{Request, StreamAction, StreamError, StreamEvent, StreamId, Time};
 
 use super::capture::Refusal;
 use super::traffic::{SEGMENT_PAYLOAD, ack_bytes, segment_bytes};
@@ -305,6 +305,12 @@ impl Network<'_> {
         self.streams.usable.contains_key(&(host, id))
     }
 
+    /// Returns `true` if a process can use any stream.
+    pub(crate) fn has_streams(&self, host: HostId) -> bool {
+        let ids = (host, StreamId(0))..=(host, StreamId(u64::MAX));
+        self.streams.usable.range(ids).next().is_some()
+    }
+
     /// Performs an action of a node on a stream.
     pub(crate) fn stream_action(
         &mut self,
@@ -448,16 +454,26 @@ impl Network<'_> {
         }
     }
 
-    /// Continues with the unsent segments of an end.
+    /// Continues with the unsent segments of an end, and reports the progress to its process.
     pub(crate) fn on_next_round(&mut self, sender: Endpoint, schedule: &mut Schedule) {
-        if let Some(route) = self.streams.route(sender) {
-            self.send_round(sender, route, schedule);
+        let Some(route) = self.streams.route(sender) else {
+            return;
+        };
+        let bytes = self.send_round(sender, route, schedule);
+        if let Some(end) = self.streams.end(sender)
+            && end.state == State::Open
+            && bytes > 0
+        {
+            let progress = Inbound::from_driver(Request::StreamSent(end.id, bytes));
+            schedule.arrive(end.host, Duration::ZERO, progress);
         }
     }
 
-    /// Sends the unsent segments of an end, as far as its window and the queues allow.
-    fn send_round(&mut self, sender: Endpoint, route: Route, schedule: &mut Schedule) {
+    /// Sends the unsent segments of an end, as far as its window and the queues allow. Returns the bytes
+    /// of data in them.
+    fn send_round(&mut self, sender: Endpoint, route: Route, schedule: &mut Schedule) -> usize {
         let now = schedule.now();
+        let mut bytes = 0;
         while let Some(end) = self.streams.end(sender)
             && !end.unsent.is_empty()
         {
@@ -465,7 +481,7 @@ impl Network<'_> {
                 if std::mem::replace(&mut end.next_round, at) != at {
                     schedule.push_at(at, WorldEvent::NextRound(sender));
                 }
-                return;
+                break;
             }
             let (size, ack_size) = end.unsent[0].sizes();
             let Ok(wait) = self.uplinks.enqueue(route, size, now) else {
@@ -473,7 +489,8 @@ impl Network<'_> {
                 self.traffic.on_sent(route.from, size);
                 let timeouts = end.unsent[0].timeouts(self.scenario.edition);
                 if end.window.on_drop(now, timeouts).is_err() {
-                    return self.break_off(sender.connection, StreamError::TimedOut, schedule);
+                    self.break_off(sender.connection, StreamError::TimedOut, schedule);
+                    break;
                 }
                 continue;
             };
@@ -486,9 +503,13 @@ impl Network<'_> {
             end.window
                 .on_sent(now, wait + ack_wait + delays[0] + delays[1]);
             if let Some(segment) = end.unsent.pop_front() {
+                if let Segment::Data(data) = &segment {
+                    bytes += data.len();
+                }
                 self.transmit(sender, route, segment, wait, schedule);
             }
         }
+        bytes
     }
 
     /// Puts a segment on its link, after a `wait` in the queues.

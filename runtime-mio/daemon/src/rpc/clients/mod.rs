@@ -32,7 +32,7 @@ use villein::internal::driver::context::Asker;
 use villein::internal::log::Logger;
 use villein_core::{Cause, RequestId, Time};
 
-use crate::context::{Context, Pending};
+use crate::context::{Context, Pending, Ticket};
 use crate::deadline::earliest;
 use crate::error::StartError;
 use crate::limits::CLIENT_ACTIONS_PER_TURN;
@@ -40,7 +40,7 @@ use crate::metrics::collect::Metrics;
 use crate::rpc::search::Work;
 use crate::rpc::socket::RpcListener;
 use crate::rpc::{Input, RpcServer};
-use crate::rpc_protocol::{CloseReason, SessionAction, Stats};
+use crate::rpc_protocol::{CloseReason, Request, SessionAction, Stats};
 use crate::source::Source;
 
 /// Serves the RPC clients.
@@ -153,9 +153,20 @@ impl Clients {
         self.rpc.has_output()
     }
 
-    /// Closes the connection of a request that will get no further answer, as a restart would.
-    pub(crate) fn abandon(&mut self, context: &Context<'_>, pending: &Pending) {
-        if let Some(client) = self.rpc.client(pending.client) {
+    /// Handles a request whose command was lost in a move. An event that its client was told of is given
+    /// to the new node. Any other request ends its connection, as a restart would.
+    pub(crate) fn on_lost_command(&mut self, context: &mut Context<'_>, pending: &Pending) {
+        if pending.is_confirmed.get()
+            && let Request::Event {
+                name,
+                payload,
+                coalesce,
+                ..
+            } = &pending.request
+        {
+            let command = requests::user_event(name, payload.as_deref(), *coalesce);
+            context.command(Ticket::Client(Box::new(pending.clone())), command);
+        } else if let Some(client) = self.rpc.client(pending.client) {
             client.close(context.now);
         }
     }

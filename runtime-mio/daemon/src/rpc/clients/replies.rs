@@ -27,12 +27,27 @@ impl Clients {
         pending: &Pending,
         answer: Answer,
     ) {
+        // The client may already be waiting for the reply to its next request.
+        if pending.is_confirmed.get() {
+            return;
+        }
         let body = match answer {
             Answer::Reply(reply) => return self.on_reply(context, pending, reply),
             Answer::Note(Note::Run(_, update)) => {
                 return self.on_run_update(context, pending, *update);
             }
             Answer::Note(Note::Pinged(_, answered)) => Body::Pinged(names(&answered)),
+            // Serf replies at once, so clients have timeouts that are shorter than the wait for the join.
+            Answer::Note(Note::EventHeld(_)) => {
+                if let Request::Event {
+                    awaits_join: true, ..
+                } = pending.request
+                {
+                    return;
+                }
+                pending.is_confirmed.set(true);
+                Body::None
+            }
             Answer::Note(_) => Body::None,
         };
         self.reply(context, pending.client, &rpc::Reply::with(body));

@@ -147,6 +147,7 @@ fn ticket(id: u64, client: &Client, request: Request) -> Ticket {
         client: id,
         seq: client.session.outstanding().unwrap_or_default(),
         request,
+        is_confirmed: false.into(),
     }))
 }
 
@@ -217,18 +218,14 @@ fn command(request: &Request, client: &Client, logger: &mut Logger) -> Result<Co
             name,
             payload,
             coalesce,
+            awaits_join: _,
         } => {
-            let payload = payload.as_deref().unwrap_or_default();
             logger.debug(format_args!(
                 "agent: Requesting user event send: {}. Coalesced: {coalesce}. Payload: {}",
                 String::from_utf8_lossy(name),
-                GoQuoted(payload)
+                GoQuoted(payload.as_deref().unwrap_or_default())
             ));
-            Command::UserEvent {
-                name: name.as_slice().into(),
-                payload: payload.into(),
-                coalesce: *coalesce,
-            }
+            user_event(name, payload.as_deref(), *coalesce)
         }
         Request::Query(query) => Command::Query(Box::new(question(query))),
         Request::Respond { id, payload } => Command::Respond {
@@ -245,6 +242,14 @@ fn command(request: &Request, client: &Client, logger: &mut Logger) -> Result<Co
         // The session and `Clients::serve` handle the other requests themselves.
         _ => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
     })
+}
+
+pub(super) fn user_event(name: &[u8], payload: Option<&[u8]>, coalesce: bool) -> Command {
+    Command::UserEvent {
+        name: name.into(),
+        payload: payload.unwrap_or_default().into(),
+        coalesce,
+    }
 }
 
 /// Converts a key operation. The text of the key is checked here, before any member receives

@@ -306,6 +306,32 @@ fn a_signal_does_not_shorten_the_wait_for_clients() {
     assert!(waited >= CLIENT_GOODBYE_MAX, "{waited:?}");
 }
 
+#[test]
+fn only_a_confirmed_event_is_sent_again_after_a_move() {
+    for is_confirmed in [true, false] {
+        let mut agent = agent();
+        let _stream = client_of(&mut agent, &[]);
+        serve(&mut agent);
+        let pending = Pending {
+            client: 0,
+            seq: 1,
+            request: Request::Event {
+                name: b"booted".to_vec(),
+                payload: None,
+                coalesce: false,
+                awaits_join: false,
+            },
+            is_confirmed: is_confirmed.into(),
+        };
+        let clock = |agent: &mut TestAgent| agent.call(agent.now(), |_, it| it.node.event_time());
+        let before = clock(&mut agent);
+        agent.call(agent.now(), |parts, context| {
+            parts.clients.on_lost_command(context, &pending)
+        });
+        assert_eq!(clock(&mut agent) > before, is_confirmed);
+    }
+}
+
 /// Queues more data for the first client than its socket accepts.
 pub(crate) fn owe(agent: &mut TestAgent) {
     let record = QueryRecord::Response {

@@ -204,6 +204,7 @@ pub(super) fn request(command: &str, body: &Json) -> Option<Request> {
             name: bytes(&body["Name"]),
             payload: blob(&body["Payload"]),
             coalesce: flag("Coalesce"),
+            awaits_join: false,
         },
         "force-leave" => Request::ForceLeave {
             node: bytes(&body["Node"]),

@@ -33,6 +33,13 @@ pub fn read_proc(name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// Makes a TCP socket take no more data while about this many bytes have yet to be sent. Unlike a
+/// small send buffer, that does not limit the rate.
+pub(crate) fn limit_unsent(socket: &mio::net::TcpStream, bytes: u32) {
+    // If this fails, the connection works as on other systems.
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
+}
+
 /// Returns an error's number on Linux, which the core and recordings use on all systems.
 pub(crate) fn linux_errno(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or_default()

@@ -13,7 +13,7 @@ use getifaddrs::{Interface, InterfaceFlags};
 use rustix::io::Errno;
 use socket2::Socket;
 
-pub(crate) use kernel::{linux_errno, wall_seconds};
+pub(crate) use kernel::{limit_unsent, linux_errno, wall_seconds};
 pub use kernel::{read_proc, time_with_sleep};
 pub use std::os::fd::AsFd as AsSocket;
 

@@ -33,6 +33,9 @@ pub(crate) fn wall_seconds() -> i64 {
     clock_gettime(ClockId::Realtime).tv_sec
 }
 
+/// Does nothing, so the size of the send buffer is the limit.
+pub(crate) const fn limit_unsent(_socket: &mio::net::TcpStream, _bytes: u32) {}
+
 /// Returns `None`, because there is no `/proc`.
 pub const fn read_proc(_name: &str) -> Option<String> {
     None

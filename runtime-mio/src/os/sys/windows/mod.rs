@@ -36,6 +36,9 @@ pub(crate) fn etc() -> PathBuf {
     PathBuf::from(root).join(r"System32\drivers\etc")
 }
 
+/// Does nothing, so the size of the send buffer is the limit.
+pub(crate) const fn limit_unsent(_socket: &mio::net::TcpStream, _bytes: u32) {}
+
 /// Returns `None`, because there is no `/proc`.
 pub const fn read_proc(_name: &str) -> Option<String> {
     None
