@@ -399,10 +399,34 @@ fn a_hidden_value_keeps_no_line_that_its_member_has_lost() {
 
 #[test]
 fn a_move_within_one_line_is_noticed() {
-    let line = "{% if 'primary' in m.tags.role %}write={{ m.name }}\
-        {% elif 'replica' in m.tags.role %}read={{ m.name }}{% endif %}";
-    assert!(!stays_listed(line, "role=primary", "role=replica,backup"));
-    assert!(stays_listed(line, "role=primary", "role=primary,backup"));
+    for (primary, replica) in [("write=", "read="), ("*", ""), ("", "ro:")] {
+        let line = format!(
+            "{{% if 'primary' in m.tags.role %}}{primary}{{{{ m.name }}}}\
+             {{% elif 'replica' in m.tags.role %}}{replica}{{{{ m.name }}}}{{% endif %}}"
+        );
+        assert!(
+            !stays_listed(&line, "role=primary", "role=replica,backup"),
+            "{line}"
+        );
+        assert!(
+            stays_listed(&line, "role=primary", "role=primary,backup"),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn a_fallback_line_does_not_hide_a_move() {
+    let mut watcher = Watcher::new(
+        "{% if loop.first %}{% for m in members if 'primary' in m.tags.role %}write {{ m.ip }}\n\
+         {% else %}write fd00::1\n{% endfor %}\
+         {% for m in members if 'replica' in m.tags.role %}read {{ m.ip }}\n{% endfor %}{% endif %}",
+    );
+    let installed = watcher.want("a/role=primary b/role=replica").unwrap();
+    assert!(installed.starts_with("write fd00::97"), "{installed}");
+    let wanted = watcher.want("a/role=replica,backup b/role=replica");
+    let wanted = wanted.unwrap_or(installed);
+    assert!(wanted.starts_with("write fd00::1\n"), "{wanted}");
 }
 
 #[test]

@@ -80,7 +80,8 @@ fn is_still_selected(
         // Only the selecting tag changes in this trial, because other hidden values remove no member.
         let mut substitutes = old_values.clone();
         substitutes.extend(real_values.remove_entry(tag));
-        let loses_line = |output: Vec<u8>| lacks_own_line(&output, &old_output, without_member);
+        let loses_line =
+            |output: Vec<u8>| lacks_own_line(member, &output, &old_output, without_member);
         old.end() < new.start()
             || new.end() < old.start()
             || search.attempt(substitutes).is_ok_and(loses_line)
@@ -89,25 +90,39 @@ fn is_still_selected(
 }
 
 /// Returns `true` if `output` lacks one of the lines that a member has added to `old_output`. If the
-/// member only shares lines with others, as in a list on one line, its words stand for them.
-fn lacks_own_line(output: &[u8], old_output: &[u8], without_member: &[u8]) -> bool {
+/// member only shares lines with others, as in a list on one line, its items stand for them.
+fn lacks_own_line(
+    member: &Member,
+    output: &[u8],
+    old_output: &[u8],
+    without_member: &[u8],
+) -> bool {
     let breaks = |text: &[u8]| text.iter().filter(|&&byte| byte == b'\n').count();
-    let has_own_lines = breaks(old_output) > breaks(without_member);
-    let split = if has_own_lines { lines } else { words };
+    let has_own_lines = breaks(old_output).max(breaks(output)) > breaks(without_member);
+    let split = if has_own_lines { lines } else { items };
     let [new, old, others] = [output, old_output, without_member].map(split);
     let form = |part: &String| Vec::from_iter(outline(part.as_bytes()));
-    // A total changes with the member too, but the member adds no part of that form.
+    // A total changes with the member too, but it neither names the member nor has a form that the member adds.
+    let ip = member.addr.ip().to_string();
+    let names_member =
+        |part: &String| part.contains(&ip) || words(part.as_bytes()).contains(&lossy(&member.name));
     let own_forms = surplus(old.iter().map(form), others.iter().map(form));
     let own = surplus(old.iter(), others.iter());
     let lost = surplus(old.iter(), new.iter());
     own.intersection(&lost)
-        .any(|part| own_forms.contains(&form(part)))
+        .any(|part| names_member(part) || own_forms.contains(&form(part)))
 }
 
 /// Returns the lines that are not blank, without their indentation.
 fn lines(text: &[u8]) -> Vec<String> {
     let lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
     lines.filter(|line| !line.is_empty()).map(lossy).collect()
+}
+
+/// Returns the items of a text, which white space or the usual separators of a list divide.
+fn items(text: &[u8]) -> Vec<String> {
+    let items = text.split(|byte| byte.is_ascii_whitespace() || b",;|".contains(byte));
+    items.filter(|item| !item.is_empty()).map(lossy).collect()
 }
 
 /// Returns the items that occur more often in `items` than in `others`.
