@@ -48,6 +48,8 @@ pub(crate) struct Commands<Ticket> {
     /// What the core gets after the current call.
     queue: Vec<(RequestId, Queued)>,
     has_requested_leave: bool,
+    /// The requesters of a leave that waits for the join (`shutdown.rs`).
+    pub(super) postponed_leaves: Vec<Asker<Ticket>>,
 }
 
 /// A command or a request for the core.
@@ -71,6 +73,7 @@ impl<Ticket> Commands<Ticket> {
             next_id: 0,
             queue: Vec::new(),
             has_requested_leave: false,
+            postponed_leaves: Vec::new(),
         }
     }
 
@@ -175,7 +178,11 @@ impl<Ticket> Context<'_, Ticket> {
         self.commands.has_requested_leave = true;
         self.logger
             .info(format_args!("agent: requesting graceful leave from Serf"));
-        self.commands.give(asker, Command::Leave);
+        if self.node.events_awaiting_members() > 0 {
+            self.commands.postponed_leaves.push(asker);
+        } else {
+            self.commands.give(asker, Command::Leave);
+        }
     }
 
     /// Leaves the cluster, then stops.

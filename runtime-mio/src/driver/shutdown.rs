@@ -3,8 +3,12 @@
 //! An agent leaves, runs its last handlers, sends its last events and shuts down. Each stage has its
 //! own limit. After a signal, a [`StopLimit`] also bounds their sum, because the sender of the signal
 //! will kill the process.
+//!
+//! A client may have been told that its event is sent, while that event still waits for the agent's first
+//! member. A leave or a stop then lets the join go on first, as the client would have by waiting.
 
 use std::io;
+use std::mem;
 use std::time::Duration;
 
 use mio::Events;
@@ -72,9 +76,14 @@ impl<P: Parts> Driver<P> {
     /// Stops the agent if a leave takes too long, or if its last event handlers have ended or take
     /// too long.
     pub(crate) fn poll_leave(&mut self, now: Time) {
-        if let Some(limit) = &mut self.stop_limit
-            && limit.hurry_at.take_if(|at| *at <= now).is_some()
-        {
+        let hurry_at = self.stop_limit.as_mut().map(|it| &mut it.hurry_at);
+        let must_hurry = hurry_at.is_some_and(|it| it.take_if(|at| *at <= now).is_some());
+        if !self.commands.postponed_leaves.is_empty() && !self.awaits_members(must_hurry) {
+            for asker in mem::take(&mut self.commands.postponed_leaves) {
+                self.command(asker, Command::Leave);
+            }
+        }
+        if must_hurry {
             self.request(Asker::Nobody, Request::HurryLeave);
         }
         let is_late = self.stop_limit.is_some_and(|it| it.stop_at <= now);
@@ -90,10 +99,25 @@ impl<P: Parts> Driver<P> {
         }
     }
 
+    /// Returns `true` if the end of the agent has to wait for its first member. If there is no time left
+    /// for that, it warns instead.
+    fn awaits_members(&mut self, is_late: bool) -> bool {
+        let count = self.node.events_awaiting_members();
+        if count > 0 && is_late {
+            self.logger.warn(format_args!(
+                "agent: {count} user events reach no other member, because the agent must stop before it has joined"
+            ));
+        }
+        count > 0 && !is_late
+    }
+
     /// Returns `true` while a stop has to wait for the user events that the agent has accepted.
     pub(crate) fn drains_events(&mut self) -> bool {
         if self.drain_until.is_none() && self.node.is_sending_events() {
             let stop_at = self.stop_limit.map_or(Time::MAX, |it| it.stop_at);
+            if self.awaits_members(stop_at <= self.now()) {
+                return true;
+            }
             self.drain_until = Some(stop_at.min(self.now() + EVENTS_END_MAX));
             // The next housekeeping makes the loop wake up at the new deadline.
             self.housekeeping_at = Time::ZERO;

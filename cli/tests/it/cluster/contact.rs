@@ -1,7 +1,7 @@
 //! What the agent and the commands say while the member list cannot be trusted.
 
 use rustix::process::Signal;
-use villein_testing::Folder;
+use villein_testing::{Folder, side_by_side};
 
 use crate::support::process::{Agent, original, three, wait_for_members};
 
@@ -105,6 +105,35 @@ fn a_stop_sends_the_events_that_a_client_was_told_of() {
     names.iter().for_each(|it| client.event(it.trim(), ""));
     two.process.signal(Signal::TERM);
     one.wait_until("all", |_| folder.read("log"), |it| *it == names.concat());
+}
+
+#[test]
+fn a_stop_or_a_leave_lets_the_join_take_a_confirmed_event_along() {
+    side_by_side([Signal::TERM, Signal::INT], |signal| {
+        let (net, folder) = (net!(), Folder::new());
+        let one = Agent::start(net, 11, "n1", &["-profile=lan"]);
+        let go = folder.path("go");
+        let target = format!(
+            "-retry-join=exec=until [ -e {go} ]; do sleep 0.1; done; echo {}",
+            one.ip
+        );
+        // On a busy machine, an agent may stop waiting for its join before that succeeds.
+        let arrives = |host: u8| {
+            _ = std::fs::remove_file(&go);
+            let name = format!("n{host}");
+            let agent = Agent::start(net, host, &name, &["-profile=lan", &target]);
+            agent.client().event(&name, "");
+            agent.process.signal(signal);
+            agent.process.output.wait_for("Caught signal");
+            folder.write("go", "");
+            let has_joined = agent.process.end().1.contains("EventMemberJoin: n1 ");
+            has_joined.then_some(name)
+        };
+        let name = (12..17)
+            .find_map(arrives)
+            .expect("the agent joins before it ends");
+        one.process.output.wait_for(&format!("user-event: {name}"));
+    });
 }
 
 #[test]

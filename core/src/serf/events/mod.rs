@@ -162,6 +162,11 @@ impl UserEvents {
         self.join_wait.is_some()
     }
 
+    /// Returns the number of events that wait with a promise (`outbox.rs`).
+    pub(crate) const fn promised(&self) -> usize {
+        self.outbox.promised()
+    }
+
     /// See [`JoinWait::on_newer_clock`].
     pub(super) const fn on_newer_clock(&mut self) {
         if let Some(wait) = &mut self.join_wait {
@@ -198,7 +203,7 @@ impl UserEvents {
     /// Sends the accepted events and those that wait for a join without a pause, because this node is
     /// about to leave or stop.
     pub(super) fn send_at_once(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        while self.outbox.has_promised() {
+        while self.promised() > 0 {
             self.accept_next(ctx, direct);
         }
         if self.join_wait.take().is_some() {
@@ -530,7 +535,7 @@ impl UserEvents {
     /// Returns `true` if this node must still send one of its own events to other members.
     pub(super) fn has_unsent(&self, direct: &Direct) -> bool {
         // Once one member has confirmed the large events, slower members can fetch them from there.
-        self.outbox.has_promised()
+        self.promised() > 0
             || direct.has_events_except_transfers()
             || (direct.has_events() && !self.own.is_all_confirmed())
     }

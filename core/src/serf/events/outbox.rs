@@ -72,8 +72,8 @@ impl Outbox {
         self.promised = self.commands.len().min(limits::EVENTS_PROMISED_MAX);
     }
 
-    pub(super) const fn has_promised(&self) -> bool {
-        self.promised > 0
+    pub(super) const fn promised(&self) -> usize {
+        self.promised
     }
 
     pub(super) fn is_empty(&self) -> bool {
