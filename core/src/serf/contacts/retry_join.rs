@@ -103,8 +103,8 @@ impl RetryJoiner {
         contact: Contact,
         is_first: bool,
     ) -> Next {
-        // An attempt arms the timer again when it has a result.
-        if !ctx.is_member() || self.incomplete_attempt().is_some() {
+        // An attempt arms the timer again when it has a result, or is stalled.
+        if !ctx.is_member() || self.incomplete_attempt().is_some_and(|it| !it.is_stalled) {
             return Next::Wait;
         }
         // After an upgrade the names have no addresses, so a full join is needed to find them.
@@ -120,7 +120,7 @@ impl RetryJoiner {
             }
             // Late dials can take minutes, and a new attempt would lose track of them. Only a node
             // that has lost its whole cluster starts over, once each name has had its first answer.
-            if let Some(attempt) = &self.attempt
+            if let Some(attempt) = self.attempt.as_ref().filter(|it| it.is_completed())
                 && (ctx.table.has_live_others() || attempt.awaits_answer())
             {
                 return Next::SearchAgain;
@@ -132,7 +132,7 @@ impl RetryJoiner {
         ctx.log(Log::Joining(self.settings.targets.clone(), replay));
         let queued = match self.phase {
             _ if !is_first => Queued::AfterContact,
-            Phase::First { failures: 0 } => Queued::Initial,
+            Phase::First { failures: 0 } if self.attempt.is_none() => Queued::Initial,
             Phase::First { .. } | Phase::Joined => Queued::BeforeContact,
         };
         let previous = self.attempt.as_ref();
@@ -183,6 +183,12 @@ impl RetryJoiner {
                 self.end_attempt(ctx, swim);
                 self.warn_of_split(ctx, &errors);
                 self.retry_later(ctx, errors);
+            }
+            Transition::Stalled => {
+                if ctx.is_member() {
+                    ctx.arm_if_idle(Timer::RetryJoin, ctx.now + self.settings.interval);
+                }
+                return false;
             }
         }
         true

@@ -13,6 +13,7 @@ fn large_state(number: usize) -> Box<[u8]> {
     let mut state = view_of([number]);
     let unlisted = (0..2_000).map(|it| (Name::from(&*format!("{it:0100}")), LamportTime(1)));
     state.serf.statuses.extend(unlisted);
+    state.serf.event_ltime = LamportTime(10);
     let keyring = Keyring::new(Vec::new());
     let envelope = Envelope {
         keyring: &keyring,
@@ -166,6 +167,45 @@ fn a_slow_seed_does_not_keep_retry_join_from_the_next_one() {
     assert!(single.logs().contains(&Log::JoinCompleted(1)));
     single.stream(slow, StreamEvent::Bytes(&rest));
     assert_eq!(single.status(1), Some(Status::Alive));
+}
+
+#[test]
+fn a_slow_seed_does_not_hold_up_the_next_attempt() {
+    let mut single = SingleNode::with_options(&Options::default(), |config| {
+        let targets = [1, 2].map(|it| addr(it).to_string());
+        config.serf.retry_join = retry_join(&[&targets[0], &targets[1]], 2 * SECOND, 0);
+        config.serf.reconnect_interval = Duration::ZERO;
+    });
+    single.give(Stimulus::Tick);
+    single.wait(SECOND);
+    let slow = connect(&mut single, 1);
+    let mut dialed = Vec::new();
+    for _ in 0..20 {
+        let progress = Request::StreamSent(slow, STEP);
+        single.node.request(single.now, RequestId(2), progress);
+        single.wait(SECOND);
+        for Dial { id, to } in single.exchanges() {
+            dialed.push(to);
+            single.refuse(id);
+        }
+    }
+    assert!(
+        dialed.len() > 2 && dialed.iter().all(|&to| to == addr(2)),
+        "{dialed:?}"
+    );
+    single.receive_state_on(slow, view_of([1]));
+    assert_eq!(single.status(1), Some(Status::Alive));
+}
+
+#[test]
+fn a_slow_target_skips_no_event_from_after_the_reply() {
+    let mut single = SingleNode::new(|_| ());
+    join(&mut single, &[1, 2]);
+    let (slow, rest) = join_past_a_slow_peer(&mut single, |_| ());
+    single.stream(slow, StreamEvent::Bytes(&rest));
+    single.events();
+    single.hear(2, &[event(5, "deploy")]);
+    assert!(single.events().iter().any(|it| it.contains("deploy")));
 }
 
 #[test]
