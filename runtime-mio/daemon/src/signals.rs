@@ -109,7 +109,8 @@ impl SignalSource {
     }
 }
 
-/// Handles a signal. During start-up and shutdown, only [`Signal::Measurements`] has an effect.
+/// Handles a signal. During start-up, only [`Signal::Measurements`] has an effect. During a leave or a
+/// stop, any other one cuts the waits short.
 pub(super) fn on_signal(
     context: &mut Context<'_>,
     signal: Signal,
@@ -118,6 +119,9 @@ pub(super) fn on_signal(
 ) {
     if signal == Signal::Measurements {
         return metrics.dump(context);
+    }
+    if !matches!(context.stage(), Stage::Starting | Stage::Running) {
+        context.cancel_member_wait();
     }
     match context.stage() {
         Stage::Running => {}

@@ -15,7 +15,7 @@ use villein_core::{Command, Node, Request, RequestId, Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
-use crate::driver::shutdown::StopLimit;
+use crate::driver::shutdown::{MemberWait, StopLimit};
 use crate::driver::stage::{End, LeaveDeadline, Stage};
 use crate::limits::HANDLERS_END_MAX;
 use crate::log::Logger;
@@ -48,8 +48,7 @@ pub(crate) struct Commands<Ticket> {
     /// What the core gets after the current call.
     queue: Vec<(RequestId, Queued)>,
     has_requested_leave: bool,
-    /// The requesters of a leave that waits for the join (`shutdown.rs`).
-    pub(super) postponed_leaves: Vec<Asker<Ticket>>,
+    pub(super) member_wait: MemberWait<Ticket>,
 }
 
 /// A command or a request for the core.
@@ -73,7 +72,7 @@ impl<Ticket> Commands<Ticket> {
             next_id: 0,
             queue: Vec::new(),
             has_requested_leave: false,
-            postponed_leaves: Vec::new(),
+            member_wait: MemberWait::NEW,
         }
     }
 
@@ -179,7 +178,7 @@ impl<Ticket> Context<'_, Ticket> {
         self.logger
             .info(format_args!("agent: requesting graceful leave from Serf"));
         if self.node.events_awaiting_members() > 0 {
-            self.commands.postponed_leaves.push(asker);
+            self.commands.member_wait.leaves.push(asker);
         } else {
             self.commands.give(asker, Command::Leave);
         }
@@ -207,6 +206,12 @@ impl<Ticket> Context<'_, Ticket> {
     /// early enough for the handlers of this agent's own leave event to run.
     pub fn limit_stop(&mut self, timeout: Duration, has_leave_handlers: bool) {
         *self.stop_limit = Some(StopLimit::new(self.now, timeout, has_leave_handlers));
+    }
+
+    /// Lets a stop no longer wait for the agent's first member, and drops a leave that does.
+    pub fn cancel_member_wait(&mut self) {
+        self.commands.member_wait.is_cancelled = true;
+        self.commands.member_wait.leaves.clear();
     }
 
     /// Stops the agent at once.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use mio::Events;
 use villein_core::internal::go::duration::GoDuration;
-use villein_core::{Command, Request, Time};
+use villein_core::{Command, Contact, Request, Time};
 
 use crate::driver::Driver;
 use crate::driver::context::Asker;
@@ -72,14 +72,31 @@ impl StopLimit {
     }
 }
 
+/// The wait of a leave or a stop for the agent's first member.
+pub(super) struct MemberWait<Ticket> {
+    /// The requesters of the leaves that wait.
+    pub(super) leaves: Vec<Asker<Ticket>>,
+    /// The number of user events that it is for, or 0 if nothing waits.
+    events: usize,
+    pub(super) is_cancelled: bool,
+}
+
+impl<Ticket> MemberWait<Ticket> {
+    pub(super) const NEW: Self = Self {
+        leaves: Vec::new(),
+        events: 0,
+        is_cancelled: false,
+    };
+}
+
 impl<P: Parts> Driver<P> {
     /// Stops the agent if a leave takes too long, or if its last event handlers have ended or take
     /// too long.
     pub(crate) fn poll_leave(&mut self, now: Time) {
         let hurry_at = self.stop_limit.as_mut().map(|it| &mut it.hurry_at);
         let must_hurry = hurry_at.is_some_and(|it| it.take_if(|at| *at <= now).is_some());
-        if !self.commands.postponed_leaves.is_empty() && !self.awaits_members(must_hurry) {
-            for asker in mem::take(&mut self.commands.postponed_leaves) {
+        if !self.commands.member_wait.leaves.is_empty() && !self.awaits_members(must_hurry) {
+            for asker in mem::take(&mut self.commands.member_wait.leaves) {
                 self.command(asker, Command::Leave);
             }
         }
@@ -99,25 +116,31 @@ impl<P: Parts> Driver<P> {
         }
     }
 
-    /// Returns `true` if the end of the agent has to wait for its first member. If there is no time left
-    /// for that, it warns instead.
+    /// Returns `true` while the end of the agent has to wait for its first member. Warns if that wait
+    /// ends without one.
     fn awaits_members(&mut self, is_late: bool) -> bool {
         let count = self.node.events_awaiting_members();
-        if count > 0 && is_late {
+        let wait = &mut self.commands.member_wait;
+        if count > 0 && !is_late && !wait.is_cancelled {
+            wait.events = count;
+            return true;
+        }
+        let count = count.max(mem::take(&mut wait.events));
+        if count > 0 && self.node.contact() != Contact::Connected {
             self.logger.warn(format_args!(
-                "agent: {count} user events reach no other member, because the agent must stop before it has joined"
+                "agent: user events may reach no other member, because this agent ends before it has joined (count: {count})"
             ));
         }
-        count > 0 && !is_late
+        false
     }
 
     /// Returns `true` while a stop has to wait for the user events that the agent has accepted.
     pub(crate) fn drains_events(&mut self) -> bool {
+        let stop_at = self.stop_limit.map_or(Time::MAX, |it| it.stop_at);
+        if self.drain_until.is_none() && self.awaits_members(stop_at <= self.now()) {
+            return true;
+        }
         if self.drain_until.is_none() && self.node.is_sending_events() {
-            let stop_at = self.stop_limit.map_or(Time::MAX, |it| it.stop_at);
-            if self.awaits_members(stop_at <= self.now()) {
-                return true;
-            }
             self.drain_until = Some(stop_at.min(self.now() + EVENTS_END_MAX));
             // The next housekeeping makes the loop wake up at the new deadline.
             self.housekeeping_at = Time::ZERO;

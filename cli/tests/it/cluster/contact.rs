@@ -137,6 +137,22 @@ fn a_stop_or_a_leave_lets_the_join_take_a_confirmed_event_along() {
 }
 
 #[test]
+fn a_second_signal_ends_the_wait_for_the_join_with_a_warning() {
+    let net = net!();
+    // On a busy machine, an agent may have stopped waiting before it gets the signals.
+    let warns_and_does_not_leave = |host| {
+        let agent = Agent::start(net, host, "n1", &["-retry-join", &net.ip(20)]);
+        agent.client().event("booted", "");
+        agent.process.signal(Signal::INT);
+        agent.process.output.wait_for("Caught signal");
+        agent.process.signal(Signal::INT);
+        let log = agent.process.end().1;
+        log.contains("user events may reach no other member") && !log.contains("EventMemberLeave")
+    };
+    assert!((11..16).any(warns_and_does_not_leave));
+}
+
+#[test]
 fn a_restarted_agent_lists_the_failed_member_and_runs_no_handler_for_it() {
     let (net, folder) = (net!(), Folder::new());
     let [one, two, down] = three(net, &[]);
