@@ -380,8 +380,12 @@ impl Delivery<'_> {
         if merge == Merge::Missed && peer.is_member && self.history.age_max(ctx).is_some() {
             merge = Merge::ByAge;
         }
-        if peer.is_member && peer.is_join_target() {
+        if let Some(exchange) = peer
+            .exchange
+            .filter(|it| peer.is_member && it.kind.is_join())
+        {
             self.history.on_joined(ctx.now);
+            self.contacts.on_member_reached(&exchange);
         }
         PendingMerge {
             merge,

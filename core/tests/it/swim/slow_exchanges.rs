@@ -198,6 +198,39 @@ fn a_slow_seed_does_not_hold_up_the_next_attempt() {
 }
 
 #[test]
+fn a_slow_seed_that_fails_counts_towards_the_retry_limit() {
+    let mut single = SingleNode::with_options(&Options::default(), |config| {
+        config.serf.retry_join = retry_join(&[&addr(1).to_string()], 2 * SECOND, 1);
+    });
+    single.give(Stimulus::Tick);
+    for _ in 0..2 {
+        single.wait(2 * SECOND);
+        let slow = connect(&mut single, 1);
+        trickle(&mut single, slow, &large_state(1)[..2 * STEP]);
+        single.stream(slow, StreamEvent::Closed);
+    }
+    assert!(single.logs().contains(&Log::RetryJoinExhausted));
+}
+
+#[test]
+fn a_join_that_has_reached_only_itself_waits_for_its_slow_target() {
+    let mut single = SingleNode::with_peers(1, |config| {
+        config.swim.probe_interval = 600 * SECOND;
+        config.swim.push_pull_interval = Duration::ZERO;
+    });
+    join(&mut single, &[1, 0]);
+    let slow = connect(&mut single, 1);
+    let frame = large_state(1);
+    trickle(&mut single, slow, &frame[..STEP]);
+    single.wait(SECOND);
+    let own = connect(&mut single, 0);
+    single.receive_state_on(own, view_of([0]));
+    assert_eq!(single.replies(), []);
+    single.stream(slow, StreamEvent::Bytes(&frame[STEP..]));
+    assert_eq!(contacted(&mut single), [2]);
+}
+
+#[test]
 fn a_slow_target_skips_no_event_from_after_the_reply() {
     let mut single = SingleNode::new(|_| ());
     join(&mut single, &[1, 2]);
