@@ -152,7 +152,7 @@ impl SlowLinks {
         ));
     }
 
-    /// Restarts a distant host after so many events that its push/pulls can outlast the stream timeout.
+    /// Restarts a distant host after large events, with which its push/pulls can outlast the stream timeout.
     fn restart(&mut self) {
         let near = &self.names[self.distant.len()..];
         // Each host behind the link needs its own copies.

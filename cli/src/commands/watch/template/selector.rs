@@ -60,15 +60,16 @@ fn is_still_selected(
 ) -> bool {
     let member = &search.list[tag.member];
     // A deleted tag gets no value, because a deletion always removes the member.
-    let mut real_values = BTreeMap::from_iter(member.tags.iter().map(|(key, value)| {
+    let real_values = BTreeMap::from_iter(member.tags.iter().map(|(key, value)| {
         let key = lossy(key);
         (Miss { key, ..*tag }, Value::from(lossy(value)))
     }));
+    let real_value = real_values.get(tag).map(|it| (tag.clone(), it.clone()));
     let output = search.attempt(real_values.clone()).or_else(|_| {
         // The error may be about another hidden value, such as `port=`, which removes no member.
         let mut substitutes = old_values.clone();
         substitutes.retain(|it, _| real_values.contains_key(it));
-        substitutes.extend(real_values.clone().remove_entry(tag));
+        substitutes.extend(real_value.clone());
         search.attempt(substitutes)
     });
     let Ok(output) = output else {
@@ -79,7 +80,7 @@ fn is_still_selected(
         let [old, new] = [&old_output, &output].map(|it| changed_part(without_member, it));
         // Only the selecting tag changes in this trial, because other hidden values remove no member.
         let mut substitutes = old_values.clone();
-        substitutes.extend(real_values.remove_entry(tag));
+        substitutes.extend(real_value);
         let loses_line =
             |output: Vec<u8>| lacks_own_line(member, &output, &old_output, without_member);
         old.end() < new.start()
