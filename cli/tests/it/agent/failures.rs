@@ -43,6 +43,8 @@ fn a_reload_names_an_edited_keyring_or_tags_file() {
     let tags = folder.path("tags");
     let words = ["-keyring-file", &keyring, "-tags-file", &tags];
     let agent = Agent::start(net!(), 11, "n1", &words);
+    // The lines of the start name the keyring too, and must not count as those of the first reload.
+    agent.process.output.wait_for("EventMemberJoin: n1");
     let edited = || {
         let said = reload(&agent);
         assert!(![KEY, OTHER_KEY].iter().any(|key| said.contains(&key[..8])));
