@@ -1,0 +1,1 @@
+"""A mock of a large cluster of HashiCorp's agents around one real agent."""
