@@ -15,6 +15,9 @@ pub(crate) const INPUTS_PER_TURN: usize = 64;
 /// Bytes read from streams per turn. The rest of the turn reads only datagrams, so that clients and
 /// timers do not wait.
 pub(crate) const STREAM_BYTES_PER_TURN: usize = 1 << 20;
+/// Time for the streams of one turn. The rest of the turn reads only datagrams. One push/pull of a large
+/// cluster takes longer, so a burst of them delays an ack by one at most.
+pub(crate) const STREAM_TIME_PER_TURN: Duration = Duration::from_millis(5);
 /// Readiness events taken from the system per poll.
 pub(crate) const EVENTS_PER_TURN: usize = 64;
 /// Queued control messages from other threads.

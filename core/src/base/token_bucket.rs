@@ -37,6 +37,11 @@ impl TokenBucket {
         usize::try_from(left).unwrap_or(usize::MAX)
     }
 
+    /// Returns the time from which [`Self::left`] is above zero.
+    pub(crate) fn next_token(&self) -> Time {
+        (self.whole_at + Duration::from_nanos(self.share())).earlier(SECOND)
+    }
+
     /// Takes one message from the bucket. Returns `false` if the bucket is empty.
     pub(crate) fn take_one(&mut self, now: Time) -> bool {
         let may = self.left(now) > 0;

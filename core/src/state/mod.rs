@@ -6,6 +6,7 @@
 //! | The member table | `members/`, `defects.rs` |
 //! | Queueing gossip, and filling packets with it | `broadcasts/`, `queues.rs`, `query_queue.rs`, `ctx/send.rs` |
 //! | The timers of both layers, and their order | `timer.rs`, `timers.rs` |
+//! | Rate limits per address | `address_budget.rs`, `sources.rs` |
 //! | How long an answer takes | `round_trips.rs` |
 //! | Past faults, for `serf why` | `evidence.rs` |
 //! | Members that left before this node joined | `leavers.rs` |
@@ -13,6 +14,7 @@
 //!
 //! A timer with nothing to do is not armed, so a single idle node never wakes up.
 
+pub(crate) mod address_budget;
 pub(crate) mod broadcasts;
 pub(crate) mod ctx;
 pub(crate) mod defects;

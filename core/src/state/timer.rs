@@ -101,6 +101,12 @@ timers! {
         Events => BroadcastWait(u64::MAX - 5),
         /// A retry-join stops waiting for the acks of its addresses, or pings them again.
         JoinPings => BroadcastWait(u64::MAX - 8),
+        /// The next members are asked for their release.
+        Releases => BroadcastWait(u64::MAX - 10),
+    }
+    Node(NodeTimer) {
+        /// The next answer to a push/pull may be sent.
+        PushPullTurn => BroadcastWait(u64::MAX - 9),
     }
 }
 

@@ -15,26 +15,24 @@ use crate::base::hash_key::HashKey;
 use crate::base::limits;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name};
+use crate::state::address_budget::{AddressBudget, Listing};
 use crate::state::ctx::{Ctx, Piggyback, To};
-use crate::state::members::Table;
-use crate::state::sources::{Sources, network};
+use crate::state::members::{Member, Table};
+use crate::state::sources::Sources;
+use crate::swim::pings::{Pings, Relaying};
 use crate::wire::ReplyTo;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Budgets {
     /// Pings that are answered in full, from any source.
     pings: TokenBucket,
-    /// Pings that get a brief answer once `pings` is used up. They must name a member as their
-    /// sender, and come from that member's IP address.
-    listed_pings: TokenBucket,
-    /// Caches whether a ping's source address belongs to a proven member. Used for pings that
-    /// neither budget above covers.
+    /// Pings from listed but unproven addresses, which get a brief answer once `pings` is used up.
+    listed_pings: AddressBudget,
+    /// Caches whether a ping's source address belongs to the host of a proven member. Used for pings
+    /// that neither budget above covers.
     sources: Sources,
-    /// Indirect pings to addresses without a proven member.
-    to_unproven: TokenBucket,
-    /// Answers to push/pulls. An answer costs one token per member that it lists. Once this budget
-    /// is used up, only addresses of proven members get an answer.
-    push_pull_members: TokenBucket,
+    /// Indirect pings to unproven addresses.
+    relayed_pings: AddressBudget,
     /// Pings whose source is looked up among all members.
     searches: TokenBucket,
     /// Alive messages to members that may take this node for its predecessor.
@@ -45,32 +43,16 @@ pub(crate) struct Budgets {
 
 impl Budgets {
     pub(super) const fn new(key: HashKey) -> Self {
+        let total = limits::LISTED_PINGS_PER_SECOND_MAX;
         Self {
             pings: TokenBucket::new(limits::PINGS_PER_SECOND_MAX),
-            listed_pings: TokenBucket::new(limits::LISTED_PINGS_PER_SECOND_MAX),
+            listed_pings: AddressBudget::new(limits::AIMED_PINGS_PER_SECOND_MAX, total),
             sources: Sources::new(key, 1),
-            to_unproven: TokenBucket::new(limits::UNPROVEN_PINGS_PER_SECOND_MAX),
-            push_pull_members: TokenBucket::new(limits::UNPROVEN_MEMBERS_PER_SECOND_MAX),
+            relayed_pings: AddressBudget::new(limits::UNPROVEN_PINGS_PER_SECOND_MAX, total),
             searches: TokenBucket::new(limits::SOURCES_SEARCHED_PER_SECOND_MAX),
             introductions: TokenBucket::new(limits::INTRODUCTIONS_PER_SECOND_MAX),
             destinations: Sources::new(key, limits::AIMED_PINGS_PER_SECOND_MAX),
         }
-    }
-
-    /// Returns `true` if a push/pull from this address may be answered now. Each answer lists all
-    /// members, so replayed joins would keep a member of a large cluster busy.
-    pub(crate) fn may_answer_push_pull(&mut self, ctx: &mut Ctx<'_>, from: SocketAddr) -> bool {
-        if self.push_pull_members.left(ctx.now) == 0 && !ctx.table.has_proven_in(network(from.ip()))
-        {
-            ctx.count_dropped(
-                "members listed for unproven addresses",
-                limits::UNPROVEN_MEMBERS_PER_SECOND_MAX as usize,
-                1,
-            );
-            return false;
-        }
-        self.push_pull_members.take(ctx.now, ctx.table.known());
-        true
     }
 
     /// Returns `true` if this node may ping an address outside its probe cycle. Each address gets
@@ -120,17 +102,17 @@ impl Budgets {
         if piggyback != Piggyback::None {
             return Some(Detail::Brief);
         }
-        // If the sender is in the member table, try a second budget. After an outage, all members
-        // may ping this node at once, most of them still unproven.
-        let is_listed = source.is_some_and(|source| is_listed(ctx.table, source, from));
-        if is_listed && self.listed_pings.take_one(ctx.now) {
-            // Many forged members can share one address, so the limit per destination applies too.
-            if !self.may_ping(ctx, from.addr) {
-                return None;
+        // After an outage, all members may ping this node at once, most of them still unproven.
+        if let Some(member) = listed_sender(ctx.table, source, from) {
+            let addr = member.identity.addr;
+            let budget = &mut self.listed_pings;
+            if (member.is_proven && member.is_live())
+                || budget.try_take(ctx.now, ctx.table, addr, Listing::Listed) == Ok(())
+            {
+                return Some(Detail::Brief);
             }
-            return Some(Detail::Brief);
         }
-        // A ping need not name its sender, so fall back on the source address.
+        // A gateway may have changed the port, so fall back on the host.
         let is_proven = |network| ctx.table.has_proven_in(network);
         if self.sources.count(ctx.now, from.addr.ip(), is_proven) {
             return Some(Detail::Brief);
@@ -139,17 +121,29 @@ impl Budgets {
         None
     }
 
-    /// Returns `true` if this node may ping `node` at `target` for another member. Pings to
-    /// addresses without a proven member are rate-limited, because anyone could aim them at a third
-    /// party.
+    /// Returns how this node may check `node` at `target` for another member, if at all. Pings to
+    /// unproven addresses are rate-limited, because anyone could aim them at a third party.
     pub(super) fn may_relay_ping(
         &mut self,
         ctx: &mut Ctx<'_>,
+        pings: &Pings,
         node: &Name,
         target: GossipAddr,
-    ) -> bool {
+    ) -> Option<Relaying> {
+        let member = ctx.table.named_at(node, target);
+        if member.is_some_and(|(_, it)| it.is_proven) {
+            return Some(Relaying::OwnPing);
+        }
+        let budget = &mut self.relayed_pings;
+        let Err(exceeded) = budget.try_take(ctx.now, ctx.table, target, Listing::of(member)) else {
+            return Some(Relaying::OwnPing);
+        };
+        if member.is_some_and(|(slot, _)| pings.is_relaying_to(slot, target)) {
+            return Some(Relaying::SharedPing);
+        }
         let what = "pings for others to unproven addresses";
-        ctx.is_proven(node, target) || ctx.take_one(&mut self.to_unproven, what)
+        ctx.count_dropped(what, budget.limit(exceeded), 1);
+        None
     }
 }
 
@@ -163,9 +157,15 @@ pub(super) enum Detail {
     Brief,
 }
 
-/// Returns `true` if a packet comes from the IP address of the member that it names as sender. The
-/// member's state does not matter, because after an outage it may still be listed as dead.
-fn is_listed(table: &Table, source: &ReplyTo, from: To) -> bool {
-    let member = table.named(&source.node);
-    member.is_some_and(|member| member.socket_addr().ip() == from.addr.ip())
+/// Returns the member from which a ping comes: the one that it names, if the packet has that member's IP
+/// address, or else one with the packet's address. The member's state does not matter, because after an
+/// outage it may still be listed as dead.
+fn listed_sender<'a>(table: &'a Table, source: Option<&ReplyTo>, from: To) -> Option<&'a Member> {
+    match source {
+        Some(source) => {
+            let member = table.named(&source.node);
+            member.filter(|member| member.socket_addr().ip() == from.addr.ip())
+        }
+        None => table.at(from.addr.into()).map(|(_, member)| member).next(),
+    }
 }

@@ -1,6 +1,7 @@
 //! The state of a single stream, and the decisions that depend only on that state.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -11,6 +12,7 @@ use crate::api::config::Wire;
 use crate::api::io::{Activity, StreamError};
 use crate::base::limits;
 use crate::base::time::Time;
+use crate::base::types::Name;
 use crate::state::evidence::Tcp;
 use crate::swim::exchange::{Exchange, ExchangeKind};
 use crate::wire::memberlist::Progress;
@@ -30,6 +32,8 @@ pub(super) struct Stream {
     pub(super) digest_received: bool,
     /// Set if the digests have shown that both sides have the same user events.
     pub(super) has_same_events: bool,
+    /// Set while the answer to the peer's push/pull waits for its turn (`turns.rs`).
+    pub(super) waiting_answer: Option<PendingAnswer>,
     opened_at: Time,
     /// The bytes that the stream has moved since `advanced_at`.
     moved: usize,
@@ -37,6 +41,15 @@ pub(super) struct Stream {
     advanced_at: Option<Time>,
     /// Set once the join that has started this push/pull has gone on with its other targets.
     pub(super) is_passed_over: bool,
+}
+
+/// What the answer to a push/pull needs of the request, which has been merged already.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PendingAnswer {
+    pub(crate) is_join: bool,
+    /// The forgotten members that the peer lists as alive. The answer lists them too, so that they can
+    /// refute their death (U-05).
+    pub(crate) forgotten: BTreeSet<Name>,
 }
 
 /// The purpose of a stream, which determines the messages that it accepts.
@@ -78,6 +91,7 @@ impl Stream {
             progress: Progress::NEW,
             digest_received: false,
             has_same_events: false,
+            waiting_answer: None,
             opened_at: now,
             moved: 0,
             advanced_at: None,
@@ -108,6 +122,11 @@ impl Stream {
     /// Returns `true` once the stream has moved [`limits::STREAM_PROGRESS_BYTES`].
     pub(super) const fn has_advanced(&self) -> bool {
         self.advanced_at.is_some()
+    }
+
+    /// Returns `true` if a whole message of the peer has arrived, and the stream is still open.
+    pub(super) const fn has_received_message(&self) -> bool {
+        self.digest_received || self.waiting_answer.is_some()
     }
 
     /// Returns `true` if the peer began with printable text or a TLS handshake, as monitoring

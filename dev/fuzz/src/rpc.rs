@@ -102,6 +102,9 @@ pub(crate) fn requests() -> Vec<Request> {
         Request::Why { node: node() },
         Request::Run(RunRequest::default()),
         Request::StopRun { seq: 9 },
+        Request::FindReleases {
+            nodes: vec![node()],
+        },
         Request::Ping {
             nodes: vec![node()],
         },

@@ -105,6 +105,6 @@ pub use crate::log::LogFormat;
 pub use crate::log::syslog::{Syslog, SyslogError};
 pub use crate::mdns::reread_mdns;
 pub use crate::ready::notify_ready;
-pub use crate::rpc::views::member_json;
+pub use crate::rpc::listing::member_json;
 pub use crate::signals::SignalSender;
 pub use crate::start::Daemon;

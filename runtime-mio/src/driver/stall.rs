@@ -104,7 +104,9 @@ impl<P: Parts> Driver<P> {
                 count += 1;
                 let has_read_enough =
                     self.now().since(now) >= CATCH_UP_TIME || postponed_bytes >= POSTPONED_BYTES;
-                if count >= INPUTS_PER_TURN && has_read_enough {
+                // A peer's request is no answer, and a burst of push/pulls would prolong the stall.
+                let is_request = matches!(arrival, Arrival::Bytes(id, _) if !id.is_ours());
+                if (count >= INPUTS_PER_TURN || is_request) && has_read_enough {
                     break;
                 }
             }

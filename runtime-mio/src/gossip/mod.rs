@@ -36,7 +36,7 @@ use villein_core::{
 
 use crate::gossip::tcp::Streams;
 use crate::gossip::udp::Udp;
-use crate::limits::STREAM_BYTES_PER_TURN;
+use crate::limits::{STREAM_BYTES_PER_TURN, STREAM_TIME_PER_TURN};
 use crate::log::Logger;
 use crate::os::errors::os_error;
 use crate::os::listener::{Listener, accept_tcp};
@@ -179,6 +179,11 @@ impl Network {
         buffer: &mut [u8],
         spent: &Spent,
     ) -> Option<Arrival> {
+        if spent.on_streams >= STREAM_TIME_PER_TURN {
+            // Datagrams may have arrived since the poll.
+            self.udp.is_readable = true;
+            return self.next_datagram(buffer);
+        }
         if spent.on_datagrams <= spent.on_streams
             && let Some(datagram) = self.next_datagram(buffer)
         {
@@ -367,6 +372,12 @@ mod tests {
         assert_eq!(order(1, 3), "dcdddccc");
         assert_eq!(order(3, 1), "dcccdcdd");
         assert_eq!(order(0, 0), "dcdcdcdc");
+    }
+
+    /// A push/pull of a large cluster takes as long as such a connection.
+    #[test]
+    fn an_expensive_stream_leaves_the_rest_of_the_turn_to_datagrams() {
+        assert_eq!(order(10, 30_000), "dcddd");
     }
 
     /// Otherwise the core would take all streams of a crowd for silent ones, and close some.

@@ -464,6 +464,22 @@ impl<'a> Judge<'a> {
         );
     }
 
+    /// Counts the warning `line`, which says that a node has dropped something because of `limit`.
+    pub(crate) fn on_drop(&mut self, now: Time, host: HostId, limit: &str, line: &dyn Display) {
+        let is_counted = |what: &Counted| matches!(what, Counted::Drops { except } if except.iter().all(|it| it != limit));
+        count(
+            &mut self.watches,
+            &self.windows,
+            now,
+            host,
+            is_counted,
+            || Mismatch::Logged {
+                node: self.names[host.index()].clone(),
+                line: line.to_string(),
+            },
+        );
+    }
+
     /// Counts packets, connections or bytes.
     pub(crate) fn on_traffic(&mut self, now: Time, host: HostId, unit: TrafficUnit, count: u64) {
         if !self.limits_traffic {

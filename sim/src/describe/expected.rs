@@ -98,6 +98,7 @@ fn counted(scenario: &Scenario, what: &Counted, is_one: bool) -> String {
         } => format!("repl{ies} with exactly the text \"{text}\""),
         Counted::Replies { text, .. } => format!("repl{ies} containing \"{text}\""),
         Counted::Logs(text) => format!("log line{s} containing \"{text}\""),
+        Counted::Drops { .. } => format!("drop{s} because of a limit"),
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) fn steps<'a>(scenario: &'a Scenario, unmet: &Unmet) -> Vec<&'a Step> 
             }),
             None => all(&|verb| is_at_asker(verb) && reply_start(scenario, verb).is_some()),
         },
-        Counted::Members { .. } | Counted::Logs(_) => Vec::new(),
+        Counted::Members { .. } | Counted::Logs(_) | Counted::Drops { .. } => Vec::new(),
     }
 }
 

@@ -193,4 +193,9 @@ pub enum Counted {
     },
     /// Log lines that contain this text.
     Logs(String),
+    /// Warnings that a node has dropped something because of a limit.
+    Drops {
+        /// The limits that do not count, as the warnings name them.
+        except: Vec<String>,
+    },
 }

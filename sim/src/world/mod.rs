@@ -429,7 +429,6 @@ impl<'a> World<'a> {
             ProcessEvent::Drain => self.drain(host),
             ProcessEvent::FollowHost => self.follow_host(host),
             ProcessEvent::ScanAddresses => self.scan_addresses(host),
-            ProcessEvent::Survey(survey) => self.continue_survey(host, survey),
             ProcessEvent::Rotation(number) => self.continue_rotation(number),
             ProcessEvent::InterruptRotation(number) => self.interrupt_rotation(number),
             ProcessEvent::Revive => self.restart(host, None),
@@ -567,6 +566,7 @@ impl<'a> World<'a> {
         match note {
             Note::SendFromNewPort(to, bytes) => return self.send_from_new_port(host, to, bytes),
             Note::Pinged(id, answered) => return self.on_pinged(host, id, &answered),
+            Note::ReleasesFound(id) => return self.on_releases_found(host, id),
             Note::Contact(Contact::CutOff) => return self.on_cut_off(host),
             Note::RunOffered(offer) => return self.on_run_offered(host, &offer),
             Note::RunConfirmed(_) if self.hosts[host].is_stopping() => return,

@@ -20,7 +20,6 @@ use crate::scenario::{Address, HostId, Route};
 use crate::units::TimeExt;
 use crate::world::Invocation;
 use crate::world::hosts::Inbound;
-use crate::world::inquiries::Survey;
 use crate::world::network::{ConnectionId, Endpoint};
 use crate::world::queue::Queue;
 
@@ -86,8 +85,6 @@ pub(crate) enum ProcessEvent {
     FollowHost,
     /// The agent's next scan of its host's addresses may be due.
     ScanAddresses,
-    /// A client asks again for the releases of members.
-    Survey(Box<Survey>),
     /// The key rotation with this number continues.
     Rotation(usize),
     /// The operator interrupts that rotation.

@@ -1,14 +1,15 @@
 //! Asks the agent for its members. Older agents and HashiCorp's tell less, and leave fields empty.
 //!
 //! Gossip does not carry the release of a member. The agent marks a member as *pending* if it should
-//! be asked, and asks it when a later request names it. So the first [`View`] lacks releases, and the
-//! [`Poller`] repeats the request until it has *settled*.
+//! be asked, so the first [`View`] lacks releases. The [`Poller`] has the agent find them, and fetches
+//! the list again. An agent before 0.2.7 sends one question each time that a request for the list names a
+//! member, so that request is repeated until the view has *settled*.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
-use villein_core::internal::limits::RELEASES_ASKED_MAX;
+use villein_core::internal::limits::{RELEASES_ASKED_MAX, RELEASES_FOUND_MAX};
 use villein_core::internal::ranges::natural_order;
 use villein_core::{Contact, Encoding, Release, Status};
 use villein_daemon::rpc_protocol::texts::read_runtime_version;
@@ -21,7 +22,9 @@ use crate::error::ErrorMessage;
 use crate::output::lossy;
 use crate::rpc::{Client, statistic};
 
-/// The time between two requests while the agent asks members for their release.
+/// The first release whose agents have the command `find-releases`.
+const FINDS_RELEASES_SINCE: [u64; 3] = [0, 2, 7];
+/// The time between two requests while an older agent asks members for their release.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest wait for those answers.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
@@ -55,6 +58,8 @@ pub(super) struct View {
     pub(super) unknown_keys: Vec<Vec<u8>>,
     /// Set if the wait for releases has timed out.
     pub(super) is_partial: bool,
+    /// Set if the agent has the command `find-releases`.
+    finds_releases: bool,
 }
 
 /// One member of a view.
@@ -89,11 +94,45 @@ impl Poller {
     /// Waits until each selected member has been asked for its release.
     pub(super) fn settled(&mut self, client: &mut Client) -> Result<View, ErrorMessage> {
         let began = stopwatch();
+        // These may be left from another agent.
+        self.pending.clear();
+        let view = self.fetch(client)?;
+        if view.finds_releases {
+            self.find_releases(client, view)
+        } else {
+            self.poll(client, view, began)
+        }
+    }
+
+    /// Has the agent ask the members that are pending in the `first` view, and returns a new one.
+    fn find_releases(&mut self, client: &mut Client, first: View) -> Result<View, ErrorMessage> {
+        let names = Vec::from(std::mem::take(&mut self.pending));
+        if names.is_empty() {
+            return Ok(first);
+        }
+        for nodes in names.chunks(RELEASES_FOUND_MAX).map(<[_]>::to_vec) {
+            client.perform("retrieving members", &Request::FindReleases { nodes })?;
+        }
+        let mut view = self.fetch(client)?;
+        // A member that has joined meanwhile does not count, or a large cluster would never settle.
+        let asked = BTreeSet::from_iter(names);
+        let is_missing = |row: &Row| row.is_pending && row.release.is_none();
+        let mut missing = view.rows.iter().filter(|row| is_missing(row));
+        view.is_partial = missing.any(|row| asked.contains(&row.member.name));
+        Ok(view)
+    }
+
+    /// Fetches further views from an older agent, until none of the members has stayed pending.
+    fn poll(
+        &mut self,
+        client: &mut Client,
+        mut view: View,
+        began: Instant,
+    ) -> Result<View, ErrorMessage> {
         // Remember who has been settled once. Otherwise the wait might not end, because one member
         // can become pending again while another is still being asked.
         let mut settled = BTreeSet::new();
         loop {
-            let mut view = self.fetch(client)?;
             let done = view.rows.iter().filter(|row| !row.is_pending);
             settled.extend(done.map(|row| row.member.name.clone()));
             let is_settled = |row: &Row| settled.contains(&row.member.name);
@@ -106,6 +145,7 @@ impl Poller {
                 reason = "the agent does not tell when it knows more"
             )]
             thread::sleep(POLL_INTERVAL);
+            view = self.fetch(client)?;
         }
     }
 
@@ -153,6 +193,8 @@ impl Poller {
             unknown,
             unknown_keys,
             is_partial: false,
+            finds_releases: own_version(&stats)
+                .is_some_and(|it| it[..] >= FINDS_RELEASES_SINCE[..]),
         })
     }
 }
@@ -215,6 +257,17 @@ impl Row {
             && self.is_suspected == before.is_suspected
             && !has_restarted
     }
+}
+
+/// Returns the numbers in the agent's version, or `None` for HashiCorp's agent.
+fn own_version(stats: &Stats) -> Option<Vec<u64>> {
+    let version = lossy(read_runtime_version(statistic(
+        stats, "runtime", "version",
+    )?)?);
+    let numbers = version
+        .split(['.', '-', '+'])
+        .map_while(|it| it.parse().ok());
+    Some(numbers.collect())
 }
 
 /// Guesses a member's release from the statistics and its encoding, for an agent that does not

@@ -85,10 +85,9 @@ impl Delivery<'_> {
     pub(in crate::serf) fn with_runs<T>(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
         act: impl FnOnce(&mut Runs, &mut Ctx<'_>, &mut Transport<'_>) -> T,
     ) -> T {
-        let mut net = Transport::new(swim, self.direct, self.queries, self.contacts);
+        let mut net = Transport::new(self.direct, self.queries, self.contacts);
         let result = act(self.runs, ctx, &mut net);
         self.runs.advance(ctx, &mut net);
         result
@@ -175,7 +174,7 @@ impl Delivery<'_> {
             }
             Job::Query { key, process } => self.queries.encode_own(ctx, key, process),
             Job::Fetch(key) => Some(self.queries.encode_fetch(ctx, key)),
-            Job::Run(id) => self.with_runs(ctx, swim, |runs, ctx, net| {
+            Job::Run(id) => self.with_runs(ctx, |runs, ctx, net| {
                 runs.transfer_request(ctx, net, id, &member)
             }),
         });
@@ -190,12 +189,11 @@ impl Delivery<'_> {
     pub(in crate::serf) fn set_paused(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
         id: RequestId,
         is_paused: bool,
     ) {
         self.queries.pause(id, is_paused);
-        self.with_runs(ctx, swim, |runs, _, _| {
+        self.with_runs(ctx, |runs, _, _| {
             if let Some(run) = runs.find_by_request(id) {
                 run.shared.is_paused = is_paused;
             }
@@ -206,7 +204,6 @@ impl Delivery<'_> {
     pub(in crate::serf) fn respond(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
         id: RequestId,
         key: QueryKey,
         payload: Box<[u8]>,
@@ -215,7 +212,7 @@ impl Delivery<'_> {
             self.queries.respond(ctx, id, key, payload);
             return;
         }
-        let sent = self.with_runs(ctx, swim, |runs, ctx, net| {
+        let sent = self.with_runs(ctx, |runs, ctx, net| {
             runs.offers.respond(ctx, net, key, payload)
         });
         reply(
@@ -443,20 +440,23 @@ impl Delivery<'_> {
                 // Require that the member is proven or that the message came from its address.
                 // Otherwise a forged message could make this node open streams to a third party.
                 let is_at_address = member.is_proven || member.socket_addr() == source;
-                if is_at_address && member.is_live() && self.admit_event_control(ctx, &control) {
+                if is_at_address
+                    && member.is_live()
+                    && self.admit_event_control(ctx, &from, &control)
+                {
                     let transfers = for_fetches(self.history, self.direct);
                     self.events
                         .on_control(ctx, swim.streams(), transfers, clock, slot, control);
                 }
             }
             Control::Poll { key, .. } if self.runs.offers.answers_poll(key) => {
-                self.with_runs(ctx, swim, |runs, ctx, net| {
+                self.with_runs(ctx, |runs, ctx, net| {
                     runs.offers.on_process_poll(ctx, net, &from, key);
                 });
             }
             Control::Unseen { key, process, .. } if self.runs.polling_for(key).is_some() => {
                 let answer = ProcessAnswer::only_id(process);
-                self.with_runs(ctx, swim, |runs, ctx, net| {
+                self.with_runs(ctx, |runs, ctx, net| {
                     runs.on_process(ctx, net, key, &from, &answer);
                 });
             }
@@ -466,7 +466,7 @@ impl Delivery<'_> {
                     can_adopt: true,
                     run: run.map(|run| *run),
                 };
-                self.with_runs(ctx, swim, |runs, ctx, net| {
+                self.with_runs(ctx, |runs, ctx, net| {
                     runs.on_process(ctx, net, key, &from, &answer);
                 });
             }
@@ -490,11 +490,13 @@ impl Delivery<'_> {
 
     /// Returns `true` if a summary or a message of the flow control may be handled. Messages that
     /// can cause a reply are charged to a budget.
-    fn admit_event_control(&mut self, ctx: &mut Ctx<'_>, control: &Control) -> bool {
+    fn admit_event_control(&mut self, ctx: &mut Ctx<'_>, from: &Name, control: &Control) -> bool {
         if matches!(control, Control::Reached(_)) {
             return true;
         }
-        self.queries.responder.may_react(ctx, Reaction::Summary)
+        self.queries
+            .responder
+            .may_react(ctx, Reaction::Summary, from)
     }
 }
 

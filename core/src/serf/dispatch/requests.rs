@@ -2,6 +2,7 @@
 
 use crate::api::io::RequestId;
 use crate::api::open::{Note, Request};
+use crate::base::limits;
 use crate::serf::Serf;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::TROUBLE_KEPT;
@@ -20,9 +21,14 @@ impl Serf {
             Request::JoinDiscovered(targets) => delivery.join(ctx, swim, id, targets, None),
             Request::HurryLeave => self.hurry_leave(ctx, swim),
             Request::Ping(names) => swim.ping(ctx, id, names),
-            Request::AskReleases(names) => {
+            Request::AskReleases(mut names) => {
+                names.truncate(limits::RELEASES_ASKED_MAX);
                 self.releases
-                    .ask(ctx, swim, self.queries.seen().time(), names)
+                    .ask(ctx, swim, self.queries.seen().time(), &names)
+            }
+            Request::FindReleases(names) => {
+                self.releases
+                    .find(ctx, swim, self.queries.seen().time(), id, names)
             }
             Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
@@ -48,28 +54,28 @@ impl Serf {
             }
 
             Request::Decline(query) => self.queries.responder.decline(query),
-            Request::PauseResponses(query) => delivery.set_paused(ctx, swim, query, true),
-            Request::ResumeResponses(query) => delivery.set_paused(ctx, swim, query, false),
+            Request::PauseResponses(query) => delivery.set_paused(ctx, query, true),
+            Request::ResumeResponses(query) => delivery.set_paused(ctx, query, false),
 
             Request::Run(run) => {
-                delivery.with_runs(ctx, swim, |runs, ctx, net| runs.start(ctx, net, id, *run));
+                delivery.with_runs(ctx, |runs, ctx, net| runs.start(ctx, net, id, *run));
             }
-            Request::StopRun(run) => delivery.with_runs(ctx, swim, |runs, ctx, net| {
+            Request::StopRun(run) => delivery.with_runs(ctx, |runs, ctx, net| {
                 if let Some(run) = runs.find_by_request(run) {
                     run.stop(ctx, net, "interrupted");
                 }
             }),
-            Request::EndRun(run) => delivery.with_runs(ctx, swim, |runs, ctx, net| {
+            Request::EndRun(run) => delivery.with_runs(ctx, |runs, ctx, net| {
                 if let Some(run) = runs.find_by_request(run) {
                     run.abandon(ctx, net);
                 }
             }),
             Request::RunInherited(run) => self.runs.offers.inherit(*run),
             Request::RunsWaitFor(handler) => self.runs.offers.set_blocker(handler),
-            Request::RunReady(run) => delivery.with_runs(ctx, swim, |runs, ctx, net| {
+            Request::RunReady(run) => delivery.with_runs(ctx, |runs, ctx, net| {
                 runs.offers.on_ready(ctx, net, run);
             }),
-            Request::RunEnded(run, result) => delivery.with_runs(ctx, swim, |runs, ctx, net| {
+            Request::RunEnded(run, result) => delivery.with_runs(ctx, |runs, ctx, net| {
                 runs.offers.on_end(ctx, net, run, *result);
             }),
         }

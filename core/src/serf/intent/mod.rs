@@ -9,7 +9,7 @@
 //! - A *tie* is an intent whose time equals `status_ltime`. If another member is `Leaving`, a
 //!   gossiped join counts as new even in a tie.
 //! - An intent can overtake the member's `alive` message. For a name that is not listed, the newest
-//!   intent waits in a bounded buffer, until `membership/reap.rs` expires it.
+//!   intent waits in a bounded buffer (`buffer.rs`), until `membership/reap.rs` expires it.
 //! - While this node means to stay, it never applies a leave about itself. If such a leave is new
 //!   or a tie, the node refutes it with a later join.
 //! - An intent with an implausible time is dropped before the clock witnesses it (U-59).
@@ -18,38 +18,22 @@
 //! of its previous leave. Within one process, the leave always has a later time than the join. So
 //! if the two times are equal, the leave came from an earlier process, and the join should win.
 
+pub(super) mod buffer;
 pub(super) mod removals;
-
-use serde::{Deserialize, Serialize};
 
 use crate::api::event::{MemberEventKind, Status};
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
+use crate::serf::intent::buffer::{BufferedIntent, IntentKind};
 use crate::serf::intent::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::leavers::Leaver;
 use crate::state::members::{Member, Table};
 use crate::wire::{Intent, SerfMessage};
-
-/// An intent that has not been applied. Either its member is not listed, or it is a leave that a
-/// push/pull has reported for a member that this node sees as `Alive` (`membership/merge.rs`).
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct BufferedIntent {
-    pub(super) is_leave: bool,
-    pub(super) ltime: LamportTime,
-    pub(super) arrived: Time,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum IntentKind {
-    Join,
-    Leave,
-}
 
 /// A member whose status is not `None`.
 pub(super) struct Listed {
@@ -104,7 +88,8 @@ impl Serf {
             adopt_join(ctx, intent.ltime);
             return false;
         }
-        self.on_join_intent(ctx, &intent.node, intent.ltime) || self.revert_tied_leave(ctx, intent)
+        self.on_join_intent(ctx, &intent.node, intent.ltime, IntentKind::Join)
+            || self.revert_tied_leave(ctx, intent)
     }
 
     /// Applies a leave intent. Returns `true` if it is new.
@@ -183,12 +168,14 @@ impl Serf {
         true
     }
 
-    /// Applies a join intent. Returns `true` if it is new.
+    /// Applies a join intent. Returns `true` if it is new. If its member is not listed, it is buffered
+    /// as `kind`.
     pub(super) fn on_join_intent(
         &mut self,
         ctx: &mut Ctx<'_>,
         node: &Name,
         ltime: LamportTime,
+        kind: IntentKind,
     ) -> bool {
         if !check_plausible(ctx, ltime) {
             return false;
@@ -200,7 +187,7 @@ impl Serf {
             ltime: known,
         }) = Listed::find(ctx.table, node)
         else {
-            return self.buffer_intent(ctx, node, IntentKind::Join, ltime);
+            return self.buffer_intent(ctx, node, kind, ltime);
         };
         if ltime <= known {
             return false;
@@ -241,9 +228,9 @@ impl Serf {
     /// Returns `true` if the buffer has a leave that is later than the member's last applied
     /// intent.
     pub(super) fn has_buffered_leave(&self, member: &Member) -> bool {
-        self.intents
-            .get(member.name())
-            .is_some_and(|intent| intent.is_leave && intent.ltime > member.status_ltime)
+        self.intents.get(member.name()).is_some_and(|intent| {
+            intent.kind == IntentKind::Leave && intent.ltime > member.status_ltime
+        })
     }
 
     /// Buffers an intent. Returns `false` if it is not later than the buffered intent for that
@@ -262,18 +249,17 @@ impl Serf {
         {
             return false;
         }
-        if self.intents.len() >= limits::INTENTS_BUFFERED_MAX && !self.intents.contains_key(node) {
-            ctx.count_dropped("intent buffer", limits::INTENTS_BUFFERED_MAX, 1);
+        let intent = BufferedIntent {
+            kind,
+            ltime,
+            arrived: ctx.now,
+        };
+        if !self.intents.insert(node, intent) {
+            if kind != IntentKind::Placeholder {
+                ctx.count_dropped("intent buffer", limits::INTENTS_BUFFERED_MAX, 1);
+            }
             return false;
         }
-        self.intents.insert(
-            node.clone(),
-            BufferedIntent {
-                is_leave: kind == IntentKind::Leave,
-                ltime,
-                arrived: ctx.now,
-            },
-        );
         self.arm_reap(ctx);
         true
     }

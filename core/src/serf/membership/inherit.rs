@@ -27,6 +27,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +50,7 @@ use crate::serf::transport::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::digest;
 use crate::state::members::{Inherited, Member};
+use crate::state::sources::network;
 use crate::swim::alive::{About, is_valid};
 use crate::wire::tags;
 
@@ -177,9 +179,13 @@ impl Inheritance {
     pub(in crate::serf) fn serve(
         &mut self,
         ctx: &mut Ctx<'_>,
+        source: SocketAddr,
         after: Option<&Name>,
     ) -> Option<GonePage> {
-        if !ctx.take_one(&mut self.pages, "requests for failed members") {
+        // A host that has just joined through this node is proven, and all of a crowd ask at once.
+        if !ctx.table.has_proven_in(network(source.ip()))
+            && !ctx.take_one(&mut self.pages, "requests for failed members")
+        {
             return None;
         }
         let failed = ctx.table.failed_members().map(Member::name);

@@ -18,7 +18,8 @@ use crate::base::lamport::LamportTime;
 use crate::base::types::Name;
 use crate::serf::Serf;
 use crate::serf::events::END;
-use crate::serf::intent::{IntentKind, Listed, broadcast_join};
+use crate::serf::intent::buffer::IntentKind;
+use crate::serf::intent::{Listed, broadcast_join};
 use crate::state::ctx::Ctx;
 use crate::state::leavers::Leaver;
 use crate::state::members::{Member, OrderedLookup};
@@ -117,7 +118,7 @@ impl Serf {
             {
                 ctx.clock.witness(ltime);
             } else {
-                self.on_join_intent(ctx, node, ltime);
+                self.on_join_intent(ctx, node, ltime, IntentKind::Placeholder);
             }
             self.repeat_refutation(ctx, node, ltime);
         }
@@ -128,9 +129,9 @@ impl Serf {
     fn merge_leave(&mut self, ctx: &mut Ctx<'_>, node: &Name, ltime: LamportTime) {
         let Some(Listed { slot, status, .. }) = Listed::find(ctx.table, node) else {
             // This node does not list the member. If the member appears later, it has come back,
-            // and this leave must not apply to it. Buffer a join instead, which makes all intents
+            // and this leave must not apply to it. Buffer a placeholder instead, which makes all intents
             // up to `ltime` stale.
-            self.on_join_intent(ctx, node, ltime);
+            self.on_join_intent(ctx, node, ltime, IntentKind::Placeholder);
             ctx.evidence.leavers.record(node, Leaver::Earlier);
             return;
         };

@@ -8,6 +8,7 @@
 //! | buffered intent | `recent_intent_timeout` |
 //! | tombstone | `swim.tombstone` |
 //! | former member with the tag `forget_after` | `reconnect_timeout` (`contacts/former.rs`) |
+//! | other former member | when newer ones displace it |
 //!
 //! That tag shortens the timeout of a member that has failed or left (`api/forget_after.rs`).
 //!
@@ -27,13 +28,12 @@ use crate::api::event::{MemberEventKind, Status};
 use crate::api::forget_after::shortened;
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
-use crate::base::limits;
 use crate::base::time::Time;
-use crate::base::types::{Name, Slot};
+use crate::base::types::Slot;
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::contacts::former::Peer;
-use crate::serf::intent::BufferedIntent;
+use crate::serf::intent::buffer::{BufferedIntent, IntentKind};
 use crate::serf::intent::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
@@ -67,8 +67,8 @@ impl Serf {
         let members = member_expiries(ctx.table, ctx.config)
             .chain(moved)
             .map(|expiry| expiry.at);
-        let intents = self.intents.values();
-        let intents = intents.map(|intent| intent.arrived + serf.recent_intent_timeout);
+        let intents = self.intents.oldest();
+        let intents = intents.map(|arrived| arrived + serf.recent_intent_timeout);
         let tombstone = ctx.table.tombstones.oldest();
         let tombstone = tombstone.map(|since| since + ctx.config.swim.tombstone);
         let others = tombstone.into_iter().chain(self.contacts.next_expiry());
@@ -85,8 +85,7 @@ impl Serf {
             self.erase(ctx, expiry.slot, Erasure::Expired);
         }
         self.contacts.expire(ctx);
-        self.intents
-            .retain(|_, intent| now.since(intent.arrived) <= serf.recent_intent_timeout);
+        self.intents.expire(now, serf.recent_intent_timeout);
         ctx.table
             .expire_tombstones(now.earlier(ctx.config.swim.tombstone));
         if let Some(expiry) = self.next_expiry(ctx) {
@@ -109,15 +108,14 @@ impl Serf {
             .forget_after()
             .map(|_| ctx.config.serf.reconnect_timeout);
         let expires = timeout.map(|timeout| ctx.now + timeout);
+        let former = Peer::reaped(addr, expires, ctx.now, member.status_since);
         ctx.log(match erasure {
             Erasure::Pruned => Log::MemberReapForced(name.clone(), addr),
             Erasure::Expired | Erasure::Disproved => Log::MemberReap(name.clone()),
         });
-        let is_former = self.contacts.forget(
-            slot,
-            &name,
-            may_return.then_some(Peer::failed(addr, expires)),
-        );
+        let is_former = self
+            .contacts
+            .forget(slot, &name, may_return.then_some(former));
         if !is_former {
             ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
         }
@@ -127,7 +125,13 @@ impl Serf {
         if erasure == Erasure::Pruned {
             record_removal_of(ctx, slot, true);
         }
-        self.buffer_last_ltime(ctx, name.clone(), ltime);
+        // Intents that are still in flight must not count as new (U-21).
+        let placeholder = BufferedIntent {
+            kind: IntentKind::Placeholder,
+            ltime,
+            arrived: ctx.now,
+        };
+        self.intents.insert(&name, placeholder);
         self.arm_reap(ctx);
         // Emit first, so that the event shows the member's last status.
         self.emit(ctx, slot, MemberEventKind::Reap);
@@ -142,31 +146,6 @@ impl Serf {
             };
             member.last_event = None;
         }
-    }
-
-    /// Buffers a forgotten member's last Lamport time as a join, so that intents that are still in
-    /// flight do not count as new (U-21).
-    fn buffer_last_ltime(&mut self, ctx: &mut Ctx<'_>, name: Name, ltime: LamportTime) {
-        // An attacker may have filled the buffer with forged names. The new entry is about a member
-        // that this node has listed, so it takes priority: evict the oldest entry to make room.
-        if self.intents.len() >= limits::INTENTS_BUFFERED_MAX
-            && let Some(oldest) = self
-                .intents
-                .iter()
-                .min_by_key(|(_, intent)| intent.arrived)
-                .map(|(name, _)| name.clone())
-        {
-            self.intents.remove(&oldest);
-            ctx.count_dropped("intent buffer", limits::INTENTS_BUFFERED_MAX, 1);
-        }
-        self.intents.insert(
-            name,
-            BufferedIntent {
-                is_leave: false,
-                ltime,
-                arrived: ctx.now,
-            },
-        );
     }
 }
 

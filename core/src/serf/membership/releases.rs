@@ -9,17 +9,21 @@
 //!       <- Release, ack -------              older agents and HashiCorp's send only the ack
 //! ```
 //!
-//! The ping tells an old agent from an unreachable one. There is no timer: a client repeats
-//! [`Request::AskReleases`](crate::Request::AskReleases) while [`MemberDetails::is_pending`] is set.
+//! The ping tells an old agent from an unreachable one. A *round* repeats that datagram until the member's
+//! release is clear. Rounds wait in a queue, so that a cluster of any size takes one request per
+//! [`limits::RELEASES_FOUND_MAX`] members, and the answers do not overflow the socket.
 //!
 //! # Invariants
 //!
+//! - At most [`limits::RELEASES_ASKED_MAX`] datagrams are sent per [`ATTEMPT_INTERVAL`]. Rounds that have
+//!   begun come first.
+//! - Each [`Request::FindReleases`](crate::Request::FindReleases) gets one [`Note::ReleasesFound`].
 //! - A member gets at most [`ATTEMPTS`] datagrams per [`refresh_interval`] and incarnation, however
 //!   many clients ask.
 //! - The last result stays if the member fails or leaves, unless there is a sign of a restart in
 //!   between. It may then have been upgraded, and no release is better than a wrong one.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -28,19 +32,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::config::{Config, Wire};
 use crate::api::event::Status;
-use crate::api::io::Activity;
-use crate::api::open::{MemberDetails, Release};
+use crate::api::io::{Activity, RequestId};
+use crate::api::open::{MemberDetails, Note, Release};
 use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
-use crate::base::token_bucket::TokenBucket;
-use crate::base::types::{Incarnation, Name, SeqNo};
+use crate::base::types::{GossipAddr, Incarnation, Name, SeqNo};
 use crate::serf::transport::control::{Control, MemberControl, ReleaseAnswer};
+use crate::state::address_budget::{AddressBudget, Listing};
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Evidence;
 use crate::state::members::{Member, Table};
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::wire::{Message, Ping};
 
@@ -57,10 +62,22 @@ pub(crate) struct Releases {
     members: BTreeMap<Name, Asked>,
     /// The members whose result is open, by the sequence number of their pings.
     open: BTreeMap<SeqNo, Name>,
+    /// The open rounds that have attempts left. It can still have some that an answer has just ended.
+    queue: VecDeque<SeqNo>,
+    requests: Vec<Waiting>,
     /// Limits this node's answers, because the source of a datagram can be forged.
-    answers: TokenBucket,
+    answers: AddressBudget,
     /// When this node got its first member list.
     first_contact: Option<Time>,
+}
+
+/// A request that waits for the end of some rounds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Waiting {
+    id: RequestId,
+    /// The members whose rounds may still be running.
+    names: Vec<Name>,
+    deadline: Time,
 }
 
 /// The latest round of attempts for one member, and the last result.
@@ -100,7 +117,12 @@ impl Releases {
         Self {
             members: BTreeMap::new(),
             open: BTreeMap::new(),
-            answers: TokenBucket::new(limits::PINGS_PER_SECOND_MAX),
+            queue: VecDeque::new(),
+            requests: Vec::new(),
+            answers: AddressBudget::new(
+                limits::PINGS_PER_SECOND_MAX,
+                limits::LISTED_PINGS_PER_SECOND_MAX,
+            ),
             first_contact: None,
         }
     }
@@ -115,7 +137,7 @@ impl Releases {
         self.members.get(name).is_none_or(|asked| {
             if self.open.contains_key(&asked.seq) {
                 let wait = interval.saturating_add(config.swim.probe_timeout);
-                return now.since(asked.asked_at) >= wait;
+                return asked.attempts >= ATTEMPTS && now.since(asked.asked_at) >= wait;
             }
             let incarnation = table.named(name).map(|it| it.incarnation());
             now.since(asked.asked_at) >= interval
@@ -123,38 +145,115 @@ impl Releases {
         })
     }
 
-    /// Sends the attempts that are due. `clock` is the time of the query clock.
+    /// Returns `true` if the member's round may still bring a result.
+    fn is_running(&self, now: Time, config: &Config, name: &Name) -> bool {
+        self.members.get(name).is_some_and(|it| {
+            let may_answer =
+                it.attempts < ATTEMPTS || now.since(it.asked_at) < config.swim.probe_timeout;
+            self.open.contains_key(&it.seq) && may_answer
+        })
+    }
+
+    /// Starts the rounds that are due for these members. `clock` is the time of the query clock.
     pub(in crate::serf) fn ask(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
         clock: LamportTime,
-        names: Vec<Name>,
+        names: &[Name],
     ) {
-        let now = ctx.now;
         self.members
             .retain(|name, _| ctx.table.named(name).is_some());
         self.open.retain(|_, name| ctx.table.named(name).is_some());
-        for name in names.into_iter().take(limits::RELEASES_ASKED_MAX) {
-            if name == ctx.config.name || !ctx.table.named(&name).is_some_and(Member::is_live) {
-                continue;
-            }
-            let is_new_round = self.needs_round(now, ctx.config, ctx.table, &name);
-            let asked = self.members.entry(name.clone()).or_default();
-            if is_new_round {
-                self.open.remove(&asked.seq);
-                asked.seq = SeqNo(ctx.rng.next_u32(Purpose::QueryId));
-                (asked.attempts, asked.acks) = (0, 0);
-                self.open.insert(asked.seq, name.clone());
-            } else if !self.open.contains_key(&asked.seq)
-                || asked.attempts >= ATTEMPTS
-                || now.since(asked.asked_at) < ATTEMPT_INTERVAL
+        for name in names {
+            if *name != ctx.config.name
+                && ctx.table.named(name).is_some_and(Member::is_live)
+                && self.needs_round(ctx.now, ctx.config, ctx.table, name)
             {
-                continue;
+                self.begin_round(ctx, name);
             }
-            asked.attempts = asked.attempts.saturating_add(1);
-            asked.asked_at = now;
-            send_attempt(ctx, swim, clock, name, asked.seq);
+        }
+        if !ctx.timers.is_armed(Timer::Releases) {
+            self.step(ctx, swim, clock);
+        }
+    }
+
+    /// Same as [`Self::ask`], and reports when the rounds of these members have ended.
+    pub(in crate::serf) fn find(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        clock: LamportTime,
+        id: RequestId,
+        mut names: Vec<Name>,
+    ) {
+        if self.requests.len() >= limits::RELEASE_REQUESTS_MAX {
+            ctx.count_dropped("requests to find releases", limits::RELEASE_REQUESTS_MAX, 1);
+            return ctx.notes.push(Note::ReleasesFound(id));
+        }
+        names.truncate(limits::RELEASES_FOUND_MAX);
+        self.ask(ctx, swim, clock, &names);
+        self.requests.push(Waiting {
+            id,
+            names,
+            deadline: ctx.now + limits::PING_TIMEOUT_MAX,
+        });
+        self.end_requests(ctx);
+    }
+
+    fn begin_round(&mut self, ctx: &mut Ctx<'_>, name: &Name) {
+        let asked = self.members.entry(name.clone()).or_default();
+        self.open.remove(&asked.seq);
+        asked.seq = loop {
+            let seq = SeqNo(ctx.rng.next_u32(Purpose::QueryId));
+            if !self.open.contains_key(&seq) {
+                break seq;
+            }
+        };
+        (asked.attempts, asked.acks) = (0, 0);
+        self.open.insert(asked.seq, name.clone());
+        self.queue.push_back(asked.seq);
+    }
+
+    /// Sends the next attempts. Handles [`Timer::Releases`].
+    pub(in crate::serf) fn step(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, clock: LamportTime) {
+        let mut sent = Vec::new();
+        while sent.len() < limits::RELEASES_ASKED_MAX
+            && let Some(seq) = self.queue.pop_front()
+        {
+            let Some(name) = self.open.get(&seq) else {
+                continue;
+            };
+            if !ctx.table.named(name).is_some_and(Member::is_live) {
+                self.open.remove(&seq);
+            } else if let Some(asked) = self.members.get_mut(name)
+                && asked.attempts < ATTEMPTS
+            {
+                asked.attempts += 1;
+                asked.asked_at = ctx.now;
+                send_attempt(ctx, swim, clock, name.clone(), seq);
+                sent.push(seq);
+            }
+        }
+        for &seq in sent.iter().rev() {
+            self.queue.push_front(seq);
+        }
+        self.end_requests(ctx);
+    }
+
+    /// Reports the requests that wait for nothing more, and arms the timer if any work is left.
+    fn end_requests(&mut self, ctx: &mut Ctx<'_>) {
+        for mut request in core::mem::take(&mut self.requests) {
+            let is_over = |name: &mut Name| !self.is_running(ctx.now, ctx.config, name);
+            while request.names.pop_if(is_over).is_some() {}
+            if request.names.is_empty() || ctx.now >= request.deadline {
+                ctx.notes.push(Note::ReleasesFound(request.id));
+            } else {
+                self.requests.push(request);
+            }
+        }
+        if !self.queue.is_empty() || !self.requests.is_empty() {
+            ctx.arm_if_idle(Timer::Releases, ctx.now + ATTEMPT_INTERVAL);
         }
     }
 
@@ -166,7 +265,12 @@ impl Releases {
         source: SocketAddr,
         seq: SeqNo,
     ) {
-        if !ctx.take_one(&mut self.answers, "requests for the release") {
+        let addr = GossipAddr::from(source);
+        let listing = Listing::of(ctx.table.at(addr).next());
+        if !self
+            .answers
+            .take_one(ctx, addr, listing, "requests for the release")
+        {
             return;
         }
         let answer = MemberControl::Release(ReleaseAnswer {
@@ -239,11 +343,7 @@ impl Releases {
             };
         }
         let asked = self.members.get(name);
-        let is_open = asked.is_some_and(|it| {
-            let may_answer =
-                it.attempts < ATTEMPTS || now.since(it.asked_at) < config.swim.probe_timeout;
-            self.open.contains_key(&it.seq) && may_answer
-        });
+        let is_running = self.is_running(now, config, name);
         // A member that is gone cannot be asked, but Villein's agents announce the native encoding.
         let looks_like_serf =
             !member.is_live() && !member.announces_native() && config.wire != Wire::Memberlist;
@@ -264,7 +364,8 @@ impl Releases {
                 None => (has_returned || !is_from_first_list).then_some(age),
             },
             release: release.or_else(|| looks_like_serf.then_some(Release::Serf)),
-            is_pending: member.is_live() && (is_open || self.needs_round(now, config, table, name)),
+            is_pending: member.is_live()
+                && (is_running || self.needs_round(now, config, table, name)),
         }
     }
 }

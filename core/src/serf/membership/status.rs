@@ -41,6 +41,7 @@ use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
+use crate::serf::intent::buffer::IntentKind;
 use crate::serf::intent::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
@@ -71,7 +72,7 @@ impl Serf {
         // applies only once SWIM declares the member dead (U-20).
         if member.status == Status::None
             && let Some(intent) = self.intents.get(&name)
-            && !intent.is_leave
+            && intent.kind != IntentKind::Leave
             && let Some(member) = ctx.table.entry_mut(slot)
         {
             member.status_ltime = intent.ltime;

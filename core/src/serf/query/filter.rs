@@ -5,16 +5,20 @@
 //! Any peer can send expensive patterns, hundreds in one packet. So, unlike in Serf, compiling and
 //! matching are charged to a budget, whose unit is a byte of compiled pattern. Patterns without
 //! special characters are free, so that most queries still work while an attacker drains the
-//! budget.
+//! budget. An application repeats a few patterns, so a node remembers their results, and these are
+//! free too.
 
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
 
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Name, Tags};
-use crate::formats::go_regex::{ErrorCode, GoRegex, GoRegexError};
+use crate::formats::go_regex::{GoRegex, GoRegexError};
 use crate::wire::Filter;
 
 /// A query filter with its pattern compiled.
@@ -49,8 +53,7 @@ impl<'a> Compiled<'a> {
         })
     }
 
-    /// Returns whether the filter matches a node with this name and these tags. A missing tag
-    /// counts as empty.
+    /// Returns whether the filter matches a node with this name and these tags.
     ///
     /// Matching costs `program bytes * text bytes / FILTER_TEXT_BYTES`, which is subtracted from
     /// `budget`. Returns `None` if `budget` is too small for that.
@@ -58,7 +61,7 @@ impl<'a> Compiled<'a> {
         Some(match self {
             Self::Nodes(names) => names.contains(name),
             Self::Tag(key, regex) => {
-                let text = tags.get(*key).map_or(&[][..], Vec::as_slice);
+                let text = value_of(tags, key);
                 let cost = regex.memory().saturating_mul(text.len()) / limits::FILTER_TEXT_BYTES;
                 *budget = budget.checked_sub(cost)?;
                 regex.is_match(text)
@@ -68,43 +71,116 @@ impl<'a> Compiled<'a> {
     }
 }
 
-/// Returns `true` if all filters match a node with this name and these tags. `rate_limit` is shared
-/// by all queries that this node handles.
-///
-/// As in Serf, the first mismatch ends the check, so errors in later filters are not reported.
-pub(super) fn match_node(
-    rate_limit: &mut TokenBucket,
-    now: Time,
-    filters: &[Filter],
-    name: &Name,
-    tags: &Tags,
-) -> Result<bool, BadPattern> {
-    for filter in filters {
-        let left = rate_limit.left(now);
-        let mut budget = left;
-        let matched = Compiled::new(filter, &mut budget).and_then(|compiled| {
-            compiled
-                .matches(name, tags, &mut budget)
-                .ok_or_else(|| too_costly(filter))
-        });
-        // Charge for the work even if the pattern has failed.
-        rate_limit.take(now, left.saturating_sub(budget));
-        if !matched? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+/// Returns the value of a tag. A missing tag counts as empty.
+fn value_of<'a>(tags: &'a Tags, key: &[u8]) -> &'a [u8] {
+    tags.get(key).map_or(&[], Vec::as_slice)
 }
 
-/// Returns the error for a pattern that would take too long to match.
-fn too_costly(filter: &Filter) -> BadPattern {
-    let pattern = match filter {
-        Filter::Tag { pattern, .. } => pattern.clone(),
-        Filter::Nodes(_) | Filter::Unreadable => Box::default(),
-    };
-    BadPattern {
-        error: GoRegexError::new(ErrorCode::InternalError, &pattern),
-        pattern,
+/// The reason why a node cannot tell whether a filter selects it. It then ignores the query.
+pub(super) enum Undecided {
+    Invalid(BadPattern),
+    OverBudget,
+}
+
+/// Matches the filters of all queries that this node handles against the node itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct OwnMatcher {
+    budget: TokenBucket,
+    /// The results that have cost work, the most recently used one first.
+    results: VecDeque<Matched>,
+}
+
+/// The result of a pattern for a tag value. It includes the value, so a change of the tags cannot
+/// make it wrong.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Matched {
+    pattern: Box<[u8]>,
+    value: Box<[u8]>,
+    is_match: bool,
+}
+
+impl OwnMatcher {
+    pub(super) const fn new() -> Self {
+        Self {
+            budget: TokenBucket::new(limits::FILTERS_PROGRAM_BYTES_MAX),
+            results: VecDeque::new(),
+        }
+    }
+
+    /// Returns `true` if all filters match a node with this name and these tags.
+    ///
+    /// As in Serf, the first mismatch ends the check, so errors in later filters are not reported.
+    pub(super) fn matches(
+        &mut self,
+        now: Time,
+        filters: &[Filter],
+        name: &Name,
+        tags: &Tags,
+    ) -> Result<bool, Undecided> {
+        for filter in filters {
+            let is_match = match self.recall(filter, tags) {
+                Some(is_match) => is_match,
+                None => self.compute(now, filter, name, tags)?,
+            };
+            if !is_match {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn recall(&mut self, filter: &Filter, tags: &Tags) -> Option<bool> {
+        let Filter::Tag { key, pattern } = filter else {
+            return None;
+        };
+        let value = value_of(tags, key);
+        let is_same = |it: &Matched| it.pattern == *pattern && *it.value == *value;
+        let index = self.results.iter().position(is_same)?;
+        let result = self.results.remove(index)?;
+        let is_match = result.is_match;
+        self.results.push_front(result);
+        Some(is_match)
+    }
+
+    fn compute(
+        &mut self,
+        now: Time,
+        filter: &Filter,
+        name: &Name,
+        tags: &Tags,
+    ) -> Result<bool, Undecided> {
+        let before = self.budget.left(now);
+        let mut left = before;
+        let result = match Compiled::new(filter, &mut left) {
+            Ok(compiled) => compiled
+                .matches(name, tags, &mut left)
+                .ok_or(Undecided::OverBudget),
+            Err(_) if left == 0 => Err(Undecided::OverBudget),
+            Err(bad) => Err(Undecided::Invalid(bad)),
+        };
+        // Charge for the work even if the pattern has failed.
+        self.budget.take(now, before.saturating_sub(left));
+        let is_match = result?;
+        if let Filter::Tag { key, pattern } = filter
+            && left < before
+        {
+            self.remember(Matched {
+                pattern: pattern.clone(),
+                value: value_of(tags, key).into(),
+                is_match,
+            });
+        }
+        Ok(is_match)
+    }
+
+    fn remember(&mut self, result: Matched) {
+        self.results.push_front(result);
+        self.results.truncate(limits::FILTERS_CACHED_MAX);
+        let mut bytes = 0;
+        self.results.retain(|it| {
+            bytes += it.pattern.len() + it.value.len();
+            bytes <= limits::FILTERS_CACHED_BYTES_MAX
+        });
     }
 }
 

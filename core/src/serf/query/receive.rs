@@ -14,9 +14,10 @@
 
 use alloc::boxed::Box;
 
+use super::filter::Undecided;
 use super::open::Inserted;
 use super::responder::own_ack;
-use super::{Origin, Queries, filter, internal, key_of};
+use super::{Origin, Queries, internal, key_of};
 use crate::api::event::{Event, QueryEvent};
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
@@ -24,7 +25,6 @@ use crate::base::limits;
 use crate::base::types::Name;
 use crate::formats::snapshot::Line;
 use crate::state::ctx::{Ctx, IfTooLong};
-use crate::swim::Swim;
 use crate::wire::{Query, SerfMessage, memberlist};
 
 impl Queries {
@@ -52,7 +52,6 @@ impl Queries {
     pub(in crate::serf) fn on_gossip(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
         query: Box<Query>,
         original: &[u8],
     ) {
@@ -66,8 +65,6 @@ impl Queries {
         if !is_new {
             return;
         }
-        self.responder
-            .prove_asker(ctx, swim, &query.node, query.origin);
         if !query.no_broadcast && internal::may_queue(ctx, &query.name) {
             ctx.broadcast_unique(SerfMessage::Query(query), original, IfTooLong::Ignore);
         }
@@ -105,10 +102,17 @@ impl Queries {
     /// Returns `true` if this node matches the query's filters.
     fn is_selected(&mut self, ctx: &mut Ctx<'_>, query: &Query) -> bool {
         let tags = &ctx.table.own().info().tags();
-        let budget = &mut self.filter_budget;
-        match filter::match_node(budget, ctx.now, &query.filters, &ctx.config.name, tags) {
+        match self
+            .matcher
+            .matches(ctx.now, &query.filters, &ctx.config.name, tags)
+        {
             Ok(is_match) => is_match,
-            Err(bad) => {
+            Err(Undecided::OverBudget) => {
+                let limit = limits::FILTERS_PROGRAM_BYTES_MAX as usize;
+                ctx.count_dropped("work per second for the patterns of queries", limit, 1);
+                false
+            }
+            Err(Undecided::Invalid(bad)) => {
                 ctx.log(Log::BadFilter(bad.pattern, alloc::format!("{}", bad.error)));
                 false
             }

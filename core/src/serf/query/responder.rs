@@ -9,7 +9,7 @@
 //! *proven*: a ping or a connection has shown that the member is at that address.
 //!
 //! Invariants:
-//! - Every datagram to an unproven asker is charged to a rate limit.
+//! - Every datagram to an unproven asker is charged to a rate limit (`unproven.rs`).
 //! - A response to an unproven asker uses at most [`UNPROVEN_RELAY_FACTOR_MAX`] relays. While any
 //!   other member is proven, it uses only proven relays.
 //! - As a relay, this node forwards only to the address of a known member.
@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::cache::Cache;
 use super::open::{Open, OpenQueries};
 use super::seen::Seen;
+use super::unproven::{Asker, Kind, Unproven};
 use super::{Origin, can_retry};
 use crate::api::config::Config;
 use crate::api::event::QueryKey;
@@ -37,6 +38,7 @@ use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name};
 use crate::serf::transport::control::Control;
 use crate::serf::transport::direct::fits_datagram;
+use crate::state::address_budget::{AddressBudget, Listing};
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
 use crate::wire::{Message, QueryResponse, Relay, SerfMessage, memberlist};
@@ -75,9 +77,9 @@ pub(super) enum Missing {
 /// encryption key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ReactionLimits {
-    retries: TokenBucket,
-    summaries: TokenBucket,
-    runs: TokenBucket,
+    retries: AddressBudget,
+    summaries: AddressBudget,
+    runs: AddressBudget,
 }
 
 /// The state of this node as a responder.
@@ -87,10 +89,7 @@ pub(in crate::serf) struct Responder {
     pub(super) open: OpenQueries,
     /// Rate limit for responses that other members relay for us.
     relayed: TokenBucket,
-    /// Rate limit for our own datagrams to unproven askers.
-    to_unproven: TokenBucket,
-    /// Rate limit for the messages that this node, as a relay, forwards to unproven members.
-    relayed_to_unproven: TokenBucket,
+    unproven: Unproven,
     /// Rate limit for relay requests that give the recipient's address but not its name.
     nameless: TokenBucket,
     /// A random id that distinguishes this process from others that had the same node name.
@@ -103,18 +102,19 @@ pub(in crate::serf) struct Responder {
 
 impl Responder {
     pub(super) fn new(ctx: &mut Ctx<'_>) -> Self {
+        let total = limits::LISTED_CONTROLS_PER_SECOND_MAX;
+        let reactions = || AddressBudget::new(limits::CONTROLS_PER_SECOND_MAX, total);
         Self {
             open: OpenQueries::default(),
             relayed: TokenBucket::new(limits::RELAYED_PER_SECOND_MAX),
-            to_unproven: TokenBucket::new(limits::UNPROVEN_RESPONSES_PER_SECOND_MAX),
-            relayed_to_unproven: TokenBucket::new(limits::UNPROVEN_RELAYS_PER_SECOND_MAX),
+            unproven: Unproven::new(),
             nameless: TokenBucket::new(limits::NAMELESS_RELAYS_PER_SECOND_MAX),
             process: ctx.rng.next_u64(Purpose::QueryId),
             started: ctx.now,
             reactions: ReactionLimits {
-                retries: TokenBucket::new(limits::CONTROLS_PER_SECOND_MAX),
-                summaries: TokenBucket::new(limits::CONTROLS_PER_SECOND_MAX),
-                runs: TokenBucket::new(limits::CONTROLS_PER_SECOND_MAX),
+                retries: reactions(),
+                summaries: reactions(),
+                runs: reactions(),
             },
             cache: Cache::default(),
         }
@@ -130,38 +130,28 @@ impl Responder {
         self.cache.check()
     }
 
-    /// Charges one reaction to its rate limit. Returns `false` if the limit is exhausted.
-    pub(in crate::serf) fn may_react(&mut self, ctx: &mut Ctx<'_>, kind: Reaction) -> bool {
-        let ReactionLimits {
-            retries,
-            summaries,
-            runs,
-        } = &mut self.reactions;
-        match kind {
-            Reaction::Retry => ctx.take_one(retries, "retries of queries"),
-            Reaction::Summary => ctx.take_one(summaries, "summaries of events"),
-            Reaction::Run => ctx.take_one(runs, "messages of runs"),
-        }
-    }
-
-    /// Datagrams to unproven askers share a budget. If more than half of it is spent, this pings an
-    /// unproven asker. When the asker answers, it is proven, and the budget no longer applies to
-    /// it.
-    pub(in crate::serf) fn prove_asker(
+    /// Charges one reaction to a message that names `sender`. Returns `false` if its rate limit is
+    /// exhausted.
+    pub(in crate::serf) fn may_react(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        name: &Name,
-        addr: GossipAddr,
-    ) {
-        let budget = self.to_unproven.per_second() as usize;
-        if self.to_unproven.left(ctx.now) < budget / 2
-            && let Some((slot, asker)) = ctx.table.named_at(name, addr)
-            && !asker.is_proven
-            && self.to_unproven.take_one(ctx.now)
-        {
-            swim.shared.ping_unproven(ctx, slot);
-        }
+        kind: Reaction,
+        sender: &Name,
+    ) -> bool {
+        let (budget, what) = match kind {
+            Reaction::Retry => (&mut self.reactions.retries, "retries of queries"),
+            Reaction::Summary => (&mut self.reactions.summaries, "summaries of events"),
+            Reaction::Run => (&mut self.reactions.runs, "messages of runs"),
+        };
+        let addr = ctx.table.named(sender).map(|it| it.identity.addr);
+        // All unlisted senders share one budget, so any address can stand for theirs.
+        let charged = addr.unwrap_or(ctx.config.advertise);
+        budget.take_one(ctx, charged, Listing::of(addr), what)
+    }
+
+    /// Serves the askers that have exceeded their budgets.
+    pub(in crate::serf) fn end_input(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        self.unproven.end_input(ctx, swim);
     }
 
     /// Sends an ack or response to the asker, directly and through relays. `clock` is the time of
@@ -176,16 +166,18 @@ impl Responder {
         let is_large = can_retry(origin.key)
             && !response.ack
             && !fits_packet(ctx, origin.key, &response.payload);
-        if !self.may_send(ctx, &origin.node, origin.addr) {
-            return;
-        }
-        // As in Serf, relay even a large response if it fits into a UDP datagram, because the asker
-        // may be unable to fetch it from this node over TCP.
-        self.relay(ctx, origin, &response);
-        let message = if is_large {
+        let admitted = self.unproven.admit(ctx, Kind::Own, origin.asker());
+        if admitted.is_ok() {
+            // As in Serf, relay even a large response if it fits into a UDP datagram, because the
+            // asker may be unable to fetch it from this node over TCP.
+            self.relay(ctx, origin, &response);
             // Relay a short announcement too, because the relayed copies of a large response are
             // lost if the network drops IP fragments.
-            self.relay_ready(ctx, origin);
+            if is_large {
+                self.relay_ready(ctx, origin);
+            }
+        }
+        let message = if is_large {
             let ready = Control::Ready {
                 key: origin.key,
                 bytes: response.payload.len(),
@@ -194,8 +186,8 @@ impl Responder {
         } else {
             SerfMessage::Response(response)
         };
-        let to = ctx.to_named(&origin.node, origin.addr);
-        ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
+        self.unproven
+            .finish(ctx, Kind::Own, origin.asker(), message, admitted);
     }
 
     /// Sends an ack or response through relays. Does nothing if the relay message would exceed the
@@ -293,15 +285,15 @@ impl Responder {
         } else {
             ctx.table.named_at(&node, to)
         };
-        let is_proven = member.is_some_and(|(_, member)| member.is_proven);
-        let Some(destination) = member.and_then(|(slot, _)| ctx.to_slot(slot)) else {
+        let Some(name) = member.map(|(_, member)| member.name().clone()) else {
             ctx.log(Log::RelayRefused(node, to));
             return;
         };
-        let budget = &mut self.relayed_to_unproven;
-        if is_proven || ctx.take_one(budget, "relays to unproven addresses") {
-            ctx.send(Activity::Serf, destination, &[Message::Serf(message)]);
-        }
+        let asker = Asker {
+            name: &name,
+            addr: to,
+        };
+        self.unproven.send(ctx, Kind::Relayed, asker, message);
     }
 
     /// Records that the application will not respond to a query.
@@ -329,7 +321,7 @@ impl Responder {
         if missing == Missing::Response && open.as_ref().is_some_and(Open::is_pending) {
             return;
         }
-        if !self.may_react(ctx, Reaction::Retry) {
+        if !self.may_react(ctx, Reaction::Retry, &asker.node) {
             return;
         }
         let Some(open) = open else {
@@ -373,7 +365,9 @@ impl Responder {
                 bytes: payload.len(),
             };
             self.send_control(ctx, clock, origin, &ready);
-            if origin.relay_factor > 0 && self.may_send(ctx, &origin.node, origin.addr) {
+            if origin.relay_factor > 0
+                && self.unproven.admit(ctx, Kind::Own, origin.asker()).is_ok()
+            {
                 self.relay_ready(ctx, origin);
             }
         }
@@ -409,17 +403,8 @@ impl Responder {
         addr: GossipAddr,
         message: SerfMessage,
     ) {
-        if self.may_send(ctx, name, addr) {
-            let to = ctx.to_named(name, addr);
-            ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
-        }
-    }
-
-    /// Returns `true` if a datagram may go to this asker, and charges the rate limit if the asker
-    /// is unproven.
-    fn may_send(&mut self, ctx: &mut Ctx<'_>, name: &Name, addr: GossipAddr) -> bool {
-        ctx.is_proven(name, addr)
-            || ctx.take_one(&mut self.to_unproven, "responses to unproven addresses")
+        self.unproven
+            .send(ctx, Kind::Own, Asker { name, addr }, message);
     }
 }
 

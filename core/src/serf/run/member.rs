@@ -124,7 +124,7 @@ impl Offers {
             self.drop_where(ctx.notes, |it| it.offer.id == id && !it.is_running());
             return;
         }
-        if from != ctx.config.name && !net.may_react(ctx) {
+        if from != ctx.config.name && !net.may_react(ctx, &from) {
             return;
         }
         if let Message::Confirm { nonce, timeout } = message {
@@ -264,7 +264,7 @@ impl Offers {
         from: &Name,
         key: QueryKey,
     ) {
-        if !net.may_react(ctx) {
+        if !net.may_react(ctx, from) {
             return;
         }
         for run in &mut self.accepted {

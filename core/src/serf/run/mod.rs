@@ -215,7 +215,7 @@ impl Runs {
             Some(run) => run.step(ctx, net, &from, |it, env| it.on_message(env, message)),
             // No run awaits this member, so no confirmation will follow. Release the member, which
             // would otherwise keep its other handlers waiting.
-            None if matches!(message, Message::Ready(_)) && net.may_react(ctx) => {
+            None if matches!(message, Message::Ready(_)) && net.may_react(ctx, &from) => {
                 net.answer(ctx, &from, id, Message::Release);
             }
             None => (),

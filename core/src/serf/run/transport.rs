@@ -17,12 +17,10 @@ use crate::serf::transport::control::Control;
 use crate::serf::transport::direct::{Direct, fits_datagram};
 use crate::serf::transport::transfers::Transfer;
 use crate::state::ctx::Ctx;
-use crate::swim::Swim;
 use crate::wire::{Filter, Query, SerfMessage, memberlist};
 
 /// The parts of the node through which runs send, borrowed for one input.
 pub(in crate::serf) struct Transport<'a> {
-    swim: &'a mut Swim,
     direct: &'a mut Direct,
     queries: &'a mut Queries,
     pub(super) contacts: &'a Contacts,
@@ -32,13 +30,11 @@ pub(in crate::serf) struct Transport<'a> {
 
 impl<'a> Transport<'a> {
     pub(in crate::serf) const fn new(
-        swim: &'a mut Swim,
         direct: &'a mut Direct,
         queries: &'a mut Queries,
         contacts: &'a Contacts,
     ) -> Self {
         Self {
-            swim,
             direct,
             queries,
             contacts,
@@ -62,8 +58,8 @@ impl<'a> Transport<'a> {
 
     /// Charges one answer to the budget for run messages. Returns `false` if the budget is used up.
     /// Answers are limited because an attacker can replay the messages.
-    pub(super) fn may_react(&mut self, ctx: &mut Ctx<'_>) -> bool {
-        self.queries.responder.may_react(ctx, Reaction::Run)
+    pub(super) fn may_react(&mut self, ctx: &mut Ctx<'_>, sender: &Name) -> bool {
+        self.queries.responder.may_react(ctx, Reaction::Run, sender)
     }
 
     pub(super) fn carrier(&self, ctx: &Ctx<'_>, id: RunId, message: Message) -> Query {
@@ -151,9 +147,7 @@ impl<'a> Transport<'a> {
     pub(super) fn send_answer(&mut self, ctx: &mut Ctx<'_>, to: &Name, carrier: Query) {
         if let Some(addr) = ctx.table.named(to).map(|member| member.identity.addr) {
             let message = SerfMessage::Query(Box::new(carrier));
-            let responder = &mut self.queries.responder;
-            responder.send_message(ctx, to, addr, message);
-            responder.prove_asker(ctx, self.swim, to, addr);
+            self.queries.responder.send_message(ctx, to, addr, message);
         }
     }
 

@@ -16,11 +16,14 @@
 //! unproven member ignores a ping and falls when one answers. It *distrusts* unproven members only
 //! while the score is high. Heavy packet loss also raises the score.
 
+use core::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Member, Table, recount};
 use crate::base::slot_map::SlotMap;
 use crate::base::types::{GossipAddr, Slot};
+use crate::state::sources::network;
 
 /// The silence score at which distrust begins.
 const DISTRUST_THRESHOLD: u8 = 4;
@@ -34,6 +37,8 @@ pub(crate) struct Proofs {
     pub(super) proven: SlotMap<()>,
     /// Number of live proven members, not counting this node.
     pub(super) live: usize,
+    /// Number of proofs so far, including those that no longer hold.
+    count: u64,
     /// Rises for each unproven member that ignores a ping, and falls for each that answers.
     silence_score: u8,
 }
@@ -43,8 +48,14 @@ impl Proofs {
         Self {
             proven: SlotMap::new(),
             live: 0,
+            count: 0,
             silence_score: 0,
         }
+    }
+
+    /// Returns a number that grows with each new proof.
+    pub(crate) const fn count(&self) -> u64 {
+        self.count
     }
 
     /// Returns `true` if another live member is proven.
@@ -89,6 +100,7 @@ impl Table {
         let is_new_proof = self.find(slot).is_some_and(is_unproven_at_addr);
         if is_new_proof {
             self.set_proven(slot, true);
+            self.proofs.count += 1;
         }
         is_new_proof
     }
@@ -107,6 +119,24 @@ impl Table {
         } else {
             self.proofs.proven.remove(slot);
         }
+    }
+
+    /// Returns `true` if another live member is proven at this IP address.
+    pub(crate) fn has_proven_on(&self, ip: IpAddr) -> bool {
+        self.proven_ips().any(|it| it == ip)
+    }
+
+    /// Returns `true` if another live member is proven at an address whose [`network`] equals `wanted`.
+    pub(crate) fn has_proven_in(&self, wanted: u128) -> bool {
+        self.proven_ips().any(|it| network(it) == wanted)
+    }
+
+    fn proven_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let others = self.proofs.proven.slots().filter(|&slot| slot != self.me);
+        let members = others.filter_map(|slot| self.find(slot));
+        members
+            .filter(|member| member.is_live())
+            .map(|member| member.identity.addr.ip())
     }
 
     /// Returns `true` if the member in `slot` is unproven.

@@ -5,11 +5,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use weezl::decode::Decoder;
-use weezl::encode::Encoder;
 use weezl::{BitOrder, LzwStatus};
 
 use super::fields::{Field, Raw};
-use super::{kind, written};
+use super::{kind, lzw_encoder, written};
 use crate::base::limits;
 use crate::formats::msgpack::{ReadError, Reader, Writer, structure};
 use crate::wire::{Budget, WireError};
@@ -26,14 +25,10 @@ structure! {
     }
 }
 
-/// Compresses a whole message into a type byte and the map. Returns `None` if compression fails.
-pub(super) fn compress(plain: &[u8]) -> Option<Vec<u8>> {
-    let compressed = Encoder::new(BitOrder::Lsb, LITERAL_BITS)
-        .encode(plain)
-        .ok()?;
-    Some(written(|writer| {
-        CompressedFields::write(writer.raw_byte(kind::COMPRESSED), &compressed)
-    }))
+/// Compresses a whole message into a type byte and the map.
+pub(super) fn compress(plain: &[u8]) -> Vec<u8> {
+    let compressed = lzw_encoder::encode(plain);
+    written(|writer| CompressedFields::write(writer.raw_byte(kind::COMPRESSED), &compressed))
 }
 
 /// Decompresses the message after the type byte, to at most `max` bytes.

@@ -12,6 +12,7 @@ mod crypt;
 mod fields;
 mod listing;
 mod lzw;
+mod lzw_encoder;
 mod packet;
 mod push_pull;
 mod serf;
@@ -73,6 +74,11 @@ pub fn decode(bytes: &[u8], budget: &mut Budget) -> Result<Message, WireError> {
 /// Those of [`decode`].
 pub fn decode_serf(bytes: &[u8]) -> Result<SerfMessage, WireError> {
     serf::read(bytes, &mut Budget::datagram(bytes.len()))
+}
+
+/// Encodes a message for [`decode_serf`].
+pub(crate) fn encode_serf(message: &SerfMessage) -> Vec<u8> {
+    written(|writer| serf::write(message, writer))
 }
 
 /// Returns the bytes that `write` produces.

@@ -100,7 +100,7 @@ fn compress_from(out: &mut Vec<u8>, body_at: usize) {
         return;
     }
     if let Some(compressed) =
-        lzw::compress(plain).filter(|compressed| compressed.len() < plain.len())
+        Some(lzw::compress(plain)).filter(|compressed| compressed.len() < plain.len())
     {
         out.truncate(body_at);
         out.extend_from_slice(&compressed);

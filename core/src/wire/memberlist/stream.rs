@@ -144,10 +144,11 @@ pub fn seal_stream(
 ) -> Box<[u8]> {
     let plain = written(|writer| write(message, writer));
     let compress = compress && plain.len() >= limits::COMPRESS_STREAM_BYTES_MIN;
-    let body = compress
-        .then(|| lzw::compress(&plain))
-        .flatten()
-        .unwrap_or(plain);
+    let body = if compress {
+        lzw::compress(&plain)
+    } else {
+        plain
+    };
     let mut out = Vec::new();
     if dialler {
         push_label(envelope.label, &mut out);

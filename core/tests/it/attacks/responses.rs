@@ -154,8 +154,8 @@ fn a_recorded_ping_uses_up_few_nonces_unless_it_comes_from_a_member() {
     assert_eq!(acks(addr(1)), 5_000, "a member is always answered");
     assert_eq!(
         acks(addr(2)),
-        0,
-        "a member that was invented there changes nothing"
+        limits::AIMED_PINGS_PER_SECOND_MAX as usize,
+        "the member may be invented"
     );
     single.wait(2 * SECOND);
     single.give(Stimulus::Datagram {
@@ -205,28 +205,81 @@ fn members_that_never_pinged_before_are_answered_when_all_ping_at_once() {
     );
 }
 
-#[test]
-fn recorded_joins_cannot_keep_a_member_of_a_large_cluster_busy() {
-    const MEMBERS: usize = 10_000;
-    let mut single = SingleNode::new(|_| ());
+const MEMBERS: usize = 10_000;
+
+/// Returns a node of a large cluster that sends nothing by itself.
+fn seed() -> SingleNode {
+    let mut single = SingleNode::new(|config| {
+        config.swim.gossip_nodes = 0;
+        config.swim.probe_interval = 3_600 * SECOND;
+    });
     single.is_told(1, view_of(1..MEMBERS));
-    let mut answers = |joins: usize, from: usize| {
-        single.wait(SECOND);
-        single.out.clear();
-        (0..joins).for_each(|_| single.is_told(from, view_of([])));
-        // A push/pull response lists every member, so it is long. A refusal is a short error text.
-        let is_list = |output: &&Output| match output {
+    single.out.clear();
+    single
+}
+
+/// Delivers joins that do not prove their host, each on a stream of its own.
+fn replay_joins(single: &mut SingleNode, streams: std::ops::Range<u64>) {
+    for stream in streams {
+        single.accept(stream, addr(MEMBERS + 9));
+        single.receive_state(stream, view_of([]));
+    }
+}
+
+/// Takes the streams that have got the member list, and the number of those that have got an error.
+fn answered(single: &mut SingleNode) -> (Vec<u64>, usize) {
+    let (mut lists, mut errors) = (Vec::new(), 0);
+    for output in single.out.drain(..) {
+        match output {
             Output::Stream {
+                id,
                 action: StreamAction::Write(bytes),
                 ..
-            } => bytes.len() > MEMBERS,
-            _ => false,
-        };
-        single.out.iter().filter(is_list).count()
-    };
-    assert_eq!(answers(120, MEMBERS + 9), 25);
-    assert_eq!(answers(10, MEMBERS + 9), 10);
-    assert_eq!(answers(120, 1), 120, "a member is always answered");
+            } if !id.is_ours() && bytes.len() > MEMBERS => lists.push(id.0 / 2),
+            Output::Stream {
+                id,
+                action: StreamAction::Write(_),
+                ..
+            } if !id.is_ours() => errors += 1,
+            _ => (),
+        }
+    }
+    (lists, errors)
+}
+
+#[test]
+fn recorded_joins_wait_for_their_turn_and_cannot_keep_a_member_busy() {
+    let mut single = seed();
+    replay_joins(&mut single, 100..160);
+    assert_eq!(answered(&mut single), (Vec::from_iter(100..125), 0));
+    (0..3).for_each(|_| single.is_told(1, view_of([])));
+    assert_eq!(answered(&mut single).0, [1; 3], "a member never waits");
+    single.wait(SECOND);
+    assert_eq!(answered(&mut single), (Vec::from_iter(125..150), 0));
+    replay_joins(&mut single, 160..161);
+    single.wait(SECOND);
+    assert_eq!(answered(&mut single), (Vec::from_iter(150..161), 0));
+    assert_eq!(single.node.stats().dropped, 0);
+}
+
+#[test]
+fn a_joiner_that_proves_its_host_does_not_wait() {
+    let mut single = seed();
+    replay_joins(&mut single, 100..130);
+    answered(&mut single);
+    single.meet(MEMBERS + 1);
+    assert_eq!(answered(&mut single).0, [MEMBERS as u64 + 1]);
+}
+
+#[test]
+fn a_join_whose_turn_does_not_come_in_time_is_refused() {
+    let mut single = SingleNode::new(|config| config.swim.stream_timeout = SECOND / 10);
+    single.is_told(1, view_of(1..MEMBERS));
+    single.out.clear();
+    replay_joins(&mut single, 100..130);
+    single.wait(SECOND / 10);
+    assert_eq!(single.drops("members listed for unproven addresses"), 1);
+    assert_eq!(answered(&mut single), (Vec::from_iter(100..128), 2));
 }
 
 #[test]

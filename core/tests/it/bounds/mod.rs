@@ -1,5 +1,6 @@
 //! The limits of all layers.
 
+mod crowds;
 mod push_pull;
 mod responses;
 mod serf;

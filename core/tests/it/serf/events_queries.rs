@@ -358,11 +358,9 @@ fn hear_filtered(single: &mut SingleNode, filters: Vec<Filter>) -> (usize, usize
             ..query(ltime, 1, "q")
         })],
     );
-    let refused = single
-        .logs()
-        .iter()
-        .filter(|log| matches!(log, Log::BadFilter(..)))
-        .count();
+    let logs = single.logs();
+    let invalid = logs.iter().filter(|log| matches!(log, Log::BadFilter(..)));
+    let refused = invalid.count() + single.node.stats().dropped as usize;
     (single.events().len(), refused)
 }
 
@@ -384,15 +382,31 @@ fn a_pattern_that_cannot_be_compiled_matches_nobody_and_is_logged() {
     assert!(single.logs().iter().all(|log| log.to_string().len() < 600));
 }
 
+/// Returns a function that waits for some milliseconds, and delivers a query with this many filters on a
+/// tag. Each filter ends in a new alternative that is never reached, unless its pattern is plain text.
+fn new_patterns<'a>(
+    single: &'a mut SingleNode,
+    tag: &'a str,
+) -> impl FnMut(u32, &str, usize) -> (usize, usize) {
+    let mut number = 0;
+    move |wait, pattern, count| {
+        single.wait(wait * MILLISECOND);
+        let filters = (0..count).map(|_| {
+            number += 1;
+            match pattern.contains(['|', '?']) {
+                true => tag_filter(tag, format!("{pattern}|{number}").as_bytes()),
+                false => tag_filter(tag, pattern.as_bytes()),
+            }
+        });
+        hear_filtered(single, filters.collect())
+    }
+}
+
 #[test]
 fn the_patterns_of_queries_compile_to_so_much_in_a_second() {
     let mut single = SingleNode::with_peers(1, |_| ());
-    let mut heard = |wait: u32, pattern, patterns| {
-        single.wait(wait * MILLISECOND);
-        hear_filtered(&mut single, vec![tag_filter("role", pattern); patterns])
-    };
-    let heavy = format!("{}|", ".{1000}".repeat(60));
-    let (heavy, light, text) = (heavy.as_bytes(), b"web|db|".as_slice(), b"".as_slice());
+    let mut heard = new_patterns(&mut single, "role");
+    let (heavy, light, text) = (&format!("{}|", ".{1000}".repeat(60)), "web|db|", "");
     assert_eq!(heard(0, heavy, 1), (1, 0));
     assert_eq!(
         heard(0, heavy, 1),
@@ -414,6 +428,15 @@ fn the_patterns_of_queries_compile_to_so_much_in_a_second() {
         (0, 5),
         "queries of one packet and filters of one query are alike"
     );
+    drop(heard);
+    let line =
+        "serf: work per second for the patterns of queries exceeds limit (1048576), dropping";
+    let warnings = single
+        .logs()
+        .into_iter()
+        .filter(|it| it.level() >= Level::Warn);
+    let warnings = Vec::from_iter(warnings.map(|it| it.to_string()));
+    assert_eq!(warnings, [line; 2]);
 }
 
 #[test]
@@ -422,15 +445,12 @@ fn a_pattern_is_matched_against_a_long_tag_as_far_as_the_allowance_goes() {
     let mut single = SingleNode::with_peers(1, |config| {
         config.tags.insert(b"long".to_vec(), vec![b'a'; LONG]);
     });
-    let mut heard = |wait: u32, pattern, patterns| {
-        single.wait(wait * MILLISECOND);
-        hear_filtered(&mut single, vec![tag_filter("long", pattern); patterns])
-    };
+    let mut heard = new_patterns(&mut single, "long");
     // Matching is slow, because each byte of the tag can match at each position of the pattern.
-    let (slow, light) = (br"(a?){100}z?$".as_slice(), b"a".as_slice());
+    let (slow, light) = ("(a?){100}z?$", "a");
     assert_eq!(heard(0, light, 3), (1, 0));
     assert_eq!(
-        heard(0, br"(a?){1000}z?$", 1),
+        heard(0, "(a?){1000}z?$", 1),
         (0, 1),
         "it compiles to a twentieth of what there is in a second"
     );
@@ -441,6 +461,26 @@ fn a_pattern_is_matched_against_a_long_tag_as_far_as_the_allowance_goes() {
         "what there is in a second is used up"
     );
     assert_eq!(heard(1_000, slow, 2), (1, 2));
+}
+
+#[test]
+fn a_repeated_pattern_is_free_and_follows_the_tags() {
+    let mut single = SingleNode::with_peers(1, |config| {
+        config.tags = tags(&[("role", "postgres-primary")]);
+    });
+    let postgres = || vec![tag_filter("role", b"postgres-.*")];
+    for number in 0..1_000 {
+        assert_eq!(hear_filtered(&mut single, postgres()).0, 1, "{number}");
+        // A flood of other patterns uses up the budget, but does not displace this one.
+        hear_filtered(
+            &mut single,
+            vec![tag_filter("role", format!("{number}.").as_bytes())],
+        );
+    }
+    single.command(Command::ReplaceTags(tags(&[("role", "web")])));
+    single.wait(SECOND);
+    single.events();
+    assert_eq!(hear_filtered(&mut single, postgres()).0, 0);
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod load;
 mod membership;
 mod promises;
 mod query_expiry;
+mod reaped;
 mod reconnect;
 mod releases;
 mod restarts;

@@ -76,11 +76,9 @@ fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
     let mut single = SingleNode::with_peers(1, |_| ());
     let mut attempts = 0;
     for _ in 0..50 {
-        single.out = single.node.request(
-            single.now,
-            RequestId(1),
-            Request::AskReleases(vec![name(1)]),
-        );
+        let request = Request::AskReleases(vec![name(1)]);
+        let outputs = single.node.request(single.now, RequestId(1), request);
+        single.out.extend(outputs);
         for (_, message) in single.sent() {
             if let Message::Ping(ping) = message {
                 attempts += 1;
@@ -96,4 +94,36 @@ fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
         Some(Release::OlderVillein | Release::Serf)
     ));
     assert_eq!(attempts, 4);
+}
+
+#[test]
+fn one_request_finds_the_releases_of_many_members_at_a_limited_pace() {
+    const MEMBERS: usize = 1_000;
+    const SILENT: usize = 7;
+    let mut single = SingleNode::with_peers(MEMBERS, |config| {
+        config.swim.probe_interval = 3_600 * SECOND;
+    });
+    let request = Request::FindReleases(Vec::from_iter((1..=MEMBERS).map(name)));
+    single.out = single.node.request(single.now, RequestId(9), request);
+    let (began, mut pings) = (single.now, 0);
+    while single.node.notes() != [Note::ReleasesFound(RequestId(9))] {
+        let asked = single.sent().into_iter().filter_map(|(_, it)| match it {
+            Message::Ping(ping) => Some(ping),
+            _ => None,
+        });
+        let asked = Vec::from_iter(asked);
+        assert!(asked.len() <= limits::RELEASES_ASKED_MAX);
+        pings += asked.len();
+        for ping in asked.iter().filter(|it| it.node != name(SILENT)) {
+            single.ack(1, ping.seq);
+        }
+        single.now = single.node.next_deadline().expect("a timer").at;
+        assert!(single.now.since(began) < 2 * SECOND);
+        single.give(Stimulus::Tick);
+    }
+    assert_eq!(pings, 4 * (MEMBERS - 1) + 6);
+    let details = |number| single.node.details(&name(number)).expect("is listed");
+    assert!((1..=MEMBERS).all(|number| !details(number).is_pending));
+    let unknown = (1..=MEMBERS).filter(|&number| details(number).release.is_none());
+    assert_eq!(Vec::from_iter(unknown), [SILENT]);
 }

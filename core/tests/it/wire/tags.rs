@@ -114,3 +114,23 @@ fn every_form_of_text_is_read() {
         "the last one counts"
     );
 }
+
+#[test]
+fn borrowed_tags_equal_the_decoded_ones() {
+    use villein_core::internal::wire::tags::{decode, decode_into, value};
+
+    let sorted = b"\xff\x82\xa1a\xa11\xa4role\xa2db".as_slice();
+    let repeated = b"\xff\x83\xa1b\xa11\xa1a\xa12\xa1b\xa13";
+    let truncated = b"\xff\x82\xa1a\xa11\xa1b";
+    for meta in [sorted, repeated, truncated, b"only a role", b""].map(Meta::new) {
+        let (tags, mut pairs) = (decode(&meta), vec![(&b"old"[..], &b"pair"[..])]);
+        decode_into(&meta, &mut pairs);
+        assert_eq!(
+            pairs,
+            Vec::from_iter(tags.iter().map(|(key, it)| (&key[..], &it[..])))
+        );
+        for key in [&b"a"[..], b"b", b"role"] {
+            assert_eq!(value(&meta, key), tags.get(key).map(Vec::as_slice));
+        }
+    }
+}

@@ -128,7 +128,10 @@ impl Host {
         self.see("Request", request);
         if matches!(
             request,
-            Request::Run(_) | Request::Ping(_) | Request::JoinDiscovered(_)
+            Request::Run(_)
+                | Request::Ping(_)
+                | Request::FindReleases(_)
+                | Request::JoinDiscovered(_)
         ) {
             self.unanswered.insert(id);
         }

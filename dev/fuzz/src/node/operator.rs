@@ -170,6 +170,7 @@ pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
             pick.among(&host.streams).unwrap_or(StreamId(0)),
             pick.one_of(&[0, 10_000, usize::MAX]),
         ),
+        23 => Request::FindReleases(pick.list(3, member)),
         _ => Request::Run(run(pick).into()),
     }
 }

@@ -61,7 +61,7 @@ fn variants(kind: &str, error: &serde_json::Error) -> Vec<String> {
 fn the_contract_holds_whatever_comes() {
     let mut seen = BTreeSet::new();
     let mut failed = Vec::new();
-    for seed in repetitions(5, 0..100) {
+    for seed in repetitions(5, 0..150) {
         match std::panic::catch_unwind(|| history(&seeds::random(seed, 3_000))) {
             Ok(kinds) => seen.extend(kinds),
             Err(_) => failed.push(seed),

@@ -1,13 +1,11 @@
 //! The pages of the HTTP server: `/metrics`, `/healthz`, `/readyz`, `/members`, and `/`, which
 //! lists them.
 
-use serde_json::Value;
-
 use crate::context::Context;
 use crate::http::Page;
 use crate::metrics::collect::Metrics;
 use crate::ready::{Readiness, Status};
-use crate::rpc::views::{member_json, members};
+use crate::rpc::listing::{Extras, Listing};
 
 /// The page `/`. Many health checks request it unless they are given a path.
 const INDEX: &str = "/metrics  metrics for Prometheus\n\
@@ -39,9 +37,9 @@ pub(crate) fn page(
             }
         }
         "/members" => {
-            let members = members(context.node).map(|member| member_json(&member));
-            let body = Value::from_iter([("members", Value::from_iter(members))]);
-            Page::ok("application/json", format!("{body}\n"))
+            let members = context.node.shared_members();
+            let listing = Listing::new(&members, Extras::default(), context.node, context.clock);
+            Page::ok("application/json", listing.json())
         }
         _ => return None,
     })

@@ -3,8 +3,9 @@
 //! They are Go's regular expressions. A short pattern can compile to a huge program, so the patterns
 //! of one request share a size limit, and the caller charges their size to the turn (`budget.rs`).
 
-use villein_core::MemberInfo;
 use villein_core::internal::go_regex::{GoRegex, GoRegexError, anchored};
+use villein_core::internal::node::SharedMember;
+use villein_core::internal::wire::tags;
 
 use crate::limits::REQUEST_PROGRAM_BYTES_MAX;
 
@@ -69,24 +70,19 @@ impl Filter {
     }
 
     /// Returns `true` if a member matches. A missing tag counts as empty.
-    pub(crate) fn matches(&self, member: &MemberInfo) -> bool {
+    pub(crate) fn matches(&self, member: &SharedMember) -> bool {
         if let Some(name) = &self.name
-            && !name.is_match(member.name.as_bytes())
+            && !name.is_match(member.name().as_bytes())
         {
             return false;
         }
         if let Some(status) = &self.status
-            && !status.is_match(member.status.to_string().as_bytes())
+            && !status.is_match(member.status.as_str().as_bytes())
         {
             return false;
         }
-        // The member's tags are decoded only if a pattern needs them.
-        if self.tags.is_empty() {
-            return true;
-        }
-        let tags = member.tags();
         self.tags.iter().all(|TagPattern { key, pattern }| {
-            pattern.is_match(tags.get(key).map_or(b"", Vec::as_slice))
+            pattern.is_match(tags::value(member.meta(), key).unwrap_or_default())
         })
     }
 }

@@ -21,6 +21,7 @@
 //! | `missed.rs` | Logs how many events slow clients have missed |
 //! | `filter.rs`, `search.rs` | Matches members against patterns, a time slice per turn |
 //! | `budget.rs` | Limits that work in each turn, and shares it fairly |
+//! | `listing.rs` | Writes the member list |
 //! | `views.rs` | Converts the core's values to those of the protocol |
 
 mod backlog;
@@ -29,12 +30,14 @@ mod budget;
 pub(crate) mod clients;
 mod connection;
 pub(crate) mod filter;
+pub(crate) mod listing;
 mod missed;
 pub(crate) mod search;
 pub(crate) mod socket;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
+
 pub(crate) mod views;
 
 use std::collections::{BTreeMap, VecDeque};

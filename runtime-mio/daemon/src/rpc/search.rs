@@ -7,12 +7,13 @@
 use std::time::Duration;
 use std::vec;
 
-use villein_core::{MemberView, Time};
+use villein_core::Time;
+use villein_core::internal::node::SharedMember;
 
 use crate::limits::{SEARCH_MAX, SEARCH_PER_TURN};
 use crate::rpc::filter::Filter;
-use crate::rpc::views::{self, Extras};
-use crate::rpc_protocol::{self as rpc, Body, Request};
+use crate::rpc::listing::Extras;
+use crate::rpc_protocol::Request;
 
 /// Work for a client, which can be postponed to a later turn.
 pub(crate) enum Work {
@@ -25,8 +26,8 @@ pub(crate) enum Work {
 /// A search through the members that existed when it began.
 pub(crate) struct Search {
     filter: Filter,
-    unchecked: vec::IntoIter<MemberView>,
-    found: Vec<rpc::Member>,
+    unchecked: vec::IntoIter<SharedMember>,
+    found: Vec<SharedMember>,
     extras: Extras,
     /// Time spent so far.
     taken: Duration,
@@ -42,15 +43,15 @@ pub(crate) struct Slice {
 pub(crate) enum Progress {
     /// Members remain to be checked.
     Unfinished(Box<Search>),
-    /// The search is complete, with this reply.
-    Done(rpc::Reply),
+    /// The search is complete, with these members.
+    Done(Vec<SharedMember>, Extras),
     /// The search has taken longer than [`SEARCH_MAX`].
     TooLong,
 }
 
 impl Search {
     /// Creates a search that has not checked any member yet.
-    pub(crate) fn new(filter: Filter, members: Vec<MemberView>, extras: Extras) -> Box<Self> {
+    pub(crate) fn new(filter: Filter, members: Vec<SharedMember>, extras: Extras) -> Box<Self> {
         Box::new(Self {
             filter,
             unchecked: members.into_iter(),
@@ -65,8 +66,8 @@ impl Search {
         let begun = clock();
         let mut taken = Duration::ZERO;
         for member in self.unchecked.by_ref() {
-            if self.filter.matches(&member.info) {
-                self.found.push(views::listed(&member, self.extras));
+            if self.filter.matches(&member) {
+                self.found.push(member);
             }
             taken = clock().since(begun);
             if taken >= SEARCH_PER_TURN {
@@ -75,7 +76,7 @@ impl Search {
         }
         self.taken += taken;
         let progress = match self.unchecked.len() {
-            0 => Progress::Done(rpc::Reply::with(Body::Members(self.found))),
+            0 => Progress::Done(self.found, self.extras),
             _ if self.taken > SEARCH_MAX => Progress::TooLong,
             _ => Progress::Unfinished(self),
         };
@@ -88,7 +89,7 @@ pub(crate) mod tests {
     use std::cell::Cell;
 
     use villein_core::{
-        Config, Incarnation, LamportTime, MemberInfo, Meta, Profile, Status, Versions,
+        Config, Incarnation, LamportTime, MemberInfo, MemberView, Meta, Profile, Status, Versions,
     };
 
     use super::*;
@@ -117,7 +118,7 @@ pub(crate) mod tests {
             .expect("it can be compiled");
         Search::new(
             filter,
-            (0..members).map(member).collect(),
+            (0..members).map(member).map(SharedMember::from).collect(),
             Extras::default(),
         )
     }
@@ -134,14 +135,11 @@ pub(crate) mod tests {
     #[test]
     fn a_search_takes_as_many_turns_as_it_needs_and_finds_the_same() {
         let Slice {
-            progress: Progress::Done(reply),
+            progress: Progress::Done(found, _),
             ..
         } = among(100).advance(|| Time::ZERO)
         else {
             panic!("it takes no time")
-        };
-        let Body::Members(found) = &reply.body else {
-            panic!("members are found")
         };
         assert_eq!(found.len(), 10);
         let clock = clock(SEARCH_PER_TURN / 8);
@@ -154,10 +152,16 @@ pub(crate) mod tests {
             assert!(taken <= SEARCH_PER_TURN, "{taken:?}");
             (stage, turns) = (next, turns + 1);
         }
-        let Progress::Done(sliced) = stage else {
+        let Progress::Done(sliced, _) = stage else {
             panic!("it does not take too long")
         };
-        assert_eq!((sliced, turns), (reply, 13), "eight in each");
+        let names =
+            |members: &[SharedMember]| Vec::from_iter(members.iter().map(|it| it.name().clone()));
+        assert_eq!(
+            (names(&sliced), turns),
+            (names(&found), 13),
+            "eight in each"
+        );
     }
 
     #[test]

@@ -1,143 +1,61 @@
 //! Converts values of the core to their RPC form (rpc.md 6): members, events, and the results of
-//! commands.
-//!
-//! Villein's own commands can ask for [`Extras`] in a member list. Those that need the node are added
-//! by [`complete`], because a search (`search.rs`) has only its copy of the list.
+//! commands. `listing.rs` writes whole member lists.
 
-use std::time::Duration;
-
-use serde_json::{Value, json};
 use villein::internal::os::clock::Clock;
 use villein::internal::os::local_time::rfc3339;
 use villein_core::internal::node::Absentees;
 use villein_core::internal::time::nanos;
+use villein_core::internal::wire::tags;
 use villein_core::{
-    Coordinate, Diagnosis, Encoding, Event, Finding, KeyOutcome, MemberInfo, MemberView, Name,
-    Node, Status, SwimState,
+    Coordinate, Diagnosis, Event, Finding, GossipAddr, KeyOutcome, MemberInfo, Name, Node, Status,
+    Versions,
 };
 
 use crate::rpc_protocol::{self as rpc, KeyOperation, StreamEvent};
 
-/// The optional fields that a client wants in a member list.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Extras {
-    /// The encoding and the last failure.
-    pub(crate) encodings: bool,
-    /// What `serf status` shows: [`rpc::Details`].
-    pub(crate) details: bool,
-}
-
-/// Converts an entry of the member list. [`complete`] adds the extras that need the node.
-pub(crate) fn listed(view: &MemberView, extras: Extras) -> rpc::Member {
-    let mut member = member(&view.info);
-    if extras.encodings {
-        let encoding = if view.native {
-            Encoding::Native
-        } else {
-            Encoding::Memberlist
-        };
-        member.encoding = Some(encoding.name().into());
-    }
-    if extras.details {
-        member.details = Some(rpc::Details {
-            is_suspected: view.state == Some(SwimState::Suspect),
-            ..rpc::Details::default()
-        });
-    }
+/// Converts a member.
+pub(crate) fn member(info: &MemberInfo) -> rpc::Member {
+    let (mut member, mut pairs) = (rpc::Member::default(), Vec::new());
+    tags::decode_into(&info.meta, &mut pairs);
+    fill_member(
+        &mut member,
+        &info.name,
+        info.addr,
+        info.status,
+        info.versions,
+        &pairs,
+    );
     member
 }
 
-/// Fills in the extras of a member list.
-pub(crate) fn complete(mut reply: rpc::Reply, node: &Node, clock: &Clock) -> rpc::Reply {
-    let rpc::Body::Members(members) = &mut reply.body else {
-        return reply;
-    };
-    let idle = clock.now().since(node.last_input_at());
-    let wall = u64::try_from(Clock::wall_nanos()).unwrap_or_default();
-    let has_extras = |it: &&mut rpc::Member| it.encoding.is_some() || it.details.is_some();
-    for member in members.iter_mut().filter(has_extras) {
-        let name = Name::new(&member.name);
-        let failure = node.failure(&name);
-        if let Some(details) = &mut member.details
-            && let Some(known) = node.details(&name)
-        {
-            details.age = known.status_age.map(|age| nanos(age.saturating_add(idle)));
-            details.since = details
-                .age
-                .map(|age| Duration::from_nanos(wall.saturating_sub(age)).as_secs());
-            details.release = known
-                .release
-                .map(|it| it.to_string())
-                .unwrap_or_default()
-                .into();
-            details.is_pending = known.is_pending;
-            if let Some(failure) = &failure
-                && node.status(&name) == Status::Failed
-            {
-                details.reason = failure.summary().into();
-            }
-        }
-        if member.encoding.is_some() {
-            member.failure = failure.map(|failure| failure.to_string().into_bytes());
-        }
+/// Overwrites the fields of a member that Serf has too, and reuses their memory.
+pub(crate) fn fill_member(
+    member: &mut rpc::Member,
+    name: &Name,
+    addr: GossipAddr,
+    status: Status,
+    versions: Versions,
+    tags: &[(&[u8], &[u8])],
+) {
+    name.as_bytes().clone_into(&mut member.name);
+    addr.ip_bytes().clone_into(&mut member.addr);
+    member.port = addr.port();
+    member.tags.resize_with(tags.len(), Default::default);
+    for (pair, &(key, value)) in member.tags.iter_mut().zip(tags) {
+        key.clone_into(&mut pair.0);
+        value.clone_into(&mut pair.1);
     }
-    reply
-}
-
-/// Converts the whole member list, without encodings.
-pub(crate) fn members(node: &Node) -> impl Iterator<Item = rpc::Member> {
-    node.members().into_iter().map(|view| member(&view.info))
-}
-
-/// Converts a member.
-pub(crate) fn member(info: &MemberInfo) -> rpc::Member {
-    let versions = info.versions;
-    rpc::Member {
-        name: info.name.as_bytes().to_vec(),
-        addr: info.addr.ip_bytes().to_vec(),
-        port: info.addr.port(),
-        tags: info.tags().into_iter().collect(),
-        status: info.status.to_string().into_bytes(),
-        protocol: [
-            versions.protocol_min(),
-            versions.protocol_max(),
-            versions.protocol_current(),
-        ],
-        delegate: [
-            versions.delegate_min(),
-            versions.delegate_max(),
-            versions.delegate_current(),
-        ],
-        encoding: None,
-        failure: None,
-        details: None,
-    }
-}
-
-/// Returns a member as `serf members -format=json` and the page `/members` show it. Invalid UTF-8
-/// is replaced.
-pub fn member_json(member: &rpc::Member) -> Value {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let [min, max, version] = member.delegate;
-    let mut json = json!({
-        "name": text(&member.name),
-        "addr": member.address(),
-        "port": member.port,
-        "tags": member.tags.iter().map(|(key, value)| (text(key), text(value))).collect::<Value>(),
-        "status": text(&member.status),
-        "protocol": {
-            "max": max,
-            "min": min,
-            "version": version,
-        },
-    });
-    if let Some(encoding) = &member.encoding {
-        json["encoding"] = text(encoding).into();
-    }
-    if let Some(failure) = &member.failure {
-        json["last_failure"] = text(failure).into();
-    }
-    json
+    status.as_str().as_bytes().clone_into(&mut member.status);
+    member.protocol = [
+        versions.protocol_min(),
+        versions.protocol_max(),
+        versions.protocol_current(),
+    ];
+    member.delegate = [
+        versions.delegate_min(),
+        versions.delegate_max(),
+        versions.delegate_current(),
+    ];
 }
 
 /// Converts a diagnosis that has just ended.

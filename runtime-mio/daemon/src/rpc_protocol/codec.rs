@@ -50,6 +50,13 @@ pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
     w.finish()
 }
 
+/// Encodes a successful reply with the body [`Body::Members`].
+pub(super) fn write_members(seq: u64, members: &impl Encode) -> Vec<u8> {
+    let mut w = header(seq, &[]);
+    members.encode(w.map(1).text(b"Members"));
+    w.finish()
+}
+
 /// Starts a reply with its header. Both fields are always present (rpc.md 3).
 pub(super) fn header(seq: u64, error: &[u8]) -> Writer {
     let mut w = Writer::new(Dialect::Rpc);

@@ -245,6 +245,12 @@ commands! {
         /// Their names.
         0 b"Nodes" nodes: Vec<Vec<u8>> = Reader::list(text),
     } -> Pinged,
+    /// Asks members for their release, and replies when their [`Details`](super::Details) have the results.
+    /// Only our agents support this command, from 0.2.7 on.
+    "find-releases" => FindReleases {
+        /// Their names.
+        0 b"Nodes" nodes: Vec<Vec<u8>> = Reader::list(text),
+    } -> None,
 }
 
 /// Declares the bodies of replies. A row has the variant of [`Body`], the function that reads its value,

@@ -39,6 +39,7 @@ pub(super) const EXPECTATIONS: &[&str] = &[
     r#"tags = { a = { role = "db" } }"#,
     r#"keys = ["second", "first"]"#,
     r#"logs = "EventMemberFailed""#,
+    "drops = { count = 0 }",
     r#"shutdown = ["a"]"#,
     r#"answers = { name = "load", count = 3 }"#,
     r#"traffic = { max_packets = 5000 }"#,

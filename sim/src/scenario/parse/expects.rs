@@ -15,7 +15,7 @@ use crate::scenario::{
 };
 use crate::units::{Seconds, TimeExt, duration};
 
-const KINDS: [&str; 17] = [
+const KINDS: [&str; 18] = [
     "sees",
     "addresses",
     "never",
@@ -33,6 +33,7 @@ const KINDS: [&str; 17] = [
     "tags_agree",
     "traffic",
     "can_decrypt",
+    "drops",
 ];
 
 const STATUSES: [(&str, Standing); 7] = [
@@ -248,6 +249,7 @@ fn what(kind: &str, value: &Value<'_>, names: &Names) -> Parsed<Vec<Expectation>
             return Ok(kinds.into_iter().map(never).collect());
         }
         "logs" => texts(value, Counted::Logs)?,
+        "drops" => drops(value)?,
         "replies" => replies(value)?,
         "in_order" | "converged" | "delivered" | "tags_agree" | "can_decrypt"
             if !value.flag()? =>
@@ -400,6 +402,18 @@ fn texts(value: &Value<'_>, what: fn(String) -> Counted) -> Parsed<Expectation> 
     };
     let what = what(text.to_owned());
     Ok(Expectation::Count { what, min, max })
+}
+
+/// Parses `drops`: a count, and the limits that it leaves out.
+fn drops(value: &Value<'_>) -> Parsed<Expectation> {
+    value.whole(|table| {
+        let (min, max) = counts(table)?;
+        let except = table.read("except", |it| it.texts(|word, _| Ok(word.to_owned())))?;
+        let what = Counted::Drops {
+            except: except.unwrap_or_default(),
+        };
+        Ok(Expectation::Count { what, min, max })
+    })
 }
 
 /// Parses `replies`, whose table can have `exactly` in the place of `contains`.

@@ -1,8 +1,8 @@
 //! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`), load
 //! (`load.rs`, `restarts.rs`), rollouts (`rollout.rs`), joins (`discovery.rs`), short outages
-//! (`outages.rs`), key rotations (`rotations.rs`) or slow links (`slow_links.rs`). Each of the others
-//! has a phase of faults and then a calm phase, in which every fault has ended and the cluster must
-//! converge.
+//! (`outages.rs`), key rotations (`rotations.rs`), slow links (`slow_links.rs`) or crowds (`crowds.rs`).
+//! Each of the others has a phase of faults and then a calm phase, in which every fault has ended and
+//! the cluster must converge. Without an attacker, no node may exceed a limit (`drops.rs`).
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 
@@ -13,7 +13,9 @@ use crate::scenario::writer::ScenarioWriter;
 use crate::scenario::{EDITIONS, Edition};
 
 mod calm;
+mod crowds;
 mod discovery;
+mod drops;
 mod faults;
 mod head;
 mod incident;
@@ -181,9 +183,17 @@ struct RandomScenario {
     writer: ScenarioWriter,
 }
 
-/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load, a rollout, a join,
-/// short outages, key rotations, slow links or an untimely message, even ones any combination of faults.
+/// Returns the text of the scenario for `seed`.
 pub fn scenario(seed: u64) -> String {
+    if seed % 512 == 449 {
+        return crowds::scenario(seed);
+    }
+    drops::forbid(ordinary_scenario(seed))
+}
+
+/// Odd seeds draw an incident, load, a rollout, a join, short outages, key rotations, slow links or an
+/// untimely message, even ones any combination of faults.
+fn ordinary_scenario(seed: u64) -> String {
     if seed % 16 == 11 {
         return discovery::scenario(seed);
     }

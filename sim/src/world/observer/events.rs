@@ -38,6 +38,10 @@ impl Observer<'_> {
         if let Log::Suspect(member) = log {
             self.on_suspicion(world, host, member);
         }
+        if let Log::Dropped(limit, _) = log {
+            let now = world.schedule.scenario_time();
+            self.judge.on_drop(now, host, limit, log);
+        }
         self.on_change_of_member(world, host, log);
         self.on_log_line(world, host, log.level(), log);
         self.narrate_log(world, host, log);

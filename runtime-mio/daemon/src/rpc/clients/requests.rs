@@ -14,13 +14,14 @@ use villein::internal::log::Logger;
 use villein_core::internal::go::quoted::GoQuoted;
 use villein_core::internal::keyring::decode_base64;
 use villein_core::internal::limits;
+use villein_core::internal::node::SharedMember;
 use villein_core::{Command, JoinTarget, KeyRequest, Name, Question};
 
 use super::Clients;
 use crate::context::{Context, Pending, Ticket};
 use crate::rpc::filter::{Compiled, Filter};
+use crate::rpc::listing::{Extras, Listing};
 use crate::rpc::search::{Progress, Search, Slice, Work};
-use crate::rpc::views::Extras;
 use crate::rpc::{Client, views};
 use crate::rpc_protocol::{self as rpc, Body, KeyOperation, Request, Stats};
 
@@ -59,7 +60,10 @@ impl Clients {
                 };
                 return self.begin_search(id, Filter::compile(tags, status, name), extras, context);
             }
-            Request::Members => Body::Members(views::members(context.node).collect()),
+            Request::Members => {
+                let members = context.node.shared_members();
+                return reply_with_members(client, &members, Extras::default(), context);
+            }
             Request::Stats => Body::Stats(stats()),
             Request::GetCoordinate { node } => {
                 let coordinate = context.node.coordinate(&Name::new(node.as_slice()));
@@ -85,6 +89,17 @@ impl Clients {
                 let ping = villein_core::Request::Ping(nodes.iter().map(Name::new).collect());
                 return context.request(Asker::Part(ticket(id, client, request)), ping);
             }
+            Request::FindReleases { nodes } if nodes.len() > limits::RELEASES_FOUND_MAX => {
+                let count = nodes.len();
+                let most = limits::RELEASES_FOUND_MAX;
+                let problem = format!("{count} members: at most {most} are asked at once");
+                return client.session.reply(&rpc::Reply::error(&request, problem));
+            }
+            Request::FindReleases { nodes } => {
+                let names = nodes.iter().map(Name::new).collect();
+                let find = villein_core::Request::FindReleases(names);
+                return context.request(Asker::Part(ticket(id, client, request)), find);
+            }
             Request::StopRun { seq } => {
                 stop_run(id, *seq, context);
                 Body::None
@@ -104,7 +119,7 @@ impl Clients {
     ) {
         let Compiled { filter, bytes } = compiled;
         self.rpc.budget.charge(id, bytes);
-        match filter.map(|filter| Search::new(filter, context.node.members(), extras)) {
+        match filter.map(|filter| Search::new(filter, context.node.shared_members(), extras)) {
             Ok(search) => self.search(id, search, context),
             // As upstream does, refuse an invalid pattern without a reply.
             Err(error) => self.refuse(id, &format!("Failed to compile regex: {error}"), context),
@@ -119,10 +134,8 @@ impl Clients {
             return;
         };
         match progress {
-            Progress::Done(reply) => {
-                client
-                    .session
-                    .reply(&views::complete(reply, context.node, context.clock))
+            Progress::Done(members, extras) => {
+                reply_with_members(client, &members, extras, context)
             }
             Progress::Unfinished(search) => client.postponed = Some(Work::Search(search)),
             Progress::TooLong => self.refuse(id, "the patterns take too long to match", context),
@@ -139,6 +152,16 @@ impl Clients {
             client.close(context.now);
         }
     }
+}
+
+fn reply_with_members(
+    client: &mut Client,
+    members: &[SharedMember],
+    extras: Extras,
+    context: &Context<'_>,
+) {
+    let listing = Listing::new(members, extras, context.node, context.clock);
+    client.session.reply_with_members(&listing);
 }
 
 /// Returns the ticket for a client's request in progress.

@@ -96,7 +96,9 @@ fn gossip(node: &Node, stats: &villein_core::Stats) -> Pairs {
     }
     if stats.without_native > 0 {
         // Because of these members, the cluster uses the memberlist encoding.
-        gossip.push(("because_of", shown(&node.without_native())));
+        let mut names = Vec::from_iter(node.names_without_native());
+        sort_shown(&mut names);
+        gossip.push(("because_of", shown(&names)));
     }
     if !config.label.is_empty() {
         gossip.push(("label", String::from_utf8_lossy(&config.label).into_owned()));
@@ -189,6 +191,16 @@ fn late_acks(node: &Node, reach: &Reach) -> Pairs {
 /// Lists the first items and counts the rest.
 fn shown<T: ToString>(items: &[T]) -> String {
     villein_core::internal::faults::list(items, SHOWN_MAX)
+}
+
+/// Sorts only what [`shown`] lists, because most commands ask for the statistics, also in a large cluster.
+fn sort_shown<T: Ord>(items: &mut [T]) {
+    if items.len() > SHOWN_MAX {
+        let (first, _, _) = items.select_nth_unstable(SHOWN_MAX);
+        first.sort_unstable();
+    } else {
+        items.sort_unstable();
+    }
 }
 
 /// Returns how much of a key's message limit has been used, in percent. The estimate assumes that

@@ -28,7 +28,7 @@ use super::{
     StreamFilter, VERSION, texts,
 };
 use villein_core::Level;
-use villein_core::internal::msgpack::{ReadError, Reader, Scan};
+use villein_core::internal::msgpack::{Encode, ReadError, Reader, Scan};
 
 /// One client connection. The caller passes in received bytes and performs each [`SessionAction`]
 /// in order. Whenever the socket accepts more data, it calls [`Session::next_output`] for the next
@@ -430,6 +430,13 @@ impl Session {
     pub fn reply(&mut self, reply: &Reply) {
         if let Some(seq) = self.outstanding.take() {
             self.queue_reply(seq, &reply.error, &reply.body);
+        }
+    }
+
+    /// Same as [`Self::reply`] with [`Body::Members`], for a list that writes itself.
+    pub fn reply_with_members(&mut self, members: &impl Encode) {
+        if let Some(seq) = self.outstanding.take() {
+            self.queue_encoded_reply(codec::write_members(seq, members));
         }
     }
 

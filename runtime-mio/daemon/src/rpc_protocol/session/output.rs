@@ -91,7 +91,10 @@ impl Session {
     }
 
     pub(super) fn queue_reply(&mut self, seq: u64, error: &[u8], body: &Body) {
-        let bytes = codec::write_reply(seq, error, body);
+        self.queue_encoded_reply(codec::write_reply(seq, error, body));
+    }
+
+    pub(super) fn queue_encoded_reply(&mut self, bytes: Vec<u8>) {
         self.reply_bytes = self.reply_bytes.saturating_add(bytes.len());
         self.outputs.push_back(OutputItem {
             bytes,
