@@ -103,6 +103,8 @@ timers! {
         JoinPings => BroadcastWait(u64::MAX - 8),
         /// The next members are asked for their release.
         Releases => BroadcastWait(u64::MAX - 10),
+        /// The askers for which datagrams wait are pinged again.
+        UnprovenAskers => BroadcastWait(u64::MAX - 11),
     }
     Node(NodeTimer) {
         /// The next answer to a push/pull may be sent.

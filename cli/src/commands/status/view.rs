@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use villein_core::internal::limits::{RELEASES_ASKED_MAX, RELEASES_FOUND_MAX};
+use villein_core::internal::limits::{PING_TIMEOUT_MAX, RELEASES_ASKED_MAX, RELEASES_FOUND_MAX};
 use villein_core::internal::ranges::natural_order;
 use villein_core::{Contact, Encoding, Release, Status};
 use villein_daemon::rpc_protocol::texts::read_runtime_version;
@@ -110,15 +110,15 @@ impl Poller {
         if names.is_empty() {
             return Ok(first);
         }
+        let mut has_timed_out = false;
         for nodes in names.chunks(RELEASES_FOUND_MAX).map(<[_]>::to_vec) {
+            let began = stopwatch();
             client.perform("retrieving members", &Request::FindReleases { nodes })?;
+            has_timed_out |= stopwatch() - began >= PING_TIMEOUT_MAX;
         }
         let mut view = self.fetch(client)?;
-        // A member that has joined meanwhile does not count, or a large cluster would never settle.
-        let asked = BTreeSet::from_iter(names);
-        let is_missing = |row: &Row| row.is_pending && row.release.is_none();
-        let mut missing = view.rows.iter().filter(|row| is_missing(row));
-        view.is_partial = missing.any(|row| asked.contains(&row.member.name));
+        // Without a timeout, a member is pending only if it is new or due again.
+        view.is_partial = has_timed_out && view.rows.iter().any(|row| row.is_pending);
         Ok(view)
     }
 

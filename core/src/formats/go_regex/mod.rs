@@ -52,7 +52,9 @@ pub const PROGRAM_BYTES_MAX: usize = 8 << 20;
 
 /// Bytes charged for each pattern in addition to its compiled size, because every pattern takes
 /// some time to prepare.
-const PATTERN_COST: usize = 4 << 10;
+const PATTERN_COST: usize = 128;
+/// The same for a pattern that may read the tables of Unicode, which takes far longer.
+const UNICODE_PATTERN_COST: usize = 4 << 10;
 /// Bytes charged for each byte of a pattern. A long character class takes time to parse but
 /// compiles to almost nothing.
 const PATTERN_BYTE_COST: usize = 64;
@@ -107,7 +109,7 @@ impl GoRegex {
             pattern
                 .len()
                 .saturating_mul(PATTERN_BYTE_COST)
-                .saturating_add(PATTERN_COST),
+                .saturating_add(preparation_cost(pattern)),
         );
         if *bytes == 0 {
             return Err(too_big());
@@ -145,6 +147,20 @@ impl GoRegex {
                 }
             },
         }
+    }
+}
+
+fn preparation_cost(pattern: &[u8]) -> usize {
+    // A group with flags can turn on case folding.
+    let may_read_tables = |text: &[u8]| match *text {
+        [b'\\', b'p' | b'P', _] => true,
+        [b'(', b'?', next] => next != b':',
+        _ => false,
+    };
+    if pattern.windows(3).any(may_read_tables) {
+        UNICODE_PATTERN_COST
+    } else {
+        PATTERN_COST
     }
 }
 

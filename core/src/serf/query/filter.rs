@@ -10,6 +10,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -77,8 +78,10 @@ fn value_of<'a>(tags: &'a Tags, key: &[u8]) -> &'a [u8] {
 }
 
 /// The reason why a node cannot tell whether a filter selects it. It then ignores the query.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Undecided {
-    Invalid(BadPattern),
+    /// The pattern, and the error as Go words it.
+    Invalid(Box<[u8]>, String),
     OverBudget,
 }
 
@@ -96,7 +99,17 @@ pub(super) struct OwnMatcher {
 struct Matched {
     pattern: Box<[u8]>,
     value: Box<[u8]>,
-    is_match: bool,
+    result: Result<bool, Undecided>,
+}
+
+impl Matched {
+    fn bytes(&self) -> usize {
+        let error = match &self.result {
+            Err(Undecided::Invalid(pattern, error)) => pattern.len() + error.len(),
+            Ok(_) | Err(Undecided::OverBudget) => 0,
+        };
+        self.pattern.len() + self.value.len() + error
+    }
 }
 
 impl OwnMatcher {
@@ -118,28 +131,25 @@ impl OwnMatcher {
         tags: &Tags,
     ) -> Result<bool, Undecided> {
         for filter in filters {
-            let is_match = match self.recall(filter, tags) {
-                Some(is_match) => is_match,
-                None => self.compute(now, filter, name, tags)?,
-            };
-            if !is_match {
+            let recalled = self.recall(filter, tags);
+            if !recalled.unwrap_or_else(|| self.compute(now, filter, name, tags))? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn recall(&mut self, filter: &Filter, tags: &Tags) -> Option<bool> {
+    fn recall(&mut self, filter: &Filter, tags: &Tags) -> Option<Result<bool, Undecided>> {
         let Filter::Tag { key, pattern } = filter else {
             return None;
         };
         let value = value_of(tags, key);
         let is_same = |it: &Matched| it.pattern == *pattern && *it.value == *value;
         let index = self.results.iter().position(is_same)?;
-        let result = self.results.remove(index)?;
-        let is_match = result.is_match;
-        self.results.push_front(result);
-        Some(is_match)
+        let matched = self.results.remove(index)?;
+        let result = matched.result.clone();
+        self.results.push_front(matched);
+        Some(result)
     }
 
     fn compute(
@@ -156,29 +166,32 @@ impl OwnMatcher {
                 .matches(name, tags, &mut left)
                 .ok_or(Undecided::OverBudget),
             Err(_) if left == 0 => Err(Undecided::OverBudget),
-            Err(bad) => Err(Undecided::Invalid(bad)),
+            Err(bad) => Err(Undecided::Invalid(bad.pattern, bad.error.to_string())),
         };
         // Charge for the work even if the pattern has failed.
         self.budget.take(now, before.saturating_sub(left));
-        let is_match = result?;
+        // A pattern that has exceeded only the rest of the budget may fit later.
+        let is_final = !matches!(result, Err(Undecided::OverBudget))
+            || before >= self.budget.per_second() as usize;
         if let Filter::Tag { key, pattern } = filter
             && left < before
+            && is_final
         {
             self.remember(Matched {
                 pattern: pattern.clone(),
                 value: value_of(tags, key).into(),
-                is_match,
+                result: result.clone(),
             });
         }
-        Ok(is_match)
+        result
     }
 
-    fn remember(&mut self, result: Matched) {
-        self.results.push_front(result);
+    fn remember(&mut self, matched: Matched) {
+        self.results.push_front(matched);
         self.results.truncate(limits::FILTERS_CACHED_MAX);
         let mut bytes = 0;
         self.results.retain(|it| {
-            bytes += it.pattern.len() + it.value.len();
+            bytes += it.bytes();
             bytes <= limits::FILTERS_CACHED_BYTES_MAX
         });
     }

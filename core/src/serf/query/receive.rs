@@ -112,8 +112,8 @@ impl Queries {
                 ctx.count_dropped("work per second for the patterns of queries", limit, 1);
                 false
             }
-            Err(Undecided::Invalid(bad)) => {
-                ctx.log(Log::BadFilter(bad.pattern, alloc::format!("{}", bad.error)));
+            Err(Undecided::Invalid(pattern, error)) => {
+                ctx.log(Log::BadFilter(pattern, error));
                 false
             }
         }

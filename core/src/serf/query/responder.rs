@@ -40,7 +40,6 @@ use crate::serf::transport::control::Control;
 use crate::serf::transport::direct::fits_datagram;
 use crate::state::address_budget::{AddressBudget, Listing};
 use crate::state::ctx::Ctx;
-use crate::swim::Swim;
 use crate::wire::{Message, QueryResponse, Relay, SerfMessage, memberlist};
 
 /// Oldest memberlist protocol version that relays responses (protocol.md 2.8).
@@ -89,7 +88,7 @@ pub(in crate::serf) struct Responder {
     pub(super) open: OpenQueries,
     /// Rate limit for responses that other members relay for us.
     relayed: TokenBucket,
-    unproven: Unproven,
+    pub(in crate::serf) unproven: Unproven,
     /// Rate limit for relay requests that give the recipient's address but not its name.
     nameless: TokenBucket,
     /// A random id that distinguishes this process from others that had the same node name.
@@ -147,11 +146,6 @@ impl Responder {
         // All unlisted senders share one budget, so any address can stand for theirs.
         let charged = addr.unwrap_or(ctx.config.advertise);
         budget.take_one(ctx, charged, Listing::of(addr), what)
-    }
-
-    /// Serves the askers that have exceeded their budgets.
-    pub(in crate::serf) fn end_input(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        self.unproven.end_input(ctx, swim);
     }
 
     /// Sends an ack or response to the asker, directly and through relays. `clock` is the time of

@@ -3,16 +3,18 @@
 //! An unproven asker gets only what its [`AddressBudget`] allows. A real one can exceed that within a
 //! millisecond, for example at a member that many others have chosen as their relay. So if the member list
 //! names the asker, further datagrams wait while this node pings it. A real asker answers, is then proven,
-//! and gets them one round trip late. The victim of an attack gets one ping per second, and nothing else.
+//! and gets them one round trip late. The victim of an attack gets a few pings per second, and nothing else.
 //!
 //! # Invariants
 //!
 //! - A datagram goes to an unproven address only if it has been charged to a budget.
 //! - A datagram waits for at most a probe interval, and all together take at most
 //!   [`limits::UNPROVEN_WAITING_BYTES_MAX`]. Those that never go are counted as dropped.
+//! - While datagrams wait for a host, it is pinged [`PINGS_PER_WAIT`] times per probe interval, so that a
+//!   lost ping or ack does not cost them all.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -23,11 +25,13 @@ use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::address_budget::{AddressBudget, Exceeded, Listing};
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::wire::{Message, SerfMessage, memberlist};
 
 /// The memory that a waiting datagram counts for besides its message and the asker's name.
 const OVERHEAD_BYTES: usize = 128;
+const PINGS_PER_WAIT: u32 = 5;
 
 /// Whose message a datagram has. Each kind has its own budget.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -71,7 +75,7 @@ impl Waiting {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Unproven {
+pub(in crate::serf) struct Unproven {
     own: AddressBudget,
     relayed: AddressBudget,
     /// The datagrams that exceed the budget of their address, oldest first.
@@ -165,12 +169,38 @@ impl Unproven {
         ctx.count_dropped(kind.what(), self.budget(kind).limit(exceeded), 1);
     }
 
-    /// Sends the datagrams that a proof has freed, drops those that have waited in vain, and pings the
-    /// askers that have become busy.
-    pub(super) fn end_input(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    /// Sends the datagrams that a proof has freed, and pings the busy askers.
+    pub(in crate::serf) fn end_input(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         if self.waiting.is_empty() && self.busy.is_empty() {
             return;
         }
+        let proofs = ctx.table.proofs.count();
+        if core::mem::replace(&mut self.tried_after, proofs) != proofs {
+            self.drop_expired(ctx);
+            self.try_waiting(ctx);
+        }
+        for slot in core::mem::take(&mut self.busy) {
+            if ctx.table.is_unproven(slot) {
+                swim.shared.ping_unproven(ctx, slot);
+            }
+        }
+        if !self.waiting.is_empty() {
+            let pause = ctx.config.swim.probe_interval / PINGS_PER_WAIT;
+            ctx.arm_if_idle(Timer::UnprovenAskers, ctx.now + pause);
+        }
+    }
+
+    /// Handles [`Timer::UnprovenAskers`]. One asker per host is enough, and invented members must not
+    /// multiply the pings to a victim.
+    pub(in crate::serf) fn on_timer(&mut self, ctx: &mut Ctx<'_>) {
+        self.drop_expired(ctx);
+        let mut hosts = BTreeSet::new();
+        let askers = self.waiting.iter().filter(|it| hosts.insert(it.addr.ip()));
+        let members = askers.filter_map(|it| ctx.table.named_at(&it.name, it.addr));
+        self.busy.extend(members.map(|(slot, _)| slot));
+    }
+
+    fn drop_expired(&mut self, ctx: &mut Ctx<'_>) {
         let patience = ctx.config.swim.probe_interval;
         while let Some(it) = self.waiting.front()
             && ctx.now.since(it.since) > patience
@@ -180,15 +210,6 @@ impl Unproven {
             self.waiting_bytes -= bytes;
             let limit = self.budget(kind).limit(Exceeded::Own { is_first: false });
             ctx.count_dropped(kind.what(), limit, 1);
-        }
-        let proofs = ctx.table.proofs.count();
-        if core::mem::replace(&mut self.tried_after, proofs) != proofs {
-            self.try_waiting(ctx);
-        }
-        for slot in core::mem::take(&mut self.busy) {
-            if ctx.table.is_unproven(slot) {
-                swim.shared.ping_unproven(ctx, slot);
-            }
         }
     }
 

@@ -7,6 +7,7 @@ use crate::*;
 const RESPONSES: usize = limits::UNPROVEN_RESPONSES_PER_SECOND_MAX as usize;
 const RELAYS: usize = limits::UNPROVEN_RELAYS_PER_SECOND_MAX as usize;
 const PINGS: usize = limits::UNPROVEN_PINGS_PER_SECOND_MAX as usize;
+const PROBE_INTERVAL: Duration = Duration::from_secs(3_600);
 
 fn in_one_subnet(number: usize) -> SocketAddr {
     let number = u16::try_from(number).expect("a small cluster");
@@ -39,7 +40,7 @@ impl Crowd {
     fn new(size: usize, addr_of: fn(usize) -> SocketAddr) -> Self {
         let mut single = SingleNode::new(|config| {
             config.swim.gossip_nodes = 0;
-            config.swim.probe_interval = 3_600 * SECOND;
+            config.swim.probe_interval = PROBE_INTERVAL;
         });
         single.hear_all((1..=size).map(|number| {
             let addr = addr_of(number).into();
@@ -156,11 +157,36 @@ fn a_busy_asker_is_pinged_and_then_gets_what_has_waited() {
 }
 
 #[test]
+fn many_askers_can_be_busy_at_once() {
+    let mut crowd = Crowd::new(200, addr);
+    for member in 1..=200 {
+        (0..=RELAYS).for_each(|_| crowd.relay_to(member));
+    }
+    let pings = crowd.sent().pings;
+    pings.into_iter().for_each(|seq| crowd.single.ack(1, seq));
+    assert_eq!(crowd.sent().responses.len(), 200);
+}
+
+#[test]
+fn a_lost_ping_is_repeated_once_for_all_agents_of_a_host() {
+    let mut crowd = Crowd::new(100, on_one_host);
+    (1..=100).for_each(|member| crowd.ask(member));
+    assert_eq!(crowd.sent().pings.len(), 1);
+    crowd.single.wait(PROBE_INTERVAL / 5);
+    let pings = crowd.sent().pings;
+    pings.iter().for_each(|&seq| crowd.single.ack(1, seq));
+    assert_eq!(
+        (pings.len(), crowd.sent().responses.len()),
+        (1, 100 - RESPONSES)
+    );
+}
+
+#[test]
 fn a_victim_never_gets_what_has_waited() {
     let mut crowd = Crowd::new(2, addr);
     (0..100).for_each(|_| crowd.relay_to(1));
     crowd.sent();
-    crowd.single.now = crowd.single.now + 3_601 * SECOND;
+    crowd.single.now = crowd.single.now + PROBE_INTERVAL + SECOND;
     crowd.single.give(Stimulus::Tick);
     assert_eq!(crowd.sent().responses, []);
     assert_eq!(crowd.dropped(), 100 - RELAYS as u64);

@@ -449,7 +449,11 @@ fn a_pattern_costs_its_length_and_its_compiled_size() {
         _ = GoRegex::within(pattern.as_bytes(), &mut left);
         PROGRAM_BYTES_MAX - left
     };
-    assert!((4 << 10..8 << 10).contains(&cost("a?")), "{}", cost("a?"));
+    assert!((256..1 << 10).contains(&cost("a?")), "{}", cost("a?"));
+    for reads_tables in ["(?i)a", r"\pL", r"\PL"] {
+        assert!(cost(reads_tables) > 4 << 10, "{reads_tables}");
+    }
+    assert!(cost("(?:a)") < 1 << 10, "a plain group reads none");
     assert!(cost(&"a?".repeat(580)) > 80_000 && cost(r"\pL{50}") > 5_000);
     assert!(
         cost(&format!("({}", r"\pL".repeat(1000))) > 100_000,

@@ -464,6 +464,29 @@ fn a_pattern_is_matched_against_a_long_tag_as_far_as_the_allowance_goes() {
 }
 
 #[test]
+fn each_member_of_a_crowd_may_have_its_own_pattern() {
+    let mut single = SingleNode::with_peers(1, |config| config.tags = tags(&[("role", "db")]));
+    for number in 0..500 {
+        let filter = tag_filter("role", format!("^(db|shard-{number})$").as_bytes());
+        assert_eq!(hear_filtered(&mut single, vec![filter]), (1, 0), "{number}");
+    }
+}
+
+#[test]
+fn a_repeated_pattern_that_fails_leaves_the_budget_to_others() {
+    for bad in [vec![b'('; 100], ".{1000}".repeat(200).into_bytes()] {
+        let mut single = SingleNode::with_peers(1, |_| ());
+        hear_filtered(&mut single, vec![tag_filter("role", &bad)]);
+        single.wait(SECOND);
+        for _ in 0..300 {
+            hear_filtered(&mut single, vec![tag_filter("role", &bad)]);
+        }
+        let heard = hear_filtered(&mut single, vec![tag_filter("role", b"web|")]);
+        assert_eq!(heard, (1, 301));
+    }
+}
+
+#[test]
 fn a_repeated_pattern_is_free_and_follows_the_tags() {
     let mut single = SingleNode::with_peers(1, |config| {
         config.tags = tags(&[("role", "postgres-primary")]);
@@ -474,7 +497,7 @@ fn a_repeated_pattern_is_free_and_follows_the_tags() {
         // A flood of other patterns uses up the budget, but does not displace this one.
         hear_filtered(
             &mut single,
-            vec![tag_filter("role", format!("{number}.").as_bytes())],
+            vec![tag_filter("role", format!("{number}.{{100}}").as_bytes())],
         );
     }
     single.command(Command::ReplaceTags(tags(&[("role", "web")])));

@@ -98,6 +98,11 @@ fn the_members_of_a_snapshot_are_all_pinged_and_then_count_as_the_oldest() {
     let is_pinged = |number| cluster.observed.lost.contains_key(&addr(number));
     assert!((1_000..2_000).all(is_pinged));
     assert_eq!(remembered(&cluster).len(), KEPT);
+    assert_eq!(
+        cluster.node(0).absentees().unseen.len(),
+        1_000,
+        "a key rotation names all"
+    );
     replace(&mut cluster, 100..100 + KEPT, &[]);
     assert_eq!(remembered(&cluster), names(100..100 + KEPT));
 }

@@ -177,6 +177,26 @@ impl Serialize for MemberJson<'_> {
 impl Serialize for TagsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let text = String::from_utf8_lossy;
-        serializer.collect_map(self.0.iter().map(|(key, value)| (text(key), text(value))))
+        let tags = self.0.iter().map(|(key, value)| (text(key), text(value)));
+        if self.0.iter().all(|(key, _)| str::from_utf8(key).is_ok()) {
+            return serializer.collect_map(tags);
+        }
+        // Two keys may have become equal.
+        Value::from_iter(tags).serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_differ_only_in_invalid_bytes_are_written_once() {
+        let tags = vec![
+            (b"caf\xe8".to_vec(), b"1".to_vec()),
+            (b"caf\xe9".to_vec(), b"2".to_vec()),
+        ];
+        let json = serde_json::to_string(&TagsJson(&tags)).expect("is written");
+        assert_eq!(json, "{\"caf\u{fffd}\":\"2\"}");
     }
 }

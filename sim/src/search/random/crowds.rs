@@ -38,11 +38,12 @@ pub(super) fn scenario(seed: u64) -> String {
         nodes: String::new(),
         writer: ScenarioWriter::default(),
     };
-    let (title, until) = match crowd.draw.below(9) {
+    let (title, until) = match crowd.draw.below(10) {
         0..2 => ("a crowd asks one member", crowd.all_ask_one()),
         2..4 => ("a newcomer asks a crowd", crowd.newcomer_asks()),
         4..6 => ("a third of a crowd fails", crowd.third_fails()),
         6..8 => ("a crowd joins", crowd.many_join()),
+        8 => ("many askers use relays", crowd.many_ask_all()),
         _ => ("a crowd sends events", crowd.all_send_events()),
     };
     let run = super::run_section(seed, title, until);
@@ -88,6 +89,18 @@ impl Crowd {
         let last = self.in_waves(BEGIN, 3, "query", &keys);
         let askers = format!("at = \"n3..n{}\"", self.count);
         let answers = "answers = { name = \"load\", count = 1 }";
+        self.writer.expect(&format!("{askers}\n{answers}"));
+        self.writer.expect(&none_except(&[]));
+        last + QUERY_TIMEOUT
+    }
+
+    /// Dozens of members query a pool through relays, so that many are busy at the same relay.
+    fn many_ask_all(&mut self) -> u64 {
+        let (first, pool) = (self.count - 30 - self.draw.below(30), 100);
+        let keys = format!("name = \"load\", for = \"n1..n{pool}\", ack = true, relay_factor = 3");
+        let last = self.in_waves(BEGIN, first, "query", &keys);
+        let askers = format!("at = \"n{first}..n{}\"", self.count);
+        let answers = format!("answers = {{ name = \"load\", count = {pool} }}");
         self.writer.expect(&format!("{askers}\n{answers}"));
         self.writer.expect(&none_except(&[]));
         last + QUERY_TIMEOUT

@@ -13,9 +13,11 @@ pub(super) enum Exemption {
     /// just moved. Unlisted addresses share a small budget.
     Unlisted,
     /// An asker that does not answer a ping cannot be told from the victim of an attack. It would not get
-    /// the responses either, and cannot fetch large ones before its query ends.
+    /// the responses either.
     UnreachableAsker,
-    /// When a hundred members fail together, each survivor checks all of them within seconds, often through
+    /// Some limits are the timeouts of commands, and a fault can outlast them.
+    Timeout,
+    /// When dozens of members fail together, each survivor checks all of them within seconds, often through
     /// the same relay. These checks come on top of its direct pings over UDP, which are not dropped.
     MassFailure,
 }
@@ -33,30 +35,36 @@ impl Exemption {
             Self::UnreachableAsker => &[
                 "responses to unproven addresses",
                 "relays to unproven addresses",
+            ],
+            Self::Timeout => &[
                 "time in ms to fetch large query responses",
+                "time in s to send user events during a leave",
             ],
             Self::MassFailure => &["pings", "outbound streams"],
         }
     }
 }
 
-/// The steps that cause an exemption in a cluster of ordinary size.
-const CAUSES: [(Exemption, &[&str]); 3] = [
+/// The steps after which one member may not reach another.
+const BREAKS_LINKS: &[&str] = &[
+    "cut",
+    "cut_one_way",
+    "link",
+    "unplug",
+    "pause",
+    "stall",
+    "crash",
+    "move",
+];
+
+/// The steps that cause an exemption in a cluster of ordinary size. It then holds for all nodes and
+/// the whole run.
+const CAUSES: [(Exemption, &[&str]); 5] = [
     (Exemption::Backlog, &["pause", "stall"]),
     (Exemption::Unlisted, &["restart", "move"]),
-    (
-        Exemption::UnreachableAsker,
-        &[
-            "cut",
-            "cut_one_way",
-            "link",
-            "unplug",
-            "pause",
-            "stall",
-            "crash",
-            "move",
-        ],
-    ),
+    (Exemption::UnreachableAsker, BREAKS_LINKS),
+    (Exemption::Timeout, BREAKS_LINKS),
+    (Exemption::MassFailure, &["cut", "cut_one_way"]),
 ];
 
 /// Returns the expectation with these exemptions.
