@@ -17,7 +17,7 @@
 //!
 //! - At most [`limits::RELEASES_ASKED_MAX`] datagrams are sent per [`ATTEMPT_INTERVAL`]. Rounds that have
 //!   begun come first.
-//! - Each [`Request::FindReleases`](crate::Request::FindReleases) gets one [`Note::ReleasesFound`].
+//! - Each [`Request::FindReleases`](crate::Request::FindReleases) gets one [`Note::ReleasesFound`], or is refused.
 //! - A member gets at most [`ATTEMPTS`] datagrams per [`refresh_interval`] and incarnation, however
 //!   many clients ask.
 //! - The last result stays if the member fails or leaves, unless there is a sign of a restart in
@@ -30,6 +30,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::command::{CommandError, Reply};
 use crate::api::config::{Config, Wire};
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};
@@ -40,6 +41,7 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Incarnation, Name, SeqNo};
+use crate::serf::reply;
 use crate::serf::transport::control::{Control, MemberControl, ReleaseAnswer};
 use crate::state::address_budget::{AddressBudget, Listing};
 use crate::state::ctx::{Ctx, To};
@@ -188,8 +190,7 @@ impl Releases {
         mut names: Vec<Name>,
     ) {
         if self.requests.len() >= limits::RELEASE_REQUESTS_MAX {
-            ctx.count_dropped("requests to find releases", limits::RELEASE_REQUESTS_MAX, 1);
-            return ctx.notes.push(Note::ReleasesFound(id));
+            return reply(ctx, id, Reply::Failed(CommandError::Busy));
         }
         names.truncate(limits::RELEASES_FOUND_MAX);
         self.ask(ctx, swim, clock, &names);

@@ -127,3 +127,21 @@ fn one_request_finds_the_releases_of_many_members_at_a_limited_pace() {
     let unknown = (1..=MEMBERS).filter(|&number| details(number).release.is_none());
     assert_eq!(Vec::from_iter(unknown), [SILENT]);
 }
+
+#[test]
+fn a_request_beyond_the_limit_is_refused() {
+    let mut single = SingleNode::with_peers(1, |_| ());
+    let mut refused = Vec::new();
+    for id in 1..=65 {
+        let request = Request::FindReleases(vec![name(1)]);
+        let outputs = single.node.request(single.now, RequestId(id), request);
+        refused.extend(outputs.into_iter().filter_map(|it| match it {
+            Output::Reply { id, reply } => Some((id, *reply)),
+            _ => None,
+        }));
+    }
+    assert_eq!(
+        refused,
+        [(RequestId(65), Reply::Failed(CommandError::Busy))]
+    );
+}
