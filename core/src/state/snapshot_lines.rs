@@ -69,6 +69,10 @@ impl SnapshotLines {
         line.write(&mut self.handled);
     }
 
+    pub(crate) const fn event_floor(&self) -> LamportTime {
+        self.events.marks().floor
+    }
+
     /// Returns `true` if [`Self::commit_events`] has anything to write.
     pub(crate) fn has_event_news(&self, floor: LamportTime, expected_from: LamportTime) -> bool {
         let marks = self.events.marks();

@@ -34,7 +34,7 @@ pub(super) struct Stream {
     pub(super) has_same_events: bool,
     /// Set while the answer to the peer's push/pull waits for its turn (`turns.rs`).
     pub(super) waiting_answer: Option<PendingAnswer>,
-    opened_at: Time,
+    pub(super) opened_at: Time,
     /// The bytes that the stream has moved since `advanced_at`.
     moved: usize,
     /// When the stream last completed [`limits::STREAM_PROGRESS_BYTES`].

@@ -2,8 +2,9 @@
 
 use super::label::{check_label, split_label};
 use super::{
-    Budget, Encoding, Envelope, Mark, Message, SerfMessage, WireError, memberlist, native,
+    Budget, Encoding, Envelope, Mark, Message, SerfMessage, WireError, ages, memberlist, native,
 };
+use crate::base::age::Age;
 use alloc::vec::Vec;
 
 /// The messages of a received packet, and the decoder's buffers. Reused for every packet.
@@ -15,6 +16,8 @@ pub struct Incoming {
     pub messages: Vec<Received>,
     /// The packet's mark, which is not among the messages.
     pub mark: Option<Mark>,
+    /// The age of the packet's user events, if it tells one. That is not among the messages either.
+    pub(crate) age: Option<Age>,
     /// The original bytes of the messages that may be forwarded, concatenated.
     originals: Vec<u8>,
     /// Buffer for the decrypted packet.
@@ -68,6 +71,7 @@ impl Incoming {
                 read
             }
         };
+        self.age = ages::take_from_datagram(&mut self.messages);
         self.mark = Mark::take(&mut self.messages);
         read
     }
@@ -85,6 +89,7 @@ impl Incoming {
         self.plain.clear();
         self.originals.clear();
         self.mark = None;
+        self.age = None;
         self.messages.clear();
     }
 

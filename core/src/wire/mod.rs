@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::wire::keyring::Keyring;
 use memberlist::{PacketForm, Progress};
 
+pub(crate) mod ages;
 mod bounds;
 mod budget;
 mod checksum;

@@ -91,7 +91,9 @@ impl Recent<Fired> {
         if !replay {
             self.least = self.least.max(state.event_ltime);
         }
-        for EventsAt { ltime, events } in state.events {
+        // The decoder turns Villein's field `Ages`, which Serf ignores, into events of time 0.
+        let times = state.events.into_iter().filter(|at| at.ltime.0 > 0);
+        for EventsAt { ltime, events } in times {
             for Fired { name, payload } in events {
                 let event = UserEvent {
                     ltime,

@@ -528,7 +528,8 @@ impl<'a> World<'a> {
         }
         // The last input may have been stamped late.
         let at = at.max(self.hosts[host].last_at());
-        self.observer.on_input(host, at, &given);
+        self.observer
+            .on_input(host, self.schedule.now(), at, &given);
         let mut outputs = std::mem::take(&mut self.outputs);
         let deadline = self.hosts[host].handle(at, given, &mut outputs);
         self.on_outputs(host, at, deadline, outputs);

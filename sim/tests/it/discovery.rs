@@ -263,7 +263,7 @@ fn a_group_that_has_grown_is_not_taken_for_another_one() {
 
 #[test]
 fn a_group_that_was_out_of_reach_at_first_brings_its_events() {
-    let text = two_groups("serf-0.9", &["near", "10.9.0.1", "10.9.0.2", "far"])
+    let text = two_groups("villein", &["near", "10.9.0.1", "10.9.0.2", "far"])
         + &steps(&[
             ("19s", "cut = [['far'], ['new']]"),
             ("21s", "event = { nodes = 'far', name = 'new' }"),

@@ -29,14 +29,13 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use crate::api::command::Reply;
-use crate::api::config::Wire;
 use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamId};
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, JoinTarget, Name};
 use crate::serf::contacts::{Contacts, Decides, JoinKind, Queued};
-use crate::serf::events::history::{Found, History, Past, Peer};
-use crate::serf::events::{Merge, UserEvents};
+use crate::serf::events::history::{History, Past, Peer, join_with};
+use crate::serf::events::{Merge, PeerEvents, UserEvents};
 use crate::serf::membership::inherit::Inheritance;
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
@@ -46,7 +45,7 @@ use crate::serf::transport::direct::Direct;
 use crate::serf::transport::transfers::{Job, Need, Transfer, Transfers};
 use crate::state::ctx::{Channel, Ctx};
 use crate::swim::Swim;
-use crate::wire::{Clocks, EventsAt, SerfState};
+use crate::wire::{Clocks, SerfState};
 
 /// How far [`Delivery::witness_clocks`] follows the clocks of a peer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,8 +60,6 @@ pub(crate) enum ClockAdvance {
 #[must_use]
 pub(crate) struct PendingMerge {
     merge: Merge,
-    /// The member to fetch from if the peer cannot be identified, as behind a load balancer.
-    informant: Option<Name>,
     /// The peer's event clock, if the peer is another member.
     peer_clock: Option<LamportTime>,
     /// Set if the peer's event clock was ahead of ours, or if events have waited for this contact.
@@ -164,7 +161,7 @@ impl Delivery<'_> {
         let request = transfer.and_then(|Transfer { job, member, .. }| match job {
             Job::Event(ltime) => self.events.encode_own(ltime),
             Job::Repair => {
-                let request = Control::FetchRequest(self.events.request(ctx.now, &member)?);
+                let request = Control::FetchRequest(self.events.request(ctx, &member)?);
                 Some(request.encoded(ctx, self.queries.seen().time()))
             }
             Job::Inherit => {
@@ -282,16 +279,6 @@ impl Delivery<'_> {
         }
     }
 
-    /// Returns `true` if this node still has to skip the past events, although its clock has advanced.
-    /// An agent that has started with it may have skipped them a moment ago, and then sends only its clock.
-    ///
-    /// An empty log can also mean that new events are being fetched. So this is not assumed where a
-    /// snapshot or the events' ages tell which ones are past.
-    fn has_only_a_clock(&self, ctx: &Ctx<'_>) -> bool {
-        let lacks_ages = ctx.config.wire == Wire::Memberlist || ctx.table.without_native() > 0;
-        !self.history.has_snapshot() && self.events.log().is_untouched() && lacks_ages
-    }
-
     /// Begins to merge a push/pull: advances our clocks to the peer's, and decides which past
     /// events and queries to skip.
     pub(crate) fn begin_merge(
@@ -299,14 +286,19 @@ impl Delivery<'_> {
         ctx: &mut Ctx<'_>,
         peer: Peer,
         state: &SerfState,
+        events: &PeerEvents,
     ) -> PendingMerge {
-        let is_retry_join = peer.seed_addr().is_some();
         if let Some(to) = peer.seed_addr() {
             self.contacts.on_seed_state(to, peer.answerer());
         }
         let before = self.events.log().time();
-        let is_blank = before <= LamportTime(1) || (is_retry_join && self.has_only_a_clock(ctx));
-        let past = self.history.decide(ctx, self.contacts, peer, is_blank);
+        let has_snapshot = self.history.has_snapshot();
+        // An agent that has started with this one may have skipped the events, and sent only its clock.
+        let is_blank =
+            before <= LamportTime(1) || (!has_snapshot && self.events.log().is_untouched());
+        let past = self
+            .history
+            .decide(ctx, self.contacts, peer, state, is_blank);
         let clocks = Clocks {
             members: state.ltime,
             events: state.event_ltime,
@@ -322,74 +314,76 @@ impl Delivery<'_> {
         if has_newer_clock {
             self.events.on_newer_clock();
         }
-        if self
-            .history
-            .is_first(ctx.now, self.contacts, peer, is_blank)
-        {
-            let has_snapshot = self.history.has_snapshot();
+        let is_first = peer.is_member && !self.history.has_contact();
+        let is_history = is_first || matches!(past, Past::Skip | Past::Replay);
+        if is_first {
+            self.make_contact(ctx, past);
+        }
+        if is_first || (is_blank && past == Past::Skip) {
             self.events.log_mut().begin(ctx.now, has_snapshot);
         }
-        // Past events may have been deferred until a join has a result (`events/history.rs`). If this
-        // push/pull calls for replay, deliver them. If it is a join without replay that has reached
-        // another member, skip them.
-        if past == Past::Replay {
-            self.history.on_replay();
-            self.events.deliver_deferred(ctx);
-        } else if peer.is_join_target() && peer.is_member {
-            self.events.skip_deferred(ctx);
-        }
-        self.events.apply(ctx, past, clocks.events);
-        let is_first = peer.is_member && !self.history.has_contact();
-        if is_first || past != Past::Deliver {
+        self.skip_past_events(ctx, peer, past, clocks.events, events);
+        if is_history {
             self.queries.skip_old(clocks.queries);
         }
         if is_first {
-            self.history.make_contact(ctx.now);
-            self.history.begin_skipping_by_age(ctx, self.contacts);
-            self.events
-                .on_first_contact(ctx, self.history.has_snapshot());
-            let query_clock = if peer.is_our_cluster() {
-                Some(clocks.queries)
-            } else {
-                None
-            };
+            self.events.on_first_contact(ctx, has_snapshot);
+            let query_clock = peer.is_our_cluster().then_some(clocks.queries);
             self.queries.on_first_contact(query_clock);
             if !peer.is_join_target() {
                 // The pending joins must not skip events that are sent after this contact.
                 self.contacts.on_first_contact_outside_join();
             }
         }
-        let mut merge = Merge::Missed;
-        let mut informant = None;
-        if is_first || past != Past::Deliver {
-            merge = Merge::History;
-        } else if is_retry_join {
-            let has_new_events = self.events.log().lacks_any(&state.events);
-            match self
-                .history
-                .on_late_dial(ctx, self.contacts, state, is_blank, has_new_events)
-            {
-                Found::Nothing => (),
-                Found::Informant(name) => informant = Some(name),
-                Found::GroupWithoutAges => merge = Merge::Skipped,
-            }
-        }
-        if merge == Merge::Missed && peer.is_member && self.history.age_max(ctx).is_some() {
-            merge = Merge::ByAge;
-        }
         if let Some(exchange) = peer
             .exchange
             .filter(|it| peer.is_member && it.kind.is_join())
         {
-            self.history.on_joined(ctx.now);
             self.contacts.on_member_reached(&exchange);
         }
         PendingMerge {
-            merge,
-            informant,
+            merge: if is_history {
+                Merge::History
+            } else {
+                Merge::Missed
+            },
             peer_clock: peer.is_member.then_some(clocks.events),
             is_behind: has_newer_clock || (is_first && self.events.log().waiting() > 0),
         }
+    }
+
+    /// Records the first contact, which treats past events as `past` says.
+    fn make_contact(&mut self, ctx: &Ctx<'_>, past: Past) {
+        let has_snapshot = self.history.has_snapshot();
+        let skips_by_age = !has_snapshot && self.history.wants_skip(ctx.config, self.contacts);
+        self.history.make_contact(ctx.now);
+        self.history.set_skips(skips_by_age || past == Past::Skip);
+        self.events.begin(ctx, skips_by_age);
+    }
+
+    /// Applies the decision about the `events` of a peer with this event `clock`.
+    fn skip_past_events(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        peer: Peer,
+        past: Past,
+        clock: LamportTime,
+        events: &PeerEvents,
+    ) {
+        // Past events may have been deferred until a join has a result (`events/history.rs`). If this
+        // push/pull calls for replay, deliver them. If it is a join without replay that has reached
+        // another member, skip them.
+        if past == Past::Replay {
+            self.history.set_skips(false);
+            self.events.deliver_deferred(ctx);
+        } else if peer.is_join_target() && peer.is_member && self.events.skip_deferred(ctx) {
+            self.history.set_skips(true);
+        }
+        let join = join_with(self.contacts, peer);
+        if past == Past::Skip && join.is_some_and(|it| it.queued == Queued::AfterContact) {
+            self.events.on_later_join(ctx.now);
+        }
+        self.events.apply(ctx, past, clock, events);
     }
 
     /// Finishes the merge of a push/pull with the peer's user events.
@@ -398,9 +392,8 @@ impl Delivery<'_> {
         ctx: &mut Ctx<'_>,
         pending: PendingMerge,
         peer: Option<&Name>,
-        events: Vec<EventsAt>,
+        events: PeerEvents,
     ) {
-        let peer = peer.or(pending.informant.as_ref());
         self.events
             .merge(ctx, events, peer, pending.peer_clock, pending.merge);
         if pending.is_behind {
@@ -432,8 +425,7 @@ impl Delivery<'_> {
                 return Some(Control::Page(self.events.serve(ctx, &request)).encoded(ctx, clock));
             }
             Control::Page(page) if channel == Channel::Stream => {
-                let age_max = self.history.age_max(ctx);
-                self.events.on_page(ctx, &from, &page, age_max)
+                self.events.on_page(ctx, &from, &page)
             }
             Control::Summary(_) | Control::Check { .. } | Control::Reached(_) => {
                 let (slot, member) = ctx.table.named_at(&from, origin)?;

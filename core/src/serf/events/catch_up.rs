@@ -2,8 +2,8 @@
 //!
 //! Direct sends and gossip have no acks, so packet loss or a partition leaves members without some
 //! events. Serf repairs that only at the next push/pull, and only within the window. Villein
-//! repairs the whole log, within seconds (U-135, U-139). `log/` defines *window*, *floor* and
-//! *hole*.
+//! repairs the whole log, within seconds (U-135, U-139). `log/` defines *window*, *floor*,
+//! *mark* and *hole*.
 //!
 //! # Rounds
 //!
@@ -14,14 +14,15 @@
 //!                     +--------- trigger ---------+
 //! ```
 //!
-//! A trigger is a new event, the return of a member, or a push/pull that shows that this node is
-//! behind. Each trigger restarts the count. A fast round lasts a probe interval, or less under
+//! A trigger is a new event, the return of a member, or a sign that this node is behind or lacks an event
+//! below its mark. Each trigger restarts the count. A fast round lasts a probe interval, or less under
 //! load. Slow rounds cover the part of the log that push/pulls do not carry. An idle node sends
 //! nothing. At the end of a round, a node
 //!
 //! 1. sends a *summary*, the digest of its events in a range of Lamport times, to a random member.
 //!    If the digests differ, the member replies with its own summary, and each fetches from the
-//!    other. This finds missing events that leave no hole.
+//!    other. This finds missing events that leave no hole. The range starts at the mark. For the
+//!    events below that, see `referral.rs`.
 //! 2. fetches from a random member if its own log has a hole.
 //!
 //! # Fetches
@@ -35,7 +36,7 @@
 //!
 //! - A round ignores the Lamport times that the clock has passed during that round, because their
 //!   events may still be in flight.
-//! - A summary is compared only if it starts at or above the floor. A reply is never answered.
+//! - A summary is compared only if it starts at or above the mark. A reply is never answered.
 //! - There is at most one fetch per member, and at most [`limits::EVENT_FETCHES_MAX`] in total.
 //! - Each page of a fetch starts later than the previous page. Otherwise the fetch ends.
 //! - Rounds and summaries start no fetch while a running fetch is bringing new events.
@@ -58,7 +59,7 @@ use crate::base::types::{GossipAddr, Name, Slot};
 use crate::serf::events::fetch::Progress;
 use crate::serf::events::hold::{self, Awaited, Hold};
 use crate::serf::events::log::EventLog;
-use crate::serf::transport::control::{Control, Page, Summary};
+use crate::serf::transport::control::{Control, Earlier, Page, Summary};
 use crate::serf::transport::transfers::{Job, Transfer, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
@@ -88,13 +89,15 @@ pub(super) struct CatchUp {
     /// The event clock at the start of the latest rounds, oldest first. The last is for the current
     /// round.
     round_clocks: [LamportTime; HOLE_ROUNDS + 1],
-    /// The floor at the start of the current round.
-    round_floor: LamportTime,
-    /// How far the floor rose during the previous round.
-    floor_rise: u64,
+    /// The mark at the start of the current round.
+    round_mark: LamportTime,
+    /// How far the mark rose during the previous round.
+    mark_rise: u64,
     /// The bytes of the current round's new events. A fast round ends early at [`ROUND_BYTES`].
     round_bytes: usize,
     last_new_event_at: Option<Time>,
+    /// Until this time, summaries mention this node's own candidates (`referral.rs`).
+    mentions_until: Time,
     /// The end of the current [`FETCH_PAUSE`].
     next_fetch: Time,
     /// The end of the current [`push_pull_pause`].
@@ -115,11 +118,15 @@ struct Fetch {
     member: Name,
     /// The start of the page that is being fetched.
     since: LamportTime,
+    /// When this node asked for that page.
+    asked_at: Time,
     /// The start of the following page, once the member has announced one.
     next: Option<LamportTime>,
     /// Set if this node should start a push/pull with the member when the fetch ends. It is cleared
     /// when a page arrives, because the member has then answered the fetch.
     falls_back: bool,
+    /// Set if one of its pages has left an event to a referral.
+    has_open_referrals: bool,
     /// Set if the fetch has brought a new event in the current round.
     has_new_events: bool,
 }
@@ -154,8 +161,8 @@ pub(super) enum Absence {
 pub(super) enum Comparison {
     Equal,
     Different,
-    /// The summary starts below our floor, so it may cover events that this node does not accept.
-    BelowFloor,
+    /// The summary starts below our mark, so it may cover events that this node does not vouch for.
+    BelowMark,
 }
 
 /// What the caller must do while a hold is active.
@@ -194,8 +201,15 @@ impl CatchUp {
             }
         };
         if may_have_missed {
+            self.mention_candidates(ctx);
             self.trigger(ctx, log);
         }
+    }
+
+    /// Lets the summaries of the next fast rounds mention the events below this node's mark.
+    pub(super) fn mention_candidates(&mut self, ctx: &Ctx<'_>) {
+        let rounds = u32::from(ROUNDS).saturating_add(1);
+        self.mentions_until = ctx.now + ctx.config.swim.probe_interval.saturating_mul(rounds);
     }
 
     /// Starts the fast rounds, or restarts their count.
@@ -206,8 +220,8 @@ impl CatchUp {
         // If a fast round is already running, keep its deadline. Otherwise a steady stream of
         // events would keep postponing the end of the round.
         if self.fast_rounds_left == 0 {
-            // There is no previous fast round, so `floor_rise` starts at 0.
-            self.round_floor = log.floor();
+            // There is no previous fast round, so `mark_rise` starts at 0.
+            self.round_mark = log.mark();
             self.start_round(log);
             ctx.arm_in(Timer::CatchUp, ctx.config.swim.probe_interval);
         }
@@ -222,8 +236,8 @@ impl CatchUp {
     fn start_round(&mut self, log: &EventLog) {
         self.round_clocks.rotate_left(1);
         self.round_clocks[HOLE_ROUNDS] = log.time();
-        self.floor_rise = log.floor().0.saturating_sub(self.round_floor.0);
-        self.round_floor = log.floor();
+        self.mark_rise = log.mark().0.saturating_sub(self.round_mark.0);
+        self.round_mark = log.mark();
         self.round_bytes = 0;
     }
 
@@ -252,7 +266,7 @@ impl CatchUp {
         self.fast_rounds_left = self.fast_rounds_left.saturating_sub(1);
 
         if let Some(slot) = draw_peer(ctx, |_| true) {
-            let summary = self.summary(log, log.floor()..settled);
+            let summary = self.summary(ctx, log, log.mark()..settled);
             Control::Summary(summary).send(ctx, slot, query_clock);
         }
 
@@ -283,26 +297,31 @@ impl CatchUp {
     }
 
     /// Returns a summary of `range` that is not marked as a reply.
-    fn summary(&self, log: &EventLog, range: Range<LamportTime>) -> Summary {
+    fn summary(&self, ctx: &Ctx<'_>, log: &EventLog, range: Range<LamportTime>) -> Summary {
         // Under load all floors keep rising, and the receiver cannot compare a summary that starts
-        // below its floor. So start where our floor will probably be in one round.
-        let predicted_floor = LamportTime(log.floor().0.saturating_add(self.floor_rise));
-        let since = if range.contains(&predicted_floor) {
-            predicted_floor
+        // below its mark. So start where our mark will probably be in one round.
+        let predicted_mark = LamportTime(log.mark().0.saturating_add(self.mark_rise));
+        let since = if range.contains(&predicted_mark) {
+            predicted_mark
         } else {
             range.start
         };
         let until = range.end;
+        let doubts = log.doubts(ctx);
+        let mentioned = doubts.filter(|_| ctx.now < self.mentions_until);
+        let digest = mentioned.map_or(0, |it| log.candidates_digest(ctx, it));
+        let question = doubts.map(|it| Earlier::Question(it, digest));
         Summary {
             since,
             until,
             digest: log.digest(since..until),
             is_reply: false,
+            earlier: question,
         }
     }
 
     /// Compares a member's summary with the log, and sends our own summary back if needed. If the
-    /// result is [`Comparison::Different`], the caller goes on with [`Self::repair_from`].
+    /// two differ, the caller goes on with [`Self::repair_from`].
     pub(super) fn on_summary(
         &self,
         ctx: &mut Ctx<'_>,
@@ -315,23 +334,31 @@ impl CatchUp {
         if theirs.is_reply {
             return comparison;
         }
+        let candidates = match theirs.earlier {
+            Some(Earlier::Question(doubts, _)) => log.candidates_digest(ctx, doubts),
+            Some(Earlier::Answer(_)) | None => 0,
+        };
         let is_reply = match comparison {
-            Comparison::Equal => return comparison,
+            Comparison::Equal if candidates == 0 => return comparison,
+            Comparison::Equal => true,
             // A digest does not show which side lacks events. Reply with our summary, so that the
             // sender also sees the difference and fetches from this node.
             Comparison::Different => true,
-            // Send a summary that starts at our floor. It is not marked as a reply, so that the
+            // Send a summary that starts at our mark. It is not marked as a reply, so that the
             // sender answers if the digests differ.
-            Comparison::BelowFloor => false,
+            Comparison::BelowMark => false,
         };
         // The sender's range ends at a value of its own clock. If the sender has missed the newest
         // events, its clock is behind, and its range leaves out those very events. So extend our
         // summary to `settled`, below which events have had a whole round to arrive. Never end it
         // before `theirs.until`, or it might leave out the difference that was just found.
         let [.., settled, _] = self.round_clocks;
-        let range = theirs.since.max(log.floor())..theirs.until.max(settled);
-        if !range.is_empty() {
-            let mut ours = self.summary(log, range);
+        let range = theirs.since.max(log.mark())..theirs.until.max(settled);
+        let mut ours = self.summary(ctx, log, range.start..range.end.max(range.start));
+        if is_reply {
+            ours.earlier = (candidates != 0).then_some(Earlier::Answer(candidates));
+        }
+        if !range.is_empty() || ours.earlier.is_some() {
             ours.is_reply = is_reply;
             Control::Summary(ours).send(ctx, from, query_clock);
         }
@@ -380,6 +407,11 @@ impl CatchUp {
         }
     }
 
+    /// Fetches from a member that another one has referred to.
+    pub(super) fn fetch_from(&mut self, now: Time, transfers: &mut Transfers, member: &Name) {
+        self.start_fetch(now, transfers, member, Fallback::Nothing);
+    }
+
     fn fetch_from_any(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
         let wire = ctx.config.wire;
         let fits = |it: &Member| it.may_be_villein(wire) && !self.is_fetching_from(it.name());
@@ -405,15 +437,17 @@ impl CatchUp {
         transfers.add(Job::Repair, member.clone(), 0);
         self.fetches.push(Fetch {
             member: member.clone(),
-            // Start at 0 to cover the whole log. `fetch::request` raises the start to the floor.
+            // Start at 0 to cover the whole log. `fetch::request` raises the start to the mark.
             since: LamportTime(0),
+            asked_at: now,
             next: None,
             falls_back: fallback == Fallback::PushPull,
+            has_open_referrals: false,
             has_new_events: false,
         });
     }
 
-    pub(super) fn is_fetching_from(&self, member: &Name) -> bool {
+    fn is_fetching_from(&self, member: &Name) -> bool {
         self.fetches.iter().any(|it| it.member == *member)
     }
 
@@ -421,6 +455,23 @@ impl CatchUp {
     pub(super) fn page_start(&self, member: &Name) -> Option<LamportTime> {
         let fetch = self.fetches.iter().find(|it| it.member == *member)?;
         Some(fetch.since)
+    }
+
+    /// Records whether a page has left open referrals. Returns `true` if any page of its fetch has.
+    pub(super) fn record_referrals(&mut self, member: &Name, are_open: bool) -> bool {
+        let mut fetches = self.fetches.iter_mut();
+        fetches
+            .find(|it| it.member == *member)
+            .is_some_and(|fetch| {
+                fetch.has_open_referrals |= are_open;
+                fetch.has_open_referrals
+            })
+    }
+
+    /// Returns when this node asked for that page.
+    pub(super) fn page_asked_at(&self, member: &Name) -> Option<Time> {
+        let fetch = self.fetches.iter().find(|it| it.member == *member)?;
+        Some(fetch.asked_at)
     }
 
     /// Returns the Lamport time below which all of a member's events were fetched, or 0 if unknown.
@@ -480,7 +531,7 @@ impl CatchUp {
         let mut fetch = self.fetches.remove(index);
         // `next` is cleared, so that the fetch ends if the next stream brings no page.
         if let Some(next) = fetch.next.take() {
-            fetch.since = next;
+            (fetch.since, fetch.asked_at) = (next, ctx.now);
             transfers.add(Job::Repair, member.clone(), 0);
             self.fetches.push(fetch);
             return;
@@ -658,8 +709,8 @@ impl CatchUp {
 }
 
 pub(super) fn compare(log: &EventLog, theirs: Summary) -> Comparison {
-    if theirs.since < log.floor() {
-        Comparison::BelowFloor
+    if theirs.since < log.mark() {
+        Comparison::BelowMark
     } else if log.digest(theirs.since..theirs.until) == theirs.digest {
         Comparison::Equal
     } else {

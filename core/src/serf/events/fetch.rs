@@ -13,7 +13,7 @@
 //! stream (`catch_up.rs`), so the server keeps no state per requester. Serf has no such exchange.
 //!
 //! Invariants:
-//! - The ranges of a request are consecutive. They start no lower than the requester's floor, and
+//! - The ranges of a request are consecutive. They start no lower than the requester's mark, and
 //!   the last one is open-ended, so that it covers events newer than any that the requester has.
 //! - A page has the oldest events first, and has all or none of the events of a Lamport time. After
 //!   a page, the requester therefore needs no more events below `next` from this server.
@@ -24,23 +24,23 @@
 //! from a peer that knows no events (a *blank contact*, see `log/`). In that case its requests
 //! say how long ago the contact was, and the server estimates what the event clock was then.
 //!
-//! A page also has the age of each event, by which a process that has just started recognises the
-//! events from before its start (`history.rs`).
+//! A page also has the age of each event, by which a process tells past events from new ones
+//! (`cutoff.rs`), and begins with the events below the requester's mark that may be new (`referral.rs`).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::age::{Age, Dated};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
-use crate::serf::events::log::{Arrival, EventLog, Logged, cost};
-use crate::serf::transport::control::{FetchRequest, Page};
+use crate::serf::events::log::{EventLog, Logged, cost};
+use crate::serf::transport::control::{CandidatesRequest, FetchRequest, Page};
 use crate::state::ctx::Ctx;
+use crate::wire::ages;
 
 /// The bytes charged for a request. Each logged event adds one, for the work of comparing digests.
 const REQUEST_COST: usize = 1 << 10;
@@ -54,13 +54,24 @@ pub(super) struct Progress {
 }
 
 /// Returns the request for the page that starts at `since`.
-pub(super) fn request(now: Time, log: &EventLog, since: LamportTime) -> FetchRequest {
-    // Do not ask for events below the floor, because the log would reject them.
-    let since = since.max(log.floor());
+pub(super) fn request(
+    ctx: &Ctx<'_>,
+    log: &EventLog,
+    since: LamportTime,
+    settled: Vec<u64>,
+) -> FetchRequest {
+    let candidates = log.doubts(ctx).map(|doubts| CandidatesRequest {
+        since,
+        doubts,
+        settled,
+    });
+    // Digests would bring all past events, which the log does not keep.
+    let since = since.max(log.mark());
     FetchRequest {
         since,
         ranges: log.range_digests(since, limits::FETCH_RANGES_MAX),
-        contact_age: log.blank_contact().map(|at| now.since(at)),
+        contact_age: log.blank_contact().map(|at| ctx.now.since(at)),
+        candidates,
     }
 }
 
@@ -78,6 +89,10 @@ pub(super) fn answer(
         next: None,
         events: Box::default(),
         ages: Box::default(),
+        spreads: Box::default(),
+        mark: log.mark(),
+        candidates: 0,
+        referrals: Vec::new(),
     };
     if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
         // This is no fault: in a large cluster, all members may ask one sender at the same time.
@@ -93,15 +108,21 @@ pub(super) fn answer(
         let age = age.saturating_add(ctx.config.swim.stream_timeout);
         // In a cluster that formed before its first event, the search would read the whole log in vain.
         if log.first_arrival().is_some_and(|at| at + age < ctx.now) {
-            page.contact_clock = log.past_time(|at| held_since(ctx, at) > age);
+            page.contact_clock = log.past_time(|at| ctx.running_time(at) > age);
         }
     }
     // When the requester gets this page, it raises its floor to one window below
     // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.
     let floor = page.contact_clock.window_start();
     let overhead = REQUEST_COST.saturating_add(log.len());
-    let events = differing_events(request, log, floor);
-    let spent = fill(ctx, &mut page, overhead, events);
+    let asked = request.candidates.as_ref();
+    page.candidates = asked.map_or(0, |it| log.candidates_digest(ctx, it.doubts));
+    let needed = asked.filter(|it| !it.settled.contains(&page.candidates));
+    let candidates = needed
+        .into_iter()
+        .flat_map(|it| log.candidates(ctx, it.since, it.doubts));
+    let events = candidates.chain(differing_events(request, log, floor));
+    let spent = fill(ctx, log, &mut page, request.since, overhead, events);
     budget.take(ctx.now, spent);
     page
 }
@@ -111,7 +132,7 @@ fn differing_events(
     request: &FetchRequest,
     log: &EventLog,
     floor: LamportTime,
-) -> impl Iterator<Item = (Logged, Arrival)> {
+) -> impl Iterator<Item = (Logged, Dated)> {
     let mut start = request.since;
     let ranges = request.ranges.iter().take(limits::FETCH_RANGES_MAX);
     let differing = ranges.filter_map(move |theirs| {
@@ -124,22 +145,24 @@ fn differing_events(
         }
         Some(range)
     });
-    differing.flat_map(move |range| log.arrivals(range.start.max(floor)..range.end))
+    differing.flat_map(move |range| log.events(range.start.max(floor)..range.end))
 }
 
 /// Encodes `events` until the page is full, and points `next` at the first one that is left
 /// out. Returns the bytes to charge: those of the events, and the request's `overhead`.
 fn fill(
     ctx: &Ctx<'_>,
+    log: &EventLog,
     page: &mut Page,
+    candidates_below: LamportTime,
     overhead: usize,
-    events: impl Iterator<Item = (Logged, Arrival)>,
+    events: impl Iterator<Item = (Logged, Dated)>,
 ) -> usize {
     let mut encoded = Vec::new();
-    let mut ages = Vec::new();
+    let (mut minima, mut spreads) = (Vec::new(), Vec::new());
     let mut spent = overhead;
     let mut last_ltime = None;
-    for (event, arrival) in events {
+    for (index, (event, dated)) in events.enumerate() {
         // `next` is a Lamport time, so a page can end only where the time changes. If the page
         // is full, keep adding events until then.
         if spent >= limits::FETCH_PAGE_BYTES && last_ltime != Some(event.ltime) {
@@ -149,20 +172,18 @@ fn fill(
         spent = spent.saturating_add(cost(&event.fired));
         last_ltime = Some(event.ltime);
         encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
-        let held = held_since(ctx, arrival.at);
-        let held = u32::try_from(held.as_millis()).unwrap_or(u32::MAX);
-        let age = arrival.age.saturating_add(held);
-        ages.extend(postcard::to_allocvec(&age).unwrap_or_default());
+        let age = ctx.age_now(dated);
+        if event.ltime < candidates_below && age.max().is_none() {
+            page.referrals
+                .extend(log.source(&event).map(|addr| (index, addr)));
+        }
+        let (millis, spread) = ages::split(age);
+        minima.extend(postcard::to_allocvec(&millis).unwrap_or_default());
+        spreads.extend(postcard::to_allocvec(&spread).unwrap_or_default());
     }
-    page.ages = ages.into();
+    (page.ages, page.spreads) = (minima.into(), spreads.into());
     page.events = encoded.into();
     spent
-}
-
-/// Returns for how long this node has at least held an event, even if its clock has jumped.
-fn held_since(ctx: &Ctx<'_>, arrival: Time) -> Duration {
-    let timer_gap = ctx.config.swim.probe_interval;
-    ctx.evidence.running_time(ctx.now, arrival, timer_gap)
 }
 
 /// Decodes the events, and stops at the first that is malformed or too large.
@@ -180,12 +201,17 @@ pub(super) fn events_of(page: &Page) -> impl Iterator<Item = Logged> {
     events.take(limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES)
 }
 
-/// Returns the age in milliseconds of each event of [`events_of`], or 0 if the page has none.
-pub(super) fn ages_of(page: &Page) -> impl Iterator<Item = u32> {
-    let mut unread = &*page.ages;
+/// Returns the age of each event of [`events_of`]. A bound that the page lacks is unknown.
+pub(super) fn ages_of(page: &Page) -> impl Iterator<Item = Age> {
+    let pairs = numbers(&page.ages).zip(numbers(&page.spreads));
+    pairs.map(|(millis, spread)| ages::join(millis, spread))
+}
+
+/// Decodes numbers, which zeros follow without end.
+fn numbers(mut unread: &[u8]) -> impl Iterator<Item = u32> {
     core::iter::repeat_with(move || {
-        let (millis, rest) = postcard::take_from_bytes::<u32>(unread).unwrap_or_default();
+        let (number, rest) = postcard::take_from_bytes::<u32>(unread).unwrap_or_default();
         unread = rest;
-        millis
+        number
     })
 }

@@ -66,7 +66,7 @@ impl Flow {
     /// Begins a new segment. The one that has just filled up may still be in flight, so this checks
     /// the previous one.
     fn end_segment(&mut self, ctx: &mut Ctx<'_>, log: &EventLog) {
-        let range = self.check.range.end.max(log.floor())..self.segment_start;
+        let range = self.check.range.end.max(log.mark())..self.segment_start;
         self.segment_start = log.time();
         self.segment_bytes = 0;
         let count = if range.is_empty() { 0 } else { SAMPLE };

@@ -5,7 +5,8 @@
 //! (`formats/event_record.rs`). An event that coalescing skips counts as handled.
 //!
 //! Invariants:
-//! - The recorded floor is not above a pending event, so the next process accepts that event.
+//! - The recorded floor is not above a pending event, so the next process accepts that event. The
+//!   exception is an event that has arrived below the mark (`cutoff.rs`).
 //! - The record is written at most once per [`WRITE_INTERVAL`], which a crash can therefore repeat.
 //!   Once the process is about to end, every change is written at once.
 
@@ -106,8 +107,8 @@ impl Handled {
     pub(super) fn write(&mut self, ctx: &mut Ctx<'_>, log: &EventLog) {
         if self.has_news(ctx, log) {
             self.next_write = ctx.now + WRITE_INTERVAL;
-            ctx.snapshot
-                .commit_events(self.floor(log), log.expected_from());
+            let floor = self.floor(ctx, log);
+            ctx.snapshot.commit_events(floor, log.expected_from());
         }
     }
 
@@ -115,12 +116,15 @@ impl Handled {
         is_recorded(ctx)
             && ctx
                 .snapshot
-                .has_event_news(self.floor(log), log.expected_from())
+                .has_event_news(self.floor(ctx, log), log.expected_from())
     }
 
-    fn floor(&self, log: &EventLog) -> LamportTime {
-        let oldest = self.pending.keys().next().map_or(END, |id| id.ltime);
-        oldest.min(log.floor())
+    fn floor(&self, ctx: &Ctx<'_>, log: &EventLog) -> LamportTime {
+        // An event from below the recorded floor must not lower it, or the next process would take the
+        // skipped events in between for missed ones.
+        let recorded = EventId::first_at(ctx.snapshot.event_floor());
+        let oldest = self.pending.range(recorded..).next();
+        oldest.map_or(END, |(id, _)| id.ltime).min(log.mark())
     }
 }
 

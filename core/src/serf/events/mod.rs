@@ -12,6 +12,9 @@
 //! The losses that remain are reported by the receiver (`missed.rs`) or the sender (`own.rs`). See
 //! U-133, U-135 and U-139.
 //!
+//! Which events a process skips as past ones is decided in `history.rs` and `cutoff.rs`, and carried out in
+//! `past.rs`.
+//!
 //! Every new event *waits* in the log, and leaves it on one path. Usually that happens within the
 //! same input. A hold delays it while older events may still come, and the pace during a burst.
 //!
@@ -25,6 +28,8 @@
 mod catch_up;
 mod check;
 mod coalesce;
+mod cutoff;
+mod exchange;
 mod fetch;
 mod flow;
 mod handled;
@@ -36,6 +41,8 @@ mod missed;
 mod outbox;
 mod own;
 mod pace;
+mod past;
+mod referral;
 mod repair;
 mod senders;
 
@@ -43,6 +50,7 @@ use alloc::boxed::Box;
 #[cfg(feature = "record")]
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::net::SocketAddr;
+use core::ops::Range;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -51,13 +59,14 @@ use crate::api::command::{CommandError, Reply};
 use crate::api::io::RequestId;
 use crate::api::log::Log;
 use crate::api::open::{Contact, Loss, Note, Options};
+use crate::base::age::Age;
 use crate::base::lamport::{EventId, LamportTime};
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
 use crate::serf::contacts::Contacts;
-use crate::serf::events::history::{History, Past};
+use crate::serf::events::history::History;
 use crate::serf::reply;
 use crate::serf::transport::direct::{Direct, gossip_if_idle};
 use crate::serf::transport::transfers::Transfers;
@@ -66,21 +75,24 @@ use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::stable::{StableEvent, StableSeen};
 use crate::state::timer::Timer;
 use crate::swim::Streams;
-use crate::wire::{SerfMessage, UserEvent, memberlist};
+use crate::wire::{UserEvent, memberlist};
 
 use catch_up::CatchUp;
 use coalesce::Coalescer;
+use cutoff::Verdict;
+pub(crate) use exchange::PeerEvents;
 use flow::Flow;
 use handled::Handled;
 use hold::{Awaited, HOLD_GAP};
 use join_wait::JoinWait;
 pub(crate) use log::Totals as EventTotals;
+use log::{Arrival, Insertion, Logged};
 pub(super) use log::{END, EventLog};
-use log::{Insertion, Logged};
 use missed::Reports;
 use outbox::{Outbox, Queued};
 use own::OwnEvents;
 use pace::Pace;
+use referral::Referrals;
 pub(super) use repair::Merge;
 use senders::Senders;
 
@@ -100,8 +112,36 @@ enum Via {
     /// A fetch. Such an event never ends a repair round early (`catch_up.rs`), and never starts a
     /// hold (`hold.rs`).
     Repair,
-    /// The same, for an event that is not delivered because it is this many milliseconds old.
-    Past(u32),
+}
+
+/// What has become of a received event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// It waits for its delivery, or is skipped.
+    Judged(Verdict),
+    /// A later fetch has to tell whether it is new.
+    Undecided,
+    Rejected,
+}
+
+/// The datagram or stream in which an event has come.
+#[derive(Clone, Copy)]
+pub(crate) struct EventPacket {
+    pub(crate) source: SocketAddr,
+    /// Set if the event's sender has sent it to all members.
+    pub(crate) is_direct: bool,
+    pub(crate) age: Age,
+}
+
+impl EventPacket {
+    /// Returns a packet that tells nothing about its event.
+    pub(super) const fn plain(source: SocketAddr) -> Self {
+        Self {
+            source,
+            is_direct: false,
+            age: Age::UNKNOWN,
+        }
+    }
 }
 
 /// The user events that this node has seen, and those that it holds back.
@@ -114,6 +154,7 @@ pub(crate) struct UserEvents {
     flow: Flow,
     coalescer: Coalescer,
     catch_up: CatchUp,
+    referrals: Referrals,
     missed: Reports,
     /// The bytes that members may fetch from this node.
     serve_budget: TokenBucket,
@@ -134,6 +175,7 @@ impl UserEvents {
             flow: Flow::default(),
             coalescer: Coalescer::default(),
             catch_up: CatchUp::default(),
+            referrals: Referrals::default(),
             missed: Reports::default(),
             serve_budget: TokenBucket::new(limits::FETCHED_BYTES_PER_SECOND_MAX),
             own: OwnEvents::default(),
@@ -237,9 +279,18 @@ impl UserEvents {
 
     /// Sends the first event in the outbox.
     fn accept_next(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        let Some(Queued { id, mut event }) = self.outbox.pop() else {
+        let Some(Queued {
+            id,
+            mut event,
+            commanded_at,
+        }) = self.outbox.pop()
+        else {
             return;
         };
+        // The event was held for the sake of the first member that this node reaches, so that one must not
+        // take it for a past one.
+        let contact_at = self.log.cutoff.contact_at().unwrap_or(ctx.now);
+        let age = ctx.age_now(Age::FRESH.at(commanded_at.max(contact_at)));
         event.ltime = self.log.time();
         self.log.clock_mut().increment();
         let logged = Logged::from(event.clone());
@@ -248,9 +299,9 @@ impl UserEvents {
             self.flow.on_sent(log::cost(&logged.fired));
         }
         self.own.on_sent(event.ltime);
-        self.receive(ctx, &logged, Via::Command);
+        self.receive(ctx, &logged, Arrival { age, source: None }, Via::Command);
         self.release_unless_held(ctx);
-        direct.add_event(ctx, event);
+        direct.add_event(ctx, event, age);
         reply(ctx, id, Reply::EventSent);
     }
 
@@ -268,32 +319,73 @@ impl UserEvents {
         Some(memberlist::event(&self.log.own(ltime)?.into()).into())
     }
 
-    /// Adds an event to the log, where it waits. Returns `true` if it is new.
-    fn receive(&mut self, ctx: &mut Ctx<'_>, event: &Logged, via: Via) -> bool {
+    /// Adds an event to the log, where it waits unless it is skipped.
+    fn receive(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        event: &Logged,
+        arrival: Arrival,
+        via: Via,
+    ) -> Outcome {
         // Drop an event whose Lamport time is implausibly far ahead. The time may be forged, and
         // accepting it would block all later events (U-59).
         let is_plausible = self.log.clock_mut().believes(ctx.now, event.ltime);
         if !ctx.check_time(is_plausible, "Lamport time of a user event") {
-            return false;
+            return Outcome::Rejected;
         }
         self.needs_advance = true;
+        let verdict = match via {
+            Via::Command => Verdict::New,
+            Via::Peer | Via::Stranger | Via::Repair => {
+                self.log.cutoff.judge(ctx, event.ltime, arrival.age)
+            }
+        };
+        let needs_fetch = match verdict {
+            // At too early a time, any event can look older than this process.
+            Verdict::Past => ctx.evidence.is_backdated(ctx.now),
+            Verdict::New | Verdict::InDoubt => via != Via::Repair && event.ltime < self.log.mark(),
+        };
+        if needs_fetch && self.log.lacks(event) {
+            return Outcome::Undecided;
+        }
+        if verdict != Verdict::New && event.ltime < self.log.mark() && self.log.lacks(event) {
+            self.log.add_past(event);
+            return Outcome::Judged(verdict);
+        }
         let gap = self.log.end()..event.ltime;
-        match self.log.insert(ctx.now, event, via == Via::Command) {
+        match self
+            .log
+            .insert(ctx.now, event, arrival, via == Via::Command)
+        {
             Insertion::New => (),
             Insertion::OwnDuplicate if via != Via::Stranger => {
                 self.own.confirm(event.ltime..event.ltime.next());
-                return false;
+                return Outcome::Rejected;
             }
-            Insertion::OwnDuplicate | Insertion::Rejected => return false,
+            Insertion::OwnDuplicate | Insertion::Rejected => return Outcome::Rejected,
         }
-        if let Via::Past(age) = via {
-            self.log.skip_for_age(event.id(), age);
-            // The next process must not mistake it for a missed event.
-            self.handled
-                .add_pending(ctx, event.id(), &event.clone().into());
-            self.handled.add(ctx, event.id());
+        if verdict == Verdict::New {
+            self.on_new_event(ctx, event, gap, via);
+        } else {
+            self.skip(ctx, event);
+            self.catch_up.on_new_event(ctx, &self.log, 0);
         }
+        self.trim(ctx);
+        Outcome::Judged(verdict)
+    }
+
+    /// Handles an event that has begun to wait. `gap` has the times between it and the newest one before.
+    fn on_new_event(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        event: &Logged,
+        gap: Range<LamportTime>,
+        via: Via,
+    ) {
         self.senders.count_event();
+        if event.ltime < self.log.mark() {
+            self.catch_up.mention_candidates(ctx);
+        }
         // If the event is far ahead of our newest one, this node was away. Start a hold, so that
         // the events in between are fetched and delivered first.
         if via == Via::Peer && gap.end.0.saturating_sub(gap.start.0) >= HOLD_GAP {
@@ -301,7 +393,7 @@ impl UserEvents {
         }
         // A repair round ends early once enough bytes of new events have arrived. Do not count
         // repaired events, because they are not new load on the cluster.
-        let bytes = if matches!(via, Via::Repair | Via::Past(_)) {
+        let bytes = if via == Via::Repair {
             0
         } else {
             log::cost(&event.fired)
@@ -310,8 +402,6 @@ impl UserEvents {
         if self.log.waiting() >= limits::DEFERRED_EVENTS_MAX {
             self.deliver_deferred(ctx);
         }
-        self.trim(ctx);
-        true
     }
 
     /// Delivers the oldest waiting event if it is below `until`. Returns `false` if there is none.
@@ -399,7 +489,10 @@ impl UserEvents {
         self.needs_advance = false;
         self.trim(ctx);
         let may_be_past = self.may_be_past();
-        let transfers = self.if_decided(transfers);
+        let mut transfers = self.if_decided(transfers);
+        if let Some(transfers) = transfers.as_deref_mut() {
+            self.referrals.follow(ctx, &mut self.catch_up, transfers);
+        }
         let holding = self.catch_up.advance_hold(ctx, &self.log, transfers);
         if holding.is_none() && may_be_past {
             let waiting = self.log.waiting();
@@ -451,53 +544,6 @@ impl UserEvents {
         self.missed.add(ltime..ltime.next(), loss);
     }
 
-    /// Holds events until the first contact. `may_skip` is set if this process may then skip them.
-    pub(super) fn await_contact(&mut self, now: Time, may_skip: bool) {
-        if !may_skip {
-            self.senders.on_restart(now);
-        }
-        if self.catch_up.awaited().is_none() {
-            let awaited = Awaited::Contact { may_skip };
-            self.catch_up.await_next(now, &self.log, awaited);
-        }
-    }
-
-    /// Returns `true` while the waiting events may be past ones, which the first contact will skip.
-    fn may_be_past(&self) -> bool {
-        self.catch_up.awaited() == Some(Awaited::Contact { may_skip: true })
-    }
-
-    /// Handles the first contact, after [`Self::apply`] has set the floor.
-    pub(super) fn on_first_contact(&mut self, ctx: &mut Ctx<'_>, has_snapshot: bool) {
-        if has_snapshot {
-            self.senders.on_restart(ctx.now);
-        }
-        self.log.discard_waiting(self.log.floor());
-        if let Some(Awaited::Contact { .. }) = self.catch_up.awaited() {
-            self.catch_up
-                .await_next(ctx.now, &self.log, Awaited::Repair);
-        }
-        self.handled.write(ctx, &self.log);
-    }
-
-    /// Stops waiting for the first join attempt. The past events are then delivered.
-    pub(super) fn deliver_deferred(&mut self, ctx: &Ctx<'_>) {
-        if let Some(Awaited::Join { .. }) = self.catch_up.awaited() {
-            self.needs_advance = true;
-            self.catch_up
-                .await_next(ctx.now, &self.log, Awaited::Repair);
-        }
-    }
-
-    /// Stops waiting for the first join attempt, and skips the events from before the first contact.
-    pub(super) fn skip_deferred(&mut self, ctx: &mut Ctx<'_>) {
-        if let Some(Awaited::Join { past }) = self.catch_up.awaited() {
-            self.apply(ctx, Past::Skip, past);
-            self.log.discard_waiting(past);
-            self.deliver_deferred(ctx);
-        }
-    }
-
     /// Handles the start of a leave.
     pub(super) fn on_leave(&mut self, ctx: &Ctx<'_>) {
         self.needs_advance = true;
@@ -540,16 +586,14 @@ impl UserEvents {
             || (direct.has_events() && !self.own.is_all_confirmed())
     }
 
-    /// Handles a user event from `source`, and gossips it if it is new. `is_direct` is set if the
-    /// event came by direct send.
+    /// Handles a user event that has come in `packet`, and gossips it if it is new.
     pub(super) fn on_message(
         &mut self,
         ctx: &mut Ctx<'_>,
         streams: &mut Streams,
-        source: SocketAddr,
+        packet: EventPacket,
         event: UserEvent,
         original: &[u8],
-        is_direct: bool,
     ) {
         ctx.log(Log::Message("messageUserEventType", Name::new(&event.name)));
         let may_be_past = self.may_be_past();
@@ -558,10 +602,14 @@ impl UserEvents {
             return;
         }
         let event = Logged::from(event);
-        if !self.receive(ctx, &event, Via::Peer) {
-            return;
+        let age = packet.age;
+        let source = Some(packet.source.into());
+        match self.receive(ctx, &event, Arrival { age, source }, Via::Peer) {
+            Outcome::Judged(Verdict::New) => (),
+            Outcome::Undecided => return self.catch_up.trigger(ctx, &self.log),
+            Outcome::Judged(Verdict::Past | Verdict::InDoubt) | Outcome::Rejected => return,
         }
-        self.watch_source(ctx, streams, source);
+        self.watch_source(ctx, streams, packet.source);
         self.release_unless_held(ctx);
         // After a partition, the event would overtake the missed ones at members that cannot tell.
         let may_overtake = self.catch_up.is_guessing();
@@ -570,33 +618,12 @@ impl UserEvents {
             return;
         }
         let event = UserEvent::from(event);
-        if is_direct {
+        if packet.is_direct {
             // The sender sends this event to every member itself, so gossip is needed only if the
             // sender dies before it has reached them all. Skip it if the gossip queue is long.
-            gossip_if_idle(ctx, event, original);
+            gossip_if_idle(ctx, event, age, original);
         } else {
-            ctx.broadcast_unique(SerfMessage::Event(event), original, IfTooLong::Ignore);
-        }
-    }
-
-    /// Applies the decision of `history.rs` to the events below a peer's event `clock`.
-    pub(super) fn apply(&mut self, ctx: &mut Ctx<'_>, past: Past, clock: LamportTime) {
-        // The peer's clock may be implausibly far ahead. Our clock has already advanced towards it
-        // as far as is plausible, so use the lower of the two.
-        let until = clock.min(self.log.time());
-        match past {
-            Past::Deliver => (),
-            Past::Replay => self.log.unskip(),
-            Past::Defer => {
-                let awaited = Awaited::Join { past: until };
-                self.catch_up.await_next(ctx.now, &self.log, awaited);
-            }
-            Past::Skip => self.log.raise_floor(until),
-            Past::SkipForNow => self.log.skip(until),
-        }
-        if matches!(past, Past::Skip | Past::SkipForNow) {
-            // The next process must not mistake the skipped events for missed ones.
-            self.handled.write(ctx, &self.log);
+            ctx.broadcast_event(event, age, original, IfTooLong::Ignore);
         }
     }
 
@@ -668,6 +695,7 @@ impl UserEvents {
             // These describe the traffic at the old address.
             flow: _,
             catch_up: _,
+            referrals: _,
             serve_budget: _,
             senders: _,
         } = old;
@@ -692,7 +720,7 @@ impl UserEvents {
         self.log.load(ctx.now, seen);
         self.needs_advance = true;
         let held_ids = BTreeSet::from_iter(held.iter().map(EventId::of));
-        for event in self.log.events(LamportTime(0)..END) {
+        for (event, _) in self.log.events(LamportTime(0)..END) {
             let id = event.id();
             if ctx.config.serf.snapshot.is_some() && !held_ids.contains(&id) {
                 ctx.snapshot.add_handled(id, None);

@@ -19,6 +19,7 @@ use crate::api::command::{CommandError, Reply};
 use crate::api::io::RequestId;
 use crate::api::open::Note;
 use crate::base::limits;
+use crate::base::time::Time;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::wire::{UserEvent, memberlist};
@@ -36,6 +37,9 @@ pub(super) struct Outbox {
 pub(super) struct Queued {
     pub(super) id: RequestId,
     pub(super) event: UserEvent,
+    /// The event's age counts from here or from the first contact, so that an agent which starts while it
+    /// waits any longer skips it.
+    pub(super) commanded_at: Time,
 }
 
 fn bytes(event: &UserEvent) -> usize {
@@ -58,7 +62,11 @@ impl Outbox {
             CommandError::Busy
         } else {
             self.bytes = total;
-            self.commands.push_back(Queued { id, event });
+            self.commands.push_back(Queued {
+                id,
+                event,
+                commanded_at: ctx.now,
+            });
             return;
         };
         reply(ctx, id, Reply::Failed(error));

@@ -23,10 +23,10 @@ use crate::serf::intent::{Listed, broadcast_join};
 use crate::state::ctx::Ctx;
 use crate::state::leavers::Leaver;
 use crate::state::members::{Member, OrderedLookup};
-use crate::wire::{Clocks, Digest, Intent, NodeState, SerfState};
+use crate::wire::{Clocks, Digest, EventsAt, Intent, NodeState, SerfState};
 
 impl Serf {
-    /// Returns the Serf part of a push/pull whose member list is `nodes`. A peer refuses a state
+    /// Returns the Serf part of a push/pull whose member list is `nodes`, without events. A peer refuses a state
     /// that is too long, so that list may be truncated. In that case, only the statuses of the
     /// members in `nodes` are included.
     pub(crate) fn local_state(&self, ctx: &Ctx<'_>, nodes: &[NodeState]) -> SerfState {
@@ -54,8 +54,13 @@ impl Serf {
                 .filter(|member| member.status == Status::Left)
                 .map(|member| member.name().clone())
                 .collect(),
-            events: self.events.log().window(),
+            events: Vec::new(),
         }
+    }
+
+    /// Returns the user events for a push/pull, from this Lamport time on, with their ages.
+    pub(crate) fn offered_events(&self, ctx: &Ctx<'_>, since: LamportTime) -> Vec<EventsAt> {
+        self.events.offered(ctx, since)
     }
 
     fn clocks(&self, ctx: &Ctx<'_>) -> Clocks {
@@ -70,7 +75,7 @@ impl Serf {
     /// still in this node's own window.
     pub(crate) fn digest(&self, ctx: &mut Ctx<'_>, since: LamportTime) -> Digest {
         let log = self.events.log();
-        let events_since = since.max(log.window_floor());
+        let events_since = since.max(log.window_mark());
         Digest {
             clocks: self.clocks(ctx),
             // The first contact requires a full push/pull, which is skipped if the digests are

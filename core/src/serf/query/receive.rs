@@ -66,7 +66,7 @@ impl Queries {
             return;
         }
         if !query.no_broadcast && internal::may_queue(ctx, &query.name) {
-            ctx.broadcast_unique(SerfMessage::Query(query), original, IfTooLong::Ignore);
+            ctx.broadcast_query(query, original, IfTooLong::Ignore);
         }
     }
 

@@ -22,7 +22,7 @@ use crate::api::run::InheritedRun;
 use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::types::{Name, SeqNo, Slot};
+use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::formats::snapshot::Removal;
 use crate::state::ctx::Ctx;
 use crate::wire::native::fields;
@@ -140,6 +140,19 @@ pub(crate) struct Summary {
     /// Set if this summary answers another summary. A reply is never answered with a summary, so
     /// that two members cannot answer each other forever.
     pub(crate) is_reply: bool,
+    /// Releases until 0.2.6 neither send nor read this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "trailing")]
+    pub(crate) earlier: Option<Earlier>,
+}
+
+/// The part of a summary about the events below a mark (`events/referral.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Earlier {
+    /// The sender's doubts, and the digest of its own candidates for them. Those may be new to others too.
+    Question(Doubts, u64),
+    /// The digest of the sender's candidates for the receiver's doubts.
+    Answer(u64),
 }
 
 /// Describes the events that the requester already has (`events/fetch.rs`).
@@ -150,6 +163,28 @@ pub(crate) struct FetchRequest {
     pub(in crate::serf) ranges: Vec<RangeDigest>,
     /// The time since the requester's first contact, if that was a blank contact.
     pub(in crate::serf) contact_age: Option<Duration>,
+    /// Releases until 0.2.6 neither send nor read this field.
+    #[serde(deserialize_with = "trailing")]
+    pub(in crate::serf) candidates: Option<CandidatesRequest>,
+}
+
+/// Asks for the events below the requester's mark that may be new to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CandidatesRequest {
+    /// The start of the page.
+    pub(in crate::serf) since: LamportTime,
+    pub(in crate::serf) doubts: Doubts,
+    /// None is needed if their digest is among these.
+    pub(in crate::serf) settled: Vec<u64>,
+}
+
+/// Describes the events that only their age can show to be new (`events/referral.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Doubts {
+    /// Its mark.
+    pub(in crate::serf) below: LamportTime,
+    /// The time since its join. Older events are past ones.
+    pub(in crate::serf) younger_than: Duration,
 }
 
 /// The digest of a range of Lamport times that starts where the previous range ends.
@@ -178,9 +213,29 @@ pub(crate) struct Page {
     #[serde(serialize_with = "fields::bytes::serialize")]
     #[serde(deserialize_with = "trailing_bytes")]
     pub(in crate::serf) ages: Box<[u8]>,
+    /// The spread of each age (`wire/ages.rs`). Releases until 0.2.6 lack this field and those below.
+    #[serde(serialize_with = "fields::bytes::serialize")]
+    #[serde(deserialize_with = "trailing_bytes")]
+    pub(in crate::serf) spreads: Box<[u8]>,
+    /// The server's mark (`events/cutoff.rs`). It does not confirm the events below that.
+    #[serde(deserialize_with = "trailing")]
+    pub(in crate::serf) mark: LamportTime,
+    /// The digest of the server's candidates for the requester's doubts.
+    #[serde(deserialize_with = "trailing")]
+    pub(in crate::serf) candidates: u64,
+    /// For the candidates without an upper bound, their index and the address that the server got them from.
+    #[serde(deserialize_with = "trailing")]
+    pub(in crate::serf) referrals: Vec<(usize, GossipAddr)>,
 }
 
-/// Reads a last field that a message may lack.
+/// Reads one of the last fields, which a message may lack.
+fn trailing<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
+}
+
+/// The same for bytes.
 fn trailing_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<[u8]>, D::Error> {
     Ok(fields::bytes::deserialize(deserializer).unwrap_or_default())
 }

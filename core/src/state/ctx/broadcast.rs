@@ -13,15 +13,16 @@ use alloc::boxed::Box;
 
 use super::Ctx;
 use crate::api::log::Log;
+use crate::base::age::Age;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::query_queue;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timer::Timer;
-use crate::wire::{Encoding, Message, SerfMessage, memberlist};
+use crate::wire::{Encoding, Message, Query, SerfMessage, UserEvent, memberlist};
 
-/// What to do about a user event or a query that is too long for gossip.
+/// What to do about a message that is too long for gossip.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfTooLong {
     /// Drops the message and logs the loss.
@@ -57,7 +58,7 @@ impl Ctx<'_> {
         message: &Message,
         waiter: Option<Waiter>,
     ) {
-        let Some(bytes) = self.encode_or_log(message, &[]) else {
+        let Some(bytes) = self.encode_or(IfTooLong::Log, message, &[]) else {
             self.queues.swim.refuse(&key, waiter);
             return;
         };
@@ -81,7 +82,7 @@ impl Ctx<'_> {
         original: &[u8],
         waiter: Option<Waiter>,
     ) {
-        let Some(bytes) = self.encode_or_log(&Message::Serf(message), original) else {
+        let Some(bytes) = self.encode_or(IfTooLong::Log, &Message::Serf(message), original) else {
             self.queues.intents.refuse(&name, waiter);
             return;
         };
@@ -92,34 +93,41 @@ impl Ctx<'_> {
         self.arm_gossip();
     }
 
-    /// Queues a user event or a query. For `original`, see [`Self::encode_if_fits`].
-    pub(crate) fn broadcast_unique(
+    /// Queues a user event that has this `age`. For `original`, see [`Self::encode_if_fits`].
+    pub(crate) fn broadcast_event(
         &mut self,
-        message: SerfMessage,
+        event: UserEvent,
+        age: Age,
         original: &[u8],
         if_too_long: IfTooLong,
     ) {
-        let message = Message::Serf(message);
-        let bytes = match self.encode_if_fits(&message, original) {
-            Ok(bytes) => bytes,
-            Err(_) if if_too_long == IfTooLong::Ignore => return,
-            Err(length) => {
-                self.log_too_long(&message, length);
-                return;
-            }
+        let message = Message::Serf(SerfMessage::Event(event));
+        let Some(bytes) = self.encode_or(if_too_long, &message, original) else {
+            return;
         };
-        let (fits, depth, what) = if let Message::Serf(SerfMessage::Query(query)) = &message {
-            let lifetime = query_queue::lifetime(self.config, self.table, query);
-            let fits = self.queues.queries.push(self.now, lifetime, bytes);
-            (fits, self.queues.queries.len(), "query queue")
-        } else {
-            let fits = self.queues.events.push((), bytes, None);
-            (fits, self.queues.events.len(), "event queue")
-        };
-        if !fits {
-            self.count_dropped(what, limits::EVENTS_QUEUED_MAX, 1);
+        if !self.queues.events.push(age.at(self.now), bytes, None) {
+            self.count_dropped("event queue", limits::EVENTS_QUEUED_MAX, 1);
         }
-        self.arm_queue_check(depth);
+        self.arm_queue_check(self.queues.events.len());
+        self.arm_gossip();
+    }
+
+    /// Queues a query. For `original`, see [`Self::encode_if_fits`].
+    pub(crate) fn broadcast_query(
+        &mut self,
+        query: Box<Query>,
+        original: &[u8],
+        if_too_long: IfTooLong,
+    ) {
+        let lifetime = query_queue::lifetime(self.config, self.table, &query);
+        let message = Message::Serf(SerfMessage::Query(query));
+        let Some(bytes) = self.encode_or(if_too_long, &message, original) else {
+            return;
+        };
+        if !self.queues.queries.push(self.now, lifetime, bytes) {
+            self.count_dropped("query queue", limits::EVENTS_QUEUED_MAX, 1);
+        }
+        self.arm_queue_check(self.queues.queries.len());
         self.arm_gossip();
     }
 
@@ -161,15 +169,18 @@ impl Ctx<'_> {
         packet_bytes.saturating_sub(overhead)
     }
 
-    /// Encodes a message for gossip, or logs that it is too long.
-    fn encode_or_log(&mut self, message: &Message, original: &[u8]) -> Option<Box<[u8]>> {
-        match self.encode_if_fits(message, original) {
-            Ok(bytes) => Some(bytes),
-            Err(length) => {
-                self.log_too_long(message, length);
-                None
-            }
+    /// Encodes a message for gossip, unless it is too long.
+    fn encode_or(
+        &mut self,
+        if_too_long: IfTooLong,
+        message: &Message,
+        original: &[u8],
+    ) -> Option<Box<[u8]>> {
+        let encoded = self.encode_if_fits(message, original);
+        if let (&Err(length), IfTooLong::Log) = (&encoded, if_too_long) {
+            self.log_too_long(message, length);
         }
+        encoded.ok()
     }
 
     /// Encodes a message for the queues. If no packet has room for the message, the error is its

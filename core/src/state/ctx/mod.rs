@@ -1,8 +1,10 @@
 //! The context that the node lends to the SWIM and the Serf layer while they handle one input.
 //!
 //! The layers do no I/O: they change shared state and append outputs through [`Ctx`]. This file
-//! covers timers, events and logs. `send.rs` sends packets, and `broadcast.rs` queues gossip.
+//! covers timers, events and logs. `send.rs` sends packets, `broadcast.rs` queues gossip, and `ages.rs`
+//! dates user events.
 
+mod ages;
 mod broadcast;
 mod send;
 

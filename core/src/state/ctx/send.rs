@@ -38,7 +38,7 @@ use crate::base::scale::retransmit_limit;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::queues::{Content, transcode};
 use crate::wire::memberlist::PacketForm;
-use crate::wire::{Encoding, Envelope, Message};
+use crate::wire::{Encoding, Envelope, Message, ages};
 
 /// How a message travels.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -236,7 +236,8 @@ impl Ctx<'_> {
         let bytes = if self.queues.scratch.picked.is_empty() {
             self.seal(to, nonce, direct)
         } else {
-            self.seal(to, nonce, direct.chain(self.queues.picked()))
+            let parts = direct.chain(self.queues.picked());
+            self.seal_picked(to, nonce, parts, self.config.swim.packet_bytes)
         };
         let transmission = match piggyback {
             Piggyback::Counted => Transmission::Counted,
@@ -291,7 +292,7 @@ impl Ctx<'_> {
         self.queues.scratch.picked.fit(limits::PARTS_MAX);
         let nonce = self.nonce();
         let bytes = if to.encoding == self.queues.encoding {
-            self.seal(to, nonce, self.queues.picked())
+            self.seal_picked(to, nonce, self.queues.picked(), packet_bytes)
         } else {
             // A member that is gone gets the fallback encoding, which can differ from that of the
             // queues. Convert the broadcasts: if the member has come back, it can then read and
@@ -304,7 +305,7 @@ impl Ctx<'_> {
             }
             // Messages that did not fit in the receiver's encoding must not count as sent.
             self.queues.scratch.picked.truncate(parts.len());
-            self.seal(to, nonce, parts.iter().map(|part| &**part))
+            self.seal_picked(to, nonce, parts.iter().map(|part| &**part), packet_bytes)
         };
         self.transmit(Activity::Gossip, to.addr, bytes, transmission);
         true
@@ -353,6 +354,37 @@ impl Ctx<'_> {
             }
         }
         nonce
+    }
+
+    /// Seals a packet that ends with the picked broadcasts. If it has room for that, it tells the age of
+    /// the user events among them.
+    fn seal_picked<'p>(
+        &self,
+        to: To,
+        nonce: [u8; 12],
+        parts: impl Iterator<Item = &'p [u8]> + Clone,
+        packet_bytes: usize,
+    ) -> Box<[u8]> {
+        let minima = self.queues.picked_ages().map(|it| self.age_now(it).min());
+        let Some(nack) = minima.min().and_then(ages::for_datagram) else {
+            return self.seal(to, nonce, parts);
+        };
+        let mut age = Vec::new();
+        to.encoding.encode(&nack, &mut age);
+        let mut with_age: Vec<&[u8]> = parts.clone().collect();
+        with_age.push(&age);
+        let add = |sum: usize, part: &[u8]| {
+            sum.saturating_add(part.len())
+                .saturating_add(to.encoding.part_overhead())
+        };
+        let overhead = to.encoding.packet_overhead(self.envelope());
+        let fits = with_age.iter().copied().fold(overhead, add) <= packet_bytes
+            && with_age.len() <= limits::PARTS_MAX;
+        if fits {
+            self.seal(to, nonce, with_age.iter().copied())
+        } else {
+            self.seal(to, nonce, parts)
+        }
     }
 
     /// Joins encoded messages into a packet, which is compressed and encrypted as configured.

@@ -8,8 +8,10 @@ use super::{kind, written};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::Name;
-use crate::formats::msgpack::{Encode, ReadError, Reader, Writer, nil_if_empty, structure};
-use crate::wire::{Budget, EventsAt, Fired, PushPull, SerfState, WireError, bounds};
+use crate::formats::msgpack::{
+    Encode, Optional, ReadError, Reader, Writer, nil_if_empty, read_fields, structure,
+};
+use crate::wire::{Budget, EventsAt, Fired, PushPull, SerfState, WireError, ages, bounds};
 
 /// Type byte of Serf's state.
 const SERF_STATE: u8 = 2;
@@ -45,14 +47,50 @@ structure! {
     }
 }
 
-structure! {
-    SerfState(budget: &mut Budget) {
-        3 b"EventLTime" event_ltime: fields::ltime,
-        4 b"Events" events: read_events(budget) => ring,
-        0 b"LTime" ltime: fields::ltime,
-        2 b"LeftMembers" left: read_left(budget),
-        5 b"QueryLTime" query_ltime: fields::ltime,
-        1 b"StatusLTimes" statuses: read_statuses(budget),
+/// Serf's state as it is read. `ages` is Villein's own field (`wire/ages.rs`).
+#[derive(Default)]
+struct StateFields {
+    state: SerfState,
+    ages: Vec<u8>,
+}
+
+impl StateFields {
+    fn read(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Self, ReadError> {
+        let mut read = Self::default();
+        let state = &mut read.state;
+        read_fields!(reader,
+            0 b"LTime" => state.ltime = fields::ltime(reader)?,
+            1 b"StatusLTimes" => state.statuses = read_statuses(reader, budget)?,
+            2 b"LeftMembers" => state.left = read_left(reader, budget)?,
+            3 b"EventLTime" => state.event_ltime = fields::ltime(reader)?,
+            4 b"Events" => state.events = read_events(reader, budget)?,
+            5 b"QueryLTime" => state.query_ltime = fields::ltime(reader)?,
+            6 b"Ages" => read.ages = read_ages(reader, budget)?,
+        )?;
+        Ok(read)
+    }
+}
+
+impl Encode for SerfState {
+    fn encode(&self, writer: &mut Writer) {
+        let Self {
+            ltime,
+            event_ltime,
+            query_ltime,
+            statuses,
+            left,
+            events,
+        } = self;
+        let (ages, events) = ages::separate(events);
+        writer
+            .structure()
+            .field(b"Ages", Optional(nil_if_empty(&ages)))
+            .field(b"EventLTime", event_ltime)
+            .field(b"Events", ring(events))
+            .field(b"LTime", ltime)
+            .field(b"LeftMembers", left)
+            .field(b"QueryLTime", query_ltime)
+            .field(b"StatusLTimes", statuses);
     }
 }
 
@@ -141,7 +179,16 @@ pub(super) fn read_state(bytes: &[u8], budget: &mut Budget) -> Result<SerfState,
     let Some((&SERF_STATE, behind)) = bytes.split_first() else {
         return Err(WireError::Unexpected);
     };
-    Ok(SerfState::read(&mut Reader::whole(behind), budget)?)
+    let StateFields { mut state, ages } = StateFields::read(&mut Reader::whole(behind), budget)?;
+    ages::add_encoded(&mut state.events, &ages);
+    Ok(state)
+}
+
+fn read_ages(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Vec<u8>, ReadError> {
+    let ages = reader.raw()?;
+    // They are copied once more, into the events.
+    within(budget.allocate(ages.len().saturating_mul(2)))?;
+    Ok(ages.into())
 }
 
 /// Reads the Lamport times of the members' last intents. Invalid names are skipped.

@@ -1,5 +1,7 @@
 //! Builds the packets, messages and commands of tests.
 
+use villein_core::internal::wire::EventsAt;
+
 use super::*;
 
 /// Packs messages into an unencrypted packet.
@@ -229,4 +231,9 @@ pub(crate) fn question(name: &str) -> Question {
 /// Returns the command to send a query.
 pub(crate) fn ask(question: Question) -> Command {
     Command::Query(question.into())
+}
+
+/// Returns the events of a push/pull without the entry that has their ages.
+pub(crate) fn real_events(state: &PushPull) -> impl Iterator<Item = &EventsAt> {
+    state.serf.events.iter().filter(|at| at.ltime.0 > 0)
 }

@@ -447,3 +447,17 @@ fn a_lone_node_notices_a_jump_of_its_clock_once_it_has_an_event() {
         assert_eq!(pause >= Some(89 * SECOND), has_event, "{peers}: {pause:?}");
     }
 }
+
+#[test]
+fn a_replayed_datagram_does_not_make_a_past_event_a_new_one() {
+    let mut single = start(None, true, false);
+    let mut peer = state(5, &[1]);
+    peer.serf.events.clear();
+    answer(&mut single, &peer);
+    single.live(10 * SECOND, |_| true);
+    single.out.clear();
+    // The nack says that the events are at least 100 ms old.
+    let young = Message::Nack(SeqNo(1));
+    single.hear(1, &[event(3, "below-the-mark"), event(6, "above"), young]);
+    assert_eq!(single.events(), ["user 6 above "]);
+}

@@ -267,9 +267,7 @@ fn hashicorps_agents_get_each_large_event_in_one_of_few_push_pulls() {
             let StreamMessage::PushPull(state) = request(&mut single, stream) else {
                 panic!("the event would stay in its gossip queue");
             };
-            batches.push(Vec::from_iter(
-                state.serf.events.iter().map(|at| at.ltime.0),
-            ));
+            batches.push(Vec::from_iter(real_events(&state).map(|at| at.ltime.0)));
         }
         single.wait(100 * MILLISECOND);
     }

@@ -357,7 +357,7 @@ fn where_everything_would_have_to_be_told_the_first_push_pull_waits_for_its_time
 /// Returns the number of Lamport times with events in the one state that the node has written.
 fn events_said(single: &mut SingleNode, id: StreamId) -> usize {
     match &said(single, id).0[..] {
-        [StreamMessage::PushPull(state)] => state.serf.events.len(),
+        [StreamMessage::PushPull(state)] => real_events(state).count(),
         messages => panic!("{messages:?}"),
     }
 }

@@ -47,6 +47,8 @@ impl EventId {
 /// When and where an event was accepted.
 pub(super) struct Acceptance {
     pub(super) at: Time,
+    /// When its command came. That is earlier if it has waited, and the event's age counts from then.
+    pub(super) commanded_at: Time,
     pub(super) sender: HostId,
     pub(super) coalesce: bool,
     /// Set if the sender is the model of HashiCorp's agent.
@@ -55,6 +57,8 @@ pub(super) struct Acceptance {
 
 /// A user event whose command has no reply yet, so that it has no Lamport time.
 struct Offered {
+    /// The true time of the command.
+    at: Time,
     name: Box<[u8]>,
     payload: Box<[u8]>,
     coalesce: bool,
@@ -80,7 +84,7 @@ impl Accepted {
         }
     }
 
-    pub(super) fn on_command(&mut self, host: HostId, id: RequestId, command: &Command) {
+    pub(super) fn on_command(&mut self, host: HostId, at: Time, id: RequestId, command: &Command) {
         if let Command::UserEvent {
             name,
             payload,
@@ -88,6 +92,7 @@ impl Accepted {
         } = command
         {
             let offered = Offered {
+                at,
                 name: name.clone(),
                 payload: payload.clone(),
                 coalesce: *coalesce,
@@ -121,6 +126,7 @@ impl Accepted {
         let mut accepted = Vec::new();
         for (
             Offered {
+                at: commanded_at,
                 name,
                 payload,
                 coalesce,
@@ -135,6 +141,7 @@ impl Accepted {
             };
             let acceptance = Acceptance {
                 at: world.schedule.now(),
+                commanded_at,
                 sender,
                 coalesce,
                 is_from_serf,

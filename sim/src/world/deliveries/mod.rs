@@ -7,19 +7,18 @@
 //! while a run looks for the time at which it comes true (`unsettled.rs`).
 
 mod accepted;
-mod groups;
 mod owed;
 mod queries;
 mod receiver;
 mod unsettled;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use villein_core::internal::snapshot;
 use villein_core::{
-    Event, Log, MemberEventKind, MemberInfo, Missed, Name, Node, Note, Output, Reply, Stimulus,
-    StreamEvent, Time, UserEvent, Wire,
+    Event, MemberEventKind, MemberInfo, Missed, Node, Note, Output, Reply, Stimulus, StreamEvent,
+    Time, UserEvent,
 };
 
 use self::accepted::{Accepted, EventId};
@@ -99,13 +98,11 @@ impl Deliveries {
         let state = &world.hosts[host];
         let Some(node) = state.node() else { return };
         let file = state.disk().snapshot();
-        let mut former_members = BTreeSet::new();
-        if let Some(config) = node.config().serf.snapshot {
+        let lists_others = node.config().serf.snapshot.is_some_and(|config| {
             let saved = snapshot::parse(file, config.rejoin_after_leave).book;
-            let members = saved.alive().chain(saved.failed());
-            former_members.extend(members.map(|(name, _)| name.clone()));
-            former_members.remove(state.name());
-        }
+            let mut members = saved.alive().chain(saved.failed());
+            members.any(|(name, _)| name != state.name())
+        });
         // This process knows nobody yet, and may become the first contact of others.
         for other in self.receivers.values_mut() {
             other.process.was_known = false;
@@ -117,12 +114,7 @@ impl Deliveries {
             .filter_map(|&other| world.hosts[other].core())
             .all(|other| other.member(state.name()).is_some());
         let receiver = self.receivers.entry(host).or_default();
-        receiver.start(
-            world.schedule.now(),
-            node.event_clock(),
-            former_members,
-            file,
-        );
+        receiver.start(world.schedule.now(), node.event_clock(), lists_others, file);
         receiver.process.was_known = was_known;
     }
 
@@ -145,8 +137,8 @@ impl Deliveries {
         }
     }
 
-    /// Records an input before the node handles it.
-    pub(crate) fn on_input(&mut self, host: HostId, at: Time, stimulus: &Stimulus<'_>) {
+    /// Records an input before the node handles it. `now` is the true time, and `at` that of the host.
+    pub(crate) fn on_input(&mut self, host: HostId, now: Time, at: Time, stimulus: &Stimulus<'_>) {
         let Some(receiver) = self.receivers.get_mut(&host) else {
             return;
         };
@@ -163,7 +155,7 @@ impl Deliveries {
                 });
             }
             Stimulus::Command { id, command } => {
-                self.accepted.on_command(host, *id, command);
+                self.accepted.on_command(host, now, *id, command);
                 self.queries.on_command(host, at, *id, command);
                 receiver.on_command(*id, command);
             }
@@ -194,14 +186,6 @@ impl Deliveries {
             }
             return;
         };
-        let process = &mut receiver.process;
-        if process.has_contact && process.last_attempt_skips && !process.has_new_member_without_ages
-        {
-            process.has_new_member_without_ages = outputs
-                .iter()
-                .any(|output| adds_member_without_ages(world, output));
-        }
-        self.excuse_further_groups(world, host, node.config(), outputs);
         if let Some(direction) = self.stream {
             self.after_stream(world, host, node, direction, outputs);
         }
@@ -209,8 +193,12 @@ impl Deliveries {
             self.on_output(world, host, node, output);
         }
         for note in node.notes() {
-            if let Note::Missed(missed) = note {
-                self.on_missed(world, host, missed);
+            match (note, self.receivers.get_mut(&host)) {
+                (Note::Missed(missed), _) => self.on_missed(world, host, missed),
+                (Note::InDoubt(_, first, last), Some(receiver)) => {
+                    receiver.doubted.push(first.0..=last.0);
+                }
+                _ => {}
             }
         }
         if let Some(receiver) = self.receivers.get_mut(&host) {
@@ -258,7 +246,7 @@ impl Deliveries {
         let own = outputs.iter().filter(|output| is_event_sent(output));
         let clock = node.event_time().0.saturating_sub(own.count() as u64);
         let replay = world.scenario.nodes[host.index()].options.replay;
-        let is_first_contact = node.has_contact() && !receiver.process.has_contact;
+        let is_first_contact = node.has_contact() && receiver.process.contact_at.is_none();
         receiver.after_stream(world.schedule.now(), node, clock, replay, direction);
         if is_first_contact && !receiver.process.has_history {
             receiver.cluster_clock = if self.accepted.has_jumps {
@@ -287,7 +275,8 @@ impl Deliveries {
             Output::Event(event) => match &**event {
                 Event::User(event) => {
                     self.unsettled.on_handled(event);
-                    if let Err(reason) = receiver.on_event(world.schedule.now(), event, node) {
+                    let now = world.schedule.now();
+                    if let Err(reason) = receiver.on_event(now, event, node, &self.accepted) {
                         self.note(Mismatch::WrongDelivery {
                             at: world.schedule.scenario_time(),
                             host: world.scenario.name(host).to_owned(),
@@ -308,7 +297,7 @@ impl Deliveries {
                     self.note(incomplete);
                 }
             }
-            Output::Log(log) => receiver.on_log(world.schedule.now(), log),
+            Output::Log(log) => receiver.on_log(log),
             _ => {}
         }
     }
@@ -387,25 +376,4 @@ fn saved_until(world: WorldState<'_>, host: HostId, exit: Exit) -> Time {
 
 fn is_event_sent(output: &Output) -> bool {
     matches!(output, Output::Reply { reply, .. } if **reply == Reply::EventSent)
-}
-
-/// Returns the name of a member that has joined.
-///
-/// It reads the log, because coalescing delays the member event until after the dial.
-fn added_member(output: &Output) -> Option<&Name> {
-    let Output::Log(log) = output else {
-        return None;
-    };
-    match &**log {
-        Log::MemberJoin(name, _) => Some(name),
-        _ => None,
-    }
-}
-
-/// Returns `true` for the join of a member that cannot tell the ages of events.
-fn adds_member_without_ages(world: WorldState<'_>, output: &Output) -> bool {
-    added_member(output).is_some_and(|name| {
-        let mut hosts = world.hosts.iter();
-        hosts.any(|host| host.wire() == Wire::Memberlist && host.name() == name)
-    })
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use villein_core::Status;
 
 use crate::check::Mismatch;
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Route};
 use crate::units::join;
 use crate::world::deliveries::Deliveries;
 use crate::world::deliveries::accepted::{Acceptance, EventId};
@@ -20,6 +20,9 @@ use crate::world::state::WorldState;
 
 /// For this long an event may still be in flight or in a coalescing window.
 const IN_FLIGHT: Duration = Duration::from_secs(5);
+
+/// The time after the last step in which a host must have fetched the new events below its mark.
+const FETCHED_WITHIN: Duration = Duration::from_secs(30);
 
 /// A shorter gap in the Lamport times is not reported if a member was asked and has it too. This is
 /// the manual's figure for the core's `GAP_MIN`.
@@ -32,10 +35,13 @@ pub(super) enum Exemption {
     Coalesced,
     /// The table of past events lets the host skip it.
     Past,
-    /// The host joined while the sender was cut off or behind, so the event looks like a past one.
+    /// The host joined while the sender was cut off or behind, and the event's age does not prove that it is
+    /// a new one.
     JoinedMeanwhile,
-    /// It was sent before the host's first contact, and the host then found a group that tells no ages.
-    GroupWithoutAges,
+    /// The same, but the host has had no time or no means to fetch that age.
+    NotFetched,
+    /// It is below the mark of the host or of all holders, and more than a window behind their clock.
+    BelowWindow,
     /// Only agents that have stopped held it.
     HoldersStopped,
     /// The members have forgotten it, and the host has reported that.
@@ -59,7 +65,8 @@ impl Exemption {
             Self::Coalesced => "coalesced",
             Self::Past => "past",
             Self::JoinedMeanwhile => "joined_meanwhile",
-            Self::GroupWithoutAges => "group_without_ages",
+            Self::NotFetched => "not_fetched",
+            Self::BelowWindow => "below_window",
             Self::HoldersStopped => "holders_stopped",
             Self::ForgottenReported => "forgotten_reported",
             Self::ForgottenUnreported => "forgotten_unreported",
@@ -249,11 +256,17 @@ impl Deliveries {
         if world.hosts[host].node().is_some() && world.hosts[host].core().is_none() {
             return Some(Exemption::OlderAgent);
         }
-        match receiver.skips(world, id.ltime, acceptance.at) {
+        match receiver.skips(world, id.ltime, acceptance.commanded_at) {
             Some(Skipped::SentBefore) => return Some(Exemption::Past),
-            Some(Skipped::LooksOlder) => return Some(Exemption::JoinedMeanwhile),
-            Some(Skipped::WithoutAge) => return Some(Exemption::GroupWithoutAges),
-            None => {}
+            Some(Skipped::BelowWindow) => return Some(Exemption::BelowWindow),
+            _ if receiver.doubted.iter().any(|it| it.contains(&id.ltime)) => {
+                return Some(Exemption::JoinedMeanwhile);
+            }
+            Some(Skipped::BelowMark) if has_serf(world) => return Some(Exemption::JoinedMeanwhile),
+            Some(Skipped::BelowMark) if !could_fetch(world, host) => {
+                return Some(Exemption::NotFetched);
+            }
+            Some(Skipped::BelowMark) | None => {}
         }
         if !facts.members[host.index()] {
             return Some(Exemption::Unreachable);
@@ -302,16 +315,14 @@ impl Deliveries {
         if in_touch.peek().is_none() {
             return Some(Exemption::Unreachable);
         }
-        // A holder that skips the event as a past one leaves it out of its summaries and fetches.
-        let skips_it = |holder| {
-            self.receivers[holder]
-                .skips(world, id.ltime, acceptance.at)
-                .is_some()
+        // A holder's summaries cover the events below its mark only within the window.
+        let leaves_it_out = |holder| {
+            let holder: &Receiver = &self.receivers[holder];
+            holder.is_below_window(id.ltime) && id.ltime < holder.skips_below()
         };
-        if in_touch.all(skips_it) {
-            return Some(Exemption::Past);
-        }
-        None
+        in_touch
+            .all(leaves_it_out)
+            .then_some(Exemption::BelowWindow)
     }
 
     /// Returns the members whose current process can pass an event on.
@@ -324,6 +335,27 @@ impl Deliveries {
         }
         holders
     }
+}
+
+/// Returns `true` if a host runs HashiCorp's agent, which tells no ages.
+fn has_serf(world: WorldState<'_>) -> bool {
+    let mut hosts = world.hosts.iter();
+    hosts.any(|host| host.node().is_some() && host.core().is_none())
+}
+
+/// Returns `true` if `host` repairs events, can use TCP, and has had the time for that.
+fn could_fetch(world: WorldState<'_>, host: HostId) -> bool {
+    let now = world.schedule.scenario_time();
+    let steps = &world.scenario.steps;
+    let last = steps[..steps.partition_point(|step| step.at <= now)].last();
+    let is_blocked = |route| world.network.links.link(route).block.stops_streams();
+    let mut others = world.scenario.hosts();
+    last.is_none_or(|step| now.since(step.at) >= FETCHED_WITHIN)
+        && !world.scenario.nodes[host.index()]
+            .swim
+            .push_pull_interval
+            .is_zero()
+        && !others.any(|it| is_blocked(Route::new(host, it)) || is_blocked(Route::new(it, host)))
 }
 
 /// Returns an event that has reached a member, but still waits behind a slow handler.

@@ -9,11 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use villein_core::internal::limits::SEEN_TIMES;
-use villein_core::{Command, Log, Loss, Missed, Name, Node, RequestId, RetryJoin, Time, UserEvent};
+use villein_core::{Command, Log, Loss, Missed, Node, RequestId, RetryJoin, Time, UserEvent};
 
 use crate::check::mismatch::{WrongDelivery, WrongReport};
 use crate::world::deliveries::accepted::{Accepted, EventId, unnoticed_jumps};
-use crate::world::deliveries::groups::FurtherGroups;
 use crate::world::state::WorldState;
 
 /// The event clock of a process that has seen no event.
@@ -31,13 +30,8 @@ pub(super) struct Receiver {
     /// on the other side of a partition.
     joined_clock: Option<u64>,
     skip: Skip,
-    /// It may skip the events that were sent before this time, whatever their Lamport time.
-    skips_before: Option<Time>,
-    /// The same, because a late dial has found a group that tells no ages.
-    skips_group_before: Option<Time>,
-    /// The past events that it may skip because its first attempt of retry-join has found a further
-    /// group after a restart. Each is a Lamport time, with the time at which the event was accepted.
-    pub(super) past_of_groups: BTreeSet<(u64, Time)>,
+    /// The Lamport times of the events that it has skipped because their ages left a doubt.
+    pub(super) doubted: Vec<RangeInclusive<u64>>,
     /// The highest event clock of any process at `joined_at`. Even a replay goes back only one window
     /// from there.
     pub(super) cluster_clock: u64,
@@ -55,74 +49,52 @@ pub(super) enum Handled {
     MayRepeat,
 }
 
-/// The host may skip the events below this Lamport time, because of what it did at this moment.
+/// The past events that a host may skip.
 #[derive(Clone, Copy, Default)]
 struct Skip {
+    /// Its mark. Below that, it owes only the events that were sent after `at`.
     below: u64,
     at: Time,
+    /// It may skip the events that were sent before this time, whatever their Lamport time.
+    before: Option<Time>,
 }
 
-/// Why a host may leave out an event.
+/// Why an event looks like a past one to a host.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Skipped {
     SentBefore,
-    /// It was sent later, by a member whose clock was behind.
-    LooksOlder,
-    /// A late dial has found it in a group that tells no ages.
-    WithoutAge,
+    /// It was sent later, by a member whose clock was behind. Only its age shows that.
+    BelowMark,
+    /// The same, but it is below the window, where repair does not look for such events.
+    BelowWindow,
 }
 
 /// The current or last process of a host.
 #[derive(Default)]
 pub(super) struct Process {
-    pub(super) started_at: Time,
+    started_at: Time,
     /// Set if its snapshot tells which events it has missed.
     pub(super) has_history: bool,
-    pub(super) has_contact: bool,
+    pub(super) contact_at: Option<Time>,
     /// Set if all other processes listed its name at its start, and none has forgotten it.
     pub(super) was_known: bool,
     /// The events that it has sent or handled, and so can pass on.
     pub(super) held: BTreeSet<EventId>,
-    inherited: Inherited,
-    pub(super) groups: FurtherGroups,
-    pub(super) first_attempt: FirstAttempt,
+    /// What the host was allowed to skip before. If the first attempt of a process with a snapshot fails,
+    /// it may skip no more than that.
+    inherited: Skip,
+    /// Set once its first join attempt has a result.
+    has_attempted: bool,
     /// Its event clock after the last input.
     pub(super) clock: u64,
-    /// It must skip the events of others below this Lamport time.
+    /// It must skip the events from before its start that are below this Lamport time.
     must_skip: u64,
     /// The running joins of operators.
     pub(super) joins: BTreeMap<RequestId, JoinKind>,
     /// Set during a join that began before the first contact.
     is_in_first_join: bool,
-    /// Set if its last attempt of retry-join began without contact, snapshot or replay.
-    pub(super) last_attempt_skips: bool,
-    /// Set once a member that tells no ages of events has appeared after the first contact. It is
-    /// tracked only while `last_attempt_skips` is set.
-    pub(super) has_new_member_without_ages: bool,
     /// The highest Lamport time that it has handled of each name.
     newest: BTreeMap<Box<[u8]>, u64>,
-}
-
-/// What the host was allowed to skip before a process started. If the first attempt of a process with a
-/// snapshot fails, it may skip no more than that.
-#[derive(Default)]
-struct Inherited {
-    skip: Skip,
-    past_of_groups: BTreeSet<(u64, Time)>,
-}
-
-/// The first join attempt of a process.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum FirstAttempt {
-    /// It is running, or has not begun.
-    #[default]
-    Pending,
-    /// It has succeeded, but a target may still be resolving.
-    Succeeded,
-    /// It has completed at this time. Only late dials can follow.
-    Completed(Time),
-    /// It has failed, or a leave has ended it.
-    Failed,
 }
 
 /// What the join of an operator does with past events.
@@ -133,35 +105,23 @@ pub(super) enum JoinKind {
 }
 
 impl Process {
-    pub(super) fn has_join(&self, kind: JoinKind) -> bool {
+    fn has_join(&self, kind: JoinKind) -> bool {
         self.joins.values().any(|&running| running == kind)
     }
 
     /// Returns the node's retry-join, if that decides about past events. With a snapshot, only its
     /// first attempt does.
     fn deciding_retry_join<'n>(&self, node: &'n Node) -> Option<&'n RetryJoin> {
-        if self.has_history && self.first_attempt != FirstAttempt::Pending {
+        if self.has_history && self.has_attempted {
             return None;
         }
         node.config().serf.retry_join.as_ref()
     }
 
-    /// Ends the wait for the targets of a first attempt that has succeeded.
-    fn close_attempt(&mut self, result: FirstAttempt) {
-        if self.first_attempt == FirstAttempt::Succeeded {
-            self.first_attempt = result;
-        }
-    }
-
     /// Returns `true` if it had seen no event before the current input.
-    pub(super) const fn is_blank(&self) -> bool {
+    const fn is_blank(&self) -> bool {
         self.clock <= BLANK_CLOCK
     }
-}
-
-/// Returns `true` if the agent's setting `replay`, or that of a retry-join, asks for past events.
-pub(super) fn wants_replay(replay: bool, retry_join: Option<&RetryJoin>) -> bool {
-    replay || retry_join.is_some_and(|retry| retry.replay)
 }
 
 /// The side that has opened a stream.
@@ -173,17 +133,10 @@ pub(super) enum Direction {
 
 impl Receiver {
     /// Records the start of a process with this event clock, from this snapshot file.
-    pub(super) fn start(
-        &mut self,
-        now: Time,
-        clock: u64,
-        former_members: BTreeSet<Name>,
-        snapshot: &[u8],
-    ) {
+    pub(super) fn start(&mut self, now: Time, clock: u64, lists_others: bool, snapshot: &[u8]) {
         let mut process = Process {
             started_at: now,
-            has_history: !former_members.is_empty() || clock > BLANK_CLOCK,
-            groups: FurtherGroups::new(former_members),
+            has_history: lists_others || clock > BLANK_CLOCK,
             clock,
             ..Process::default()
         };
@@ -200,18 +153,14 @@ impl Receiver {
             };
             self.joined_clock = None;
             self.cluster_clock = 0;
-            self.skips_before = None;
-            self.skips_group_before = None;
-            self.past_of_groups.clear();
+            self.doubted.clear();
             self.skip = Skip {
                 below: process.clock,
                 at: now,
+                before: None,
             };
         }
-        process.inherited = Inherited {
-            skip: self.skip,
-            past_of_groups: self.past_of_groups.clone(),
-        };
+        process.inherited = self.skip;
         self.process = process;
     }
 
@@ -235,25 +184,22 @@ impl Receiver {
             self.process.joins.insert(id, kind);
         } else if *command == Command::Leave {
             self.allow_missed();
-        } else if *command == Command::Rejoin {
-            // An attempt that the leave has ended never logs its completion.
-            self.process.close_attempt(FirstAttempt::Failed);
         }
     }
 
-    pub(super) fn on_log(&mut self, now: Time, log: &Log) {
+    pub(super) fn on_log(&mut self, log: &Log) {
         match log {
-            Log::RetryJoin(replay) => {
-                let process = &mut self.process;
-                process.last_attempt_skips =
-                    !replay && !process.has_contact && !process.has_history;
+            Log::Joining(..) => self.process.is_in_first_join = self.process.contact_at.is_none(),
+            Log::Joined(_) => self.end_join(),
+            Log::JoinFailed(_) => {
+                // One that has succeeded may have reached only this process, so the missed events are
+                // required only after a first attempt that has failed.
+                let process = &self.process;
+                if !process.has_attempted && process.has_history && process.joins.is_empty() {
+                    self.skip = process.inherited;
+                }
+                self.end_join();
             }
-            Log::Joining(..) => self.process.is_in_first_join = !self.process.has_contact,
-            Log::Joined(_) => self.end_join(FirstAttempt::Succeeded),
-            Log::JoinFailed(_) => self.end_join(FirstAttempt::Failed),
-            Log::JoinCompleted(_) => self.process.close_attempt(FirstAttempt::Completed(now)),
-            // Retry-join can fail after another kind of join has succeeded.
-            Log::RetryJoinFailed(..) => self.process.close_attempt(FirstAttempt::Failed),
             _ => {}
         }
     }
@@ -272,19 +218,9 @@ impl Receiver {
         }
     }
 
-    /// Handles the end of a join. One that has succeeded may have reached only this process, so
-    /// the missed events are required only after a first attempt that has failed.
-    fn end_join(&mut self, result: FirstAttempt) {
+    const fn end_join(&mut self) {
         self.allow_missed();
-        let process = &mut self.process;
-        if process.first_attempt != FirstAttempt::Pending {
-            return;
-        }
-        process.first_attempt = result;
-        if result == FirstAttempt::Failed && process.has_history && process.joins.is_empty() {
-            self.skip = process.inherited.skip;
-            self.past_of_groups = process.inherited.past_of_groups.clone();
-        }
+        self.process.has_attempted = true;
     }
 
     /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
@@ -298,9 +234,9 @@ impl Receiver {
         direction: Direction,
     ) {
         let process = &mut self.process;
-        let is_first_contact = node.has_contact() && !process.has_contact;
+        let is_first_contact = node.has_contact() && process.contact_at.is_none();
         if is_first_contact {
-            process.has_contact = true;
+            process.contact_at = Some(now);
             if self.joined_at.is_none() {
                 self.joined_at = Some(now);
                 self.joined_clock = Some(clock);
@@ -308,34 +244,20 @@ impl Receiver {
         }
         let is_outbound = direction == Direction::Outbound;
         let retry_join = process.deciding_retry_join(node);
-        let wants_replay = wants_replay(replay, retry_join);
+        let wants_replay = replay || retry_join.is_some_and(|retry| retry.replay);
         // These two rows of the table skip past events without an operator's command.
         let skips_by_itself = !process.has_history || retry_join.is_some();
         let has_skipping_join = process.has_join(JoinKind::Skipping);
         let skips_past = !wants_replay && (skips_by_itself || has_skipping_join);
 
-        // It *may* skip up to its new clock. Until its first join has shown it any event, that also holds
-        // for later exchanges of that join.
+        // It *may* skip up to its new clock.
+        if (skips_past && is_first_contact) || (is_outbound && has_skipping_join) {
+            (self.skip.below, self.skip.at) = (clock, now);
+        }
+        if skips_past && is_first_contact {
+            self.skip.before = Some(now);
+        }
         let has_seen_nothing = process.is_in_first_join && is_outbound && process.is_blank();
-        if (skips_past && (is_first_contact || has_seen_nothing))
-            || (is_outbound && has_skipping_join)
-        {
-            self.skip = Skip {
-                below: clock,
-                at: now,
-            };
-        }
-        if skips_past && is_first_contact && !process.has_history {
-            self.skips_before = Some(process.started_at);
-        }
-        // A late dial of retry-join skips all events of a new group that tells no ages. The outputs do
-        // not tell that dial from the later streams of this host. So only the events from before the first
-        // contact are excused, and the loss of a newer one is noticed. The dial need not advance the clock,
-        // which the first peer may have done already.
-        let may_be_late_dial = skips_past && process.last_attempt_skips && is_outbound;
-        if may_be_late_dial && process.has_new_member_without_ages {
-            self.skips_group_before = self.joined_at;
-        }
         if has_seen_nothing && !process.has_history {
             self.cluster_clock = self.cluster_clock.max(clock);
         }
@@ -356,12 +278,15 @@ impl Receiver {
         now: Time,
         event: &UserEvent,
         node: &Node,
+        accepted: &Accepted,
     ) -> Result<(), WrongDelivery> {
         let id = EventId::of(event);
         let process = &mut self.process;
         // A process holds its own events from the moment at which it accepts them.
         let is_own = !process.held.insert(id.clone());
-        let is_past = !is_own && id.ltime < process.must_skip;
+        let sent_at = accepted.events.get(&id).map(|it| it.at);
+        let is_older = sent_at.is_none_or(|at| at < process.started_at);
+        let is_past = !is_own && is_older && id.ltime < process.must_skip;
         let newest = process.newest.entry(id.name.clone()).or_default();
         let coalesces = event.coalesce && node.config().serf.coalesce.is_some();
         let is_outdated = coalesces && id.ltime < *newest;
@@ -408,7 +333,7 @@ impl Receiver {
     }
 
     /// Returns `true` if it has handled an event, and is not allowed to have forgotten that.
-    pub(super) fn remembers(&self, id: &EventId) -> bool {
+    fn remembers(&self, id: &EventId) -> bool {
         matches!(self.handled.get(id), Some(Handled::At(_)))
     }
 
@@ -420,7 +345,7 @@ impl Receiver {
         after.map_or(u64::MAX, |(it, _)| it.ltime.saturating_sub(start))
     }
 
-    /// Returns a Lamport time below which [`Self::skips`] excuses every event.
+    /// Returns a Lamport time below which [`Self::skips`] has a reason for every event.
     pub(super) fn skips_below(&self) -> u64 {
         self.skip.below.max(self.replay_start())
     }
@@ -435,34 +360,30 @@ impl Receiver {
             .saturating_sub(SEEN_TIMES)
     }
 
+    pub(super) const fn is_below_window(&self, ltime: u64) -> bool {
+        ltime.saturating_add(SEEN_TIMES) < self.process.clock
+    }
+
     pub(super) fn has_reported(&self, ltime: u64) -> bool {
         self.reported.iter().any(|it| it.contains(&ltime))
     }
 
-    /// Returns why the host may leave out an event that was accepted `at` this time, if it may.
+    /// Returns why an event that was accepted `at` this time looks like a past one, if it does.
     pub(super) fn skips(&self, world: WorldState<'_>, ltime: u64, at: Time) -> Option<Skipped> {
-        if self
-            .skips_before
-            .is_some_and(|start| at < start || at < start + unnoticed_jumps(world, at))
-        {
+        let is_before = |time: Time| at <= time || at < time + unnoticed_jumps(world, at);
+        if self.skip.before.is_some_and(is_before) {
             return Some(Skipped::SentBefore);
         }
-        if self.past_of_groups.contains(&(ltime, at)) {
-            return Some(Skipped::SentBefore);
-        }
-        let skipped_at = if ltime < self.skip.below {
-            self.skip.at
-        } else if ltime < self.replay_start() {
-            self.joined_at?
-        } else if self.skips_group_before.is_some_and(|contact| at < contact) {
-            return Some(Skipped::WithoutAge);
-        } else {
+        if ltime >= self.skips_below() {
             return None;
-        };
-        if at <= skipped_at {
+        }
+        // A process takes over the mark of the previous one.
+        if is_before(self.skip.at) || self.process.contact_at.is_none_or(is_before) {
             Some(Skipped::SentBefore)
+        } else if self.is_below_window(ltime) {
+            Some(Skipped::BelowWindow)
         } else {
-            Some(Skipped::LooksOlder)
+            Some(Skipped::BelowMark)
         }
     }
 }

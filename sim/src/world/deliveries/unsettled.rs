@@ -6,8 +6,8 @@
 //!
 //! - The host has handled it, has reported it as forgotten, or may coalesce it with a newer one.
 //!   Only a stop before its handlers undoes that, and unsettles the event again.
-//! - The event is below the host's *floor*, the Lamport time from which the host owes events. A host
-//!   that is not a member owes none. If a floor falls, as at a restart, the events above it that the
+//! - The host may skip it, and it is below the host's *floor*, the Lamport time from which the host owes
+//!   all events. A host that is not a member owes none. If a floor falls, as at a restart, the events above it that the
 //!   host has not handled become unsettled again.
 //!
 //! During a partition no event settles, so an event whose holders are out of reach is *parked* until
@@ -104,7 +104,10 @@ impl Deliveries {
             | Delivery::Excused(Exemption::Coalesced | Exemption::ForgottenReported) => {
                 State::Settled
             }
-            _ if id.ltime < self.unsettled.floors[&host] => State::Settled,
+            _ if self.unsettled.floors[&host] == OWES_NOTHING => State::Settled,
+            Delivery::Excused(
+                Exemption::Past | Exemption::JoinedMeanwhile | Exemption::BelowWindow,
+            ) if id.ltime < self.unsettled.floors[&host] => State::Settled,
             Delivery::Excused(Exemption::Unreachable) => State::Parked,
             Delivery::InFlight | Delivery::Excused(_) => State::Open,
         };

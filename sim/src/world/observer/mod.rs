@@ -283,7 +283,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Records an input before a node handles it.
-    pub(crate) fn on_input(&mut self, host: HostId, at: Time, given: &Given<'_>) {
+    pub(crate) fn on_input(&mut self, host: HostId, now: Time, at: Time, given: &Given<'_>) {
         let stimulus = match given {
             Given::Stimulus(stimulus) => stimulus,
             Given::Request(..) => &Stimulus::Tick,
@@ -296,7 +296,7 @@ impl<'a> Observer<'a> {
                 self.keys.on_command(host, *id, request);
             }
         }
-        self.deliveries.on_input(host, at, stimulus);
+        self.deliveries.on_input(host, now, at, stimulus);
         if let Some(recordings) = &mut self.recordings {
             recordings.input(host, at, given);
         }

@@ -21,9 +21,9 @@ impl EventLog {
         })
     }
 
-    /// Returns `true` if the log has only the id of an event above the floor.
+    /// Returns `true` if the log has only the id of an event above the mark.
     pub(in crate::serf::events) fn lacks_contents(&self) -> bool {
-        self.range(self.floor()..self.whole_from)
+        self.range(self.mark()..self.whole_from)
             .any(|(_, it)| it.fired.is_none())
     }
 

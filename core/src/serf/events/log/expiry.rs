@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
-use super::{EventLog, GAP_MIN};
-use crate::base::lamport::LamportTime;
+use super::{END, EventLog, GAP_MIN};
+use crate::base::lamport::{EventId, LamportTime};
 use crate::base::limits;
 use crate::base::time::Time;
 
@@ -50,7 +50,7 @@ impl EventLog {
         }
         // Expiry counts from an event's arrival, but a hole has no arrival time. Use that of the
         // first event above the hole, because the missing event is at least as old.
-        Some((entry.received + limits::EVENTS_KEPT_FOR).max(self.kept_until))
+        Some((entry.received.at + limits::EVENTS_KEPT_FOR).max(self.kept_until))
     }
 
     /// Handles a jump of the clock since the last call.
@@ -65,7 +65,9 @@ impl EventLog {
                 self.give_up(self.time());
             }
         }
-        self.is_newcomer &= (self.entries.len() as u64) < GAP_MIN;
+        if self.is_newcomer {
+            self.is_newcomer = (self.range(self.mark()..END).count() as u64) < GAP_MIN;
+        }
         self.watched_clock = self.time();
     }
 
@@ -78,6 +80,7 @@ impl EventLog {
             self.blocks.remove(*oldest.key());
             self.bytes = self.bytes.saturating_sub(oldest.remove().bytes());
         }
+        self.past = self.past.split_off(&EventId::first_at(floor));
         self.prune_names();
         self.raise_floor(floor);
         self.forgotten = self.forgotten.max(floor);

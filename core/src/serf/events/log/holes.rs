@@ -23,7 +23,7 @@ impl EventLog {
     /// Returns the oldest Lamport time at which a hole may be a loss.
     pub(super) fn first_expected(&self) -> LamportTime {
         // Clocks start at 1, so time 0 never has an event.
-        self.floor().max(self.expected_from).max(LamportTime(1))
+        self.mark().max(self.expected_from).max(LamportTime(1))
     }
 
     /// Handles a first contact. The clock must already have been advanced to that of the peer.
@@ -61,7 +61,7 @@ impl EventLog {
         &self,
         range: Range<LamportTime>,
     ) -> impl Iterator<Item = Range<LamportTime>> {
-        let mut start = range.start.max(self.floor()).max(LamportTime(1));
+        let mut start = range.start.max(self.mark()).max(LamportTime(1));
         core::iter::from_fn(move || {
             let hole = self.blocks.first_hole(start..range.end)?;
             let next_event = self.range(hole..range.end).next();

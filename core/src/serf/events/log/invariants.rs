@@ -72,7 +72,7 @@ impl EventLog {
 mod tests {
     use super::*;
     use crate::base::time::Time;
-    use crate::serf::events::log::Logged;
+    use crate::serf::events::log::{Arrival, Logged};
     use crate::wire::Fired;
 
     #[test]
@@ -92,6 +92,7 @@ mod tests {
                     fired,
                     coalesce: None,
                 },
+                Arrival::UNKNOWN,
                 false,
             );
             assert_eq!(log.check(&mut checked), Ok(()));

@@ -15,25 +15,27 @@
 //!   and all that a push/pull carries. Villein also keeps older events, so that a member can catch
 //!   up after a burst or a long absence (U-139).
 //! - The *floor* is the oldest time that is accepted. A node cannot tell a forgotten event from a
-//!   new one, so without a floor it would deliver events twice. The floor also excludes the past
-//!   events that a process skips (`history.rs`), and can lie inside the window.
-//! - A *hole* is a time without an event, at or above the floor. Repair tries to fill every hole.
+//!   new one, so without a floor it would deliver events twice.
+//! - The *mark* is the oldest time that is accepted whatever the event's age (`cutoff.rs`). It is above the
+//!   floor if this process or an earlier one has skipped past events.
+//! - A *hole* is a time without an event, at or above the mark. Repair tries to fill every hole.
 //! - The *first contact* is a process's first push/pull. A *blank contact* is one with a peer that
 //!   knew no events. That peer may have been new itself, so a new member then learns from a fetch
 //!   how far back the cluster's history lies (`fetch.rs`).
 //!
 //! This file adds and reads events. `waiting.rs` hands them out for delivery, `holes.rs` finds the missing
-//! ones, `digests.rs` compares logs, and `expiry.rs` forgets events.
+//! ones, `digests.rs` compares logs, `below_mark.rs` covers the past, and `expiry.rs` forgets events.
 //!
 //! Invariants:
 //! - [`EventLog::insert`] accepts an event at most once.
 //! - The clock is above every logged event, and the floor is above every forgotten event.
-//! - The floor never falls, except when [`EventLog::unskip`] undoes a temporary skip.
+//! - The floor never falls. Nor does the mark, except when [`EventLog::unskip`] undoes a temporary skip.
 //! - Events are forgotten oldest first, a whole Lamport time at once, and never while waiting. The
 //!   log does not forget on its own. Its owner asks what to forget ([`EventLog::required_floor`]),
 //!   delivers the waiting events in that part, records its holes as losses, and then tells the log
 //!   to forget it.
 
+mod below_mark;
 mod blocks;
 mod digests;
 mod expiry;
@@ -43,19 +45,21 @@ mod invariants;
 mod stable;
 mod waiting;
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::age::{Age, Dated};
 use crate::base::lamport::{EventId, LamportClock, LamportTime};
 use crate::base::limits;
 use crate::base::time::Time;
+use crate::base::types::GossipAddr;
 use crate::formats::event_record::EventRecord;
+use crate::serf::events::cutoff::Cutoff;
 use crate::serf::transport::direct::EventWindow;
 use crate::state::digest;
-use crate::wire::{EventsAt, Fired, UserEvent};
+use crate::wire::{Fired, UserEvent};
 use blocks::Blocks;
 
 pub(crate) use invariants::Totals;
@@ -97,6 +101,14 @@ impl EventId {
     }
 }
 
+impl Arrival {
+    /// The arrival of an event of which nothing is known.
+    pub(super) const UNKNOWN: Self = Self {
+        age: Age::UNKNOWN,
+        source: None,
+    };
+}
+
 impl From<UserEvent> for Logged {
     fn from(event: UserEvent) -> Self {
         Self {
@@ -121,6 +133,13 @@ impl From<Logged> for UserEvent {
     }
 }
 
+/// How old an event is when it arrives, and the address of the member that it comes from, if known.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival {
+    pub(super) age: Age,
+    pub(super) source: Option<GossipAddr>,
+}
+
 /// The result of [`EventLog::insert`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Insertion {
@@ -135,20 +154,20 @@ pub(super) enum Insertion {
 struct Entry {
     /// `None` if only the snapshot has told of the event.
     fired: Option<Fired>,
-    received: Time,
+    /// When the event was received, and how old it was then.
+    received: Dated,
+    /// Where it first came from, and so who may know its age better (`referral.rs`).
+    source: Option<GossipAddr>,
     coalesce: Option<bool>,
     /// Set if this process has sent the event.
     is_own: bool,
     /// Set until [`EventLog::take_waiting`] hands the event out for delivery.
     is_waiting: bool,
-    /// If the event was skipped for its age (`history.rs`), that age in milliseconds. Otherwise 0.
-    skipped_age: u32,
-}
-
-/// When this node received an event, and how many milliseconds old it was then at least.
-pub(super) struct Arrival {
-    pub(super) at: Time,
-    pub(super) age: u32,
+    /// Set if it was skipped instead.
+    is_skipped: bool,
+    /// Set if it has arrived below the mark. Push/pulls leave it out, because HashiCorp's agents would
+    /// handle it, and its sender would take it for confirmed.
+    is_withheld: bool,
 }
 
 /// The events of one name.
@@ -164,6 +183,8 @@ struct Named {
 pub(crate) struct EventLog {
     clock: LamportClock,
     entries: BTreeMap<EventId, Entry>,
+    /// The events below the mark that were skipped.
+    past: BTreeSet<EventId>,
     blocks: Blocks,
     /// From this time on, the log has whole events. Knowing that saves reading their entries.
     whole_from: LamportTime,
@@ -173,9 +194,8 @@ pub(crate) struct EventLog {
     names: BTreeMap<u64, Named>,
     /// The bytes of all names and payloads.
     bytes: usize,
-    permanent_floor: LamportTime,
-    /// The floor that [`Self::skip`] has set. It applies if it is above `permanent_floor`.
-    temporary_floor: LamportTime,
+    floor: LamportTime,
+    pub(super) cutoff: Cutoff,
     /// A hole from this time on is a loss. It is 0 before the host's first contact.
     expected_from: LamportTime,
     is_newcomer: bool,
@@ -214,6 +234,10 @@ impl Entry {
         })
     }
 
+    fn dated(&self, id: EventId) -> Option<(Logged, Dated)> {
+        Some((self.logged(id)?, self.received))
+    }
+
     fn bytes(&self) -> usize {
         self.fired.as_ref().map_or(0, bytes)
     }
@@ -239,31 +263,29 @@ impl EventLog {
         entries.take_while(move |(id, _)| id.ltime < range.end)
     }
 
-    /// Returns the events in `range`, each with its arrival.
-    pub(super) fn arrivals(
-        &self,
-        range: Range<LamportTime>,
-    ) -> impl Iterator<Item = (Logged, Arrival)> {
-        let entries = self.range(range);
-        entries.filter_map(|(id, entry)| {
-            let (at, age) = (entry.received, entry.skipped_age);
-            Some((entry.logged(id)?, Arrival { at, age }))
-        })
+    /// Returns the oldest Lamport time that is accepted.
+    pub(super) const fn floor(&self) -> LamportTime {
+        self.floor
     }
 
-    /// Returns the oldest Lamport time that is accepted.
-    pub(super) fn floor(&self) -> LamportTime {
-        self.permanent_floor.max(self.temporary_floor)
+    /// Returns the oldest Lamport time that is accepted whatever the event's age.
+    pub(super) fn mark(&self) -> LamportTime {
+        self.floor.max(self.cutoff.mark())
     }
 
     /// Returns `true` if no event of the window has been received or skipped.
     pub(in crate::serf) fn is_untouched(&self) -> bool {
-        self.len() == 0 && self.floor() <= self.window_start().max(LamportTime(1))
+        self.len() == 0 && self.mark() <= self.window_floor()
     }
 
-    /// Returns the oldest Lamport time in the window that is accepted.
-    pub(in crate::serf) fn window_floor(&self) -> LamportTime {
-        self.floor().max(self.window_start())
+    /// Returns the oldest Lamport time in the window that is not below the floor.
+    fn window_floor(&self) -> LamportTime {
+        self.floor.max(self.window_start()).max(LamportTime(1))
+    }
+
+    /// Returns the oldest Lamport time in the window that is not below the mark.
+    pub(in crate::serf) fn window_mark(&self) -> LamportTime {
+        self.mark().max(self.window_start())
     }
 
     /// Returns the Lamport time after the newest event, but at least [`Self::first_expected`].
@@ -286,7 +308,7 @@ impl EventLog {
         let mut older = self
             .entries
             .iter()
-            .filter(|(_, entry)| is_earlier(entry.received));
+            .filter(|(_, entry)| is_earlier(entry.received.at));
         older
             .next_back()
             .map_or(LamportTime(0), |(id, _)| id.ltime.next())
@@ -295,7 +317,6 @@ impl EventLog {
     /// Resumes with what earlier processes have handled.
     pub(in crate::serf) fn restore(&mut self, now: Time, record: &EventRecord) {
         let marks = record.marks();
-        self.raise_floor(marks.floor);
         self.expected_from = marks.expected_from;
         for time in [
             marks.clock,
@@ -312,26 +333,37 @@ impl EventLog {
             }
             let entry = Entry {
                 fired: None,
-                received: now,
+                received: Arrival::UNKNOWN.age.at(now),
+                source: Arrival::UNKNOWN.source,
                 coalesce: name.map(|_| true),
                 is_own: false,
                 is_waiting: false,
-                skipped_age: 0,
+                is_skipped: false,
+                is_withheld: false,
             };
             self.entries.insert(id, entry);
             self.first_arrival.get_or_insert(now);
         }
+        self.cutoff.raise(marks.floor);
+        self.raise_floor(marks.floor.min(self.window_start()));
         self.blocks = Blocks::of(self.entries.keys());
         self.watched_clock = self.time();
     }
 
     /// Rejects the events below `floor` for good. Events that are already logged stay.
     pub(super) fn raise_floor(&mut self, floor: LamportTime) {
-        self.permanent_floor = self.permanent_floor.max(floor);
+        self.floor = self.floor.max(floor);
     }
 
     /// Adds an event, which then waits for its delivery.
-    pub(super) fn insert(&mut self, now: Time, event: &Logged, is_own: bool) -> Insertion {
+    pub(super) fn insert(
+        &mut self,
+        now: Time,
+        event: &Logged,
+        arrival: Arrival,
+        is_own: bool,
+    ) -> Insertion {
+        let received = arrival.age.at(now);
         let id = event.id();
         self.clock.witness(id.ltime);
         let name = || digest::of_name(&event.fired.name);
@@ -341,6 +373,7 @@ impl EventLog {
             if entry.is_own {
                 return Insertion::OwnDuplicate;
             }
+            entry.received.narrow(received);
             if entry.fired.is_none() {
                 entry.fired = Some(event.fired.clone());
                 self.bytes = self.bytes.saturating_add(bytes(&event.fired));
@@ -348,7 +381,7 @@ impl EventLog {
             }
             return Insertion::Rejected;
         }
-        if id.ltime < self.floor() {
+        if id.ltime < self.floor() || self.past.contains(&id) {
             return Insertion::Rejected;
         }
         if self.waiting == 0 || id.ltime < self.waiting_from {
@@ -359,11 +392,13 @@ impl EventLog {
         self.note_name(name(), id.ltime, event.coalesce, false);
         let entry = Entry {
             fired: Some(event.fired.clone()),
-            received: now,
+            received,
+            source: arrival.source,
             coalesce: event.coalesce,
             is_own,
             is_waiting: true,
-            skipped_age: 0,
+            is_skipped: false,
+            is_withheld: id.ltime < self.mark(),
         };
         self.entries.insert(id, entry);
         self.first_arrival.get_or_insert(now);
@@ -385,23 +420,24 @@ impl EventLog {
         }
     }
 
-    /// Returns `true` if an event would be accepted as new.
-    pub(super) fn is_new(&self, event: &Logged) -> bool {
-        event.ltime >= self.floor() && !self.entries.contains_key(&event.id())
+    /// Returns `true` if the log would accept an event.
+    pub(super) fn lacks(&self, event: &Logged) -> bool {
+        let id = event.id();
+        id.ltime >= self.floor && !self.entries.contains_key(&id) && !self.past.contains(&id)
     }
 
-    /// Returns `true` if an event of a push/pull would be accepted as new.
-    pub(in crate::serf) fn lacks_any(&self, times: &[EventsAt]) -> bool {
-        let is_new = |ltime, fired: &Fired| {
-            self.is_new(&Logged {
-                ltime,
-                fired: fired.clone(),
-                coalesce: None,
-            })
-        };
-        times
-            .iter()
-            .any(|at| at.events.iter().any(|fired| is_new(at.ltime, fired)))
+    /// The same, unless the event is below the mark.
+    pub(super) fn is_new(&self, event: &Logged) -> bool {
+        event.ltime >= self.mark() && self.lacks(event)
+    }
+
+    pub(super) fn source(&self, event: &Logged) -> Option<GossipAddr> {
+        self.entries.get(&event.id())?.source
+    }
+
+    /// Returns `true` if this process has sent the event.
+    pub(super) fn is_own(&self, event: &Logged) -> bool {
+        self.entries.get(&event.id()).is_some_and(|it| it.is_own)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -410,31 +446,33 @@ impl EventLog {
 
     /// Drops the names that are left over from removed events, once they may outnumber the others.
     fn prune_names(&mut self) {
-        if self.names.len() > self.entries.len().saturating_mul(2) {
+        if self.names.len() > self.len().saturating_add(self.past.len()).saturating_mul(2) {
             let times = |ltime: LamportTime| self.entries.range(EventId::first_at(ltime)..).next();
             let has_event = |ltime| times(ltime).is_some_and(|(id, _)| id.ltime == ltime);
-            self.names.retain(|_, named| has_event(named.newest.0));
+            let has_past = |ltime| {
+                self.past
+                    .range(EventId::first_at(ltime)..)
+                    .next()
+                    .is_some_and(|id| id.ltime == ltime)
+            };
+            self.names
+                .retain(|_, named| has_event(named.newest.0) || has_past(named.newest.0));
         }
     }
 
     /// Returns the events in `range`, oldest first, including the waiting ones.
-    pub(super) fn events(&self, range: Range<LamportTime>) -> impl Iterator<Item = Logged> {
-        self.arrivals(range).map(|(event, _)| event)
+    pub(super) fn events(
+        &self,
+        range: Range<LamportTime>,
+    ) -> impl Iterator<Item = (Logged, Dated)> {
+        self.range(range).filter_map(|(id, entry)| entry.dated(id))
     }
 
-    /// Returns the events of the window, for a push/pull (U-39).
-    pub(in crate::serf) fn window(&self) -> Vec<EventsAt> {
-        let mut times = Vec::<EventsAt>::new();
-        for Logged { ltime, fired, .. } in self.events(self.window_start()..END) {
-            match times.last_mut().filter(|at| at.ltime == ltime) {
-                Some(at) => at.events.push(fired),
-                None => times.push(EventsAt {
-                    ltime,
-                    events: [fired].into(),
-                }),
-            }
-        }
-        times
+    /// Returns the events of the window from `since` on, for a push/pull (U-39).
+    pub(super) fn offered(&self, since: LamportTime) -> impl Iterator<Item = (Logged, Dated)> {
+        let entries = self.range(since.max(self.window_start())..END);
+        let offered = entries.filter(|(_, entry)| !entry.is_withheld);
+        offered.filter_map(|(id, entry)| entry.dated(id))
     }
 
     /// Returns the event that this process has sent with this Lamport time.

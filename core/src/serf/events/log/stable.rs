@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{END, EventLog, Logged};
+use super::{Arrival, END, EventLog, Logged};
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
 use crate::state::stable::{StableEvent, StableSeen};
@@ -13,7 +13,8 @@ impl EventLog {
     /// events are left out, so that the next release accepts them as new when they arrive again.
     pub(in crate::serf::events) fn save(&self) -> StableSeen<StableEvent> {
         let entries = self.range(self.window_start()..END);
-        let entries = Vec::from_iter(entries.filter(|(_, entry)| !entry.is_waiting));
+        let entries =
+            Vec::from_iter(entries.filter(|(_, entry)| !entry.is_waiting && !entry.is_withheld));
         // An id alone cannot be saved, so the next release must reject its whole Lamport time.
         let last_id = entries.iter().rfind(|(_, entry)| entry.fired.is_none());
         let min = last_id.map_or(LamportTime(0), |(id, _)| id.ltime.next());
@@ -21,7 +22,7 @@ impl EventLog {
         let item = |it: Logged| (it.ltime, (it.fired.name, it.fired.payload));
         StableSeen {
             clock: self.time(),
-            min: min.max(self.floor()),
+            min: min.max(self.mark()),
             items: delivered.map(item).collect(),
         }
     }
@@ -37,7 +38,7 @@ impl EventLog {
                 coalesce: None,
             };
             if ltime < self.time() {
-                self.insert(now, &event, false);
+                self.insert(now, &event, Arrival::UNKNOWN, false);
             }
         }
         while self.take_waiting(END).is_some() {}

@@ -1,7 +1,10 @@
 //! The events that wait for their delivery, and those that are skipped instead.
 
+use alloc::vec::Vec;
+
 use super::blocks::Blocks;
-use super::{EventLog, Logged};
+use super::{END, EventLog, Logged};
+use crate::base::age::Dated;
 use crate::base::lamport::{EventId, LamportTime};
 use crate::state::digest;
 
@@ -59,28 +62,31 @@ impl EventLog {
         self.prune_names();
     }
 
-    /// Rejects the events below `floor` until [`Self::unskip`].
-    pub(in crate::serf::events) fn skip(&mut self, floor: LamportTime) {
-        self.temporary_floor = self.temporary_floor.max(floor);
+    /// Returns the waiting events of other members.
+    pub(in crate::serf::events) fn waiting_of_others(&self) -> Vec<(Logged, Dated)> {
+        let entries = self.range(self.waiting_from..END);
+        let waiting = entries.filter(|(_, it)| it.is_waiting && !it.is_own);
+        waiting.filter_map(|(id, it)| it.dated(id)).collect()
     }
 
-    /// Keeps a waiting event from being delivered, because it is `age` milliseconds old.
-    pub(in crate::serf::events) fn skip_for_age(&mut self, id: EventId, age: u32) {
+    /// Keeps a waiting event from being delivered.
+    pub(in crate::serf::events) fn skip(&mut self, id: EventId) {
         if let Some(entry) = self.entries.get_mut(&id).filter(|it| it.is_waiting) {
-            entry.is_waiting = false;
-            entry.skipped_age = age;
+            (entry.is_waiting, entry.is_skipped) = (false, true);
             self.waiting = self.waiting.saturating_sub(1);
         }
     }
 
-    /// Undoes [`Self::skip`] and [`Self::skip_for_age`] within the window. Events below the window
-    /// stay skipped.
+    /// Undoes [`Self::raise_mark_for_now`], and [`Self::skip`] from the remaining mark on. Events below the
+    /// window stay skipped.
     pub(in crate::serf::events) fn unskip(&mut self) {
-        let skipped = core::mem::take(&mut self.temporary_floor);
-        self.raise_floor(skipped.min(self.window_start()));
-        let window = EventId::first_at(self.window_start())..;
+        self.raise_floor(self.mark().min(self.window_start()));
+        self.cutoff.undo();
+        self.past.split_off(&EventId::first_at(self.mark()));
+        let window = EventId::first_at(self.window_mark())..;
         for (id, entry) in self.entries.range_mut(window) {
-            if core::mem::take(&mut entry.skipped_age) > 0 {
+            entry.is_withheld = false;
+            if core::mem::take(&mut entry.is_skipped) {
                 entry.is_waiting = true;
                 self.waiting = self.waiting.saturating_add(1);
                 self.waiting_from = self.waiting_from.min(id.ltime);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::io::Activity;
 use crate::api::measurement::Measurement;
+use crate::base::age::{Age, Dated};
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
@@ -16,7 +17,7 @@ use crate::serf::transport::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::query_queue::{default_timeout, lifetime};
 use crate::state::queues::transcode;
-use crate::wire::{Encoding, Mark, Message, SerfMessage, memberlist};
+use crate::wire::{Encoding, Mark, Message, SerfMessage, ages, memberlist};
 
 /// The overhead that [`Round::bytes`] adds to the size of the messages.
 const ROUND_BYTES: usize = 64;
@@ -44,6 +45,8 @@ pub(super) struct Round {
     is_for_all: bool,
     /// Set if the round's packets begin with [`Mark::Direct`].
     pub(super) is_marked: bool,
+    /// If the messages are user events, an age that holds for all of them.
+    dated: Option<Dated>,
     /// The members that have yet to get the batch, in reverse order of sending. In a round for all
     /// members, this is `None` until the round begins.
     targets: Option<Vec<Slot>>,
@@ -101,7 +104,7 @@ impl Lane {
             if let Some(SerfMessage::Query(query)) = decode(self.pop()?.messages.first()?)
                 && !query.no_broadcast
             {
-                ctx.broadcast_unique(SerfMessage::Query(query), &[], IfTooLong::Ignore);
+                ctx.broadcast_query(query, &[], IfTooLong::Ignore);
             }
         }
         Some(self.pace.until)
@@ -135,6 +138,7 @@ impl Round {
             queued_at: now,
             is_for_all: targets.is_none(),
             is_marked: false,
+            dated: None,
             targets,
         }
     }
@@ -163,7 +167,8 @@ impl Round {
         }
         // The encoding can change during a round, so each step packs the batch again.
         let encoding = ctx.active_encoding();
-        let packets = self.pack(encoding, ctx.packet_room(encoding));
+        let age = ages::for_datagram(self.age(ctx).min());
+        let packets = self.pack(encoding, ctx.packet_room(encoding), age);
         let audience = if self.is_for_all {
             Audience::All
         } else {
@@ -186,8 +191,18 @@ impl Round {
         targets.is_empty()
     }
 
-    /// Encodes the messages, and groups them into packets with `packet_room` bytes for messages.
-    fn pack(&self, encoding: Encoding, packet_room: usize) -> Vec<Packet> {
+    /// Records the age of an event that has been added. It is the youngest, so the others are at least as old.
+    pub(super) fn set_age(&mut self, now: Time, age: Age) {
+        self.dated = Some(Age::at_least(age.min()).at(now));
+    }
+
+    pub(super) fn age(&self, ctx: &Ctx<'_>) -> Age {
+        self.dated.map_or(Age::UNKNOWN, |dated| ctx.age_now(dated))
+    }
+
+    /// Encodes the messages, and groups them into packets with `packet_room` bytes for messages. Each ends with
+    /// the nack that tells their `age`, if there is one.
+    fn pack(&self, encoding: Encoding, packet_room: usize, age: Option<Message>) -> Vec<Packet> {
         let convert = |message: &Vec<u8>| match encoding {
             Encoding::Memberlist => Some(message.clone()),
             Encoding::Native => transcode(message, Encoding::Memberlist, encoding).map(Vec::from),
@@ -198,24 +213,33 @@ impl Round {
         } else {
             None
         };
+        let age = age.and_then(|nack| convert(&encode(&nack)));
         let mut packets: Vec<Packet> = Vec::new();
         // The length of the longest message that still fits into the last packet.
         let mut room = 0;
+        let mut has_age = false;
         for part in self.messages.iter().filter_map(convert) {
             let is_full = |parts: &Packet| part.len() > room || parts.len() == limits::PARTS_MAX;
             if packets.last().is_none_or(is_full) {
                 room = packet_room;
-                // Leave out the mark if it does not fit beside the message. Without the mark,
-                // receivers merely gossip more.
-                let mark = mark
-                    .as_ref()
-                    .filter(|it| size(it).saturating_add(part.len()) <= room);
-                room = room.saturating_sub(mark.map_or(0, size));
-                packets.push(Vec::from_iter(mark.cloned()));
+                let mut packet = Packet::new();
+                // Leave out what does not fit beside the message. Without the mark, receivers merely
+                // gossip more.
+                let mut add_if_room = |extra: &Option<Vec<u8>>| {
+                    let fits = |it: &&Vec<u8>| size(it).saturating_add(part.len()) <= room;
+                    let extra = extra.as_ref().filter(fits);
+                    room = room.saturating_sub(extra.map_or(0, size));
+                    packet.extend(extra.cloned());
+                    extra.is_some()
+                };
+                add_if_room(&mark);
+                has_age = add_if_room(&age);
+                packets.push(packet);
             }
             room = room.saturating_sub(size(&part));
             if let Some(packet) = packets.last_mut() {
-                packet.push(part);
+                // The age stays last.
+                packet.insert(packet.len().saturating_sub(has_age.into()), part);
             }
         }
         packets

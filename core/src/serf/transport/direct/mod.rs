@@ -41,6 +41,7 @@ use serde::{Deserialize, Serialize};
 
 use super::transfers::{Job, Transfers};
 use crate::api::io::Activity;
+use crate::base::age::Age;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
@@ -172,9 +173,9 @@ impl Direct {
     }
 
     /// Queues a user event for all members, and afterwards for gossip.
-    pub(in crate::serf) fn add_event(&mut self, ctx: &mut Ctx<'_>, event: UserEvent) {
+    pub(in crate::serf) fn add_event(&mut self, ctx: &mut Ctx<'_>, event: UserEvent, age: Age) {
         if !self.is_enabled {
-            ctx.broadcast_unique(SerfMessage::Event(event), &[], IfTooLong::Log);
+            ctx.broadcast_event(event, age, &[], IfTooLong::Log);
             return;
         }
         let event = encode(SerfMessage::Event(event));
@@ -184,6 +185,9 @@ impl Direct {
             self.events.add_to_last_round(event);
         } else {
             self.events.push(ctx.now, event, None);
+        }
+        if let Some(round) = self.events.rounds.back_mut() {
+            round.set_age(ctx.now, age);
         }
     }
 
@@ -337,11 +341,11 @@ impl Direct {
                     return Some(at);
                 }
                 if !fits_datagram(ctx, first.len()) {
-                    let event = decode_event(first);
+                    let (event, age) = (decode_event(first), round.age(ctx));
                     self.events.pop();
                     let event = event?;
                     self.begin_large(ctx, swim, &event);
-                    gossip_if_idle(ctx, event, &[]);
+                    gossip_if_idle(ctx, event, age, &[]);
                     continue;
                 }
                 match self.pause.filter(|pause| ctx.now < pause.end()) {
@@ -357,8 +361,9 @@ impl Direct {
             if !round.send(ctx, &mut self.unproven, &mut self.events.pace) {
                 return Some(self.events.pace.until);
             }
-            for message in self.events.pop()?.messages {
-                gossip_if_idle(ctx, decode_event(&message)?, &[]);
+            let round = self.events.pop()?;
+            for message in &round.messages {
+                gossip_if_idle(ctx, decode_event(message)?, round.age(ctx), &[]);
             }
         }
     }
@@ -413,9 +418,14 @@ fn encode(message: SerfMessage) -> Vec<u8> {
 /// Gossips an event that members also get in another way, unless the gossip queue is long. That
 /// leaves the small capacity of gossip to senders that only gossip. `original` holds the received
 /// bytes of a forwarded event, and is otherwise empty.
-pub(in crate::serf) fn gossip_if_idle(ctx: &mut Ctx<'_>, event: UserEvent, original: &[u8]) {
+pub(in crate::serf) fn gossip_if_idle(
+    ctx: &mut Ctx<'_>,
+    event: UserEvent,
+    age: Age,
+    original: &[u8],
+) {
     if ctx.queues.events.len() < GOSSIP_QUEUE_LONG {
-        ctx.broadcast_unique(SerfMessage::Event(event), original, IfTooLong::Ignore);
+        ctx.broadcast_event(event, age, original, IfTooLong::Ignore);
     }
 }
 

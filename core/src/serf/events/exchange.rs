@@ -1,0 +1,67 @@
+//! The user events of a push/pull: those that this node offers, and those that a peer has sent.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::base::age::Age;
+use crate::base::lamport::LamportTime;
+use crate::serf::events::UserEvents;
+use crate::serf::events::log::Logged;
+use crate::state::ctx::Ctx;
+use crate::wire::{EventsAt, ages};
+
+/// The events that a peer has sent, in Lamport order (U-39).
+pub(crate) struct PeerEvents {
+    pub(super) events: Vec<(Logged, Age)>,
+    /// `false` for HashiCorp's agents, and for releases until 0.2.6.
+    pub(super) has_ages: bool,
+}
+
+impl PeerEvents {
+    /// Reads the events of a push/pull. `since_request` is as for [`Age::on_arrival`].
+    pub(crate) fn new(mut times: Vec<EventsAt>, since_request: Option<Duration>) -> Self {
+        let (encoded, _) = ages::separate(&times);
+        // No real event has this time.
+        times.retain(|at| at.ltime > LamportTime(0));
+        times.sort_by_key(|at| at.ltime);
+        let count = times.iter().map(|at| at.events.len()).sum();
+        let told = ages::of_push_pull(&encoded, count);
+        let has_ages = told.is_some();
+        let told = told
+            .into_iter()
+            .flatten()
+            .map(|it| it.on_arrival(since_request));
+        let events = times.into_iter().flat_map(|EventsAt { ltime, events }| {
+            events.into_iter().map(move |fired| Logged {
+                ltime,
+                fired,
+                coalesce: None,
+            })
+        });
+        let ages = told.chain(core::iter::repeat(Age::UNKNOWN));
+        Self {
+            events: events.zip(ages).collect(),
+            has_ages,
+        }
+    }
+}
+
+impl UserEvents {
+    /// Returns the events of the window from `since` on, with their ages.
+    pub(in crate::serf) fn offered(&self, ctx: &Ctx<'_>, since: LamportTime) -> Vec<EventsAt> {
+        let mut times = Vec::<EventsAt>::new();
+        let mut told = Vec::new();
+        for (Logged { ltime, fired, .. }, dated) in self.log.offered(since) {
+            told.push(ctx.age_now(dated));
+            match times.last_mut().filter(|at| at.ltime == ltime) {
+                Some(at) => at.events.push(fired),
+                None => times.push(EventsAt {
+                    ltime,
+                    events: [fired].into(),
+                }),
+            }
+        }
+        ages::add_to_push_pull(&mut times, &told);
+        times
+    }
+}

@@ -1,0 +1,78 @@
+//! The part of the window below a mark: the past events that this node has skipped there, and the events that
+//! may be new to another node (`referral.rs`).
+
+use core::ops::Range;
+
+use super::{Entry, EventLog, Logged};
+use crate::base::age::Dated;
+use crate::base::lamport::{EventId, LamportTime};
+use crate::base::limits;
+use crate::serf::transport::control::Doubts;
+use crate::state::ctx::Ctx;
+use crate::state::digest;
+
+impl EventLog {
+    /// Raises the mark. Only the window below it is still accepted, which is all that a join brings.
+    pub(in crate::serf::events) fn raise_mark(&mut self, mark: LamportTime) {
+        self.cutoff.raise(mark);
+        self.raise_floor(mark.window_start());
+    }
+
+    /// The same, until [`Self::unskip`].
+    pub(in crate::serf::events) fn raise_mark_for_now(&mut self, mark: LamportTime) {
+        self.cutoff.raise_for_now(mark);
+        self.raise_floor(mark.window_start());
+    }
+
+    /// Records that an event below the mark is skipped. Only its id is kept. If it were passed on, an old
+    /// event would outlive every agent that has handled it.
+    pub(in crate::serf::events) fn add_past(&mut self, event: &Logged) {
+        self.past.insert(event.id());
+        if self.past.len() > limits::EVENTS_SEEN_MAX {
+            self.past.pop_first();
+        }
+        // The other members skip an older coalescing event of its name, so this node must too.
+        let name = digest::of_name(&event.fired.name);
+        self.note_name(name, event.ltime, event.coalesce, true);
+    }
+
+    /// Returns what this node needs to know about the window below its mark, unless that part is empty.
+    pub(in crate::serf::events) fn doubts(&self, ctx: &Ctx<'_>) -> Option<Doubts> {
+        (self.window_floor() < self.mark()).then(|| Doubts {
+            below: self.mark(),
+            younger_than: self.cutoff.since_join(ctx.now),
+        })
+    }
+
+    fn candidate_entries(
+        &self,
+        ctx: &Ctx<'_>,
+        times: Range<LamportTime>,
+        doubts: Doubts,
+    ) -> impl Iterator<Item = (EventId, &Entry)> {
+        let times = times.start.max(self.window_start())..times.end.min(doubts.below);
+        self.range(times).filter(move |(_, entry)| {
+            let may_be_proven = entry.received.age.max().is_some() || entry.source.is_some();
+            may_be_proven
+                && entry.fired.is_some()
+                && ctx.age_now(entry.received).min() <= doubts.younger_than
+        })
+    }
+
+    /// Returns the events from `since` on that may be new to a node with these doubts.
+    pub(in crate::serf::events) fn candidates(
+        &self,
+        ctx: &Ctx<'_>,
+        since: LamportTime,
+        doubts: Doubts,
+    ) -> impl Iterator<Item = (Logged, Dated)> {
+        let entries = self.candidate_entries(ctx, since..doubts.below, doubts);
+        entries.filter_map(|(id, entry)| entry.dated(id))
+    }
+
+    /// Returns the digest of all of them, which is 0 if there are none.
+    pub(in crate::serf::events) fn candidates_digest(&self, ctx: &Ctx<'_>, doubts: Doubts) -> u64 {
+        let entries = self.candidate_entries(ctx, LamportTime(0)..doubts.below, doubts);
+        entries.fold(0, |sum, (id, _)| sum.wrapping_add(id.digest))
+    }
+}

@@ -1,0 +1,161 @@
+//! The encodings of the [`Age`]s of user events, in forms that other agents ignore.
+//!
+//! | Message | Where the ages are |
+//! |---|---|
+//! | A datagram | In a nack behind its last event, which has a lower bound for all of its events |
+//! | A native push/pull | In the payloads of events of Lamport time 0, which no release accepts |
+//! | A push/pull in memberlist's encoding | In the field `Ages`, because HashiCorp's agents accept that time |
+//! | The page of a fetch | In fields that older releases do not read (`serf/events/fetch.rs`) |
+//!
+//! [`SerfState`](super::SerfState) is a closed public type, so in memory it always has the native form.
+//!
+//! Each age is written as its lower bound and its *spread*, the distance to its upper bound. Rounding only
+//! widens the bounds.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{EventsAt, Fired, Message, Received, SerfMessage};
+use crate::base::age::Age;
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::types::SeqNo;
+
+/// The unit of a spread, and of the lower bound in a datagram.
+const STEP_MILLIS: u64 = 100;
+/// The spread of an age without an upper bound. Any other is one more than its number of steps.
+const NO_UPPER_BOUND: u32 = 0;
+/// The Lamport time of the events whose payloads are ages.
+const AGES_TIME: LamportTime = LamportTime(0);
+
+fn steps(count: u32) -> Duration {
+    Duration::from_millis(u64::from(count).saturating_mul(STEP_MILLIS))
+}
+
+/// Returns the lower bound in milliseconds, and the spread.
+pub(crate) fn split(age: Age) -> (u32, u32) {
+    let millis = u32::try_from(age.min().as_millis()).unwrap_or(u32::MAX);
+    let distance = age.max().map(|max| max.saturating_sub(age.min()));
+    let count = distance.map(|it| it.as_millis().div_ceil(STEP_MILLIS.into()));
+    let spread = count.and_then(|it| u32::try_from(it).ok()?.checked_add(1));
+    (millis, spread.unwrap_or(NO_UPPER_BOUND))
+}
+
+/// Reverses [`split`].
+pub(crate) fn join(millis: u32, spread: u32) -> Age {
+    let min = Duration::from_millis(millis.into());
+    let count = spread.checked_sub(1);
+    Age::between(min, count.map(|it| min.saturating_add(steps(it))))
+}
+
+/// Returns the nack which tells that a datagram's events are at least this old, unless it would tell nothing.
+pub(crate) fn for_datagram(min: Duration) -> Option<Message> {
+    let count = min.as_millis().checked_div(STEP_MILLIS.into())?;
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    (count > 0).then_some(Message::Nack(SeqNo(count)))
+}
+
+/// Takes the result of [`for_datagram`] out of a datagram's messages. A real nack is never behind an event,
+/// because every agent sends it as the first message.
+pub(super) fn take_from_datagram(messages: &mut Vec<Received>) -> Option<Age> {
+    let [.., before, last] = &messages[..] else {
+        return None;
+    };
+    let (Message::Serf(SerfMessage::Event(_)), &Message::Nack(SeqNo(number))) =
+        (&before.message, &last.message)
+    else {
+        return None;
+    };
+    messages.pop();
+    Some(Age::at_least(steps(number)))
+}
+
+/// Adds the `ages` of a push/pull's `events`, one for each in their order.
+pub(crate) fn add_to_push_pull(events: &mut Vec<EventsAt>, ages: &[Age]) {
+    let mut encoded = Vec::new();
+    let mut previous = 0;
+    for &age in ages {
+        // Events with adjacent Lamport times have similar ages, so the difference is short.
+        let (millis, spread) = split(age);
+        let difference = millis.wrapping_sub(previous).cast_signed();
+        encoded.extend(postcard::to_allocvec(&(difference, spread)).unwrap_or_default());
+        previous = millis;
+    }
+    add_encoded(events, &encoded);
+}
+
+pub(super) fn add_encoded(events: &mut Vec<EventsAt>, encoded: &[u8]) {
+    let as_event = |chunk: &[u8]| Fired {
+        name: Box::default(),
+        payload: chunk.into(),
+    };
+    let chunks = Vec::from_iter(encoded.chunks(limits::USER_EVENT_BYTES_MAX).map(as_event));
+    if !chunks.is_empty() {
+        let ages = EventsAt {
+            ltime: AGES_TIME,
+            events: chunks,
+        };
+        events.insert(0, ages);
+    }
+}
+
+/// Returns the encoded ages of a push/pull, and its real events.
+pub(crate) fn separate(events: &[EventsAt]) -> (Vec<u8>, &[EventsAt]) {
+    match events.split_first() {
+        Some((first, rest))
+            if first.ltime == AGES_TIME && first.events.iter().all(|it| it.name.is_empty()) =>
+        {
+            let chunks = first.events.iter().flat_map(|it| &it.payload);
+            (chunks.copied().collect(), rest)
+        }
+        Some(_) | None => (Vec::new(), events),
+    }
+}
+
+/// Decodes the ages of a push/pull with `count` events. Returns `None` unless there is exactly one for
+/// each, because an age must never go to the wrong event.
+pub(crate) fn of_push_pull(mut encoded: &[u8], count: usize) -> Option<Vec<Age>> {
+    let mut ages = Vec::new();
+    let mut millis = 0_u32;
+    for _ in 0..count {
+        let ((difference, spread), rest) = postcard::take_from_bytes::<(i32, u32)>(encoded).ok()?;
+        encoded = rest;
+        millis = millis.wrapping_add_signed(difference);
+        ages.push(join(millis, spread));
+    }
+    encoded.is_empty().then_some(ages)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn millis(min: u64, max: Option<u64>) -> Age {
+        Age::between(Duration::from_millis(min), max.map(Duration::from_millis))
+    }
+
+    #[test]
+    fn rounding_only_widens_the_bounds() {
+        let (min, spread) = split(millis(150, Some(260)));
+        assert_eq!(join(min, spread), millis(150, Some(350)));
+        assert_eq!(for_datagram(Duration::from_millis(99)), None);
+        let nack = Message::Nack(SeqNo(1));
+        assert_eq!(for_datagram(Duration::from_millis(199)), Some(nack));
+    }
+
+    #[test]
+    fn a_push_pull_has_one_age_for_each_event_or_none() {
+        let age =
+            |number: u64| millis(5_000_000 - 1_000 * number, Some(5_000_000 - 1_000 * number));
+        let ages = Vec::from_iter((0..4_000).map(age).chain([Age::UNKNOWN]));
+        let mut events = Vec::new();
+        add_to_push_pull(&mut events, &ages);
+        let (encoded, real) = separate(&events);
+        assert!(real.is_empty() && events.iter().any(|at| at.events.len() > 1));
+        assert!(encoded.len() < 3 * ages.len() + 8, "{}", encoded.len());
+        assert_eq!(of_push_pull(&encoded, ages.len() - 1), None);
+        assert_eq!(of_push_pull(&encoded, ages.len() + 1), None);
+        assert_eq!(of_push_pull(&encoded, ages.len()), Some(ages));
+    }
+}
