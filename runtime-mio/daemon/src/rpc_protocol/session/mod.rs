@@ -433,7 +433,7 @@ impl Session {
         }
     }
 
-    /// Same as [`Self::reply`] with [`Body::Members`], for a list that writes itself.
+    /// Same as [`Self::reply`] with a body of members, for a list that writes itself.
     pub fn reply_with_members(&mut self, members: &impl Encode) {
         if let Some(seq) = self.outstanding.take() {
             self.queue_encoded_reply(codec::write_members(seq, members));
