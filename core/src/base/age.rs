@@ -90,7 +90,7 @@ impl Age {
 
 impl Dated {
     /// Takes the better bounds of a `later` copy of the same event. If the two contradict each other, as
-    /// after a host was suspended, the event counts as the older of them.
+    /// after a clock has stopped unnoticed, the event counts as the older of them.
     pub(crate) fn narrow(&mut self, later: Self) {
         let elapsed = later.at.since(self.at);
         let rewind = |bound: Duration| bound.saturating_sub(elapsed);

@@ -191,6 +191,10 @@ impl<P: Parts> Driver<P> {
         };
         let suspended = self.take_suspension(now);
         self.log_pause(now, suspended.unwrap_or_default());
+        if let Some(length) = suspended {
+            let at = self.node.before_timers(now);
+            self.feed_request(at, RequestId(0), Request::Suspended(length));
+        }
         // Input that had arrived before this wake-up is handled before a deadline that has passed
         // meanwhile. Otherwise a stall of this process would look like a silent peer
         // (ARCHITECTURE.md: the contract, 2).

@@ -33,6 +33,7 @@ impl Serf {
             Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
             Request::SendError(to, error) => ctx.evidence.explain_send_error(to.into(), error),
+            Request::Suspended(length) => ctx.evidence.record_suspension(ctx.now, length),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
             Request::StreamSent(stream, bytes) => swim.streams().on_sent(ctx.now, stream, bytes),
             // The node handles this one itself, like any datagram.

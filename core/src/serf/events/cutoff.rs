@@ -102,12 +102,12 @@ impl Cutoff {
         now < self.skips_by_age_until && Some(now) != self.contact_at
     }
 
-    pub(super) fn is_older_than_process(&self, now: Time, age: Age) -> bool {
-        age.min() > now.since(self.started)
+    pub(super) fn is_older_than_process(&self, ctx: &Ctx<'_>, age: Age) -> bool {
+        age.min() > ctx.elapsed_time(self.started)
     }
 
-    pub(super) fn since_join(&self, now: Time) -> Duration {
-        now.since(self.joined)
+    pub(super) fn since_join(&self, ctx: &Ctx<'_>) -> Duration {
+        ctx.elapsed_time(self.joined)
     }
 
     pub(super) const fn contact_at(&self) -> Option<Time> {
@@ -121,11 +121,11 @@ impl Cutoff {
 
     /// Applies the table above.
     pub(super) fn judge(&self, ctx: &Ctx<'_>, ltime: LamportTime, age: Age) -> Verdict {
-        if self.skips_by_age(ctx.now) && self.is_older_than_process(ctx.now, age) {
+        if self.skips_by_age(ctx.now) && self.is_older_than_process(ctx, age) {
             Verdict::Past
         } else if ltime >= self.mark {
             Verdict::New
-        } else if age.min() > self.since_join(ctx.now) {
+        } else if age.min() > self.since_join(ctx) {
             Verdict::Past
         } else if self.is_younger_than_process(ctx, age) {
             Verdict::New

@@ -59,7 +59,7 @@ impl UserEvents {
             Past::SkipOlder => self.skip_older(ctx, events),
             Past::SkipOlderAndUndated => {
                 self.skip_older(ctx, events);
-                let young = self.first_young(ctx.now, events).unwrap_or(until);
+                let young = self.first_young(ctx, events).unwrap_or(until);
                 self.log.raise_mark_for_now(young.min(until));
             }
         }
@@ -81,9 +81,9 @@ impl UserEvents {
     }
 
     /// Returns the time of the first missing event whose age says that it may be younger than this process.
-    fn first_young(&self, now: Time, events: &PeerEvents) -> Option<LamportTime> {
+    fn first_young(&self, ctx: &Ctx<'_>, events: &PeerEvents) -> Option<LamportTime> {
         let dated = events.events.iter().filter(|_| events.has_ages);
-        let mut young = dated.filter(|&&(_, age)| !self.log.cutoff.is_older_than_process(now, age));
+        let mut young = dated.filter(|&&(_, age)| !self.log.cutoff.is_older_than_process(ctx, age));
         let (event, _) = young.find(|(event, _)| self.log.is_new(event))?;
         Some(event.ltime)
     }

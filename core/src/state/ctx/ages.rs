@@ -13,8 +13,13 @@ impl Ctx<'_> {
         self.evidence.running_time(self.now, since, timer_gap)
     }
 
+    /// Returns how much time has at most passed, even if this node's clock has stood still.
+    pub(crate) fn elapsed_time(&self, since: Time) -> Duration {
+        self.evidence.elapsed_time(self.now, since)
+    }
+
     /// Returns the present age of an event.
     pub(crate) fn age_now(&self, Dated { age, at }: Dated) -> Age {
-        age.after(self.running_time(at), self.now.since(at))
+        age.after(self.running_time(at), self.elapsed_time(at))
     }
 }

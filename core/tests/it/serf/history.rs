@@ -461,3 +461,46 @@ fn a_replayed_datagram_does_not_make_a_past_event_a_new_one() {
     single.hear(1, &[event(3, "below-the-mark"), event(6, "above"), young]);
     assert_eq!(single.events(), ["user 6 above "]);
 }
+
+#[test]
+fn an_event_does_not_become_young_while_its_holder_is_suspended() {
+    for (is_suspended, wanted) in [(false, 1), (true, 0)] {
+        let mut cluster = Cluster::joined(3, |_| ());
+        cluster.cut(&[0], &[1, 2]);
+        for _ in 0..5 {
+            cluster.command(1, send_event("other", b""));
+        }
+        cluster.crash(2);
+        cluster.start(2, 100);
+        cluster.join(2, 1);
+        cluster.run(5 * SECOND);
+        // By the clock of node 0, this is after the restart. If that clock has then missed an hour, it was before.
+        cluster.command(0, send_event("deploy", b""));
+        if is_suspended {
+            cluster.request(0, Request::Suspended(3_600 * SECOND));
+        }
+        cluster.heal();
+        cluster.run(90 * SECOND);
+        assert_eq!(count_named(&cluster, 1, "deploy"), 1);
+        assert_eq!(count_named(&cluster, 2, "deploy"), wanted);
+    }
+}
+
+#[test]
+fn a_young_agent_handles_the_events_from_the_time_of_its_suspension() {
+    for (is_suspended, wanted) in [(false, 0), (true, 1)] {
+        let mut cluster = Cluster::joined(2, |_| ());
+        cluster.cut(&[0], &[1, 2]);
+        cluster.command(0, send_event("deploy", b""));
+        cluster.run(60 * SECOND);
+        cluster.add(1);
+        cluster.run(5 * SECOND);
+        // The event is a minute older than node 2, unless that node's clock has missed an hour.
+        if is_suspended {
+            cluster.request(2, Request::Suspended(3_600 * SECOND));
+        }
+        cluster.heal();
+        cluster.run(90 * SECOND);
+        assert_eq!(count_named(&cluster, 2, "deploy"), wanted);
+    }
+}

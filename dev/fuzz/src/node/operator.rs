@@ -117,7 +117,7 @@ pub(super) fn command(host: &Host, pick: &mut Pick<'_>) -> Command {
 }
 
 pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
-    match pick.below(29) {
+    match pick.below(30) {
         0 => Request::JoinDiscovered(pick.list(3, target)),
         1 => Request::Decline(query(host, pick)),
         2 => Request::PauseResponses(running(host, pick)),
@@ -171,6 +171,7 @@ pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
             pick.one_of(&[0, 10_000, usize::MAX]),
         ),
         23 => Request::FindReleases(pick.list(3, member)),
+        24 => Request::Suspended(pick.one_of(&[Duration::from_secs(60), Duration::MAX])),
         _ => Request::Run(run(pick).into()),
     }
 }

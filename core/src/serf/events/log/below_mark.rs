@@ -40,7 +40,7 @@ impl EventLog {
     pub(in crate::serf::events) fn doubts(&self, ctx: &Ctx<'_>) -> Option<Doubts> {
         (self.window_floor() < self.mark()).then(|| Doubts {
             below: self.mark(),
-            younger_than: self.cutoff.since_join(ctx.now),
+            younger_than: self.cutoff.since_join(ctx),
         })
     }
 
