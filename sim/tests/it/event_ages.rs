@@ -243,6 +243,22 @@ fn a_boot_event_reaches_the_first_member_that_its_sender_finds() {
 }
 
 #[test]
+fn a_join_target_that_is_joining_too_skips_the_old_events_of_the_first_member_that_finds_it() {
+    for seed in repetitions(1, 0..5) {
+        let script = [
+            ("5s", "crash = ['a1', 'a2', 'a3', 'b1', 'b2', 'b3']"),
+            ("10s", "restart = 'b1'"),
+            ("16s", DEPLOY),
+            ("22s", "restart = 'a1'"),
+            ("23s", "event = { nodes = 'b1', name = 'later' }"),
+        ];
+        let later = "at = 'a1'\nevents = { kind = 'user', name = 'later', count = 1 }";
+        let wanted = [&*deploys("a1", 0), later, "delivered = true"];
+        met(&play_sites(seed, "", &script, &wanted));
+    }
+}
+
+#[test]
 fn an_agent_with_a_snapshot_handles_the_old_events_that_a_partition_brings() {
     let script = [
         ("5s", "cut = [['b1', 'b2', 'b3'], '*']"),
@@ -296,6 +312,80 @@ fn an_agent_with_a_snapshot_skips_the_past_of_a_further_group_that_its_first_att
         let old = "at = 'b'\nevents = { kind = 'user', name = 'old', count = 0 }";
         let wanted = [old, &deploys("b", 1), "delivered = true"];
         met(&play(&(text + &steps(&script) + &expects(&wanted))));
+    }
+}
+
+#[test]
+fn it_does_so_too_if_another_restarted_agent_has_contacted_it_first() {
+    let text = "[run]\nedition = 2\nuntil = '90s'\n\
+        [cluster]\nnodes = ['a', 'b', 'c', 'old']\nstart = 'joined'\nsnapshot = true\n\
+        retry_join = { targets = ['a', 'c', 'old'] }\n[link]\ndelay = '5ms..40ms'\n";
+    let script = [
+        ("5s", "cut = [['old'], '*']"),
+        ("10s", "crash = ['a', 'b', 'c']"),
+        ("15s", "event = { nodes = 'old', name = 'deploy' }"),
+        ("20s", "restart = ['a', 'b']"),
+        ("20.5s", "heal = 'all'"),
+    ];
+    met(&play(
+        &(text.to_owned() + &steps(&script) + &expects(&[&deploys("a", 0)])),
+    ));
+}
+
+#[test]
+fn a_new_member_of_its_own_cluster_is_no_further_group_to_an_agent_with_a_snapshot() {
+    let text = "[run]\nedition = 2\nseed = 3\nuntil = '120s'\n\
+        [cluster]\nnodes = ['a', 'b', 't', 'n']\nstart = 'joined'\nsnapshot = true\n\
+        events_await_join = true\nretry_join = { targets = ['t'] }\n\
+        [[node]]\nname = 'n'\ndown = true\n[link]\ndelay = '5ms..40ms'\n";
+    let script = [
+        ("3s", "event = { nodes = 'b', name = 'first' }"),
+        ("5s", "cut = [['b'], ['t', 'n']]"),
+        ("6s", "crash = 'a'"),
+        ("8s", "restart = 'n'"),
+        ("12s", "event = { nodes = 't', name = 'deploy' }"),
+        ("19s", "cut = [['a'], ['t', 'n']]"),
+        ("20s", "restart = 'a'"),
+        ("20.5s", "heal = [['a'], ['t', 'n']]"),
+        ("50s", "heal = 'all'"),
+    ];
+    met(&play(
+        &(text.to_owned() + &steps(&script) + &expects(&[&deploys("a", 1)])),
+    ));
+}
+
+#[test]
+fn a_join_target_that_is_found_first_still_handles_the_later_event_of_a_new_serf_agent() {
+    let text = "[run]\nedition = 2\nuntil = '120s'\n\
+        [cluster]\nnodes = ['a', 'b', 'c']\nstart = 'apart'\nevents_await_join = true\n\
+        retry_join = { targets = ['a'], interval = '5s' }\n\
+        [[node]]\nname = ['a', 'b']\ndown = true\n\
+        [[node]]\nname = 'c'\ndown = true\nlike = 'serf-0.9'\n";
+    let script = [
+        ("1s", "restart = 'b'"),
+        ("2s", "event = { nodes = 'b', name = 'old{}', count = 5 }"),
+        ("20s", "restart = 'a'"),
+        ("38s", "cut = [['c'], '*']"),
+        ("40s", "restart = 'c'"),
+        ("42s", "event = { nodes = 'c', name = 'deploy' }"),
+        ("55s", "heal = 'all'"),
+    ];
+    met(&play(
+        &(text.to_owned() + &steps(&script) + &expects(&[&deploys("a", 1)])),
+    ));
+}
+
+#[test]
+fn a_slow_page_does_not_settle_the_age_of_an_event() {
+    for seed in repetitions(5, 0..40) {
+        let script = [
+            ("20s", "restart = 'new'"),
+            ("20.5s", DEPLOY),
+            ("21s", "link = { from = 'b1', to = 'new', loss = '20%' }"),
+            HEAL,
+        ];
+        let script = [&SPLIT[..], &script].concat();
+        met(&play_sites(seed, "", &script, &[&deploys("new", 1)]));
     }
 }
 

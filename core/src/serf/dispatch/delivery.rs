@@ -298,7 +298,7 @@ impl Delivery<'_> {
             before <= LamportTime(1) || (!has_snapshot && self.events.log().is_untouched());
         let past = self
             .history
-            .decide(ctx, self.contacts, peer, state, is_blank);
+            .decide(ctx, self.contacts, peer, state, events, is_blank);
         let clocks = Clocks {
             members: state.ltime,
             events: state.event_ltime,
@@ -357,7 +357,8 @@ impl Delivery<'_> {
         let has_snapshot = self.history.has_snapshot();
         let skips_by_age = !has_snapshot && self.history.wants_skip(ctx.config, self.contacts);
         self.history.make_contact(ctx.now);
-        self.history.set_skips(skips_by_age || past == Past::Skip);
+        self.history
+            .set_skips(skips_by_age || matches!(past, Past::Skip | Past::Defer));
         self.events.begin(ctx, skips_by_age);
     }
 
@@ -376,8 +377,8 @@ impl Delivery<'_> {
         if past == Past::Replay {
             self.history.set_skips(false);
             self.events.deliver_deferred(ctx);
-        } else if peer.is_join_target() && peer.is_member && self.events.skip_deferred(ctx) {
-            self.history.set_skips(true);
+        } else if peer.is_join_target() && peer.is_member {
+            self.events.skip_deferred(ctx);
         }
         let join = join_with(self.contacts, peer);
         if past == Past::Skip && join.is_some_and(|it| it.queued == Queued::AfterContact) {

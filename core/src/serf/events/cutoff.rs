@@ -7,10 +7,10 @@
 //!
 //! | The event | Verdict |
 //! |---|---|
-//! | is older than this process, while that skips by age | past |
+//! | is provably older than this process, while that skips by age | past |
 //! | is not below the mark | new |
-//! | is older than the first contact, or than an operator's later join | past |
-//! | is younger than this process | new |
+//! | is provably older than the first contact, or than an operator's later join | past |
+//! | is provably younger than this process | new |
 //! | any other | in doubt, and skipped as in Serf |
 //!
 //! A process without a snapshot that skips past events does so by age for 5 minutes after its first contact.
@@ -55,6 +55,9 @@ pub(super) struct Cutoff {
     joined: Time,
     /// The first row applies until then.
     skips_by_age_until: Time,
+    /// The time of the first contact, whose own events it spares. Either the mark covers them, or the peer has
+    /// joined this node, which then handles them. `None` after [`Self::skip_by_age_until`], which spares nothing.
+    spared_at: Option<Time>,
 }
 
 impl Cutoff {
@@ -81,7 +84,7 @@ impl Cutoff {
     /// Records the first contact. If this process `skips_by_age`, the first row begins to apply.
     pub(super) fn on_first_contact(&mut self, ctx: &Ctx<'_>, skips_by_age: bool) {
         (self.started, self.joined) = (ctx.evidence.started(), ctx.now);
-        self.contact_at = Some(ctx.now);
+        (self.contact_at, self.spared_at) = (Some(ctx.now), Some(ctx.now));
         if skips_by_age {
             self.skips_by_age_until = ctx.now + limits::EVENTS_SKIPPED_BY_AGE_FOR;
         }
@@ -92,14 +95,14 @@ impl Cutoff {
         self.joined = now;
     }
 
+    /// Applies the first row from this moment on, also if it is that of the first contact.
     pub(super) fn skip_by_age_until(&mut self, until: Time) {
         self.skips_by_age_until = self.skips_by_age_until.max(until);
+        self.spared_at = None;
     }
 
-    /// The events of the first contact itself are exempt. Either the mark covers them, or the peer has joined
-    /// this node, which then handles them.
     pub(super) fn skips_by_age(&self, now: Time) -> bool {
-        now < self.skips_by_age_until && Some(now) != self.contact_at
+        now < self.skips_by_age_until && Some(now) != self.spared_at
     }
 
     pub(super) fn is_older_than_process(&self, ctx: &Ctx<'_>, age: Age) -> bool {

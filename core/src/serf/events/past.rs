@@ -111,16 +111,14 @@ impl UserEvents {
     }
 
     /// Stops waiting for the first join attempt, and skips the events from before the first contact.
-    /// Returns `false` if nothing has waited for it.
-    pub(in crate::serf) fn skip_deferred(&mut self, ctx: &mut Ctx<'_>) -> bool {
+    pub(in crate::serf) fn skip_deferred(&mut self, ctx: &mut Ctx<'_>) {
         let Some(Awaited::Join { past }) = self.catch_up.awaited() else {
-            return false;
+            return;
         };
         self.log.raise_mark(past);
         self.handled.write(ctx, &self.log);
         self.skip_waiting(ctx, past);
         self.deliver_deferred(ctx);
-        true
     }
 
     /// Skips the events below `mark` that have waited for the decision about them. Those that may be new are

@@ -504,3 +504,20 @@ fn a_young_agent_handles_the_events_from_the_time_of_its_suspension() {
         assert_eq!(count_named(&cluster, 2, "deploy"), wanted);
     }
 }
+
+#[test]
+fn a_newcomer_skips_the_old_event_of_a_host_that_wakes_up() {
+    let mut cluster = Cluster::joined(2, |_| ());
+    // Node 1 must be too old to skip events by their age.
+    cluster.run(360 * SECOND);
+    cluster.cut(&[0], &[1, 2]);
+    cluster.add(1);
+    cluster.run(5 * SECOND);
+    cluster.command(0, send_event("deploy", b""));
+    cluster.run(2 * SECOND);
+    cluster.request(0, Request::Suspended(3_600 * SECOND));
+    cluster.heal();
+    cluster.run(90 * SECOND);
+    assert_eq!(count_named(&cluster, 1, "deploy"), 1);
+    assert_eq!(count_named(&cluster, 2, "deploy"), 0);
+}

@@ -9,9 +9,9 @@ use villein_core::internal::keyring::Keyring;
 use villein_core::internal::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
 use villein_core::internal::{limits, may_exceed_packet, may_fill_lone_packet};
 use villein_core::{
-    Activity, Config, Event, EventId, Input, Name, Node, Note, Options, Output, Persist, PersistId,
-    QueryKey, Reply, Request, RequestId, ResolveId, RunId, RunResult, RunStatus, Saved, Seed,
-    Stimulus, StreamAction, StreamEvent, StreamId, Time,
+    Activity, Config, Event, EventId, Input, Name, Node, Note, Options, Output, Persist,
+    PersistError, PersistId, QueryKey, Reply, Request, RequestId, ResolveId, RunId, RunResult,
+    RunStatus, Saved, Seed, Stimulus, StreamAction, StreamEvent, StreamId, Time,
 };
 
 /// Maximum number of outputs for one input. A node sends one message at a time to each member,
@@ -27,6 +27,8 @@ pub(super) struct Host {
     pub(super) streams: BTreeSet<StreamId>,
     pub(super) lookups: BTreeSet<ResolveId>,
     pub(super) writes: BTreeSet<PersistId>,
+    /// Why the last write has failed. Later ones fail too, until an input says that one has succeeded.
+    pub(super) disk_error: Option<PersistError>,
     pub(super) unanswered: BTreeSet<RequestId>,
     /// The requests that have started a run.
     runs: BTreeSet<RequestId>,
@@ -54,6 +56,7 @@ impl Host {
             streams: BTreeSet::new(),
             lookups: BTreeSet::new(),
             writes: BTreeSet::new(),
+            disk_error: None,
             unanswered: BTreeSet::new(),
             runs: BTreeSet::new(),
             owed: VecDeque::new(),
@@ -100,7 +103,10 @@ impl Host {
             }
             Stimulus::Datagram { bytes, .. } => self.see_queries(bytes),
             Stimulus::Resolved { id, .. } => _ = self.lookups.remove(id),
-            Stimulus::Persisted { id, .. } => _ = self.writes.remove(id),
+            Stimulus::Persisted { id, result } => {
+                self.writes.remove(id);
+                self.disk_error = result.clone().err();
+            }
             Stimulus::Stream {
                 id,
                 event: StreamEvent::Accepted { .. },

@@ -127,7 +127,8 @@ impl World {
     fn serve(&mut self, number: usize) -> bool {
         let host = &mut self.hosts[number];
         if let Some(&id) = host.writes.first() {
-            self.give(number, Stimulus::Persisted { id, result: Ok(()) });
+            let result = host.disk_error.clone().map_or(Ok(()), Err);
+            self.give(number, Stimulus::Persisted { id, result });
         } else if let Some(&id) = host.lookups.first() {
             let result = Ok([addr(0)].into());
             self.give(number, Stimulus::Resolved { id, result });
