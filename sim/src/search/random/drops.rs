@@ -20,6 +20,8 @@ pub(super) enum Exemption {
     /// When dozens of members fail together, each survivor checks all of them within seconds, often through
     /// the same relay. These checks come on top of its direct pings over UDP, which are not dropped.
     MassFailure,
+    /// The test pings of `serf why` come on top of the checks of an unproven member that does not answer.
+    SilentTarget,
 }
 
 impl Exemption {
@@ -41,6 +43,7 @@ impl Exemption {
                 "time in s to send user events during a leave",
             ],
             Self::MassFailure => &["pings", "outbound streams"],
+            Self::SilentTarget => &["pings to one address"],
         }
     }
 }
@@ -59,12 +62,13 @@ const BREAKS_LINKS: &[&str] = &[
 
 /// The steps that cause an exemption in a cluster of ordinary size. It then holds for all nodes and
 /// the whole run.
-const CAUSES: [(Exemption, &[&str]); 5] = [
+const CAUSES: [(Exemption, &[&str]); 6] = [
     (Exemption::Backlog, &["pause", "stall"]),
     (Exemption::Unlisted, &["restart", "move"]),
     (Exemption::UnreachableAsker, BREAKS_LINKS),
     (Exemption::Timeout, BREAKS_LINKS),
     (Exemption::MassFailure, &["cut", "cut_one_way"]),
+    (Exemption::SilentTarget, &["why"]),
 ];
 
 /// Returns the expectation with these exemptions.

@@ -262,7 +262,11 @@ impl Deliveries {
             _ if receiver.doubted.iter().any(|it| it.contains(&id.ltime)) => {
                 return Some(Exemption::JoinedMeanwhile);
             }
-            Some(Skipped::BelowMark) if has_serf(world) => return Some(Exemption::JoinedMeanwhile),
+            Some(Skipped::BelowMark)
+                if has_serf(world) || poses_as_serf(world, acceptance.sender) =>
+            {
+                return Some(Exemption::JoinedMeanwhile);
+            }
             Some(Skipped::BelowMark) if !could_fetch(world, host) => {
                 return Some(Exemption::NotFetched);
             }
@@ -341,6 +345,12 @@ impl Deliveries {
 fn has_serf(world: WorldState<'_>) -> bool {
     let mut hosts = world.hosts.iter();
     hosts.any(|host| host.node().is_some() && host.core().is_none())
+}
+
+/// Returns `true` if `host` runs with `-wire=memberlist`, so that no member asks it for an age.
+fn poses_as_serf(world: WorldState<'_>, host: HostId) -> bool {
+    let core = world.hosts[host].core();
+    core.is_some_and(|node| node.config().wire == villein_core::Wire::Memberlist)
 }
 
 /// Returns `true` if `host` repairs events, can use TCP, and has had the time for that.

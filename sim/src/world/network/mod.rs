@@ -10,6 +10,7 @@
 
 mod attacker;
 mod capture;
+mod handshakes;
 mod links;
 mod nat;
 mod past;

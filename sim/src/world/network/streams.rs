@@ -23,6 +23,7 @@ use std::time::Duration;
 use villein_core::{Request, StreamAction, StreamError, StreamEvent, StreamId, Time};
 
 use super::capture::Refusal;
+use super::handshakes::Handshakes;
 use super::traffic::{SEGMENT_PAYLOAD, ack_bytes, segment_bytes};
 use super::trail::LossCause;
 use super::window::Window;
@@ -49,6 +50,7 @@ pub(super) struct Streams {
     usable: BTreeMap<(HostId, StreamId), Endpoint>,
     /// Number of streams that each host has accepted.
     accepted: BTreeMap<HostId, u64>,
+    handshakes: Handshakes,
 }
 
 /// Identifies a connection in the whole network. A [`StreamId`] does so only within one process.
@@ -450,7 +452,11 @@ impl Network<'_> {
             end.unsent.push_back(segment);
             self.send_round(sender, route, schedule);
         } else {
-            self.transmit(sender, route, segment, Duration::ZERO, schedule);
+            let wait = match segment {
+                Segment::SynAck => self.streams.handshakes.wait(route.from, schedule.now()),
+                _ => Duration::ZERO,
+            };
+            self.transmit(sender, route, segment, wait, schedule);
         }
     }
 
