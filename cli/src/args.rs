@@ -15,6 +15,7 @@ use villein_core::internal::go::quoted::GoQuoted;
 use villein_daemon::sys::os_string;
 
 use crate::output::shown;
+use crate::ui;
 
 /// The value placeholder of every boolean flag. clap's errors contain it, which lets `in_go_words`
 /// recognise an error about a boolean flag.
@@ -51,7 +52,9 @@ impl FlagError {
     /// Returns the message for stderr. Returns `None` for a request for help.
     pub(crate) fn line(&self) -> Option<String> {
         match self {
-            Self::Undefined(_) | Self::Invalid(_) => Some(shown(self.to_string().as_bytes())),
+            Self::Undefined(_) | Self::Invalid(_) => {
+                Some(shown(ui::masked(&self.to_string()).as_bytes()))
+            }
             Self::Help => None,
         }
     }
@@ -197,7 +200,7 @@ fn flag<'a, 'w>(
     let arg = match args.find(|arg| names(arg).contains(&&*name)) {
         Some(arg) => arg,
         None if name == "help" || name == "h" => return Err(FlagError::Help),
-        None => return Err(FlagError::Undefined(name.into())),
+        None => return Err(undefined(&name)),
     };
     let missing = || FlagError::Invalid(format!("flag needs an argument: -{name}"));
     let value = match parts.next() {
@@ -217,6 +220,14 @@ fn flag<'a, 'w>(
         value,
         has_equals_sign: body.contains(&b'='),
     }))
+}
+
+/// Returns the error for an unknown flag. In `"-rpc-auth TOKEN"` as one word, the token is part of its name.
+fn undefined(name: &str) -> FlagError {
+    FlagError::Undefined(match name.split_once(' ') {
+        Some((flag, _)) => format!("{flag} ..."),
+        None => name.to_owned(),
+    })
 }
 
 /// Returns the flag's name and its aliases.

@@ -63,6 +63,7 @@ pub fn pages() -> Vec<Page> {
 
 /// Runs the command given by the process's arguments.
 pub fn main() -> ExitCode {
+    villein_daemon::sys::reset_signals();
     ui::conclude(run())
 }
 

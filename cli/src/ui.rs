@@ -12,11 +12,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein::internal::os::console::{escape_line, escape_lines};
 use villein::internal::os::errors::os_error;
+use villein_daemon::config::KeyMask;
 use villein_daemon::sys::die_of_broken_pipe;
 
 /// The first error of stdout, unless that is tolerated.
 static LOSS: OnceLock<io::Error> = OnceLock::new();
 static TOLERATES_LOSS: AtomicBool = AtomicBool::new(false);
+
+static KEY_MASK: OnceLock<KeyMask> = OnceLock::new();
+
+/// Sets the keys that errors, warnings and hints must not repeat.
+pub(crate) fn hide_keys(mask: KeyMask) {
+    KEY_MASK.get_or_init(|| mask);
+}
+
+/// Returns a message without the keys of the command line.
+pub(crate) fn masked(message: &str) -> String {
+    let mask = KEY_MASK.get();
+    mask.map_or_else(|| message.to_owned(), |mask| mask.apply(message))
+}
 
 /// Lets the command succeed although its output cannot be written. That suits one whose exit code tells
 /// something else, for example that it has changed the cluster.
@@ -71,13 +85,15 @@ pub(crate) fn complain(text: impl AsRef<[u8]>) {
 /// Warns on stderr that a command may not do what was meant.
 pub(crate) fn warn(text: impl AsRef<str>) {
     complain(escape_line(
-        format!("Warning: {}", text.as_ref()).as_bytes(),
+        format!("Warning: {}", masked(text.as_ref())).as_bytes(),
     ));
 }
 
 /// Says on stderr what to do about an error.
 pub(crate) fn hint(text: impl AsRef<str>) {
-    complain(escape_line(format!("Hint: {}", text.as_ref()).as_bytes()));
+    complain(escape_line(
+        format!("Hint: {}", masked(text.as_ref())).as_bytes(),
+    ));
 }
 
 /// Returns `true` if escape sequences can redraw a progress line on stderr.

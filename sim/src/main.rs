@@ -91,13 +91,19 @@ fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
 }
 
 fn main() -> ExitCode {
+    villein_daemon::sys::reset_signals();
     villein_daemon::sys::survive_file_size_limit();
     console::conclude(match Args::try_parse() {
         Ok(args) => execute(args.command),
-        Err(error) if error.use_stderr() => explain_agent_flags(&error)
-            .or_else(|| explain_single_dash(&error))
-            .unwrap_or(error)
-            .exit(),
+        Err(error) if error.use_stderr() => {
+            let explained = explain_agent_flags(&error).or_else(|| explain_single_dash(&error));
+            let error = explained.unwrap_or(error);
+            if !console::key_mask().finds_key(&error.to_string()) {
+                error.exit();
+            }
+            console::complain(error);
+            ExitCode::from(console::ERROR)
+        }
         Err(help) => {
             _ = console::attempt(|| help.print());
             ExitCode::SUCCESS

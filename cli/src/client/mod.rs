@@ -87,7 +87,7 @@ fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
     match result {
         Ok(()) => return ExitCode::SUCCESS,
         Err(Failure::Error(error)) => {
-            ui::print(&error.text);
+            ui::print(ui::masked(&error.text));
             error.print_hint();
         }
         Err(Failure::Printed) => {}
@@ -106,12 +106,12 @@ fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
 fn print_usage<T: ClientCommand>(words: &[OsString], reason: &str) {
     ui::print(crate::help::command(&T::command()));
     print_warnings(&T::command(), T::OPERANDS, words);
-    ui::complain(format!("Error: {reason}"));
+    ui::complain(format!("Error: {}", ui::masked(reason)));
 }
 
 /// Prints an error and its hint on stderr, for a command whose stdout is only its result.
 pub(crate) fn report_error(error: &ErrorMessage) {
-    ui::complain(escape_line(error.text.as_bytes()));
+    ui::complain(escape_line(ui::masked(&error.text).as_bytes()));
     error.print_hint();
 }
 

@@ -22,7 +22,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// Writes a line to standard error.
 pub(crate) fn log(level: Level, text: impl Display) {
     let line = format!("{} [{level}] {text}", rfc3339_now());
-    ui::complain(escape_line(line.as_bytes()));
+    ui::complain(escape_line(ui::masked(&line).as_bytes()));
 }
 
 /// Converts the value of a flag for a duration.

@@ -144,7 +144,8 @@ struct HealthReport {
 }
 
 impl HealthReport {
-    const fn unanswered(state: State, line: String) -> Self {
+    fn unanswered(state: State, line: String) -> Self {
+        let line = ui::masked(&line);
         Self {
             verdict: Assessment { state, line },
             answer: None,

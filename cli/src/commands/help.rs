@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
+use villein_daemon::config::KeyMask;
 
 use super::{ENTRIES, find_entry};
 use crate::{help, mistakes, ui};
@@ -65,7 +66,7 @@ pub(crate) fn usage() -> String {
 pub(crate) fn complain_with_usage(words: &[OsString]) {
     ui::complain(usage());
     if let Some(hint) = mistakes::for_command(words, &ENTRIES.map(|entry| entry.name)) {
-        ui::hint(hint);
+        ui::hint(KeyMask::default().apply(&hint));
     }
 }
 

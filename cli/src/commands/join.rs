@@ -2,11 +2,12 @@
 
 use std::ffi::OsString;
 
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use villein_core::internal::command::JoinErrors;
 use villein_daemon::config::target_problem;
 
 use crate::client::{ClientCommand, Failure};
+use crate::mistakes::meant_flag;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
 
@@ -36,6 +37,7 @@ impl ClientCommand for Join {
                 "At least one address to join must be specified.",
             ));
         }
+        let operands = without_token(operands);
         let addresses = operands.iter().map(|word| word.as_encoded_bytes().to_vec());
         let mut client = Client::connect(&self.rpc)?;
         let contacted = match client.join(addresses.collect(), self.replay) {
@@ -54,6 +56,18 @@ impl ClientCommand for Join {
         ));
         Ok(())
     }
+}
+
+/// Removes the word after a misplaced `-rpc-auth`. The agent would log it, and ask a name server for it.
+fn without_token(mut operands: Vec<OsString>) -> Vec<OsString> {
+    let command = Join::command();
+    let mut is_token = false;
+    operands.retain(|word| {
+        let word = word.to_string_lossy();
+        let is_flag = !word.contains('=') && meant_flag(&command, &word) == Some("rpc-auth");
+        !std::mem::replace(&mut is_token, is_flag)
+    });
+    operands
 }
 
 /// Prints a hint for each malformed address. A misplaced flag has had its warning already.

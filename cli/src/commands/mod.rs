@@ -46,7 +46,8 @@ use std::process::ExitCode;
 use clap::{Command, CommandFactory};
 
 use crate::client::{ClientCommand, run_client};
-use crate::mistakes::{Operands, point_out};
+use crate::mistakes::{Operands, key_mask, point_out};
+use crate::ui;
 
 /// All commands, sorted by name.
 pub(crate) const ENTRIES: [Entry; 25] = [
@@ -97,6 +98,7 @@ type EntryPoint = fn(&[OsString]) -> ExitCode;
 impl Entry {
     /// Runs the command with the arguments after its name.
     pub(crate) fn run(self, words: &[OsString]) -> ExitCode {
+        ui::hide_keys(key_mask(&(self.definition)().name(self.name), words));
         match self.operands {
             Some(operands) => point_out(self.definition, operands, words, self.main),
             None => (self.main)(words),

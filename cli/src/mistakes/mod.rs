@@ -3,9 +3,11 @@
 //!
 //! `warnings.rs` looks at a line before the command runs, and finds what is valid but probably not
 //! meant. `hints.rs` looks at it again after the command has failed, and says what to type instead.
-//! Both know a command only by its clap definition and its [`Operands`].
+//! Both know a command only by its clap definition and its [`Operands`]. `keys.rs` keeps a misplaced key
+//! out of their messages, and out of all errors.
 
 mod hints;
+mod keys;
 mod warnings;
 
 use std::ffi::OsString;
@@ -14,6 +16,7 @@ use std::process::ExitCode;
 use clap::Command;
 
 pub(crate) use self::hints::for_command;
+pub(crate) use self::keys::key_mask;
 pub(crate) use self::warnings::meant_flag;
 use crate::{args, ui};
 

@@ -138,6 +138,8 @@ causes! {
     EventsMissed => "events-missed",
     /// The member is back, after a process that had announced no stop was reported as failed.
     Crashed => "crashed",
+    /// The agent's host has run out of processes, file descriptors, memory or local ports.
+    Shortage => "shortage",
 }
 
 impl Cause {

@@ -30,10 +30,14 @@ pub(crate) enum TargetAddr {
 
 impl JoinTarget {
     /// Stores the text, which need not be valid. No address contains white space or `=`, but a command
-    /// with secrets does. So what follows the first of those characters is dropped.
+    /// with secrets does. So what follows the first of those characters is dropped. A target with an
+    /// encryption key that ends in `=` is dropped as a whole.
     pub fn new(text: impl Into<Box<[u8]>>) -> Self {
         let whole = Self(text.into());
         let text = String::from_utf8_lossy(&whole.0);
+        if Self::has_key(&text) {
+            return Self(alloc::format!("KEY {INVALID_REST}").into_bytes().into());
+        }
         let Some(start) = public_start(&text) else {
             return whole;
         };
@@ -53,6 +57,17 @@ impl JoinTarget {
     #[doc(hidden)]
     pub fn is_shortened(&self) -> bool {
         public_start(&String::from_utf8_lossy(&self.0)).is_some()
+    }
+
+    /// Returns `true` if a target has, in the place of a host or port, an encryption key that ends in `=`.
+    #[doc(hidden)]
+    pub fn has_key(text: &str) -> bool {
+        let is_digit = |char: char| char.is_ascii_alphanumeric() || matches!(char, '+' | '/');
+        let is_key = |word: &str| {
+            let padding = word.trim_start_matches(is_digit);
+            matches!((word.len(), padding), (24, "==") | (44, "="))
+        };
+        Self::command(text).is_none() && text.split([',', ':']).map(str::trim).any(is_key)
     }
 
     /// Returns the command of `exec=COMMAND`.

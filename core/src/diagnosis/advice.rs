@@ -6,6 +6,7 @@ use alloc::string::String;
 use super::explanation::Advice;
 use super::facts::Pair;
 use super::survey::{Subject, Survey};
+use super::words::argument;
 use crate::api::event::Status;
 use crate::api::why::{Reason, SendError};
 use crate::state::evidence::Tcp;
@@ -81,7 +82,7 @@ impl<'a> Path<'a> {
         };
         let check = format!(
             "run 'serf xray{key} {}' on {from} to see what answers for {to}",
-            self.to.addr
+            argument(self.to.addr)
         );
         Advice::new(&[&proxy, other], &check)
     }

@@ -9,6 +9,7 @@ use super::explanation::Explanation;
 use super::facts::{ARRIVALS, NO_ANSWERS, Pair, TCP_FAILURES, both_ways, pairs, shows};
 use super::loss::{self, unanswered};
 use super::survey::{Link, Mark, Survey};
+use super::troubles::is_exhausted;
 use crate::api::fact::Observed;
 use crate::api::why::Cause;
 use crate::base::faults::group_links;
@@ -37,7 +38,11 @@ pub(super) fn explain(case: &mut Case<'_>) {
     let survey = case.survey;
     for symptom in [Mute, Slow, Lossy, Small, NoTcp] {
         let links = case.pairs();
-        let links = Vec::from_iter(links.filter(|&pair| symptom_of(survey, pair) == Some(symptom)));
+        let mut links =
+            Vec::from_iter(links.filter(|&pair| symptom_of(survey, pair) == Some(symptom)));
+        if symptom == NoTcp {
+            links.retain(|&(one, other)| !is_exhausted(case, one) && !is_exhausted(case, other));
+        }
         if is_everywhere(case, symptom, &links) {
             let (mut far, rest) = (case.open(), Vec::new());
             let near = [far.remove(0)].into();

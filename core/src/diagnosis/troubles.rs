@@ -51,10 +51,16 @@ pub(super) fn report(case: &mut Case<'_>) {
     }
 }
 
+/// Returns `true` if a shortage on a member's host explains why its lookups and connections fail. It does
+/// not explain lost datagrams, because their socket is open already.
+pub(super) fn is_exhausted(case: &Case<'_>, member: usize) -> bool {
+    case.causes(member).any(|cause| cause == Cause::Shortage)
+}
+
 /// Blames a lone asker whose joins fail before there is an address to test.
 pub(super) fn unresolved_targets(case: &mut Case<'_>) {
     let (name, targets) = (case.survey.name(ASKER), &case.survey.unresolved_targets);
-    if targets.is_empty() || !case.survey.is_asker_alone() {
+    if targets.is_empty() || !case.survey.is_asker_alone() || is_exhausted(case, ASKER) {
         return;
     }
     let list = faults::list(targets, NAMES_SHOWN);

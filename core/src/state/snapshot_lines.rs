@@ -23,6 +23,10 @@ pub(crate) struct SnapshotLines {
     pub(crate) needs_rewrite: bool,
     /// Set after a leave. Member changes are then no longer recorded.
     has_left: bool,
+    /// The Lamport time of the last user event that this process has sent.
+    pub(crate) own_event: LamportTime,
+    /// The same for queries.
+    pub(crate) own_query: LamportTime,
 }
 
 impl SnapshotLines {
@@ -98,6 +102,20 @@ impl SnapshotLines {
         self.events.retract(times);
         self.numbers.event_clock = self.events.marks().clock;
         self.needs_rewrite = true;
+    }
+
+    /// Returns `true` if written `lines` are only about the queries of other members, and about their events
+    /// after the time `acted_on`.
+    pub(crate) fn concern_only_others(&self, lines: &[u8], acted_on: LamportTime) -> bool {
+        let mut lines = lines
+            .split(|&byte| byte == b'\n')
+            .filter(|it| !it.is_empty());
+        lines.all(|text| match (RecordLine::read(text), Line::read(text)) {
+            (Some(RecordLine::Handled(id, _)), _) => id.ltime > acted_on.max(self.own_event),
+            (Some(RecordLine::Marks(_)), _) | (None, Ok(Some(Line::EventClock(_)))) => true,
+            (None, Ok(Some(Line::QueryClock(ltime)))) => ltime > self.own_query,
+            (None, _) => false,
+        })
     }
 
     /// Removes and returns the lines.

@@ -32,6 +32,7 @@
 // seed_command      Runs the commands among the retry-join targets.
 // subprocess        Runs a process to its end, off the loop.
 // handlers          Selects, queues and runs event handlers.
+// key_mask          Hides misplaced keys in messages.
 // log               JSON logs and the syslog.
 // error             The errors of a start.
 // rpc_protocol      The messages of RPC, which `serf`'s commands use too.
@@ -74,6 +75,8 @@ pub mod subprocess;
 
 mod handlers;
 
+mod key_mask;
+
 mod log;
 
 mod error;
@@ -96,7 +99,7 @@ pub use crate::config::CheckedSettings;
 pub use crate::config::options::{DaemonOptions, Options, Reload, Reloader};
 pub use crate::error::StartError;
 pub use crate::event_filter::EventKind;
-pub use crate::handlers::event_script::EventScript;
+pub use crate::handlers::event_script::{EventScript, InvalidFilter};
 pub use crate::handlers::invocation::member_line;
 pub use crate::handlers::received::Received;
 pub use crate::http::request as http_request;

@@ -172,3 +172,8 @@ pub(crate) const SEED_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const SEED_OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// Bytes from the end of its standard error that are logged.
 pub(crate) const SEED_ERROR_BYTES_MAX: usize = 256;
+
+/// Time between two attempts to start a handler while the host lacks the resources.
+pub(crate) const HANDLER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which one shortage may keep events waiting in that way.
+pub(crate) const HANDLER_RETRIES_FOR: Duration = Duration::from_secs(60);

@@ -154,6 +154,18 @@ impl Readers {
 }
 
 impl Feeds for Readers {
+    fn wants(&self, event: &CoreEvent) -> bool {
+        let state = self.0.lock();
+        let is_for = |reader: &Reader| match (event, &reader.only_query) {
+            (_, None) => true,
+            (CoreEvent::Query(query), Some(name)) => text(&query.name) == *name,
+            (_, Some(_)) => false,
+        };
+        let mut readers = state.readers.iter().filter(|it| it.sender.is_read());
+        let is_kept = state.backlog.is_some() && matches!(event, CoreEvent::User(_));
+        is_kept || readers.any(is_for)
+    }
+
     fn on_event(&self, event: &CoreEvent, controls: &Controls) {
         match event {
             CoreEvent::Members { kind, members } => {

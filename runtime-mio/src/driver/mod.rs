@@ -53,7 +53,7 @@ use std::time::Duration;
 use mio::event::Event as Readiness;
 use mio::{Events, Poll};
 use villein_core::internal::keyring;
-use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
+use villein_core::{Input, LamportTime, Node, Note, Output, Request, RequestId, Stimulus, Time};
 
 pub use stage::{End, LeaveDeadline, Stage};
 pub use start::advertised;
@@ -98,6 +98,8 @@ pub struct Driver<P: Parts> {
     network: Network,
     resolver: Resolver,
     files: Files,
+    /// The time of the newest user event that has reached a handler or a subscriber.
+    event_acted_on: LamportTime,
     logger: Logger,
     commands: Commands<P::Ticket>,
     /// Inputs that report failed or delayed outputs. They wait until all outputs are performed.
@@ -263,11 +265,10 @@ impl<P: Parts> Driver<P> {
             }
             self.feed(now, Stimulus::Resolved { id, result });
         }
-        while let Some((id, result)) = self.files.take() {
-            self.parts.measure_persisted(id, now);
-            self.parts.on_write_end(id, result.is_ok());
-            self.feed(now, Stimulus::Persisted { id, result });
+        if let Some(shortage) = self.resolver.shortage.take() {
+            self.request(Asker::Nobody, shortage.report("names cannot be looked up"));
         }
+        self.poll_files(now);
         self.network
             .expire(now, now + self.node.config().swim.stream_timeout);
         self.poll_own_address(now);
@@ -341,6 +342,7 @@ impl<P: Parts> Driver<P> {
             self.stop_limit.and_then(|it| it.deadline(now)),
             Some(self.program.deadline()),
             self.network.deadline(now),
+            self.files.deadline(),
             self.own_address.as_ref().map(OwnAddress::deadline),
             self.call(now, |parts, context| parts.deadline(context)),
             self.logger.is_holding().then(|| now + LOG_WAIT_MAX),

@@ -10,7 +10,8 @@
 //! (`parts.rs`).
 
 use villein_core::{
-    Contact, Event, Log, Node, Note, Output, Reply, Request, RequestId, ShutdownReason, Stimulus,
+    Cause, Contact, Event, Log, Node, Note, Output, Persist, PersistError, PersistId, Reply,
+    Request, RequestId, ShutdownReason, Stimulus, Time,
 };
 
 use crate::driver::context::Asker;
@@ -42,16 +43,7 @@ impl<P: Parts> Driver<P> {
                     result: Err(error),
                 }),
             },
-            Output::Persist { id, record } => {
-                self.parts.on_write(id, &record);
-                self.files.keep(id, *record).err().map(|error| {
-                    self.parts.on_write_end(id, false);
-                    Stimulus::Persisted {
-                        id,
-                        result: Err(error),
-                    }
-                })
-            }
+            Output::Persist { id, record } => self.persist(id, *record),
             Output::Event(event) => return self.on_event(&event),
             Output::Reply { id, reply } => return self.on_reply(id, *reply),
             Output::Log(log) => {
@@ -62,6 +54,51 @@ impl<P: Parts> Driver<P> {
         // A datagram that has to wait sets a deadline, which only housekeeping finds.
         self.needs_housekeeping |= feedback.is_some();
         self.feedback.extend(feedback);
+    }
+
+    /// Queues a record. Returns feedback for the core if that fails.
+    ///
+    /// The record of an event or query keeps a restarted agent from acting on it twice. So its sync can wait
+    /// if nothing on this host has acted on it.
+    fn persist(&mut self, id: PersistId, record: Persist) -> Option<Stimulus<'static>> {
+        self.parts.on_write(id, &record);
+        if matches!(record, Persist::Keyring(_)) {
+            // A query has changed the keys.
+            self.files.sync_now();
+        }
+        let queued = if self.node.concerns_only_others(&record, self.event_acted_on) {
+            self.files.keep_unsynced(id, record, self.last_input_at)
+        } else {
+            self.files.keep(id, record)
+        };
+        let error = queued.err()?;
+        self.parts.on_write_end(id, false);
+        Some(Stimulus::Persisted {
+            id,
+            result: Err(error),
+        })
+    }
+
+    /// Passes the results of the writes to the core, and starts a delayed sync.
+    pub(super) fn poll_files(&mut self, now: Time) {
+        self.files.poll(now);
+        while let Some((id, result)) = self.files.take() {
+            self.parts.measure_persisted(id, now);
+            self.parts.on_write_end(id, result.is_ok());
+            self.feed(now, Stimulus::Persisted { id, result });
+        }
+        if let Some(PersistError(error)) = self.files.sync_error.take() {
+            self.logger
+                .error(format_args!("agent: Failed to sync the snapshot: {error}"));
+        }
+        if let Some(shortage) = self.files.shortage.take() {
+            // The core gets only the text of an error, and takes each for a fault of the disk.
+            self.request(Asker::Nobody, Request::Trouble(Cause::DiskError, None));
+            self.request(
+                Asker::Nobody,
+                shortage.report("the snapshot cannot be written"),
+            );
+        }
     }
 
     /// Logs a note of the core, and passes it on.
@@ -85,6 +122,7 @@ impl<P: Parts> Driver<P> {
                 }
                 self.program.on_contact(contact);
             }
+            Note::RunConfirmed(_) => self.files.sync_now(),
             Note::DeclaredFailed => self.program.on_declared_failed(),
             _ => {}
         }
@@ -119,6 +157,15 @@ impl<P: Parts> Driver<P> {
     }
 
     fn on_event(&mut self, event: &Event) {
+        let is_wanted = || self.program.wants(event) || self.parts.wants(event);
+        match event {
+            // The core writes the record of an event later, and that of a query in this same input.
+            Event::User(user) if is_wanted() => {
+                self.event_acted_on = self.event_acted_on.max(user.ltime);
+            }
+            Event::Query(_) if is_wanted() => self.files.sync_now(),
+            _ => {}
+        }
         self.program.on_event(event);
         if let Event::Shutdown(reason) = event {
             return self.on_shutdown(*reason);

@@ -66,6 +66,11 @@ pub trait Parts {
     /// Records that the source with this number is ready.
     fn on_ready(&mut self, _source: usize, _readable: bool, _writable: bool) {}
 
+    /// Returns `true` if a user event or query would reach a handler or a subscriber.
+    fn wants(&self, _event: &Event) -> bool {
+        false
+    }
+
     /// Handles an event of the cluster.
     fn on_event(&mut self, _context: &mut Context<'_, Self::Ticket>, _event: &Event) {}
 

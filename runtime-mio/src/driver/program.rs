@@ -20,6 +20,9 @@ const FIRST_ID: u64 = 1 << 62;
 
 /// The program's readers of events. None of these functions may wait.
 pub trait Feeds: Send {
+    /// Returns `true` if a user event or query would reach a reader.
+    fn wants(&self, event: &Event) -> bool;
+
     /// Passes on an event of the cluster.
     fn on_event(&self, event: &Event, controls: &Controls);
 
@@ -152,6 +155,10 @@ impl Program {
         } else {
             None
         }
+    }
+
+    pub(crate) fn wants(&self, event: &Event) -> bool {
+        self.feeds.as_ref().is_some_and(|feeds| feeds.wants(event))
     }
 
     pub(crate) fn on_event(&self, event: &Event) {

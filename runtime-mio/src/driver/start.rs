@@ -106,6 +106,7 @@ impl<P: Parts> Driver<P> {
             network,
             resolver: Resolver::new(Arc::clone(&waker), options.seed_commands),
             files,
+            event_acted_on: villein_core::LamportTime(0),
             logger,
             commands: Commands::new(),
             feedback: VecDeque::new(),

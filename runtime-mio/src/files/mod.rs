@@ -5,37 +5,41 @@
 //! exists only while records are pending. They are written and answered in order, and appends that
 //! wait together share one sync. If too many wait, the next one fails at once.
 //!
-//! `writer.rs` turns a record into a write. `durable/` replaces or appends so that a power cut leaves
+//! Each event and query adds a line to the snapshot of every member, and a flush for each would wear out an
+//! SD card. So the driver can let a record wait for its sync, for at most [`SYNC_DELAY_MAX`]. It is still
+//! written at once, so only a power cut can lose it. Any later sync of the snapshot covers it.
+//!
+//! `worker.rs` is the thread. `writer.rs` turns a record into a write. `durable/` replaces or appends so that a power cut leaves
 //! the old or the new content. `recorder/` has a thread of its own.
 
 pub mod durable;
 #[cfg(feature = "record")]
 pub mod recorder;
+mod worker;
 mod writer;
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::mem;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mio::Waker;
 use villein_core::internal::{limits, snapshot};
-use villein_core::{Key, Persist, PersistError, PersistId, Tags};
+use villein_core::{Key, Persist, PersistError, PersistId, Tags, Time};
 
+use self::worker::{Done, Task, Worker};
 use self::writer::{Job, Writer};
 use crate::files::durable::{DurableError, Operation, RealDisk};
-use crate::limits::{
-    APPENDED_BYTES_MAX, RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX, SMALL_FILE_BYTES_MAX,
-};
+use crate::limits::{SMALL_FILE_BYTES_MAX, SYNC_DELAY_MAX};
+use crate::os::bounded;
 use crate::os::errors::{is_access_denied, os_error};
-use crate::os::{bounded, threads};
+use crate::os::shortage::Shortage;
 
-/// Stack size of the writing thread.
-const STACK_BYTES: usize = 128 << 10;
+/// Time before the next attempt to queue a sync.
+const SYNC_AGAIN: Duration = Duration::from_secs(1);
 
 /// The reason why the snapshot cannot be opened. `Display` writes upstream's message.
 #[derive(Debug)]
@@ -112,15 +116,14 @@ pub(crate) struct Files {
     writer: Arc<Mutex<Writer<RealDisk>>>,
     waker: Arc<Waker>,
     worker: Option<Worker>,
-}
-
-/// The loop's end of the writing thread. Dropping it ends the thread.
-struct Worker {
-    jobs: SyncSender<(PersistId, Job)>,
-    results: Receiver<Persisted>,
-    /// Bytes of each pending record, in the order in which results arrive.
-    waiting: VecDeque<usize>,
-    waiting_bytes: usize,
+    /// Set while the snapshot has lines for which no sync is queued.
+    sync_by: Option<Time>,
+    /// Set from [`Self::sync_now`] until the next [`Self::poll`].
+    is_urgent: bool,
+    /// The error of a sync that belongs to no record, until it is logged.
+    pub(crate) sync_error: Option<PersistError>,
+    /// Set if the last record of the snapshot has failed for this reason, until the core is told.
+    pub(crate) shortage: Option<Shortage>,
 }
 
 impl Files {
@@ -148,6 +151,10 @@ impl Files {
             writer: Arc::new(Mutex::new(writer)),
             waker,
             worker: None,
+            sync_by: None,
+            is_urgent: false,
+            sync_error: None,
+            shortage: None,
         };
         Ok((files, found))
     }
@@ -163,129 +170,93 @@ impl Files {
     /// thread can be started.
     pub(crate) fn keep(&mut self, id: PersistId, record: Persist) -> Result<(), PersistError> {
         let job = Job::of(record, &self.options)?;
+        self.queue(Task::synced(Some(id), job))
+    }
+
+    /// Like [`Self::keep`], for lines of the snapshot whose sync may wait.
+    pub(crate) fn keep_unsynced(
+        &mut self,
+        id: PersistId,
+        record: Persist,
+        now: Time,
+    ) -> Result<(), PersistError> {
+        if self.is_urgent {
+            return self.keep(id, record);
+        }
+        let job = Job::of(record, &self.options)?;
+        self.queue(Task::unsynced(id, job))?;
+        self.sync_by.get_or_insert(now + SYNC_DELAY_MAX);
+        Ok(())
+    }
+
+    /// Syncs all lines of the snapshot up to the next [`Self::poll`] without delay.
+    pub(crate) const fn sync_now(&mut self) {
+        self.is_urgent = true;
+    }
+
+    /// Starts a delayed sync if it is due.
+    pub(crate) fn poll(&mut self, now: Time) {
+        let is_urgent = mem::take(&mut self.is_urgent);
+        if self.sync_by.is_some_and(|at| is_urgent || at <= now)
+            && self.queue(Task::sync()).is_err()
+        {
+            self.sync_by = Some(now + SYNC_AGAIN);
+        }
+    }
+
+    /// Returns when [`Self::poll`] is due.
+    pub(crate) const fn deadline(&self) -> Option<Time> {
+        self.sync_by
+    }
+
+    fn queue(&mut self, task: Task) -> Result<(), PersistError> {
         let worker = match &mut self.worker {
             Some(worker) => worker,
-            none => {
-                let started = Worker::start(Arc::clone(&self.writer), &self.waker);
-                none.insert(started.map_err(|error| {
-                    PersistError(format!("no thread to write: {}", os_error(&error)))
-                })?)
-            }
+            none => match Worker::start(Arc::clone(&self.writer), &self.waker) {
+                Ok(worker) => none.insert(worker),
+                Err(error) => {
+                    if task.job.is_for_snapshot() {
+                        self.shortage = Shortage::of_spawn(&error);
+                    }
+                    let problem = format!("no thread to write: {}", os_error(&error));
+                    return Err(PersistError(problem));
+                }
+            },
         };
-        let records = worker.waiting.len();
-        let bytes = worker.waiting_bytes;
-        if records >= RECORDS_WAITING_MAX || bytes >= RECORDS_WAITING_BYTES_MAX {
-            return Err(PersistError(format!(
-                "{records} other records of {bytes} bytes wait for the disk"
-            )));
+        let syncs_snapshot = task.is_synced && task.job.is_for_snapshot();
+        worker.send(task)?;
+        if syncs_snapshot {
+            self.sync_by = None;
         }
-        let bytes = job.bytes();
-        worker
-            .jobs
-            .try_send((id, job))
-            .map_err(|_| PersistError("the thread that writes has ended".to_owned()))?;
-        worker.waiting.push_back(bytes);
-        worker.waiting_bytes += bytes;
         Ok(())
     }
 
     /// Returns the next result, if one is ready.
     pub(crate) fn take(&mut self) -> Option<Persisted> {
-        let result = self.worker.as_ref()?.results.try_recv().ok()?;
-        self.count_result();
-        Some(result)
+        loop {
+            let Done {
+                id,
+                result,
+                shortage,
+            } = self.worker.as_mut()?.try_take()?;
+            self.worker.take_if(|worker| worker.is_idle());
+            self.shortage = shortage.or_else(|| self.shortage.take());
+            match id {
+                Some(id) => return Some((id, result)),
+                // The next record fails too, which makes the core replace the file.
+                None => self.sync_error = result.err(),
+            }
+        }
     }
 
-    /// Waits at shutdown until all records are written or no time remains. Returns the number of
+    /// Waits at shutdown until all records are on the disk or no time remains. Returns the number of
     /// unwritten records.
-    #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub(crate) fn finish(&mut self, remaining: impl Fn() -> Duration) -> usize {
-        while let Some(worker) = &self.worker {
-            if worker.results.recv_timeout(remaining()).is_err() {
-                return worker.waiting.len();
-            }
-            self.count_result();
-        }
-        0
+        self.poll(Time::MAX);
+        let unwritten = self.worker.as_mut().map_or(0, |it| it.finish(remaining));
+        self.worker.take_if(|worker| worker.is_idle());
+        unwritten
     }
-
-    /// Counts the oldest record as answered. The thread ends after the last one.
-    fn count_result(&mut self) {
-        let Some(worker) = &mut self.worker else {
-            return;
-        };
-        worker.waiting_bytes -= worker.waiting.pop_front().unwrap_or_default();
-        if worker.waiting.is_empty() {
-            self.worker = None;
-        }
-    }
-}
-
-impl Worker {
-    fn start(writer: Arc<Mutex<Writer<RealDisk>>>, waker: &Arc<Waker>) -> io::Result<Self> {
-        let (jobs, queued) = sync_channel(RECORDS_WAITING_MAX);
-        let (answers, results) = sync_channel(RECORDS_WAITING_MAX);
-        let waker = Arc::clone(waker);
-        threads::spawn("files", STACK_BYTES, move || {
-            write_jobs(&writer, &queued, &answers, &waker)
-        })?;
-        Ok(Self {
-            jobs,
-            results,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-        })
-    }
-}
-
-/// Performs the queued jobs until the [`Worker`] is dropped.
-#[expect(clippy::disallowed_methods, reason = "runs in the thread that writes")]
-fn write_jobs(
-    writer: &Mutex<Writer<RealDisk>>,
-    queued: &Receiver<(PersistId, Job)>,
-    answers: &SyncSender<Persisted>,
-    waker: &Waker,
-) {
-    let mut next = queued.recv().ok();
-    while let Some((id, mut job)) = next.take() {
-        let mut ids = vec![id];
-        if let Job::Append(lines) = &mut job {
-            next = merge_appends(queued, &mut ids, lines);
-        }
-        let result = writer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .write(&job);
-        for id in ids {
-            if answers.send((id, result.clone())).is_err() {
-                return;
-            }
-        }
-        if waker.wake().is_err() {
-            return;
-        }
-        if next.is_none() {
-            next = queued.recv().ok();
-        }
-    }
-}
-
-/// Merges queued appends into the current one. Returns the first job of another kind.
-fn merge_appends(
-    queued: &Receiver<(PersistId, Job)>,
-    ids: &mut Vec<PersistId>,
-    lines: &mut Vec<u8>,
-) -> Option<(PersistId, Job)> {
-    while lines.len() < APPENDED_BYTES_MAX {
-        match queued.try_recv().ok()? {
-            (id, Job::Append(more)) => {
-                ids.push(id);
-                lines.extend(more);
-            }
-            other => return Some(other),
-        }
-    }
-    None
 }
 
 /// Returns `true` if [`read_snapshot`] has refused a file for its content or size.

@@ -10,6 +10,7 @@ use villein_core::{Persist, PersistError};
 
 use crate::files::durable::{AppendFile, Disk, DurableError, PRIVATE, SHARED, replace};
 use crate::files::{FileOptions, KeptFile};
+use crate::os::shortage::Shortage;
 
 /// A write request.
 pub(super) enum Job {
@@ -29,6 +30,10 @@ impl Job {
             Self::Compact(lines) => lines.len(),
             Self::Replace(_, _, content) => content.len(),
         }
+    }
+
+    pub(super) const fn is_for_snapshot(&self) -> bool {
+        matches!(self, Self::Append(_) | Self::Compact(_))
     }
 
     /// Converts a record into a job.
@@ -77,6 +82,7 @@ impl<D: Disk + Clone> Writer<D> {
                 path: path.to_owned(),
                 file: Some(AppendFile::open(disk.clone(), path, SHARED)?),
                 is_incomplete: false,
+                shortage: None,
             }),
             None => None,
         };
@@ -89,7 +95,9 @@ impl<D: Disk + Clone> Writer<D> {
     /// Returns the step that failed, worded for logs and responses.
     pub(super) fn write(&mut self, job: &Job) -> Result<(), PersistError> {
         match (job, &mut self.snapshot) {
-            (Job::Append(lines), Some(snapshot)) => snapshot.append(&self.disk, lines),
+            (Job::Append(lines), Some(snapshot)) => {
+                snapshot.append(&self.disk, |file| file.append(lines))
+            }
             (Job::Compact(lines), Some(snapshot)) => snapshot.compact(&mut self.disk, lines),
             (Job::Append(_) | Job::Compact(_), None) => Ok(()),
             (Job::Replace(what, path, content), _) => {
@@ -97,6 +105,19 @@ impl<D: Disk + Clone> Writer<D> {
                     .map_err(|error| PersistError(format!("{}: {error}", Unwritten(what))))
             }
         }
+    }
+
+    /// Appends to the snapshot. The next append of [`Self::write`] syncs these lines too.
+    pub(super) fn append_unsynced(&mut self, lines: &[u8]) -> Result<(), PersistError> {
+        match &mut self.snapshot {
+            Some(snapshot) => snapshot.append(&self.disk, |file| file.append_unsynced(lines)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the shortage that keeps the snapshot from being written, if that is the cause.
+    pub(super) fn shortage(&self) -> Option<Shortage> {
+        self.snapshot.as_ref()?.shortage.clone()
     }
 }
 
@@ -108,19 +129,32 @@ struct Snapshot<D: Disk> {
     /// `true` if records are missing, and the file may end with part of one. Nothing is appended
     /// then, because it could merge with that part. The core soon replaces the whole file.
     is_incomplete: bool,
+    /// Set if that is the fault of the host's other resources, and not of its disk.
+    shortage: Option<Shortage>,
 }
 
 impl<D: Disk + Clone> Snapshot<D> {
-    fn append(&mut self, disk: &D, lines: &[u8]) -> Result<(), PersistError> {
+    fn append(
+        &mut self,
+        disk: &D,
+        write: impl FnOnce(&mut AppendFile<D>) -> Result<(), DurableError>,
+    ) -> Result<(), PersistError> {
         if self.is_incomplete {
             return Err(PersistError(format!(
                 "an earlier write to {} failed, and the file has not been replaced yet",
                 self.path.display()
             )));
         }
-        let appended = self.opened(disk).and_then(|file| file.append(lines));
-        self.is_incomplete = appended.is_err();
-        appended.map_err(|error| PersistError(error.to_string()))
+        let appended = self.opened(disk).and_then(write);
+        self.conclude(appended)
+    }
+
+    /// Records the result of a write.
+    fn conclude(&mut self, result: Result<(), DurableError>) -> Result<(), PersistError> {
+        let error = result.as_ref().err();
+        self.is_incomplete = error.is_some();
+        self.shortage = error.and_then(|error| Shortage::of(&error.source));
+        result.map_err(|error| PersistError(error.to_string()))
     }
 
     fn opened(&mut self, disk: &D) -> Result<&mut AppendFile<D>, DurableError> {
@@ -135,7 +169,6 @@ impl<D: Disk + Clone> Snapshot<D> {
         // again.
         self.file = None;
         let replaced = replace(disk, &self.path, lines, SHARED);
-        self.is_incomplete = replaced.is_err();
-        replaced.map_err(|error| PersistError(error.to_string()))
+        self.conclude(replaced)
     }
 }

@@ -43,6 +43,8 @@ use crate::os::listener::{Listener, accept_tcp};
 use crate::os::sockets::Gossip;
 use crate::os::tokens::Source;
 
+const SHORTAGE_LOGGED_EVERY: Duration = Duration::from_secs(60);
+
 /// The gossip sockets: UDP for datagrams, TCP for streams.
 pub(crate) struct Network {
     udp: Udp,
@@ -52,6 +54,8 @@ pub(crate) struct Network {
     stream_events: VecDeque<(StreamId, StreamEvent<'static>)>,
     /// The last error of the listener, until it is logged.
     accept_error: Option<io::Error>,
+    /// The earliest time for the next log line about a shortage.
+    next_shortage_log: Time,
 }
 
 /// An arrival from the network. Its bytes are in the buffer that was passed for reading.
@@ -122,6 +126,7 @@ impl Network {
             streams: Streams::default(),
             stream_events: VecDeque::new(),
             accept_error: None,
+            next_shortage_log: Time::ZERO,
         })
     }
 
@@ -231,8 +236,8 @@ impl Network {
         });
     }
 
-    /// Logs why datagrams could not be sent or connections accepted, and how many streams were
-    /// closed because peers did not read. Returns what the core should know of the first two.
+    /// Logs why datagrams could not be sent or connections accepted or opened, and how many streams were
+    /// closed because peers did not read. Returns what the core should know of the former.
     pub(crate) fn log_problems(&mut self, now: Time, logger: &mut Logger) -> Vec<Request> {
         self.udp.log_refusals(now, logger);
         let mut problems = Vec::new();
@@ -245,6 +250,14 @@ impl Network {
                 os_error(&error)
             );
             problems.push(Request::Trouble(Cause::CannotAccept, Some(text)));
+        }
+        if let Some(shortage) = self.streams.shortage.take() {
+            let effect = "connections cannot be opened";
+            if now >= self.next_shortage_log {
+                self.next_shortage_log = now + SHORTAGE_LOGGED_EVERY;
+                logger.error(format_args!("agent: {effect}: {shortage}"));
+            }
+            problems.push(shortage.report(effect));
         }
         let shed = &mut self.streams.shed;
         let problem = format_args!(

@@ -14,6 +14,7 @@ use villein_core::{Activity, SendError, Time};
 
 use crate::log::Logger;
 use crate::os::errors::os_error;
+use crate::os::shortage::Shortage;
 use crate::os::sys;
 
 /// Time without a refusal after which its cause is over. The next one is then logged again.
@@ -88,12 +89,16 @@ impl Refusals {
             cause.seen_at = Some(now);
             if is_new {
                 let Cause { to, error, .. } = cause;
-                logger.error(format_args!(
-                        "memberlist: Failed to send ping: write udp {from}->{to}: sendto: {}. Check the network card, \
-                         routes and firewall of this host",
+                let reason = match Shortage::of(error) {
+                    Some(shortage) => shortage.to_string(),
+                    None => format!(
+                        "{}. Check the network card, routes and firewall of this host",
                         os_error(error)
-                    )
-                );
+                    ),
+                };
+                logger.error(format_args!(
+                    "memberlist: Failed to send ping: write udp {from}->{to}: sendto: {reason}"
+                ));
             }
         }
     }

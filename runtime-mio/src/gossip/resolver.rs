@@ -11,6 +11,7 @@ use villein_core::{Host, ResolveError, ResolveId};
 use crate::limits::NAMES_WAITING_MAX;
 use crate::os::errors::os_error;
 use crate::os::resolve::{Query, STACK_BYTES};
+use crate::os::shortage::Shortage;
 use crate::os::threads;
 
 /// The result of a lookup.
@@ -49,6 +50,8 @@ pub(crate) struct Resolver {
     waker: Arc<Waker>,
     commands: Vec<Arc<dyn SeedCommand>>,
     pending: Vec<Lookup>,
+    /// Why the last lookup got no thread, until the core is told.
+    pub(crate) shortage: Option<Shortage>,
 }
 
 impl Drop for Resolver {
@@ -65,6 +68,7 @@ impl Resolver {
             waker,
             commands,
             pending: Vec::new(),
+            shortage: None,
         }
     }
 
@@ -97,7 +101,10 @@ impl Resolver {
                 let _ = waker.wake();
             }
         });
-        spawned.map_err(|error| refused(&format!("no thread for it: {}", os_error(&error))))?;
+        if let Err(error) = spawned {
+            self.shortage = Shortage::of_spawn(&error);
+            return Err(refused(&format!("no thread for it: {}", os_error(&error))));
+        }
         self.pending.push(Lookup { id, name, result });
         Ok(())
     }

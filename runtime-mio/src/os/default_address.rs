@@ -257,7 +257,7 @@ impl<'a> DefaultRoutes<'a> {
 }
 
 /// Chooses among the private addresses of interfaces that are up. The interface with the default
-/// route comes first, then IPv4, then the largest network.
+/// route comes first, then IPv4, then the largest network. Deprecated and duplicate addresses come last.
 ///
 /// HashiCorp's Serf considers only default routes with a gateway, and breaks a tie by the system's
 /// order. Here a tie goes to the interface with a default route without a gateway, and then to one
@@ -277,6 +277,7 @@ fn choose_private<'a>(
     let has = |route: Option<&str>, found: &Interface| route == Some(found.name.as_str());
     let chosen = candidates.into_iter().min_by_key(|found| {
         (
+            found.state,
             Reverse(has(via_gateway, found)),
             found.ip.is_ipv6(),
             found.prefix,

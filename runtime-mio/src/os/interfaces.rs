@@ -24,6 +24,20 @@ pub struct Interface {
     pub is_up: bool,
     /// Set if only this host can reach it.
     pub is_loopback: bool,
+    /// Whether the address is still meant to be used.
+    pub state: AddressState,
+}
+
+/// The state of an address, from the best choice to the worst. Only Linux tells it, and only IPv6 has one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AddressState {
+    /// Nothing speaks against it.
+    #[default]
+    Preferred,
+    /// It still works, but is about to go, or is a floating address that nothing should pick.
+    Deprecated,
+    /// The system has disabled it, because another host has it.
+    Duplicate,
 }
 
 impl Interface {
@@ -45,14 +59,17 @@ impl Interface {
 
 /// Returns the addresses of all interfaces, in the system's order.
 pub fn all() -> Vec<Interface> {
+    let table = ipv6_table();
     let found = getifaddrs().into_iter().flatten();
     let addresses = found.filter_map(|found| {
         let prefix = match found.address.netmask()? {
             IpAddr::V4(mask) => mask.to_bits().count_ones(),
             IpAddr::V6(mask) => mask.to_bits().count_ones(),
         };
+        let ip = found.address.ip_addr()?;
         Some(Interface {
-            ip: found.address.ip_addr()?,
+            ip,
+            state: state_of(ip, &table),
             prefix,
             name: without_label(sys::interface_name(&found)).to_owned(),
             alias: found.name,
@@ -73,20 +90,41 @@ fn without_label(name: &str) -> &str {
 /// Returns the host's temporary and deprecated IPv6 addresses, and those that another host has too.
 /// Only Linux tells them.
 pub(crate) fn short_lived() -> Vec<IpAddr> {
-    short_lived_of(&sys::read_proc("net/if_inet6").unwrap_or_default())
+    short_lived_of(&ipv6_table())
 }
 
-fn short_lived_of(table: &str) -> Vec<IpAddr> {
-    const TEMPORARY: u32 = 0x01;
-    const DUPLICATE: u32 = 0x08;
-    const DEPRECATED: u32 = 0x20;
-    let read = |line: &str| {
+// The flags of an address in that table.
+const TEMPORARY: u32 = 0x01;
+const DUPLICATE: u32 = 0x08;
+const DEPRECATED: u32 = 0x20;
+
+fn ipv6_table() -> String {
+    sys::read_proc("net/if_inet6").unwrap_or_default()
+}
+
+/// Returns the addresses of the table that have one of these flags.
+fn with_flag(table: &str, wanted: u32) -> impl Iterator<Item = IpAddr> {
+    table.lines().filter_map(move |line| {
         let mut fields = line.split_whitespace();
         let ip = Ipv6Addr::from_bits(u128::from_str_radix(fields.next()?, 16).ok()?);
         let flags = u32::from_str_radix(fields.nth(3)?, 16).ok()?;
-        (flags & (TEMPORARY | DUPLICATE | DEPRECATED) != 0).then_some(ip.into())
-    };
-    table.lines().filter_map(read).collect()
+        (flags & wanted != 0).then_some(ip.into())
+    })
+}
+
+fn short_lived_of(table: &str) -> Vec<IpAddr> {
+    with_flag(table, TEMPORARY | DUPLICATE | DEPRECATED).collect()
+}
+
+fn state_of(ip: IpAddr, table: &str) -> AddressState {
+    let has = |flag| ip.is_ipv6() && with_flag(table, flag).any(|it| it == ip);
+    if has(DUPLICATE) {
+        AddressState::Duplicate
+    } else if has(DEPRECATED) {
+        AddressState::Deprecated
+    } else {
+        AddressState::Preferred
+    }
 }
 
 /// Returns `true` for 100.64.0.0/10, the shared address space of carriers.
@@ -111,6 +149,7 @@ pub(crate) mod tests {
                 prefix: prefix.parse().expect("a number"),
                 is_up: !name.starts_with('!'),
                 is_loopback: name == "lo",
+                state: AddressState::Preferred,
             }
         };
         text.split(',').enumerate().map(read).collect()
@@ -123,6 +162,18 @@ pub(crate) mod tests {
         assert_eq!(
             format!("{:?}", short_lived_of(&table.concat())),
             "[fd00::2, fd00::3]"
+        );
+    }
+
+    #[test]
+    fn the_flags_of_an_address_tell_its_state() {
+        use AddressState::{Deprecated, Duplicate, Preferred};
+        let table = [(1, "80"), (2, "01"), (3, "a0"), (4, "c8")]
+            .map(|(host, flags)| format!("fd{host:030} 02 40 00 {flags}     eth0\n"));
+        let state = |host| state_of(format!("fd00::{host}").parse().unwrap(), &table.concat());
+        assert_eq!(
+            [1, 2, 3, 4].map(state),
+            [Preferred, Preferred, Deprecated, Duplicate]
         );
     }
 

@@ -11,6 +11,7 @@
 //! | `bounded.rs` | Reading a file up to a limit |
 //! | `console.rs` | Escaping for the terminal, and quoting for the shell |
 //! | `errors.rs` | System errors in Go's words, which Serf's messages contain |
+//! | `shortage.rs` | The errors of a host that is out of processes, descriptors, memory or ports |
 //! | `sys/` | All code that differs between operating systems |
 
 pub mod address;
@@ -28,6 +29,7 @@ pub(crate) mod paths;
 pub(crate) mod pause;
 pub mod reachability;
 pub mod resolve;
+pub mod shortage;
 pub mod sockets;
 pub mod sys;
 pub mod threads;

@@ -9,6 +9,8 @@ use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
+use villein_daemon::config::KeyMask;
+
 /// The first error of standard output. Nothing is written after it, so that the output has no gaps.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
@@ -41,9 +43,22 @@ pub(super) fn print(text: &str) {
     _ = Stdout.write_all(text.as_bytes());
 }
 
+/// Returns the mask that keeps a message from repeating a key on the command line.
+pub(crate) fn key_mask() -> KeyMask {
+    let line = Vec::from_iter(std::env::args_os());
+    let words = Vec::from_iter(line.iter().map(|word| word.to_string_lossy()));
+    let mut names = Vec::new();
+    for pair in words.windows(2) {
+        if pair.iter().any(|word| word.starts_with("--node")) {
+            names.push(pair[1].replace("--node", ""));
+        }
+    }
+    KeyMask::of_command(&line, names)
+}
+
 /// Writes to standard error, whose errors cannot be reported anywhere.
 pub(crate) fn complain(text: impl Display) {
-    _ = io::stderr().write_all(text.to_string().as_bytes());
+    _ = io::stderr().write_all(key_mask().apply(&text.to_string()).as_bytes());
 }
 
 /// Writes a line to standard error.

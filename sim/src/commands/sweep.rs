@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use villein_daemon::sys::Signal;
 use villein_daemon::sys::on_signal;
+use villein_sim::report::quoted;
 use villein_sim::search::line::{self, Origin};
 use villein_sim::search::sweep::{Plan, Played, Shard, Tally, sweep};
 
@@ -180,7 +181,7 @@ pub(super) fn totals_text(tally: &Tally, took: Option<Duration>) -> String {
 /// Returns the lines about a failing seed whose scenario is in the directory `out`.
 pub(super) fn failure_text(seed: u64, failure: &str, out: &Path) -> String {
     let path = out.join(format!("seed-{seed}.toml"));
-    let file = path.display();
+    let file = quoted(&path.to_string_lossy());
     format!("seed {seed}: {failure}\n  sim run {file}\n  sim shrink {file}\n")
 }
 

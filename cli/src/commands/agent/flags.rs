@@ -7,10 +7,12 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use villein_core::internal::go::number::{parse_bool, parse_int};
 use villein_daemon::config::{
-    CommandLine, Flags, IgnoredArguments, Setting, Settings, Slot, nearest,
+    CommandLine, Flags, HIDDEN, IgnoredArguments, IgnoredPart, KeyMask, Mark, Setting, Settings,
+    Slot, nearest,
 };
 
 use crate::args::{self, FlagError, flag_named, names};
+use crate::mistakes::meant_flag;
 
 const ABOUT: &str = "\
 Starts a Serf agent and runs until it receives SIGINT or SIGTERM. An agent is one node of a cluster. It gossips with \
@@ -100,18 +102,33 @@ pub(super) fn parse(words: &[OsString]) -> Result<Arguments, FlagError> {
         },
         check: Check::asked(&matches),
     };
-    arguments.add_ignored(&operands);
+    arguments.add_ignored(&operands, detached_flag(words).as_deref());
     Ok(arguments)
 }
 
 impl Arguments {
-    /// Adds the arguments behind the flags, which the daemon ignores with a warning.
-    fn add_ignored(&mut self, operands: &[OsString]) {
+    /// Adds the arguments behind the flags, which the daemon ignores with a warning. The first may have been
+    /// meant as the value of the flag `detached`.
+    fn add_ignored(&mut self, operands: &[OsString], detached: Option<&str>) {
         let Some(first) = operands.first() else {
             return;
         };
+        let first = match detached {
+            Some(flag) if is_secret(flag) => HIDDEN.to_owned(),
+            _ => without_secret(&first.to_string_lossy()),
+        };
+        let mut words = operands.iter().map(|word| word.to_string_lossy());
+        let mut has_key = detached.is_some_and(enables_encryption);
+        while let Some(word) = words.next() {
+            match meant_flag(&command(), &word) {
+                Some("node") if !word.contains('=') => _ = words.next(),
+                Some("node") => {}
+                _ => has_key |= mentions_key(&word),
+            }
+        }
         let mut ignored = IgnoredArguments {
-            first: first.to_string_lossy().into_owned(),
+            first,
+            has_key,
             names: Vec::new(),
             flags: Vec::new(),
         };
@@ -122,7 +139,7 @@ impl Arguments {
         }
         for flag in args::flags_in(&command(), operands) {
             let text = flag.to_string_lossy();
-            let name = text.split('=').next().unwrap_or_default();
+            let name = text.split(['=', ' ']).next().unwrap_or_default();
             let name = format!("-{}", name.trim_start_matches('-'));
             if !ignored.names.contains(&name) {
                 ignored.names.push(name);
@@ -134,6 +151,43 @@ impl Arguments {
             }
         }
         self.command_line.ignored = Some(ignored);
+    }
+}
+
+/// Returns the name of the flag whose value the first operand may be, as in `-encrypt= KEY`, and in
+/// `-tag $UNSET -encrypt KEY`.
+fn detached_flag(words: &[OsString]) -> Option<String> {
+    let command = command();
+    let last = args::split(&command, words).flags.pop()?;
+    match last.value.to_str()? {
+        "" => Some(last.name),
+        value if value.contains('=') => None,
+        value => flag_named(&command, value).map(str::to_owned),
+    }
+}
+
+fn is_secret(flag: &str) -> bool {
+    Setting::all().any(|it| it.is(Mark::Secret) && it.flag_name() == flag)
+}
+
+fn enables_encryption(flag: &str) -> bool {
+    matches!(flag, "encrypt" | "keyring-file")
+}
+
+/// Returns `true` if a word has a key, or spells a flag that would have encrypted gossip.
+fn mentions_key(word: &str) -> bool {
+    meant_flag(&command(), word).is_some_and(enables_encryption)
+        || KeyMask::default().finds_key(word)
+}
+
+/// Hides the value in a word that spells the flag of a secret. A token has no form by which `KeyMask` could
+/// find it.
+fn without_secret(word: &str) -> String {
+    match word.split_once('=') {
+        Some((flag, _)) if meant_flag(&command(), word).is_some_and(is_secret) => {
+            format!("{flag}={HIDDEN}")
+        }
+        _ => word.to_owned(),
     }
 }
 
@@ -203,7 +257,7 @@ pub(crate) fn hint(wrong: &str) -> String {
 
 /// Returns a warning for each value that is probably the next flag. That happens with an unset
 /// shell variable: `-node $NAME -bind=10.0.0.1` names the node `-bind=10.0.0.1`.
-fn swallowed(matches: &ArgMatches) -> Vec<String> {
+fn swallowed(matches: &ArgMatches) -> Vec<IgnoredPart> {
     let command = command();
     let is_flag = |value: &str| flag_named(&command, value).is_some();
     let mut notes = Vec::new();
@@ -217,9 +271,13 @@ fn swallowed(matches: &ArgMatches) -> Vec<String> {
         {
             if is_flag(&value) || (is_path && value.starts_with('-')) {
                 let flag = setting.flag_name();
-                notes.push(format!(
-                    "-{flag} has the value '{value}': a variable before it may be unset"
-                ));
+                let shown = without_secret(&value);
+                notes.push(IgnoredPart {
+                    text: format!(
+                        "-{flag} has the value '{shown}': a variable before it may be unset"
+                    ),
+                    has_key: mentions_key(&value),
+                });
             }
         }
     }

@@ -4,20 +4,24 @@ use std::process::ExitCode;
 
 use villein::internal::os::console::escape_lines;
 use villein_core::Level;
-use villein_daemon::config::{Refusal, StartLog};
+use villein_daemon::config::{KeyMask, Refusal, StartLog};
 use villein_daemon::sys;
 
 use crate::output::lossy;
 use crate::ui;
 
-/// Prints messages in the form of the agent's log.
-pub(super) struct Messages(pub(super) StartLog);
+/// Prints messages in the form of the agent's log, without keys.
+pub(super) struct Messages {
+    pub(super) log: StartLog,
+    pub(super) mask: KeyMask,
+}
 
 impl Messages {
     /// Prints a message behind Serf's arrow.
     pub(super) fn show(&self, level: Level, text: &str) {
+        let text = self.mask.apply(text);
         let text = lossy(&escape_lines(format!("==> {text}").as_bytes()));
-        let lines = self.0.lines(level, &text);
+        let lines = self.log.lines(level, &text);
         ui::print_exact(lines.strip_suffix('\n').unwrap_or(&lines));
     }
 
@@ -43,7 +47,7 @@ impl Messages {
                 "\n    The agent runs as the user {user}. Use 'chown {user}' for the file{unit}"
             );
         }
-        self.0.send_to_syslog(&reason);
+        self.log.send_to_syslog(&self.mask.apply(&reason));
         self.show(Level::Err, &reason);
         if let Some(hint) = refusal.hint {
             ui::hint(hint);

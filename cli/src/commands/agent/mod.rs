@@ -16,7 +16,7 @@ use villein::internal::driver::options::Exit;
 use villein_core::Level;
 use villein_daemon::Daemon;
 use villein_daemon::config::{
-    self, AgentConfig, CommandLine, Origin, Refusal, StartLog, StartPlan, StateFiles,
+    self, AgentConfig, CommandLine, KeyMask, Origin, Refusal, StartLog, StartPlan, StateFiles,
 };
 use villein_daemon::sys::{self, die_of_broken_pipe, first_process, raise_descriptor_limit};
 
@@ -54,14 +54,22 @@ fn load_and_run(words: &[OsString]) -> ExitCode {
     } else {
         sys::catch_hangup()
     };
-    let messages_to = |log| Messages(if is_check { StartLog::default() } else { log });
+    let messages_to = |log, mask| Messages {
+        log: if is_check { StartLog::default() } else { log },
+        mask,
+    };
     let mut config = match AgentConfig::load(&command_line) {
         Ok(config) => config,
         Err(refusal) => {
-            return messages_to(StartLog::of_invalid(&command_line.flags)).fail(&refusal);
+            let flags = &command_line.flags;
+            return messages_to(StartLog::of_invalid(flags), KeyMask::of_invalid(flags))
+                .fail(&refusal);
         }
     };
-    let messages = &messages_to(StartLog::new(&config.checked));
+    let messages = &messages_to(
+        StartLog::new(&config.checked),
+        KeyMask::of(&config.settings),
+    );
     for warning in &config.warnings {
         messages.show(Level::Warn, warning);
     }
@@ -127,6 +135,7 @@ fn run(
     let (settings, origins) = (&config.settings, config.origins.clone());
     let mut notes = config.notes.clone();
     notes.extend(config::check_state_files(settings));
+    messages.mask.apply_to_all(&mut notes);
     // The log appears only after the start-up join, and not at all if that fails.
     if !settings.start_join.is_empty() {
         messages.show_notes(&notes);

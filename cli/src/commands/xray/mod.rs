@@ -324,7 +324,7 @@ fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> 
         return Err(unknown.join("\n"));
     }
     for problem in unknown {
-        ui::complain(problem);
+        ui::complain(ui::masked(&problem));
     }
     Ok(seeds)
 }

@@ -48,7 +48,7 @@ fn damaged_files_are_refused_with_their_place() {
         (
             ["-keyring-file", gone],
             format!("stat {gone}: no such file or directory"),
-            format!("    -keyring-file: this is the keyring file. To create it with a new key: (umask 077; echo \"[\\\"$(serf keygen)\\\"]\" > '{gone}')"),
+            format!("    -keyring-file: this is the keyring file. To create it with a new key: (umask 077; set -C; echo \"[\\\"$(serf keygen)\\\"]\" > {gone})"),
         ),
         (
             ["-tags-file", &bad("t1", "{\"a\": \"b\"\n")],

@@ -12,3 +12,4 @@ mod reload;
 mod resumed;
 mod signals;
 mod start;
+mod strained;

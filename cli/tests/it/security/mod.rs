@@ -5,4 +5,5 @@ mod escapes;
 mod floods;
 mod large_files;
 mod memory;
+mod misplaced;
 mod rpc_access;

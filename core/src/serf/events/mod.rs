@@ -293,6 +293,7 @@ impl UserEvents {
         let age = ctx.age_now(Age::FRESH.at(commanded_at.max(contact_at)));
         event.ltime = self.log.time();
         self.log.clock_mut().increment();
+        ctx.snapshot.own_event = event.ltime;
         let logged = Logged::from(event.clone());
         // Count the event for flow control only if direct sends are enabled.
         if direct.is_enabled() {

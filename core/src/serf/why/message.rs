@@ -15,7 +15,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::panel::Panel;
-use crate::api::why::{Failure, SendError, Trouble};
+use crate::api::why::{Cause, Failure, SendError, Trouble};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
@@ -194,8 +194,10 @@ impl WhyMessage {
         let Body::Report(parts) = &self.body else {
             return carrier(ctx, clock, NAME, self);
         };
-        let (inline, trailer): (_, Vec<_>) =
+        let (inline, mut trailer): (_, Vec<_>) =
             parts.iter().cloned().partition(Part::is_in_first_release);
+        // Releases up to 0.2.6 stop reading at this cause.
+        trailer.sort_by_key(|it| matches!(it, Part::Trouble(it) if it.cause == Cause::Shortage));
         let message = Self {
             body: Body::Report(inline),
             ..*self

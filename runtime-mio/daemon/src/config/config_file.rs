@@ -13,7 +13,7 @@ use villein_core::internal::go;
 use super::json_file::JsonFile;
 use super::refusal::Refusal;
 use super::values::{Settings, Slot, duration, replace};
-use super::{Mark, OBJECTS, Setting, hints};
+use super::{HIDDEN, Mark, OBJECTS, Setting, hints};
 use crate::sys::files;
 
 /// The kinds of files that may be read.
@@ -304,8 +304,13 @@ fn unconvertible(name: &str, wanted: &str, value: &Value) -> String {
         Value::Object(_) => "map[string]interface {}",
     };
     // Secrets are not shown, because this message may end up in logs.
-    let value = if Setting::all().any(|setting| setting.is(Mark::Secret) && setting.key == name) {
-        "(not shown)".into()
+    let is_secret = Setting::all().any(|setting| setting.is(Mark::Secret) && setting.key == name);
+    // In these lists, a list or an object is a command, or has the credentials of a cloud.
+    let has_commands = ["event_handlers[", "start_join[", "retry_join["]
+        .iter()
+        .any(|list| name.starts_with(list));
+    let value = if is_secret || has_commands && (value.is_array() || value.is_object()) {
+        HIDDEN.into()
     } else {
         shown(value)
     };
@@ -444,6 +449,11 @@ mod tests {
             (
                 r#"{"start_join": [null, "a", {"y": 2, "x": 1.5}]}"#,
                 "'start_join[2]' expected type 'string', got unconvertible type 'map[string]interface {}', \
+                 value: '(not shown)'",
+            ),
+            (
+                r#"{"tags": {"a": {"y": 2, "x": 1.5}}}"#,
+                "'tags[a]' expected type 'string', got unconvertible type 'map[string]interface {}', \
                  value: 'map[x:1.5 y:2]'",
             ),
             (

@@ -18,7 +18,7 @@ use super::host::check_listeners;
 use super::load::{check_interfaces, extract_commands};
 use super::plan::{check_reload, check_serf_settings, invalid_address, unknown_facility};
 use super::state_files::KEYS_TWICE;
-use super::{AgentConfig, Origin, Origins, Refusal, Settings, distinct_files, remedies};
+use super::{AgentConfig, KeyMask, Origin, Origins, Refusal, Settings, distinct_files, remedies};
 use crate::log::syslog::facility_code;
 
 impl AgentConfig {
@@ -27,7 +27,8 @@ impl AgentConfig {
     /// # Errors
     /// Returns why no agent would start with it.
     pub fn check_elsewhere(&self) -> Result<(), Refusal> {
-        check(self).map_err(|refusal| refusal.explain(&self.origins))
+        let mask = KeyMask::of(&self.settings);
+        check(self).map_err(|refusal| refusal.explain(&self.origins).masked(&mask))
     }
 }
 
@@ -39,15 +40,10 @@ pub(super) fn notes(
     handler_origins: &[Option<Origin>],
 ) -> Vec<String> {
     let mut notes = Vec::new();
-    for (number, (handler, origin)) in
-        (1..).zip(settings.event_handlers.iter().zip(handler_origins))
-    {
-        if remedies::without_equals_sign(handler, None).is_some() {
-            notes.push(format!(
-                "{}Entry {number} of 'event_handlers' has no '=', so it runs for all events and fails: \
-                 write it like user:deploy=./deploy.sh",
-                remedies::place(origin.as_ref())
-            ));
+    let handlers = settings.event_handlers.iter().zip(handler_origins);
+    for (index, (handler, origin)) in handlers.enumerate() {
+        if remedies::with_equals_sign(handler).is_some() {
+            notes.push(remedies::entry_without_equals_sign(index, origin.as_ref()));
         }
     }
     for (key, targets) in [

@@ -12,6 +12,7 @@ use super::json_file::{Entry, JsonFile};
 use super::nearest::nearest;
 use super::values::{Settings, Slot, duration};
 use super::{Mark, OBJECTS, Setting};
+use crate::handlers::event_script::EventScript;
 use crate::seed_command::{is_mentioned, may_have_secrets};
 
 /// Entries of one object that get hints. Each costs a search, and a file with more is no configuration.
@@ -124,7 +125,7 @@ fn of_entry(
             let name = match element.key.as_str() {
                 "" => key.clone(),
                 // In another setting, what stands in the place of a tag's name may be a command.
-                _ if is_hidden && setting.key != "tags" => key.clone(),
+                _ if setting.key != "tags" => key.clone(),
                 tag => format!("{key}.{tag}"),
             };
             let example = as_text(element.value).filter(|_| !is_hidden);
@@ -219,7 +220,9 @@ fn example(setting: &Setting, written: &str, is_hidden: bool) -> Option<String> 
             value.as_u64().map(|seconds| format!("\"{seconds}s\"")),
             "\"30s\" or \"1m30s\"",
         ),
-        Slot::List(_) if is_handlers && !value.is_string() => {
+        Slot::List(_)
+            if is_handlers && !(value.is_string() && EventScript::may_be_quoted(text)) =>
+        {
             (None, "[\"member-join=./joined.sh\"]")
         }
         Slot::List(_) if !is_handlers && is_mentioned(text) => (None, "[\"exec=COMMAND\"]"),

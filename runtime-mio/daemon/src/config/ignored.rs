@@ -20,6 +20,8 @@ pub struct IgnoredArguments {
     pub names: Vec<String>,
     /// The valid flags among them, each parsed on its own.
     pub flags: Vec<Flags>,
+    /// Set if any of the arguments is a key, or was meant to name a keyring file.
+    pub has_key: bool,
 }
 
 impl IgnoredArguments {
@@ -58,7 +60,8 @@ impl IgnoredArguments {
         } else {
             format!(" and the flags after it, which have no effect: {flags}")
         };
-        Ok(format!("Ignoring the argument '{word}'{behind}. {remedy}"))
+        let warning = format!("Ignoring the argument '{word}'{behind}. {remedy}");
+        Ok(with_ignored_key(warning, self.has_key, settings))
     }
 
     /// Returns what the flags would have set. Their errors do not matter, because they have no effect.
@@ -71,6 +74,24 @@ impl IgnoredArguments {
             }
         }
         settings
+    }
+}
+
+/// A warning about a part of the command line or of a file that has no effect.
+#[derive(Clone, Debug)]
+pub struct IgnoredPart {
+    /// The warning, without a full stop.
+    pub text: String,
+    /// Set if that part has a key, or names a keyring file.
+    pub has_key: bool,
+}
+
+/// Completes a warning about something without effect. If that `has_key`, the operator expects encryption.
+pub(super) fn with_ignored_key(warning: String, has_key: bool, settings: &Settings) -> String {
+    if has_key && !is_encrypted(settings) {
+        format!("{warning}. A key is ignored there, so gossip is not encrypted")
+    } else {
+        warning
     }
 }
 

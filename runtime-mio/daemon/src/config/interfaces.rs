@@ -21,17 +21,17 @@ pub(super) fn interface_names() -> Vec<String> {
 
 /// Returns the address to bind to on an interface.
 ///
-/// If `bind` is 0.0.0.0 or ::, this is the interface's first address that is not link-local.
+/// If `bind` is 0.0.0.0 or ::, this is the interface's first address that is not link-local. Deprecated
+/// and duplicate ones come last.
 /// Otherwise it is `bind`, which the interface must have.
 ///
 /// # Errors
 /// Returns upstream's message if the interface has no suitable address (cli.md 3.3, step 9).
 pub(super) fn interface_addr(name: &str, bind: IpAddr) -> Result<IpAddr, String> {
-    let ips: Vec<IpAddr> = interfaces::all()
-        .into_iter()
-        .filter(|found| found.is_named(name))
-        .map(|found| found.ip)
-        .collect();
+    let mut found = interfaces::all();
+    found.retain(|it| it.is_named(name));
+    found.sort_by_key(|it| it.state);
+    let ips = Vec::from_iter(found.iter().map(|it| it.ip));
     choose(name, &ips, bind)
 }
 

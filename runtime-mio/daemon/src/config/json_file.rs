@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::IgnoredPart;
 use crate::json::repair::{BYTE_ORDER_MARK, readable};
 
 /// The text of a JSON file, without its byte-order mark.
@@ -34,6 +35,13 @@ pub struct Entry<'a> {
     pub value: &'a str,
     /// The line on which it begins, counted from 1.
     pub line: usize,
+}
+
+impl Entry<'_> {
+    fn turns_encryption_on(&self) -> bool {
+        let key = self.key.to_ascii_lowercase();
+        matches!(&*key, "encrypt_key" | "keyring_file") && !matches!(self.value, "\"\"" | "null")
+    }
 }
 
 impl Entry<'_> {
@@ -95,7 +103,15 @@ impl<'a> JsonFile<'a> {
     /// Returns a message for everything in a valid file that has no effect: text after the first
     /// JSON value, and all but the last entry of a repeated key. Also reports invalid UTF-8.
     pub fn losses(&self) -> Vec<String> {
-        let mut losses: Vec<String> = self.invalid_letter().into_iter().collect();
+        Vec::from_iter(self.ignored_parts().into_iter().map(|it| it.text))
+    }
+
+    /// Returns the [`Self::losses`] of a configuration file, and tells which of them are keys.
+    pub(super) fn ignored_parts(&self) -> Vec<IgnoredPart> {
+        let mut losses = Vec::from_iter(self.invalid_letter().map(|text| IgnoredPart {
+            text,
+            has_key: false,
+        }));
         let root = self.entries(&self.text);
         for object in root.iter().filter(|entry| entry.value.starts_with('{')) {
             losses.extend(self.repeated(&self.entries(object.value)));
@@ -109,15 +125,19 @@ impl<'a> JsonFile<'a> {
     }
 
     /// Returns a message for each key that an object has twice.
-    fn repeated(&self, entries: &[Entry<'_>]) -> Vec<String> {
-        let (mut notes, mut lines) = (Vec::new(), BTreeMap::new());
+    fn repeated(&self, entries: &[Entry<'_>]) -> Vec<IgnoredPart> {
+        let (mut notes, mut by_key) = (Vec::new(), BTreeMap::new());
         for entry in entries.iter().filter(|entry| !entry.key.is_empty()) {
             let key = &entry.key;
-            if let Some(line) = lines.insert(key, entry.line) {
+            if let Some(replaced) = by_key.insert(key, entry) {
+                let line = replaced.line;
                 let message = format!(
                     "\"{key}\" replaces the \"{key}\" of line {line}, which is ignored: write it only once"
                 );
-                notes.push(self.note(entry.line, message));
+                notes.push(IgnoredPart {
+                    text: self.note(entry.line, message),
+                    has_key: replaced.turns_encryption_on(),
+                });
             }
         }
         notes
@@ -140,7 +160,7 @@ impl<'a> JsonFile<'a> {
     }
 
     /// Returns a message if anything but whitespace follows the byte offset `end`.
-    fn rest(&self, end: usize) -> Option<String> {
+    fn rest(&self, end: usize) -> Option<IgnoredPart> {
         let rest = self.text.get(end..)?;
         let ignored = rest.trim_start();
         if ignored.is_empty() {
@@ -157,7 +177,10 @@ impl<'a> JsonFile<'a> {
         let message = format!(
             "the file ends here, what follows is ignored{keys}: write all settings into one object"
         );
-        Some(self.note(line, message))
+        Some(IgnoredPart {
+            text: self.note(line, message),
+            has_key: entries.iter().any(Entry::turns_encryption_on),
+        })
     }
 
     /// Explains why the text is not valid JSON, on a line of its own. Returns an empty text if the

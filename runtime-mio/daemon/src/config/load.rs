@@ -7,11 +7,12 @@ use super::checked::{CheckedSettings, Invalid, is_reloaded};
 use super::command_line::{CommandLine, Flags};
 use super::config_file::{self, Sources};
 use super::elsewhere;
+use super::ignored::with_ignored_key;
 use super::interfaces::interface_exists;
 use super::json_file::JsonFile;
 use super::merge::{Merged, Origin, Origins, Source};
 use super::refusal::Refusal;
-use super::{Setting, Settings, hints, remedies};
+use super::{KeyMask, Setting, Settings, hints, remedies};
 use crate::seed_command;
 
 /// The configuration of an agent. Files override the defaults in their order, and flags override
@@ -69,7 +70,8 @@ impl AgentConfig {
             handler_origins,
             mut notes,
             ..
-        } = merge_sources(&flags, Sources::Confidential)?;
+        } = merge_sources(&flags, Sources::Confidential)
+            .map_err(|refusal| refusal.masked(&KeyMask::of_invalid(&flags)))?;
         if files.is_empty() && !paths.is_empty() {
             return Err(String::from("it has no file whose name ends in .json").into());
         }
@@ -81,7 +83,9 @@ impl AgentConfig {
         }
         let (checked, invalid) = CheckedSettings::parse(&settings);
         let checks = invalid.check(&["profile", "wire", "label", "user_event_size_limit"]);
-        checks.map_err(|refusal| refusal.explain(&origins))?;
+        let mask = KeyMask::of(&settings);
+        checks.map_err(|refusal| refusal.explain(&origins).masked(&mask))?;
+        mask.apply_to_all(&mut notes);
         Ok(Self {
             settings,
             checked,
@@ -104,10 +108,21 @@ impl AgentConfig {
             ..
         } = merge_sources(&command_line.flags, sources)?;
         let commands = extract_commands(&mut settings).map_err(|it| it.explain(&origins))?;
-        for (handler, origin) in settings.event_handlers.iter().zip(&handler_origins) {
-            notes.extend(remedies::without_equals_sign(handler, origin.as_ref()));
+        for (index, (handler, origin)) in settings
+            .event_handlers
+            .iter()
+            .zip(&handler_origins)
+            .enumerate()
+        {
+            notes.extend(remedies::without_equals_sign(
+                handler,
+                index,
+                origin.as_ref(),
+            ));
         }
-        notes.extend(command_line.notes.iter().cloned());
+        for note in &command_line.notes {
+            notes.push(with_ignored_key(note.text.clone(), note.has_key, &settings));
+        }
         notes.extend(remedies::join_targets(&settings, &origins));
         notes.extend(replaced_role(&settings).map(str::to_owned));
         if settings.node_name.is_empty() {
@@ -136,6 +151,7 @@ impl AgentConfig {
         if let Some(ignored) = &command_line.ignored {
             notes.push(ignored.warning(&settings)?);
         }
+        KeyMask::of(&settings).apply_to_all(&mut notes);
         Ok(Self {
             settings,
             checked,
@@ -180,6 +196,9 @@ fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
         }
     }
     merged.add(flags)?;
+    for &at in &merged.notes_with_key {
+        merged.notes[at] = with_ignored_key(merged.notes[at].clone(), true, &merged.settings);
+    }
     Ok(merged.finish())
 }
 
@@ -193,7 +212,12 @@ fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), 
         file: &file,
         lines: hints::lines(&file),
     })?;
-    merged.notes.extend(file.losses());
+    for part in file.ignored_parts() {
+        if part.has_key {
+            merged.notes_with_key.push(merged.notes.len());
+        }
+        merged.notes.push(part.text);
+    }
     Ok(())
 }
 

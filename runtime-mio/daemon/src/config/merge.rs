@@ -55,6 +55,8 @@ pub(crate) struct Merged {
     pub(crate) handler_origins: Vec<Option<Origin>>,
     /// Warnings about values without effect.
     pub(crate) notes: Vec<String>,
+    /// The positions of those that are about a key.
+    pub(crate) notes_with_key: Vec<usize>,
     /// The files that were read.
     pub(crate) files: Vec<std::path::PathBuf>,
     provisional: Vec<Provisional>,

@@ -14,6 +14,7 @@
 //! | What `serf agent -check` adds | `host.rs` |
 //! | The checks that need no host, for the simulator | `elsewhere.rs` |
 //! | Errors, how to fix them, and "did you mean" | `refusal.rs`, `remedies.rs`, `nearest.rs` |
+//! | The names that those messages show although they decode as a key | `node_names.rs` |
 //!
 //! The checks are in the order of HashiCorp's agent, so that the first error is the same
 //! (cli.md 3.3). `refusal.rs` adds the file or flag that caused it, and `remedies.rs` suggests a
@@ -41,6 +42,7 @@ pub mod json_file;
 mod load;
 mod merge;
 mod nearest;
+mod node_names;
 pub(crate) mod options;
 mod parse;
 mod plan;
@@ -56,11 +58,12 @@ mod tests;
 mod token;
 mod values;
 
+pub use crate::key_mask::{HIDDEN, KeyMask};
 pub use checked::CheckedSettings;
 pub use command_line::{CommandLine, Flags};
 pub use elsewhere::split_gossip_address;
 pub use host::{check_host, check_node, check_reachable, check_state_files, check_warnings};
-pub use ignored::IgnoredArguments;
+pub use ignored::{IgnoredArguments, IgnoredPart};
 pub use load::AgentConfig;
 pub use merge::{Origin, Origins};
 pub use nearest::nearest;

@@ -11,7 +11,7 @@ use villein_core::{ConfigError, JoinTarget, Level, Profile, Wire};
 
 use super::refusal::Refusal;
 use super::remedies;
-use crate::handlers::event_script::EventScript;
+use crate::handlers::event_script::{EventScript, InvalidFilter};
 use crate::log::LogFormat;
 
 type Key = &'static str;
@@ -58,8 +58,10 @@ pub(super) fn targets(_: Key, texts: &[String]) -> Parsed<Vec<JoinTarget>> {
 pub(super) fn handlers(key: Key, texts: &[String]) -> Parsed<Vec<EventScript>> {
     let mut scripts = Vec::new();
     for (index, text) in texts.iter().enumerate() {
-        let refuse =
-            |error| Refusal::with_remedy(key, error, remedies::of_handler(text)).in_element(index);
+        let refuse = |error: InvalidFilter| {
+            let message = error.message(text, index + 1);
+            Refusal::with_remedy(key, message, remedies::of_handler(text)).in_element(index)
+        };
         scripts.extend(EventScript::parse(text).map_err(refuse)?);
     }
     Ok(scripts)

@@ -14,7 +14,7 @@ use villein_core::{ConfigError, NameError};
 
 use super::merge::Origins;
 use super::remedies::{self, line};
-use super::{Setting, Settings};
+use super::{KeyMask, Setting, Settings};
 use crate::error::StartError;
 
 /// The reason why the agent does not start. `Display` writes its message.
@@ -170,6 +170,12 @@ impl Refusal {
         if let Some(advice) = self.advice.take() {
             self.message += &line(None, advice);
         }
+        self
+    }
+
+    /// Hides the keys in the message.
+    pub(super) fn masked(mut self, mask: &KeyMask) -> Self {
+        self.message = mask.apply(&self.message);
         self
     }
 

@@ -16,7 +16,7 @@ use super::load::AgentConfig;
 use super::plan::{check_serf, check_tags, plan};
 use super::refusal::Refusal;
 use super::state_files::{StateFiles, TAGS_TWICE};
-use super::{Mark, Setting, Settings, Slot};
+use super::{KeyMask, Mark, Setting, Settings, Slot};
 use crate::config::options::{Reload, Reloader};
 use crate::error::StartError;
 use crate::limits::START_CHECK_MAX;
@@ -71,7 +71,11 @@ pub(super) fn reloader(
     // The values that are in effect, to tell what a reload has changed.
     let mut applied = started.clone();
     Box::new(move || {
-        let config = AgentConfig::reload(&command_line).map_err(|error| vec![error.to_string()])?;
+        let config = AgentConfig::reload(&command_line).map_err(|refusal| {
+            let mask = KeyMask::of_invalid(&command_line.flags);
+            vec![refusal.masked(&mask).to_string()]
+        })?;
+        let mask = KeyMask::of(&config.settings);
         let (settings, mut warnings) = (&config.settings, config.warnings.clone());
         warnings.extend(config.notes.iter().map(|note| format!("Warning: {note}")));
         let mut accepted = hide_secrets(&config.with_commands(), &hasher);
@@ -96,7 +100,7 @@ pub(super) fn reloader(
         // A value that is refused must not be listed as changed.
         let log_level = match config.invalid.check(&["log_level"]) {
             Ok(()) => Ok(config.checked.log_level),
-            Err(refusal) => Err(refusal.to_string()),
+            Err(refusal) => Err(refusal.masked(&mask).to_string()),
         };
         if log_level.is_err() {
             accepted.log_level.clone_from(&applied.log_level);
@@ -116,6 +120,7 @@ pub(super) fn reloader(
         } else {
             Some(settings.tags.clone())
         };
+        mask.apply_to_all(&mut warnings);
         Ok(Reload {
             log_level,
             settings: config.checked,

@@ -1,15 +1,18 @@
 //! Remedies for common mistakes in the values of settings.
 
+use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
 use villein_core::JoinTarget;
 use villein_core::internal::keyring::decode_base64;
+use villein_core::internal::shell;
 
 use super::interfaces::interface_names;
 use super::merge::{Origin, Origins};
-use super::{Settings, nearest};
+use super::{KeyMask, Settings, nearest};
 use crate::event_filter::EventKind;
+use crate::handlers::event_script::EventScript;
 
 /// Returns the remedy for an invalid event handler.
 pub(crate) fn of_handler(handler: &str) -> String {
@@ -25,7 +28,7 @@ pub(crate) fn of_handler(handler: &str) -> String {
             .bytes()
             .all(|c| matches!(c, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
     if is_variable {
-        format!("the first '=' ends the filter. For all events, write '*={handler}'")
+        "the first '=' ends the filter. For all events, put '*=' before this handler".to_owned()
     } else if is_event(wrong.trim()) {
         format!("remove the whitespace around '{}'", wrong.trim())
     } else if let Some(name) = nearest(wrong.trim(), names) {
@@ -37,7 +40,33 @@ pub(crate) fn of_handler(handler: &str) -> String {
 
 /// Returns a warning if a handler starts with an event name but has no `=`, as in
 /// `member-join:./x.sh`. It would then run for all events, and fail.
-pub(crate) fn without_equals_sign(handler: &str, origin: Option<&Origin>) -> Option<String> {
+pub(crate) fn without_equals_sign(
+    handler: &str,
+    index: usize,
+    origin: Option<&Origin>,
+) -> Option<String> {
+    let right = with_equals_sign(handler)?;
+    if !EventScript::may_be_quoted(&right) {
+        return Some(entry_without_equals_sign(index, origin));
+    }
+    let place = place(origin);
+    Some(format!(
+        "{place}The event handler '{handler}' has no '=', so it runs for all events and fails: write '{right}'"
+    ))
+}
+
+/// Returns that warning without any part of the handler.
+pub(super) fn entry_without_equals_sign(index: usize, origin: Option<&Origin>) -> String {
+    format!(
+        "{}Entry {} of 'event_handlers' has no '=', so it runs for all events and fails: \
+         write it like user:deploy=./deploy.sh",
+        place(origin),
+        index + 1
+    )
+}
+
+/// Returns the handler with the `=` that it lacks, if it starts with an event name.
+pub(super) fn with_equals_sign(handler: &str) -> Option<String> {
     if handler.contains('=') {
         return None;
     }
@@ -45,17 +74,13 @@ pub(crate) fn without_equals_sign(handler: &str, origin: Option<&Origin>) -> Opt
     let kind = EventKind::ALL
         .into_iter()
         .find(|kind| kind.as_str() == event)?;
-    let right = match (kind, script.split_once(':')) {
+    Some(match (kind, script.split_once(':')) {
         // `user:deploy:./x.sh` has a name before the script.
-        (EventKind::User | EventKind::Query, Some((name, script))) => {
+        (EventKind::User | EventKind::Query, Some((name, script))) if !name.contains(' ') => {
             format!("{event}:{name}={script}")
         }
         _ => format!("{event}={script}"),
-    };
-    let place = place(origin);
-    Some(format!(
-        "{place}The event handler '{handler}' has no '=', so it runs for all events and fails: write '{right}'"
-    ))
+    })
 }
 
 /// Returns a warning for each join target that cannot be what was meant.
@@ -112,6 +137,8 @@ pub(super) fn malformed(target: &str) -> Option<String> {
         || target.to_ascii_lowercase().starts_with("exec ");
     if JoinTarget::command(target).is_some() {
         None
+    } else if JoinTarget::has_key(target) {
+        Some("is an encryption key, not an address".to_owned())
     } else if parsed.is_shortened() && mentions_exec {
         Some("must begin with exec= to be a command".to_owned())
     } else if target.is_empty() {
@@ -192,7 +219,8 @@ pub(crate) fn key(text: &str) -> String {
 /// Returns the remedy for a key that is configured beside a keyring file.
 pub(super) fn key_or_file(keyring: &Path) -> String {
     let shown = keyring.display();
-    if keyring.exists() {
+    // A file in a closed directory must not be taken for a missing one.
+    if !matches!(keyring.try_exists(), Ok(false)) {
         return format!("remove this key, because the keyring file {shown} has the keys");
     }
     format!(
@@ -200,11 +228,20 @@ pub(super) fn key_or_file(keyring: &Path) -> String {
     )
 }
 
-/// Returns the remedy for a keyring file that does not exist.
-pub(super) fn first_keyring(path: &Path) -> String {
+/// Returns the remedy for a keyring file whose attributes cannot be read.
+pub(super) fn keyring(settings: &Settings, error: &io::Error) -> String {
+    let path = &settings.keyring_file;
+    if error.kind() != io::ErrorKind::NotFound {
+        return "this is the keyring file. The agent's user must be able to read it".to_owned();
+    }
+    if KeyMask::of(settings).finds_key(&path.to_string_lossy()) {
+        return "this must be a path, not a key: write [\"KEY\"] into a file, and name that file"
+            .to_owned();
+    }
+    // `set -C` keeps the command from replacing a key, for example if it is pasted on another host.
     format!(
-        "this is the keyring file. To create it with a new key: (umask 077; echo \"[\\\"$(serf keygen)\\\"]\" > '{}')",
-        path.display()
+        "this is the keyring file. To create it with a new key: (umask 077; set -C; echo \"[\\\"$(serf keygen)\\\"]\" > {})",
+        shell::quote(path.as_encoded_bytes(), true)
     )
 }
 
@@ -230,14 +267,14 @@ mod tests {
     fn a_handler_without_its_equals_sign_is_named_with_the_right_form() {
         for (handler, right) in [
             ("member-join:./x.sh", Some("member-join=./x.sh")),
-            ("user:deploy:./x.sh a", Some("user:deploy=./x.sh a")),
+            ("user:deploy:./x.sh", Some("user:deploy=./x.sh")),
             ("query:./x.sh", Some("query=./x.sh")),
             ("member-leave", Some("member-leave=SCRIPT")),
             ("member-join=./x:y.sh", None),
             ("argv:/bin/x", None),
             ("./x.sh", None),
         ] {
-            let warning = without_equals_sign(handler, None);
+            let warning = without_equals_sign(handler, 0, None);
             let wanted = right.map(|right| format!("write '{right}'"));
             assert_eq!(
                 warning.map(|text| text[text.find("write").unwrap()..].to_owned()),
@@ -298,7 +335,7 @@ mod tests {
         let remedy = of_handler("FOO=bar ./h.sh");
         assert_eq!(
             remedy,
-            "the first '=' ends the filter. For all events, write '*=FOO=bar ./h.sh'"
+            "the first '=' ends the filter. For all events, put '*=' before this handler"
         );
         assert_eq!(of_handler("USER=./x.sh"), "did you mean 'user'?");
     }

@@ -10,11 +10,8 @@ use villein::internal::log::format::Format as _;
 use villein::internal::os::local_time::Zone;
 use villein_core::Level;
 
+use super::CheckedSettings;
 use super::command_line::Flags;
-use super::config_file::{self, Sources};
-use super::json_file::JsonFile;
-use super::merge::Source as _;
-use super::{CheckedSettings, Settings};
 use crate::log::OutputFormat;
 use crate::log::syslog::{SYSLOG_PATHS, Syslog, SyslogQueue};
 use crate::sys;
@@ -43,25 +40,9 @@ impl StartLog {
         }
     }
 
-    /// Follows what can still be read of a configuration that cannot be loaded. Errors are ignored here,
-    /// because one of them is about to be reported.
+    /// Follows what can still be read of a configuration that cannot be loaded.
     pub fn of_invalid(flags: &Flags) -> Self {
-        let mut settings = Settings::defaults().unwrap_or_default();
-        let paths = flags.config_paths.iter();
-        for path in paths.flat_map(|path| config_file::files_of(path)) {
-            let text = config_file::read(&path, Sources::Files).unwrap_or_default();
-            let file = JsonFile::new("", &text);
-            for entry in file.entries(&file.text) {
-                if KEYS.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
-                    let alone = format!("{{\"{}\": {}}}", entry.key, entry.value);
-                    _ = config_file::merge(&JsonFile::new("", alone.as_bytes()), &mut settings);
-                }
-            }
-        }
-        let mut flags = flags.clone();
-        flags.values.retain(|key, _| KEYS.contains(key));
-        _ = flags.merge_into(&mut settings);
-        Self::new(&CheckedSettings::parse(&settings).0)
+        Self::new(&CheckedSettings::parse(&flags.salvage(&KEYS)).0)
     }
 
     /// Returns the lines for standard output.

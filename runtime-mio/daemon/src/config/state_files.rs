@@ -94,7 +94,7 @@ impl StateFiles {
         let path = &*file.to_string_lossy();
         if let Err(error) = fs::metadata(file) {
             let refusal = Refusal::of_file(format_args!("stat {path}"), &error);
-            return Err(refusal.caused_by("keyring_file", remedies::first_keyring(file)));
+            return Err(refusal.caused_by("keyring_file", remedies::keyring(settings, &error)));
         }
         let text = bounded::read(file, SMALL_FILE_BYTES_MAX)
             .map_err(|error| unreadable(file, &error).after("Failed to read keyring file: "))?;

@@ -20,7 +20,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein_core::{Event, EventId, LamportTime, Note, QueryKey, RunStatus, Time};
+use villein_core::{Event, EventId, LamportTime, Loss, Note, QueryKey, RunStatus, Time};
 
 use self::health::Health;
 pub(crate) use self::health::Load;
@@ -35,6 +35,7 @@ use crate::handlers::succession::Succession;
 use crate::metrics::collect::Metrics;
 use villein::internal::driver::Stage;
 use villein::internal::driver::context::Asker;
+use villein::internal::log::Logger;
 use villein::internal::os::errors::os_error;
 
 /// Runs the event handlers, and warns about risky ones.
@@ -108,6 +109,7 @@ impl Dispatcher {
         if matches!(context.stage(), Stage::Stopping(_)) {
             return;
         }
+        self.stop_retries_if_ending(context);
         if self.catches_up && context.has_requested_leave() {
             self.handlers.hold_user_events();
         }
@@ -126,7 +128,9 @@ impl Dispatcher {
                 response_bytes: config.serf.query_response_bytes,
             };
             let now = context.clock.now();
-            let started = self.handlers.start(&next, &settings, context.registry, now);
+            let started =
+                self.handlers
+                    .start(&next, &settings, context.registry, now, context.logger);
             if let Err(error) = started {
                 // System errors are worded as in Go. Our own errors keep their text.
                 let reason = match error.raw_os_error() {
@@ -141,6 +145,18 @@ impl Dispatcher {
         }
         self.report_runs(context);
         self.health.track_queue(&self.handlers, context.now);
+    }
+
+    fn stop_retries_if_ending(&mut self, context: &Context<'_>) {
+        if is_ending(context) || context.has_requested_leave() {
+            self.handlers.stop_retries();
+        }
+    }
+
+    /// Logs what the shutdown leaves undone.
+    pub(super) fn log_unhandled(&mut self, logger: &mut Logger) {
+        self.handlers.log_unhandled(logger);
+        self.handlers.give_up_retries();
     }
 
     pub(super) fn load(&self, now: Time) -> Load<'_> {
@@ -164,8 +180,8 @@ impl Dispatcher {
         self.handlers.take_handled()
     }
 
-    /// Takes the Lamport times of the user events that did not fit into the queue.
-    pub(super) fn take_dropped(&mut self) -> Vec<LamportTime> {
+    /// Takes the Lamport times of the user events that have not reached a handler, each with the reason.
+    pub(super) fn take_dropped(&mut self) -> Vec<(LamportTime, Loss)> {
         self.handlers.take_dropped()
     }
 
@@ -177,6 +193,7 @@ impl Dispatcher {
         metrics: &mut Metrics,
     ) {
         self.poll_check(context.logger);
+        self.stop_retries_if_ending(context);
         self.health.report_congestion(&self.handlers, context);
         let late = self.handlers.late_output(context.now, context.buffer);
         let finished = self
@@ -186,7 +203,8 @@ impl Dispatcher {
             output::on_late_output(invocation, output, context);
         }
         let has_adopted_ended = self.handlers.poll_adopted(context.now, context.logger);
-        let has_room = has_adopted_ended || !finished.is_empty();
+        let is_retry_due = self.handlers.poll_retries(context.now);
+        let has_room = has_adopted_ended || is_retry_due || !finished.is_empty();
         for Finished { invocation, ended } in finished {
             let line = &invocation.line;
             metrics.on_script(line, ended.took, context.clock.now());
@@ -196,6 +214,9 @@ impl Dispatcher {
         }
         if has_room {
             self.start_scripts(context, settings);
+        }
+        if let Some(request) = self.handlers.take_shortage() {
+            context.request(Asker::Nobody, request);
         }
         self.handlers.save(context.clock.now());
         self.health.forget_removed(&settings.event_handlers);

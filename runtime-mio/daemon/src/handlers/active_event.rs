@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 
-use villein_core::{RunStatus, Time};
+use villein_core::{EventId, RunStatus, Time};
 
 use crate::handlers::invocation::HandlerEvent;
 use crate::handlers::process::Script;
+use crate::handlers::retry::Retry;
 use crate::handlers::run::ActiveRun;
 use crate::handlers::state_file::{Handler, Limit};
 use crate::handlers::succession::uptime;
@@ -17,17 +18,22 @@ use crate::handlers::succession::uptime;
 /// An event whose scripts are running.
 pub(super) struct ActiveEvent {
     pub(super) event: HandlerEvent,
+    /// The id of a user event, until its first script starts. From then on it counts as handled.
+    pub(super) unrecorded: Option<EventId>,
     /// The command lines that have yet to start.
     pub(super) lines: VecDeque<String>,
     /// The script that is running.
     pub(super) script: Option<Script>,
+    pub(super) retry: Retry,
     pub(super) run: Option<ActiveRun>,
 }
 
 impl ActiveEvent {
     /// Returns `true` if its next script can start, or none is left.
     pub(super) fn is_idle(&self) -> bool {
-        self.script.is_none() && self.run.as_ref().is_none_or(ActiveRun::is_confirmed)
+        self.script.is_none()
+            && self.retry.at.is_none()
+            && self.run.as_ref().is_none_or(ActiveRun::is_confirmed)
     }
 
     /// Takes the next command line. Returns `None` if none is left, or if the run has failed.

@@ -9,6 +9,7 @@ use std::sync::mpsc::TryRecvError;
 use mio::Waker;
 
 use crate::handlers::event_script::EventScript;
+use crate::key_mask::KeyMask;
 use villein::internal::os::background::Background;
 
 /// Checks handlers, one list at a time.
@@ -50,11 +51,12 @@ impl HandlerCheck {
         let handlers = mem::take(&mut self.next);
         #[expect(clippy::disallowed_methods, reason = "runs in a thread of its own")]
         let problem = |handler: &EventScript| {
-            Some(format!(
+            let problem = format!(
                 "The event handler '{}' will fail: {}",
                 handler.filter(),
                 handler.obstacle()?
-            ))
+            );
+            Some(KeyMask::default().apply(&problem))
         };
         // If the thread cannot be started, only the warnings are lost.
         let _ = self

@@ -21,13 +21,53 @@ pub struct EventScript {
     pub script: String,
 }
 
+/// A filter of a handler that names no known event.
+#[derive(Debug)]
+pub struct InvalidFilter(String);
+
+impl InvalidFilter {
+    /// Returns upstream's message. Where that could quote a password, it has the handler's `number` instead.
+    pub(crate) fn message(&self, handler: &str, number: usize) -> String {
+        let Self(filter) = self;
+        let (filters, script) = handler.split_once('=').unwrap_or_default();
+        let problem = if EventScript::may_be_quoted(handler) {
+            format!("Event '{filter}' invoking '{script}'")
+        } else if is_plain_filter(filters) {
+            format!("Event '{filter}' invoking entry {number} of 'event_handlers'")
+        } else {
+            format!("Entry {number} of 'event_handlers' has no valid event before its first '='")
+        };
+        let valid = EventKind::ALL.map(EventKind::as_str).join(", ");
+        format!("Invalid event script: {problem}\n    Valid events: {valid}, user:NAME, query:NAME")
+    }
+}
+
+/// Returns `true` for a list of words that can be filters, as opposed to the start of a command line.
+fn is_plain_filter(filters: &str) -> bool {
+    let is_plain = |char: char| char.is_alphanumeric() || "-_.:*".contains(char);
+    filters.split(',').all(|it| it.trim().chars().all(is_plain))
+}
+
 impl EventScript {
+    /// Returns `true` if a message about the configuration may quote a handler, because its command is one
+    /// plain path. Any other command can have a password.
+    pub(crate) fn may_be_quoted(handler: &str) -> bool {
+        let (filters, script) = handler.split_once('=').unwrap_or(("", handler));
+        let is_in_path = |char: char| char.is_alphanumeric() || r"-_.~/\".contains(char);
+        let without_drive = script
+            .split_once(r":\")
+            .filter(|(drive, _)| drive.len() == 1);
+        let path = without_drive.map_or(script, |(_, path)| path);
+        let is_assignment = filters.contains(char::is_uppercase) && !path.starts_with(['.', '/']);
+        is_plain_filter(filters) && path.chars().all(is_in_path) && !is_assignment
+    }
+
     /// Parses one configured handler. Returns one script for each filter in the comma-separated
     /// list before the first `=`.
     ///
     /// # Errors
-    /// Returns upstream's message if a filter names no known event.
-    pub fn parse(text: &str) -> Result<Vec<Self>, String> {
+    /// Returns the first filter that names no known event.
+    pub fn parse(text: &str) -> Result<Vec<Self>, InvalidFilter> {
         let (filters, script) = match text.split_once('=') {
             Some(("", script)) => ("*", script),
             Some(split) => split,
@@ -105,13 +145,8 @@ impl EventScript {
         is_shell && words.all(|word| word.contains('>') || (word.starts_with('-') && word != "-c"))
     }
 
-    fn with_filter(filter: &str, script: &str) -> Result<Self, String> {
-        let invalid = || {
-            let valid = EventKind::ALL.map(EventKind::as_str).join(", ");
-            format!(
-                "Invalid event script: Event '{filter}' invoking '{script}'\n    Valid events: {valid}, user:NAME, query:NAME"
-            )
-        };
+    fn with_filter(filter: &str, script: &str) -> Result<Self, InvalidFilter> {
+        let invalid = || InvalidFilter(filter.to_owned());
         let (event, name) = EventKind::parse_filter(filter.as_bytes()).ok_or_else(invalid)?;
         Ok(Self {
             event,
@@ -277,6 +312,26 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_has_the_number_of_a_handler_that_is_more_than_a_path() {
+        for text in [
+            "TOKEN=secret ./x",
+            "TOKEN=secret",
+            "curl -u me:secret https://x?a=b",
+            "curl https://x?token=secret",
+            "member-joined=./x secret",
+            "member-joined=https://me:secret@x",
+        ] {
+            let error = EventScript::parse(text)
+                .expect_err("is refused")
+                .message(text, 3);
+            assert!(
+                error.contains("ntry 3 of") && !error.contains("secret"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
     fn filters_that_name_no_event_are_refused() {
         for (text, event, script) in [
             ("foo=bar", "foo", "bar"),
@@ -284,9 +339,10 @@ mod tests {
             ("query,=x", "", "x"),
             ("member-join:x=y", "member-join:x", "y"),
             (" user=x", " user", "x"),
-            ("FOO=1 ./x", "FOO", "1 ./x"),
         ] {
-            let error = EventScript::parse(text).expect_err("is refused");
+            let error = EventScript::parse(text)
+                .expect_err("is refused")
+                .message(text, 1);
             let first = format!("Invalid event script: Event '{event}' invoking '{script}'");
             let rest = "    Valid events: *, member-join, member-leave, member-failed, member-update, member-reap, user, query, \
                 user:NAME, query:NAME";

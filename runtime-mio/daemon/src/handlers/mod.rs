@@ -19,6 +19,7 @@
 //! |---|---|
 //! | `mod.rs` | Queues events and runs, and chooses the next script |
 //! | `running.rs` | Starts that script, and follows all running ones to their end |
+//! | `retry.rs` | Tries a script again if the host lacks the resources to start it |
 //! | `shutdown.rs` | What happens to all of them when the agent stops |
 //! | `event_script.rs` | A configured handler: `[FILTER=]SCRIPT` |
 //! | `invocation.rs` | An event as its scripts see it: environment and input |
@@ -41,6 +42,7 @@ pub(crate) mod pipes;
 pub(crate) mod process;
 mod queue;
 pub(crate) mod received;
+mod retry;
 pub(crate) mod run;
 pub(crate) mod running;
 mod script_file;
@@ -58,7 +60,7 @@ use std::sync::Arc;
 use mio::Waker;
 use villein::internal::log::Logger;
 use villein_core::{
-    Event, EventId, LamportTime, Level, QueryKey, Request, RunId, RunOffer, RunStatus,
+    Event, EventId, LamportTime, Level, Loss, QueryKey, Request, RunId, RunOffer, RunStatus,
 };
 
 use crate::event_filter::EventKind;
@@ -67,6 +69,7 @@ use crate::handlers::event_script::EventScript;
 use crate::handlers::invocation::HandlerEvent;
 use crate::handlers::left_open::LeftOpen;
 use crate::handlers::queue::Queue;
+use crate::handlers::retry::{Retries, Retry};
 use crate::handlers::run::{ActiveRun, decline};
 use crate::handlers::state_file::Handler;
 use crate::handlers::succession::Succession;
@@ -82,6 +85,7 @@ pub(crate) struct Handlers {
     run_concurrency: Option<NonZeroUsize>,
     /// Events being handled, in the order in which they started.
     active: Vec<ActiveEvent>,
+    retries: Retries,
     succession: Succession,
     left_open: VecDeque<LeftOpen>,
     /// The id of the next pipe.
@@ -147,6 +151,7 @@ impl Handlers {
             blocker: None,
             unlogged_drops: 0,
             active: Vec::new(),
+            retries: Retries::default(),
             succession,
             left_open: VecDeque::new(),
             next_pipe: 0,
@@ -269,6 +274,11 @@ impl Handlers {
         mem::take(&mut self.requests)
     }
 
+    /// Takes the request that tells the core of a shortage, or of its end.
+    pub(crate) const fn take_shortage(&mut self) -> Option<Request> {
+        self.retries.report.take()
+    }
+
     /// Describes the oldest handler that keeps a run waiting, in the syntax of the configuration.
     fn find_blocker(&self) -> Option<String> {
         let lane = if !self.runs.is_empty() {
@@ -324,9 +334,18 @@ impl Handlers {
         }
     }
 
-    /// Takes the Lamport times of the user events that did not fit into the queue.
-    pub(crate) fn take_dropped(&mut self) -> Vec<LamportTime> {
-        mem::take(&mut self.dropped_times)
+    /// Takes the Lamport times of the user events that have not reached a handler, each with the reason.
+    pub(crate) fn take_dropped(&mut self) -> Vec<(LamportTime, Loss)> {
+        let dropped = self
+            .dropped_times
+            .drain(..)
+            .map(|it| (it, Loss::HandlerQueue));
+        let unstarted = self
+            .retries
+            .missed
+            .drain(..)
+            .map(|it| (it, Loss::HandlerStart));
+        dropped.chain(unstarted).collect()
     }
 
     /// Takes the user events that the next agent must not handle.
@@ -387,6 +406,10 @@ impl Handlers {
             }
             let done = self.active.remove(index);
             self.finished_queries.extend(done.event.query);
+            // If a stop has ended the retries, the next agent may have the resources.
+            if !self.retries.is_stopped {
+                self.handled.extend(done.unrecorded);
+            }
             if let Some(run) = done.run {
                 self.requests.push(run.end(&mut self.succession));
             }
@@ -408,15 +431,16 @@ impl Handlers {
             self.give_up(&event, RunStatus::NoHandler, "");
             return;
         }
-        self.handled.extend(event.id);
         if let Some(id) = event.run_id() {
             self.requests.push(Request::RunReady(id));
         }
         self.active.push(ActiveEvent {
             run: event.run_id().map(ActiveRun::new),
+            unrecorded: event.id,
             event,
             lines,
             script: None,
+            retry: Retry::default(),
         });
     }
 

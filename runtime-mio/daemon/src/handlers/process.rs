@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use mio::{Registry, Waker};
 use villein::internal::os::errors::os_error;
+use villein::internal::os::shortage::Shortage;
 use villein::internal::os::threads::{self, Watched};
 use villein_core::Time;
 use villein_core::internal::go::duration::GoDuration;
@@ -82,6 +83,8 @@ pub(crate) struct Script {
     ended: Receiver<ProcessEnd>,
     killer: Arc<Killer>,
     launch: Arc<Watched<Launch>>,
+    /// `true` once [`Self::has_just_started`] has returned `true`.
+    has_started: bool,
     /// The process, once [`Self::identify`] has found it.
     pub(super) process: Option<ProcessId>,
     /// Maximum running time; `None` for no limit.
@@ -219,11 +222,27 @@ impl Script {
             ended,
             killer,
             launch,
+            has_started: false,
             process: None,
             limit,
             timeout: limit.map_or(Timeout::Never, |limit| Timeout::TerminateAt(now + limit)),
             exit: None,
         })
+    }
+
+    /// Returns `true` once, when the process has started.
+    pub(super) fn has_just_started(&mut self) -> bool {
+        if self.has_started {
+            return false;
+        }
+        self.has_started = self.launch.lock().has_started;
+        self.has_started
+    }
+
+    /// Returns what the host has lacked, if that is why the process has never started.
+    pub(super) fn shortage(&self, exit: &Exit) -> Option<Shortage> {
+        let error = exit.end.status.as_ref().err()?;
+        Shortage::of_spawn(error).filter(|_| !self.launch.lock().has_started)
     }
 
     /// Returns `true` once, when the process has become known.

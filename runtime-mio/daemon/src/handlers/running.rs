@@ -9,6 +9,7 @@ use std::{io, mem};
 
 use mio::Registry;
 use villein::internal::log::Logger;
+use villein::internal::os::shortage::Shortage;
 use villein_core::internal::limits::RUN_OUTPUT_BYTES_MAX;
 use villein_core::{Name, RunStatus, Tags, Time};
 
@@ -37,13 +38,14 @@ pub(crate) struct Finished {
 }
 
 impl Handlers {
-    /// Starts the script that [`Self::next_script`] has returned.
+    /// Starts the script that [`Self::next_script`] has returned. One that will be tried again is no error.
     pub(crate) fn start(
         &mut self,
         next: &NextScript,
         settings: &ScriptSettings<'_>,
         registry: &Registry,
         now: Time,
+        logger: &mut Logger,
     ) -> io::Result<()> {
         let Some(active) = self.active.get_mut(next.index) else {
             return Ok(());
@@ -73,10 +75,18 @@ impl Handlers {
             }
             Err(error) => Err(process::refused(&next.line, &error)),
         };
-        self.counts.runs += 1;
+        self.counts.runs += u64::from(!active.retry.is_repeating);
         let script = match started {
             Ok(script) => active.script.insert(script),
             Err(error) => {
+                if let Some(shortage) = Shortage::of_spawn(&error)
+                    && self
+                        .retries
+                        .on_failure(active, &next.line, &shortage, now, logger)
+                {
+                    return Ok(());
+                }
+                active.retry.is_repeating = false;
                 self.counts.failures += 1;
                 if let Some(run) = &mut active.run {
                     run.fail(RunStatus::Failed, error.to_string());
@@ -84,6 +94,7 @@ impl Handlers {
                 return Err(error);
             }
         };
+        self.handled.extend(active.unrecorded.take());
         if active.run.is_some() {
             script.keep_output(RUN_OUTPUT_BYTES_MAX);
         } else if active.event.query.is_some() {
@@ -108,9 +119,21 @@ impl Handlers {
             let Some(mut script) = active.script.take() else {
                 continue;
             };
-            if let Some(exit) = script.progress(now, reads, buffer) {
+            let exit = script.progress(now, reads, buffer);
+            if script.has_just_started() {
+                self.retries.on_start(&active.retry, &script.line, logger);
+            }
+            if let Some(exit) = exit {
+                if let Some(shortage) = script.shortage(&exit)
+                    && self
+                        .retries
+                        .on_failure(active, &script.line, &shortage, now, logger)
+                {
+                    continue;
+                }
                 let invocation = active.event.invocation(&script.line);
                 let ended = script.end(exit);
+                self.retries.on_end(active, ended.code);
                 if let Some(run) = &mut active.run {
                     run.add(now, &ended);
                 }
@@ -194,6 +217,15 @@ impl Handlers {
         self.succession.poll(now, logger)
     }
 
+    /// Ends the waits for a retry that are due. Returns `true` if there were any.
+    pub(crate) fn poll_retries(&mut self, now: Time) -> bool {
+        let mut is_due = false;
+        for active in &mut self.active {
+            is_due |= self.retries.resume(&mut active.retry, now);
+        }
+        is_due
+    }
+
     /// Handles a readiness event for a pipe.
     pub(crate) fn on_ready(&mut self, pipe: u64) {
         for script in self.active.iter_mut().flat_map(|it| &mut it.script) {
@@ -229,7 +261,10 @@ impl Handlers {
     /// Returns when [`Self::progress`] must be called without a readiness event; `now` if there is
     /// work already.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        if !self.handled.is_empty() || self.scripts().any(Script::is_ready) {
+        if !self.handled.is_empty()
+            || self.retries.report.is_some()
+            || self.scripts().any(Script::is_ready)
+        {
             return Some(now);
         }
         // While events wait, the next one to become active logs the dropped ones.
@@ -241,6 +276,7 @@ impl Handlers {
         earliest([
             earliest(self.scripts().map(Script::deadline)),
             earliest(self.left_open.iter().map(|output| output.deadline(now))),
+            earliest(self.active.iter().map(|it| it.retry.at)),
             log_dropped_at,
             self.succession.deadline(),
         ])

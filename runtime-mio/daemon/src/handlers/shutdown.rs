@@ -7,6 +7,7 @@
 //! | A script is running | It goes on, and is recorded for the next agent (`succession.rs`) |
 //! | A script has timed out | It is killed |
 //! | An active event has more scripts | They never run. A run reports that as its result |
+//! | A script waits for a retry | It gets no more time, and its user event is reported as missed |
 //! | An event waits, or arrives late | It is named in the log |
 //!
 //! An agent may also crash, so [`Handlers::save`] keeps the record up to date in every turn.
@@ -56,6 +57,20 @@ impl Handlers {
         self.holds_user_events = true;
     }
 
+    /// Lets no script wait for a retry any more.
+    pub(crate) const fn stop_retries(&mut self) {
+        self.retries.is_stopped = true;
+    }
+
+    /// Gives up the scripts that have not got their last retry.
+    pub(crate) fn give_up_retries(&mut self) {
+        for active in &mut self.active {
+            if active.retry.is_repeating && active.script.is_none() {
+                self.retries.give_up(active);
+            }
+        }
+    }
+
     /// Remembers a user event that is not handled because the agent is stopping.
     pub(crate) fn add_late(&mut self, event: &Event, scripts: &[EventScript], logger: &mut Logger) {
         let Some(event) = HandlerEvent::of(event).filter(|it| it.kind == EventKind::User) else {
@@ -80,7 +95,7 @@ impl Handlers {
             };
             logger.info(format_args!("agent: Script '{line}' {fate} at shutdown"));
         }
-        // The next agent does not get these events, because their first script would run twice.
+        // The next agent does not get an event whose first script has started, because that would run twice.
         for ActiveEvent { event, lines, .. } in &self.active {
             if event.kind != EventKind::User {
                 continue;

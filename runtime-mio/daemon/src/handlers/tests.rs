@@ -52,7 +52,13 @@ fn start_script(handlers: &mut Handlers, next: &NextScript, poll: &Poll) {
         response_bytes: 0,
     };
     handlers
-        .start(next, &settings, poll.registry(), Time::ZERO)
+        .start(
+            next,
+            &settings,
+            poll.registry(),
+            Time::ZERO,
+            &mut Logger::new(Box::new(io::sink()), Level::Err),
+        )
         .expect("starts");
 }
 

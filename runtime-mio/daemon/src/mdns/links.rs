@@ -185,6 +185,7 @@ mod tests {
             prefix: 24,
             is_up: true,
             is_loopback: name == "lo",
+            state: villein::internal::os::interfaces::AddressState::Preferred,
         }
     }
 

@@ -30,6 +30,13 @@ impl RpcServer {
             .any(|client| client.session.streams_queries())
     }
 
+    /// Returns `true` if the filter of a client's stream matches the event.
+    pub(crate) fn streams(&self, event: &StreamEvent) -> bool {
+        self.clients
+            .values()
+            .any(|client| client.session.streams(event))
+    }
+
     /// Sends an event to every subscribed client. `query` is set if the event is a query. Returns
     /// `true` if a client had no room for it.
     pub(crate) fn publish(

@@ -18,7 +18,15 @@ use super::{Attributes, Disk as _, PRIVATE, RealDisk, SHARED, parent, write_besi
 pub fn write_like(copy: &Path, content: &[u8], original: Option<&Path>) -> Result<(), String> {
     let original = original.and_then(|path| written_file(path).ok());
     let like = original.as_deref().and_then(|path| readers(path, copy));
-    write_beside(&mut RealDisk, copy, content, like, PRIVATE).map_err(|it| it.to_string())?;
+    // On a volume with fixed modes, a copy with fewer readers will do.
+    let is_narrower = || {
+        let both = attributes(copy).zip(like);
+        both.is_some_and(|(copy, (wanted, _))| !copy.admits_more_than(wanted))
+    };
+    match write_beside(&mut RealDisk, copy, content, like, PRIVATE) {
+        Err(error) if error.is_fixed_mode() && is_narrower() => {}
+        written => written.map_err(|it| it.to_string())?,
+    }
     // The umask may have closed the directory. If it stays so, only the watcher's user can check.
     let directory = parent(copy);
     if let (Ok(mut file), Some(found)) = (File::open(directory), attributes(directory)) {

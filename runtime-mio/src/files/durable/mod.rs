@@ -1,12 +1,12 @@
 //! Small files that survive a power cut. They are replaced as a whole or appended to, and a write
-//! returns only when the data is on the disk.
+//! returns only when the data is on the disk, unless the caller of an append postpones that.
 //!
 //! A replacement is written to a new file in the same directory, synced and renamed over the old
 //! one; then the directory is synced. At every moment the name refers to the complete old or the
 //! complete new content. Appended data is synced before it counts. If that fails, the file is
-//! truncated to its last valid length. If the directory accepts no new file, or the file cannot be
-//! renamed over, it is overwritten in place. A power cut or a full disk can then leave it
-//! incomplete.
+//! truncated to its last valid length. If the directory accepts no new file, if that cannot get the
+//! old one's mode, or if the old one cannot be renamed over, it is overwritten in place. A power cut
+//! or a full disk can then leave it incomplete.
 
 mod copy;
 mod output;
@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use crate::os::errors::os_error;
 use crate::os::sys::files::{is_pinned, link_loop};
+use crate::os::sys::fixed_mode;
 
 pub use self::copy::write_like;
 pub use self::output::{OutputFile, write_output};
@@ -46,7 +47,8 @@ pub(crate) trait Disk {
 
     /// Copies the mode, the access list and, where permitted, the owner and group of the file at
     /// `like`. If the group cannot be copied, the file's group gets only what all users have, so
-    /// that nobody gains access.
+    /// that nobody gains access. Fails with [`io::ErrorKind::Unsupported`] if the volume keeps another
+    /// mode.
     fn set_attributes(
         &mut self,
         file: &mut Self::File,
@@ -96,6 +98,19 @@ pub(crate) struct Attributes {
     pub(crate) len: u64,
 }
 
+impl Attributes {
+    /// Returns `true` if the group or other users may do more with this file than with `other`.
+    const fn admits_more_than(self, other: Self) -> bool {
+        let everybody = other.mode & 0o007;
+        let group = if self.gid == other.gid {
+            other.mode & 0o070
+        } else {
+            everybody << 3
+        };
+        self.mode & 0o077 & !(group | everybody) != 0
+    }
+}
+
 /// A step that failed.
 #[derive(Debug)]
 pub(crate) struct DurableError {
@@ -105,6 +120,14 @@ pub(crate) struct DurableError {
     pub(crate) path: PathBuf,
     /// The system's error.
     pub(crate) source: io::Error,
+}
+
+impl DurableError {
+    /// Returns `true` if the volume has not let a new file have the mode of the old one.
+    fn is_fixed_mode(&self) -> bool {
+        matches!(self.operation, Operation::Chmod)
+            && self.source.kind() == io::ErrorKind::Unsupported
+    }
 }
 
 impl fmt::Display for DurableError {
@@ -173,8 +196,8 @@ impl Operation {
 ///
 /// If `path` is a symbolic link, its target is replaced. Devices and pipes are written to directly,
 /// and fail if that would block. A file is overwritten in place if its directory is not writable,
-/// or if the file is *pinned*: a mount point, another user's file in a sticky directory, or on
-/// Windows an open file. This is not atomic.
+/// if its volume does not let a new file have its mode, or if the file is *pinned*: a mount point,
+/// another user's file in a sticky directory, or on Windows an open file. This is not atomic.
 ///
 /// # Errors
 ///
@@ -261,9 +284,9 @@ fn cannot_be_replaced<D: Disk>(disk: &mut D, path: &Path, error: &DurableError) 
             matches!(error.source.kind(), PermissionDenied | ReadOnlyFilesystem)
                 && disk.is_closed(parent(path))
         }
+        Operation::Chmod => error.is_fixed_mode(),
         Operation::ReadLink
         | Operation::Stat
-        | Operation::Chmod
         | Operation::Write
         | Operation::Truncate
         | Operation::Sync
@@ -277,7 +300,7 @@ pub(crate) struct AppendFile<D: Disk> {
     disk: D,
     path: PathBuf,
     file: D::File,
-    /// Length that is known to be on the disk, in bytes.
+    /// Length of the complete records, in bytes.
     len: u64,
     /// `true` if the file may contain more than `len` bytes.
     is_torn: bool,
@@ -310,31 +333,47 @@ impl<D: Disk> AppendFile<D> {
         })
     }
 
-    /// Appends complete records and waits until they are on the disk.
+    /// Appends complete records and waits until they are on the disk, with all earlier ones.
     ///
     /// # Errors
     ///
     /// None of the records count, and they can be appended again. Parts of them are truncated now
-    /// or before the next append.
+    /// or before the next append. Earlier records that were not synced may be lost.
     pub(crate) fn append(&mut self, records: &[u8]) -> Result<(), DurableError> {
+        self.append_and(records, Self::sync)
+    }
+
+    /// Appends complete records. They survive the end of this process, but not a power cut before the
+    /// next [`Self::append`].
+    pub(crate) fn append_unsynced(&mut self, records: &[u8]) -> Result<(), DurableError> {
+        self.append_and(records, |_| Ok(()))
+    }
+
+    fn append_and(
+        &mut self,
+        records: &[u8],
+        finish: fn(&mut Self) -> Result<(), DurableError>,
+    ) -> Result<(), DurableError> {
         if self.is_torn {
             self.truncate_torn_end()?;
         }
-        self.write(records).inspect_err(|_| {
+        let written = write_all(&mut self.disk, &mut self.file, records);
+        let written = Operation::Write.on(&self.path, written);
+        if let Err(error) = written.and_then(|()| finish(self)) {
             self.is_torn = true;
             let _ = self.truncate_torn_end();
-        })
+            return Err(error);
+        }
+        self.len = self.len.saturating_add(records.len() as u64);
+        Ok(())
     }
 
-    fn write(&mut self, records: &[u8]) -> Result<(), DurableError> {
-        let path = &self.path;
-        Operation::Write.on(path, write_all(&mut self.disk, &mut self.file, records))?;
-        Operation::Sync.on(path, self.disk.sync_data(&mut self.file))?;
+    fn sync(&mut self) -> Result<(), DurableError> {
+        Operation::Sync.on(&self.path, self.disk.sync_data(&mut self.file))?;
         if self.needs_directory_sync {
-            sync_parent(&mut self.disk, path)?;
+            sync_parent(&mut self.disk, &self.path)?;
         }
         self.needs_directory_sync = false;
-        self.len = self.len.saturating_add(records.len() as u64);
         Ok(())
     }
 
@@ -386,6 +425,13 @@ fn write_beside<D: Disk>(
         created = disk.create(beside, mode);
     }
     let mut file = Operation::Open.on(beside, created)?;
+    if let Some((old, _)) = old
+        && let Some(new) = Operation::Stat.on(beside, disk.attributes(beside))?
+        && new.admits_more_than(old)
+    {
+        // The volume has ignored the mode, so not even the temporary file may have the content.
+        return Operation::Chmod.on(beside, Err(fixed_mode()));
+    }
     Operation::Write.on(beside, write_all(disk, &mut file, content))?;
     if let Some((old, like)) = old {
         Operation::Chmod.on(beside, disk.set_attributes(&mut file, old, like))?;

@@ -15,7 +15,6 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Attributes, Disk as _, LINKS_MAX, Operation, RealDisk, parent, write_beside};
 use crate::os::sys::files::{has_hard_links, link_loop, lists_descriptors};
@@ -57,7 +56,7 @@ impl OutputFile {
                 if names_directory(&target) {
                     return Err(error);
                 }
-                let probe = temporary_beside(&target);
+                let probe = temporary_beside(&target)?;
                 File::create(&probe)?;
                 _ = fs::remove_file(&probe);
             }
@@ -129,11 +128,11 @@ fn descriptor(path: &Path) -> Option<u32> {
     lists_descriptors(&directory).then_some(number)
 }
 
-/// Returns an unused name in the same directory, which patterns such as `tests/*` do not match.
-fn temporary_beside(path: &Path) -> PathBuf {
-    static COUNT: AtomicU64 = AtomicU64::new(0);
-    let number = COUNT.fetch_add(1, Ordering::Relaxed);
-    parent(path).join(format!(".villein-{}-{number}.new", std::process::id()))
+/// Returns an unused name in the same directory, which patterns such as `tests/*` do not match. It is random,
+/// because containers that share the directory have the same process ids.
+fn temporary_beside(path: &Path) -> io::Result<PathBuf> {
+    let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(parent(path).join(format!(".villein-{number:016x}.new")))
 }
 
 fn append(path: &Path, content: &[u8]) -> io::Result<()> {
@@ -145,7 +144,7 @@ fn append(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Writes a temporary file, and renames it. Returns `false` if the file cannot be replaced in this way.
 fn try_rename(path: &Path, content: &[u8]) -> io::Result<bool> {
-    let temporary = &temporary_beside(path);
+    let temporary = &temporary_beside(path)?;
     let old = RealDisk.attributes(path)?;
     let keeps_access = || {
         let access = |it: Attributes| (it.mode, it.uid, it.gid);
@@ -179,4 +178,17 @@ fn overwrite(path: &Path, content: &[u8]) -> io::Result<()> {
     file.rewind()?;
     file.write_all(start)?;
     file.set_len(content.len() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_name_does_not_follow_from_the_process_id() {
+        let name = || temporary_beside(Path::new("report.xml")).expect("a name");
+        let (one, other) = (name(), name());
+        let own = format!(".villein-{}-", std::process::id());
+        assert!(one != other && !one.to_string_lossy().contains(&own));
+    }
 }

@@ -6,7 +6,9 @@ mod crashes;
 mod disk_errors;
 
 use super::*;
+use crate::limits::{RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX};
 use mio::{Events, Poll, Token};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
 impl Files {
@@ -221,26 +223,42 @@ fn records_that_wait_for_the_disk_are_bounded_in_bytes_too() {
 }
 
 #[test]
-fn what_is_appended_at_once_is_bounded() {
-    let (jobs, queued) = sync_channel(8);
-    for (id, text) in [(1, "a"), (2, "b"), (3, "c")] {
-        jobs.send((PersistId(id), Job::Append(text.as_bytes().into())))
-            .expect("there is room");
-    }
-    let (mut ids, mut lines) = (vec![PersistId(0)], vec![b'x'; APPENDED_BYTES_MAX - 2]);
-    assert!(merge_appends(&queued, &mut ids, &mut lines).is_none());
+fn a_record_is_written_at_once_even_if_its_sync_waits() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("snapshot");
+    let options = FileOptions {
+        snapshot: Some(path.clone()),
+        ..FileOptions::default()
+    };
+    let (mut one, _) = open(options).expect("opens");
+    let keep_unsynced = |one: &mut Loop, now| {
+        let kept = one
+            .files
+            .keep_unsynced(PersistId(0), lines("a\n", false), now);
+        assert_eq!((kept, one.next().1), (Ok(()), Ok(())));
+        one.files.deadline()
+    };
+    let due = Time::ZERO + SYNC_DELAY_MAX;
+    assert_eq!(keep_unsynced(&mut one, Time::ZERO), Some(due));
+    assert_eq!(std::fs::read(&path).expect("is there"), b"a\n");
+    let later = Time::from_millis(30_000);
     assert_eq!(
-        (ids.len(), lines.len()),
-        (3, APPENDED_BYTES_MAX),
-        "the limit is reached"
+        keep_unsynced(&mut one, later),
+        Some(due),
+        "the oldest counts"
     );
-    let (mut ids, mut lines) = (vec![PersistId(0)], vec![b'x'; APPENDED_BYTES_MAX]);
-    assert!(merge_appends(&queued, &mut ids, &mut lines).is_none());
-    assert_eq!(
-        (ids.len(), queued.try_iter().count()),
-        (1, 1),
-        "the next record is not taken"
-    );
+    one.files.poll(later);
+    assert!(one.files.worker.is_none());
+    one.files.poll(due);
+    assert!(one.files.worker.is_some() && one.files.deadline().is_none());
+
+    assert!(keep_unsynced(&mut one, due).is_some());
+    one.files.sync_now();
+    assert_eq!(keep_unsynced(&mut one, due), None);
+    one.files.poll(due);
+    assert!(keep_unsynced(&mut one, due).is_some());
+    assert_eq!(one.files.finish(|| Duration::from_secs(10)), 0);
+    assert_eq!(one.files.deadline(), None);
 }
 
 #[test]

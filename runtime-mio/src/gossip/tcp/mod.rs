@@ -27,6 +27,7 @@ use crate::gossip::Arrival;
 use crate::limits::{STREAMS_FINISHING_MAX, STREAMS_QUEUED_BYTES_MAX};
 use crate::os::address::connectable;
 use crate::os::errors::attempt;
+use crate::os::shortage::Shortage;
 use crate::os::{sockets, sys, tokens};
 
 /// The bytes that may wait in the socket of an outbound stream. By default the system takes a whole
@@ -47,6 +48,8 @@ pub(crate) struct Streams {
     /// Finished streams that were closed early to stay within the limits, since this was last
     /// logged.
     pub(super) shed: u64,
+    /// What the host has lacked to open a stream, until that is reported.
+    pub(super) shortage: Option<Shortage>,
     /// The queued bytes that open streams have taken, since the core was last told.
     pub(super) sent: Vec<(StreamId, usize)>,
 }
@@ -101,7 +104,11 @@ impl Streams {
         to: SocketAddr,
         registry: &Registry,
     ) -> Result<(), StreamError> {
-        let socket = TcpStream::connect(connectable(to)).map_err(|error| stream_error(&error))?;
+        let socket = TcpStream::connect(connectable(to)).map_err(|error| {
+            self.shortage =
+                Shortage::of_connect(&error, connectable(to)).or_else(|| self.shortage.take());
+            stream_error(&error)
+        })?;
         sockets::keep_alive(&socket);
         sys::limit_unsent(&socket, UNSENT_BYTES_MAX);
         self.add(id, Stream::new(socket, to.ip(), true), registry)

@@ -47,3 +47,9 @@ pub(crate) fn is_half_empty(socket: &mio::net::UdpSocket) -> bool {
         true
     }
 }
+
+/// Returns the error for a volume that does not let a file have the mode that it needs.
+pub(crate) fn fixed_mode() -> io::Error {
+    let problem = "the volume does not let the file have the old one's mode";
+    io::Error::new(io::ErrorKind::Unsupported, problem)
+}

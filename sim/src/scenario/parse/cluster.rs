@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use toml::de::DeTable;
+use villein_core::internal::shell;
 use villein_core::{
     Level, Profile, SerfConfig, SnapshotConfig, SwimConfig, Tags, Time, Versions, Wire,
 };
@@ -28,6 +29,7 @@ use crate::scenario::{
     EDITIONS, Edition, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario,
     Selection, Start, Stateful, Steps, Warning, addr, host_at,
 };
+use crate::sys::HAS_POSIX_SHELL;
 use crate::units::{Delay, time};
 
 /// The gossip encodings by name.
@@ -224,7 +226,7 @@ fn other_format(source: &Source<'_>) -> Option<String> {
     source.text.trim_start().starts_with('{').then(|| {
         format!(
             "this is JSON, but a scenario is TOML; to write scenarios for an agent's configuration, run: sim init {}",
-            source.file
+            shell::quote(source.file.as_bytes(), HAS_POSIX_SHELL)
         )
     })
 }

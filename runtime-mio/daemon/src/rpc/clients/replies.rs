@@ -184,6 +184,12 @@ impl Clients {
         self.rpc.limit_backlog(pending.client, context.logger);
     }
 
+    /// Returns `true` if the filter of a client's stream matches the event.
+    pub(crate) fn streams(&self, event: &Event) -> bool {
+        self.rpc.is_subscribed()
+            && views::stream_event(event).is_some_and(|it| self.rpc.streams(&it))
+    }
+
     /// Sends an event to the subscribed clients.
     /// Returns `true` if a client had no room for it.
     pub(crate) fn publish(&mut self, context: &mut Context<'_>, event: &Event) -> bool {

@@ -460,6 +460,11 @@ impl Session {
     pub fn streams_queries(&self) -> bool {
         self.streams.values().any(|it| it.filter.has_queries())
     }
+
+    /// Returns `true` if the filter of a stream matches the event.
+    pub fn streams(&self, event: &super::StreamEvent) -> bool {
+        self.streams.values().any(|it| it.filter.matches(event))
+    }
 }
 
 /// Returns the unprocessed input. It is a free function, so that other fields of the session can be

@@ -26,7 +26,8 @@ pub(crate) use kernel::bind_multicast;
 pub use process::{detach, shell_assignment, shell_variable};
 use rustix::process::geteuid;
 pub use signals::{
-    catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal, survive_file_size_limit,
+    catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal, reset_signals,
+    survive_file_size_limit,
 };
 
 /// The features that this system lacks, each with the message for its users.

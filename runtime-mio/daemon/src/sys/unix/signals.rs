@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use mio::{Interest, Registry, Token, Waker};
+use nix::sys::signal::SigSet;
 use signal_hook::consts::{
-    SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ,
+    FORBIDDEN, SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGTTIN, SIGTTOU, SIGUSR1,
+    SIGUSR2, SIGXFSZ,
 };
 use signal_hook::flag;
 use signal_hook_mio::v1_0::Signals as Pipe;
@@ -30,13 +32,9 @@ pub(crate) struct Signals(Pipe);
 impl Signals {
     /// Installs handlers for SIGUSR1 and for SIGUSR2, which is ignored.
     ///
-    /// SIGCHLD gets a handler without effect. If the parent process ignores SIGCHLD, the agent
-    /// inherits that, and the system would then discard the exit status of its scripts.
-    ///
     /// SIGQUIT ends the process at once (cli.md 3.5), also if the parent ignores it, as a script
     /// does for `serf agent &`.
     pub(crate) fn listen(registry: &Registry, token: Token, _: &Arc<Waker>) -> io::Result<Self> {
-        flag::register(SIGCHLD, Arc::default())?;
         flag::register_conditional_shutdown(SIGQUIT, QUIT_CODE, Arc::new(AtomicBool::new(true)))?;
         let mut pipe = Pipe::new([SIGUSR1, SIGUSR2])?;
         registry.register(&mut pipe, token, Interest::READABLE)?;
@@ -55,6 +53,39 @@ impl Signals {
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Signal> {
         self.0.pending().filter_map(signal_of)
     }
+}
+
+/// Undoes the signal settings that this process has inherited. It must be called before a thread starts.
+///
+/// A blocked signal would never arrive, and while SIGCHLD is ignored, the system discards the exit status of
+/// children. Children would inherit both. A handler without effect ignores a signal too, but only for this
+/// process, so each ignored signal gets one.
+pub fn reset_signals() {
+    /// These stay ignored. `nohup` means SIGHUP for the children too, and the standard library takes care of
+    /// SIGPIPE. With a handler for the other two, access to the terminal would be repeated for ever.
+    const KEPT: [i32; 4] = [SIGHUP, SIGPIPE, SIGTTIN, SIGTTOU];
+    let ignored = ignored_signals().unwrap_or_else(|| vec![SIGCHLD]);
+    for number in ignored {
+        if !KEPT.contains(&number) && !FORBIDDEN.contains(&number) {
+            // This fails only for a signal that cannot be caught.
+            _ = flag::register(number, Arc::default());
+        }
+    }
+    // This fails only for invalid arguments.
+    _ = SigSet::empty().thread_set_mask();
+}
+
+/// Returns the numbers of the signals that this process ignores. Only Linux tells them without `sigaction`,
+/// which needs unsafe code.
+fn ignored_signals() -> Option<Vec<i32>> {
+    let status = crate::sys::read_proc("self/status")?;
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let mask = u128::from_str_radix(mask.trim(), 16).ok()?;
+    Some(Vec::from_iter(
+        (1..=128).filter(|number| mask >> (number - 1) & 1 != 0),
+    ))
 }
 
 /// Keeps SIGHUP from ending the process. Returns a flag that it sets instead.
@@ -92,16 +123,10 @@ pub fn on_signal(wanted: &[Signal], act: impl FnMut(Signal) + Send + 'static) ->
 /// Returns `true` if this process was started with SIGHUP ignored, as by `nohup`.
 #[expect(clippy::disallowed_methods, reason = "only commands call it")]
 pub fn ignores_hangup() -> bool {
-    let mask = crate::sys::read_proc("self/status").and_then(|status| {
-        let mask = status
-            .lines()
-            .find_map(|line| line.strip_prefix("SigIgn:"))?;
-        u128::from_str_radix(mask.trim(), 16).ok()
-    });
-    if let Some(mask) = mask {
-        return mask & (1 << (SIGHUP - 1)) != 0;
+    if let Some(ignored) = ignored_signals() {
+        return ignored.contains(&SIGHUP);
     }
-    // `sigaction` needs unsafe code, but a child inherits the disposition.
+    // A child inherits the disposition.
     let child = super::process::shell("kill -HUP $$").status();
     child.is_ok_and(|status| status.success())
 }

@@ -11,7 +11,8 @@ use std::net::SocketAddr;
 
 pub use process::{detach, shell_assignment, shell_variable};
 pub use signals::{
-    catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal, survive_file_size_limit,
+    catch_hangup, die_of_broken_pipe, ignores_hangup, on_signal, reset_signals,
+    survive_file_size_limit,
 };
 use socket2::Socket;
 

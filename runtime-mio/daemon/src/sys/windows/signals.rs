@@ -100,6 +100,9 @@ pub fn catch_hangup() -> Arc<AtomicBool> {
 /// Does nothing, because there is no such limit.
 pub const fn survive_file_size_limit() {}
 
+/// Does nothing, because a process inherits no signal mask.
+pub const fn reset_signals() {}
+
 /// Returns `false`, because there is no SIGHUP.
 pub const fn ignores_hangup() -> bool {
     false

@@ -15,7 +15,7 @@ use rustix::io::{Errno, retry_on_intr};
 use rustix::process::geteuid;
 
 use super::kernel::{self, copy_access_list, copy_label, remove_access_list};
-use crate::os::sys::Permissions;
+use crate::os::sys::{Permissions, fixed_mode};
 
 /// Returns the target of a symbolic link in `directory`, or `None` for another kind of file.
 /// Refuses a link whose owner is not trusted.
@@ -117,7 +117,7 @@ pub(crate) fn set_permissions(file: &File, wanted: Permissions, like: &Path) -> 
         // Only root can change the owner, but every user can set a group that they belong to.
         let both = fchown(file, Some(uid), Some(gid));
         match both.or_else(|_| fchown(file, None, Some(gid))) {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            Err(error) if is_refusal(&error) => {}
             changed => changed?,
         }
     }
@@ -133,10 +133,31 @@ pub(crate) fn set_permissions(file: &File, wanted: Permissions, like: &Path) -> 
         without_group(mode)
     };
     // The mode is set after the owner, because a change of owner clears mode bits.
-    file.set_permissions(fs::Permissions::from_mode(mode))?;
+    match file.set_permissions(fs::Permissions::from_mode(mode)) {
+        Err(error) if is_refusal(&error) => {}
+        changed => changed?,
+    }
+    // A volume such as an SMB share refuses or ignores that, and gives all its files one mode.
+    if (file.metadata()?.mode() ^ mode) & 0o777 != 0 {
+        return Err(fixed_mode());
+    }
     // This is last, because the policy may not let this process change a file with that label.
     copy_label(like, file);
     Ok(())
+}
+
+/// Returns `true` if a change of the owner or the mode is impossible here, as opposed to having failed.
+/// `EINVAL` is the error for an owner that the user namespace does not map.
+fn is_refusal(error: &io::Error) -> bool {
+    let refusals = [
+        Errno::PERM,
+        Errno::ACCESS,
+        Errno::INVAL,
+        Errno::NOTSUP,
+        Errno::OPNOTSUPP,
+        Errno::NOSYS,
+    ];
+    Errno::from_io_error(error).is_some_and(|errno| refusals.contains(&errno))
 }
 
 /// Returns the mode without the group permissions that other users do not have.

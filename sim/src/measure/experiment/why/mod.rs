@@ -218,7 +218,7 @@ mod tests {
     fn each_cause_has_its_incidents_or_needs_real_agents() {
         use Cause::{
             CannotAccept, DuplicateName, EventFlood, EventsMissed, HandlerStuck, JoinFailing,
-            RpcRefused,
+            RpcRefused, Shortage,
         };
         let real = [
             CannotAccept,
@@ -228,6 +228,7 @@ mod tests {
             DuplicateName,
             EventFlood,
             EventsMissed,
+            Shortage,
         ];
         let mut causes = Vec::from_iter(
             KINDS
