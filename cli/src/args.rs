@@ -12,6 +12,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
 use villein_core::internal::go::number::parse_bool;
 use villein_core::internal::go::quoted::GoQuoted;
+use villein_daemon::config::KeyMask;
 use villein_daemon::sys::os_string;
 
 use crate::output::shown;
@@ -200,7 +201,7 @@ fn flag<'a, 'w>(
     let arg = match args.find(|arg| names(arg).contains(&&*name)) {
         Some(arg) => arg,
         None if name == "help" || name == "h" => return Err(FlagError::Help),
-        None => return Err(undefined(&name)),
+        None => return Err(undefined(&word.to_string_lossy())),
     };
     let missing = || FlagError::Invalid(format!("flag needs an argument: -{name}"));
     let value = match parts.next() {
@@ -222,11 +223,20 @@ fn flag<'a, 'w>(
     }))
 }
 
-/// Returns the error for an unknown flag. In `"-rpc-auth TOKEN"` as one word, the token is part of its name.
-fn undefined(name: &str) -> FlagError {
-    FlagError::Undefined(match name.split_once(' ') {
-        Some((flag, _)) => format!("{flag} ..."),
-        None => name.to_owned(),
+/// Returns the error for a word with an unknown flag. The name can include a secret, as in `-encryptKEY`,
+/// and in `"-rpc-auth TOKEN"` as one word.
+fn undefined(word: &str) -> FlagError {
+    let word = word
+        .strip_prefix("--")
+        .or_else(|| word.strip_prefix('-'))
+        .unwrap_or(word);
+    let (word, rest) = word
+        .split_once(' ')
+        .map_or((word, ""), |(word, _)| (word, " ..."));
+    // Only with its padding is a key recognised inside a word.
+    FlagError::Undefined(match KeyMask::default().apply(word) {
+        masked if masked.contains('=') => masked.split('=').take(1).collect(),
+        masked => masked + rest,
     })
 }
 

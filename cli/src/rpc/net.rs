@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use villein::internal::os::address;
 use villein::internal::os::errors::os_error;
+use villein::internal::os::shortage::Shortage;
 
 /// The failure to connect to an address. `Display` is the message of Go's `net.Dial`.
 #[derive(Debug, Default)]
@@ -95,8 +96,11 @@ fn invalid_address(problem: impl fmt::Display) -> DialError {
 }
 
 fn connect_error(host: &str, target: SocketAddr, error: &io::Error) -> DialError {
+    let mut reason = os_error(error);
+    if let Some(shortage) = Shortage::of_connect(error, address::connectable(target)) {
+        reason = format!("{reason}: {shortage}");
+    }
     let target = shown(host, target);
-    let reason = os_error(error);
     let message = match error.raw_os_error() {
         Some(_) => format!("dial tcp {target}: connect: {reason}"),
         // Our own timeout has passed, so no system call has failed.

@@ -19,6 +19,9 @@ const DIGITS_OF_16: usize = 22;
 const DIGITS_OF_24: usize = 32;
 const DIGITS_OF_32: usize = 43;
 
+/// A shorter part of a key gives little away, and may occur in other words.
+const TELLING_DIGITS: usize = 6;
+
 /// Decides which of the words that decode as a key are hidden. By default, all but existing paths are.
 #[derive(Clone, Debug, Default)]
 pub struct KeyMask {
@@ -61,7 +64,16 @@ impl KeyMask {
             masked += HIDDEN;
             copied = key.end;
         }
-        masked + &text[copied..]
+        masked += &text[copied..];
+        // A key that is taken for a path has a directory, which a message can name separately.
+        for key in self.keys(text) {
+            if let Some((directory, _)) = text[key].rsplit_once('/')
+                && directory.len() >= TELLING_DIGITS
+            {
+                masked = masked.replace(directory, HIDDEN);
+            }
+        }
+        masked
     }
 
     /// Applies the mask to each of the messages.
@@ -121,7 +133,8 @@ fn key_in(text: &str, run: Range<usize>) -> Option<Range<usize>> {
         return Some(run.end - length..run.end + padding);
     }
     let is_key = match digits.len() {
-        DIGITS_OF_24 => true,
+        // Many paths have this length, but only one key in millions has no capital.
+        DIGITS_OF_24 => !digits.contains('/') || digits.contains(char::is_uppercase),
         // A message has cut the padding off, as that of an unknown flag does. The last digit has unused bits.
         DIGITS_OF_16 => has_both_cases(digits) && digits.ends_with(|it| "AQgw".contains(it)),
         DIGITS_OF_32 => {
@@ -201,10 +214,18 @@ mod tests {
     }
 
     #[test]
+    fn the_directory_of_a_key_is_hidden_too() {
+        let key = "qV9k1licH3hEBmVC7DgAjTMd/TsnJBYxdpTi/oYDl7c=";
+        let masked = KeyMask::default().apply(&format!("'{key}': no directory {}", &key[..36]));
+        assert_eq!(masked, format!("'{HIDDEN}': no directory {HIDDEN}"));
+    }
+
+    #[test]
     fn ordinary_words_stay() {
         for text in [
             "open /var/lib/serf/keyring1: no such file or directory",
             "open /var/lib/serf/somedirectory/keyr.json",
+            "open /etc/serf/clusters/production/eu: permission denied",
             "write -tag=role=web, or -encrypt= and a key",
             &format!("web-{MACHINE_ID} and /var/lib/{MACHINE_ID}/snapshot"),
         ] {

@@ -92,11 +92,12 @@ impl<P: Parts> Driver<P> {
                 .error(format_args!("agent: Failed to sync the snapshot: {error}"));
         }
         if let Some(shortage) = self.files.shortage.take() {
-            // The core gets only the text of an error, and takes each for a fault of the disk.
-            self.request(Asker::Nobody, Request::Trouble(Cause::DiskError, None));
+            // The core gets only the text of an error, and advises checking the disk. The cause stays,
+            // because older agents and clients know it.
+            let text = format!("the snapshot cannot be written: {shortage}.");
             self.request(
                 Asker::Nobody,
-                shortage.report("the snapshot cannot be written"),
+                Request::Trouble(Cause::DiskError, Some(text)),
             );
         }
     }

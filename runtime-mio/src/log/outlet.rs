@@ -1,9 +1,9 @@
 //! Output written by a separate thread, so that a slow reader blocks only that thread.
 //!
 //! The loop puts texts into a bounded queue and never waits. A thread starts with the first text, and
-//! ends when none has come for a second, so an idle agent has none. A queue that has overflowed
-//! refuses all texts until it is half empty. The thread wakes the loop at that point, and when a
-//! write fails.
+//! stays, because a host that is out of processes would refuse a new one just when there is something
+//! to say. A queue that has overflowed refuses all texts until it is half empty. The thread wakes the
+//! loop at that point, and when a write fails.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -22,12 +22,8 @@ pub type Sink = Box<dyn Write + Send>;
 
 /// Stack size of the thread in bytes. Writing needs far less.
 const STACK_BYTES: usize = 128 << 10;
-/// Time that the thread waits for more output before it ends. Lines come in groups, and not each
-/// needs its own thread.
-const LINGER: Duration = Duration::from_secs(1);
 
-/// A sink and its queue. A thread starts when there is something to write, and ends soon after the
-/// queue is empty.
+/// A sink and its queue.
 pub struct Outlet {
     shared: Arc<Shared>,
     /// Set once waiting for the last output has timed out. Later waits are skipped.
@@ -149,18 +145,15 @@ impl Drop for Outlet {
 }
 
 impl Shared {
-    /// Writes queued texts until none has arrived for [`LINGER`].
+    /// Writes queued texts until the outlet is dropped.
     #[expect(clippy::disallowed_methods, reason = "waits in the thread that writes")]
     fn write(&self) {
         let mut sink = self.sink.lock().unwrap_or_else(PoisonError::into_inner);
         let has_work = |state: &State| state.is_closing || !state.waiting.is_empty();
         loop {
-            let mut state = self.state.wait(LINGER, has_work);
+            let mut state = self.state.wait(Duration::MAX, has_work);
             let Some(text) = state.waiting.pop_front() else {
-                // Release the sink before another thread can start.
-                drop(sink);
-                state.has_thread = false;
-                return self.state.notify();
+                return;
             };
             drop(state);
             let written = sink.write_all(text.as_bytes()).and_then(|()| sink.flush());
@@ -258,17 +251,15 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_ends_when_nothing_is_left() {
+    fn the_thread_ends_with_the_outlet() {
         let (reader, sink) = stalled();
         let mut outlet = Outlet::new(Box::new(sink));
         reader.read_on();
-        for text in ["one", "two"] {
-            assert!(outlet.put(text));
-            let state = &outlet.shared.state;
-            assert!(state.lock().has_thread);
-            drop(state.wait(Duration::MAX, |state| !state.has_thread));
-        }
-        assert_eq!(reader.text(), "onetwo");
+        assert!(outlet.put("one"));
+        let shared = Arc::downgrade(&outlet.shared);
+        drop(outlet);
+        villein_testing::wait_until(|| shared.strong_count() == 0);
+        assert_eq!(reader.text(), "one");
     }
 
     #[test]

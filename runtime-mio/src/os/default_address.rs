@@ -19,7 +19,7 @@ use std::time::Duration;
 use villein_core::JoinTarget;
 
 use crate::os::address::is_public;
-use crate::os::interfaces::{self, Interface, is_shared};
+use crate::os::interfaces::{self, AddressState, Interface, is_shared};
 use crate::os::paths::{self, Path, source_towards};
 use crate::os::{resolve, sys};
 
@@ -257,7 +257,9 @@ impl<'a> DefaultRoutes<'a> {
 }
 
 /// Chooses among the private addresses of interfaces that are up. The interface with the default
-/// route comes first, then IPv4, then the largest network. Deprecated and duplicate addresses come last.
+/// route comes first, then IPv4, then the largest network.
+/// Duplicate addresses come last. So do deprecated ones, but they still work, and so are no reason to leave
+/// the network of the default route.
 ///
 /// HashiCorp's Serf considers only default routes with a gateway, and breaks a tie by the system's
 /// order. Here a tie goes to the interface with a default route without a gateway, and then to one
@@ -277,8 +279,9 @@ fn choose_private<'a>(
     let has = |route: Option<&str>, found: &Interface| route == Some(found.name.as_str());
     let chosen = candidates.into_iter().min_by_key(|found| {
         (
-            found.state,
+            found.state == AddressState::Duplicate,
             Reverse(has(via_gateway, found)),
+            found.state,
             found.ip.is_ipv6(),
             found.prefix,
             Reverse(has(direct, found)),

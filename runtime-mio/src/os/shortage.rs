@@ -60,7 +60,7 @@ impl Shortage {
     }
 
     /// Classifies the error of opening a TCP connection.
-    pub(crate) fn of_connect(error: &io::Error, to: SocketAddr) -> Option<Self> {
+    pub fn of_connect(error: &io::Error, to: SocketAddr) -> Option<Self> {
         // A host without a source address for the target gets the same error as one without a port. Only
         // the former cannot connect a UDP socket either.
         let has_source = || match sockets::connect_udp(to) {

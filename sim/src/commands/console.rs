@@ -49,7 +49,10 @@ pub(crate) fn key_mask() -> KeyMask {
     let words = Vec::from_iter(line.iter().map(|word| word.to_string_lossy()));
     let mut names = Vec::new();
     for pair in words.windows(2) {
-        if pair.iter().any(|word| word.starts_with("--node")) {
+        if pair
+            .iter()
+            .any(|word| word.split('=').next() == Some("--node"))
+        {
             names.push(pair[1].replace("--node", ""));
         }
     }

@@ -14,6 +14,8 @@ use villein_daemon::config::{
 use crate::args::{self, FlagError, flag_named, names};
 use crate::mistakes::meant_flag;
 
+const ENCRYPTING_FLAGS: [&str; 2] = ["encrypt", "keyring-file"];
+
 const ABOUT: &str = "\
 Starts a Serf agent and runs until it receives SIGINT or SIGTERM. An agent is one node of a cluster. It gossips with \
 the other members, runs event handlers, and serves the other commands over RPC.
@@ -97,7 +99,7 @@ pub(super) fn parse(words: &[OsString]) -> Result<Arguments, FlagError> {
     let mut arguments = Arguments {
         command_line: CommandLine {
             flags: given(&matches),
-            notes: swallowed(&matches),
+            notes: [swallowed(&matches), replaced_keys(words)].concat(),
             ignored: None,
         },
         check: Check::asked(&matches),
@@ -117,15 +119,10 @@ impl Arguments {
             Some(flag) if is_secret(flag) => HIDDEN.to_owned(),
             _ => without_secret(&first.to_string_lossy()),
         };
-        let mut words = operands.iter().map(|word| word.to_string_lossy());
-        let mut has_key = detached.is_some_and(enables_encryption);
-        while let Some(word) = words.next() {
-            match meant_flag(&command(), &word) {
-                Some("node") if !word.contains('=') => _ = words.next(),
-                Some("node") => {}
-                _ => has_key |= mentions_key(&word),
-            }
-        }
+        let has_key = detached.is_some_and(enables_encryption)
+            || operands
+                .iter()
+                .any(|word| mentions_key(&word.to_string_lossy()));
         let mut ignored = IgnoredArguments {
             first,
             has_key,
@@ -171,13 +168,19 @@ fn is_secret(flag: &str) -> bool {
 }
 
 fn enables_encryption(flag: &str) -> bool {
-    matches!(flag, "encrypt" | "keyring-file")
+    ENCRYPTING_FLAGS.contains(&flag)
 }
 
-/// Returns `true` if a word has a key, or spells a flag that would have encrypted gossip.
+/// Returns `true` if a word has a key, or spells a flag that would have encrypted gossip. What could be a
+/// host name is more likely a machine ID.
 fn mentions_key(word: &str) -> bool {
+    let value = word
+        .trim_end_matches('=')
+        .rsplit('=')
+        .next()
+        .unwrap_or(word);
     meant_flag(&command(), word).is_some_and(enables_encryption)
-        || KeyMask::default().finds_key(word)
+        || KeyMask::default().finds_key(word) && !KeyMask::may_name_host(value)
 }
 
 /// Hides the value in a word that spells the flag of a secret. A token has no form by which `KeyMask` could
@@ -253,6 +256,26 @@ pub(crate) fn hint(wrong: &str) -> String {
     meant
         .map(|flag| format!("Did you mean -{flag}?"))
         .unwrap_or_default()
+}
+
+/// Returns a warning for each flag that would have encrypted gossip, if a later and empty one did not replace it.
+fn replaced_keys(words: &[OsString]) -> Vec<IgnoredPart> {
+    let command = command();
+    let flags = args::split(&command, words).flags;
+    let mut notes = Vec::new();
+    for name in ENCRYPTING_FLAGS {
+        let mut values = flags
+            .iter()
+            .filter(|it| it.name == name)
+            .map(|it| &it.value);
+        if values.next_back().is_some_and(|it| it.is_empty()) && values.any(|it| !it.is_empty()) {
+            notes.push(IgnoredPart {
+                text: format!("Only the last -{name} counts"),
+                has_key: true,
+            });
+        }
+    }
+    notes
 }
 
 /// Returns a warning for each value that is probably the next flag. That happens with an unset

@@ -75,7 +75,8 @@ fn only_what_reaches_a_handler_or_a_subscriber_flushes_the_disk() {
 
     // Lines about the join may still follow, and are synced.
     wait_until(|| {
-        let first = ask(&asker, &["-node=asker", "load"]);
+        let first = ask(&asker, &["-timeout=1m", "-node=asker", "load"]);
+        calls_from(&first);
         calls_from(&ask(&asker, &["load"]));
         calls_from(&send(&asker, "other"));
         calls_from(&ask(&asker, &["load"]));
@@ -207,6 +208,39 @@ fn a_snapshot_that_gets_no_thread_is_not_blamed_on_the_disk() {
         said.contains("out of processes") && !said.contains("disk"),
         "{said}"
     );
+}
+
+#[test]
+fn a_stop_saves_a_snapshot_that_could_not_be_written_earlier() {
+    let (net, folder) = (net!(), Folder::new());
+    let snapshot = folder.path("snapshot");
+    // An append fails, and so does the rewrite that follows at once.
+    let inject = "inject=fdatasync,fsync:error=ENOSPC";
+    let agent = Agent::start(net, 12, "small", &["-snapshot", &snapshot]);
+    if installed("strace").is_none() {
+        return;
+    }
+    let pid = agent.process.id().to_string();
+    let mut strace = command_of("strace");
+    let full_disk = Process::spawn(strace.args([
+        "-f",
+        "-e",
+        "trace=fdatasync,fsync",
+        "-e",
+        inject,
+        "-p",
+        &pid,
+    ]));
+    let status = || fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    wait_until(|| !status().contains("TracerPid:\t0"));
+    agent.ask(&["event", "-coalesce=false", "first"]);
+    agent.process.output.wait_for("Failed to update snapshot");
+    full_disk.signal(Signal::TERM);
+    full_disk.end();
+    let clock = format!("event-clock: {}\n", agent.stat("event_time"));
+    agent.ask(&["event", "-coalesce=false", "second"]);
+    agent.process.end_by(Signal::TERM, 1);
+    assert!(folder.read("snapshot").contains(&clock));
 }
 
 #[test]

@@ -43,6 +43,7 @@ fn an_ignored_key_is_hidden_and_its_warning_says_that_gossip_is_not_encrypted() 
     for words in [
         &["-encrypt=", KEY][..],
         &[KEY],
+        &[&flag, "-encrypt="],
         &[&dashed],
         &["-tag", &flag],
         &["-tags-file", "-encrypt", KEY],
@@ -58,7 +59,8 @@ fn an_ignored_key_is_hidden_and_its_warning_says_that_gossip_is_not_encrypted() 
         );
     }
     assert!(!checked(&[&flag, KEY]).contains("not encrypted"));
-    assert!(!checked(&["stray"]).contains("not encrypted"));
+    let id = format!("id={MACHINE_ID}");
+    assert!(!checked(&["stray", "-tag", &id]).contains("not encrypted"));
 }
 
 #[test]
@@ -77,6 +79,7 @@ fn no_error_about_a_flag_or_an_argument_repeats_a_secret() {
     }
     assert_hidden(&checked(&[&format!("-encrypt {KEY}")]));
     assert_hidden(&checked(&[&format!("-{KEY}")]));
+    assert_hidden(&checked(&[&format!("-encrypt{KEY}")]));
     assert_hidden(&checked(&["-rpc-auth=", "hunter2"]));
     assert_hidden(&checked(&["-rpc-auth hunter2"]));
     assert_hidden(&said(&[KEY]));

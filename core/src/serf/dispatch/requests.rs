@@ -49,6 +49,8 @@ impl Serf {
             }
             Request::RecordUnhandled { started, waiting } => {
                 self.events.record_unhandled(ctx, started, &waiting);
+                // The process ends before the next retry of a snapshot that could not be written.
+                self.snapshot.on_retry(ctx, self.contacts.former());
                 if self.events.has_unsent(&self.direct) {
                     ctx.notes.push(Note::Unsent);
                 }

@@ -149,13 +149,14 @@ impl Dispatcher {
 
     fn stop_retries_if_ending(&mut self, context: &Context<'_>) {
         if is_ending(context) || context.has_requested_leave() {
-            self.handlers.stop_retries();
+            self.handlers.stop_retries(self.catches_up);
         }
     }
 
     /// Logs what the shutdown leaves undone.
     pub(super) fn log_unhandled(&mut self, logger: &mut Logger) {
         self.handlers.log_unhandled(logger);
+        self.handlers.stop_retries(self.catches_up);
         self.handlers.give_up_retries();
     }
 

@@ -51,12 +51,11 @@ impl HandlerCheck {
         let handlers = mem::take(&mut self.next);
         #[expect(clippy::disallowed_methods, reason = "runs in a thread of its own")]
         let problem = |handler: &EventScript| {
-            let problem = format!(
-                "The event handler '{}' will fail: {}",
-                handler.filter(),
-                handler.obstacle()?
-            );
-            Some(KeyMask::default().apply(&problem))
+            let obstacle = KeyMask::default().apply(&handler.obstacle()?);
+            let filter = handler.filter();
+            Some(format!(
+                "The event handler '{filter}' will fail: {obstacle}"
+            ))
         };
         // If the thread cannot be started, only the warnings are lost.
         let _ = self

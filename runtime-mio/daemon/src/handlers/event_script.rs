@@ -58,7 +58,9 @@ impl EventScript {
             .split_once(r":\")
             .filter(|(drive, _)| drive.len() == 1);
         let path = without_drive.map_or(script, |(_, path)| path);
-        let is_assignment = filters.contains(char::is_uppercase) && !path.starts_with(['.', '/']);
+        let is_variable =
+            !filters.is_empty() && !filters.contains(char::is_lowercase) && filters != "*";
+        let is_assignment = is_variable && !path.starts_with(['.', '/']);
         is_plain_filter(filters) && path.chars().all(is_in_path) && !is_assignment
     }
 

@@ -11,7 +11,7 @@
 //! - Nothing waits once the agent leaves or stops.
 //! - A user event for which a script is given up is reported as missed, once.
 //! - It does not count as handled while its first script waits, so a crash or a stop leaves it to the next
-//!   agent.
+//!   agent. If that one catches up, the event is not missed.
 
 use std::mem;
 
@@ -32,6 +32,8 @@ pub(super) struct Retries {
     failures: Option<Failures>,
     /// Set once the agent leaves or stops.
     pub(super) is_stopped: bool,
+    /// Set if the next agent gets the user events that this one has not recorded as handled.
+    pub(super) next_catches_up: bool,
     /// Set while the core has been told of a shortage, but not of its end.
     is_reported: bool,
     /// The latest news for the core.
@@ -120,6 +122,10 @@ impl Retries {
     /// Gives up the script that could not start.
     pub(super) fn give_up(&mut self, active: &mut ActiveEvent) {
         active.retry.is_repeating = false;
+        if self.next_catches_up && active.unrecorded.is_some() {
+            // If another of its scripts started now, the next agent would skip this one too.
+            return active.lines.clear();
+        }
         if active.event.kind == EventKind::User && !mem::replace(&mut active.retry.is_missed, true)
         {
             self.missed.push(LamportTime(active.event.ltime));

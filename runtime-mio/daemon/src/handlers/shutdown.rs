@@ -7,7 +7,7 @@
 //! | A script is running | It goes on, and is recorded for the next agent (`succession.rs`) |
 //! | A script has timed out | It is killed |
 //! | An active event has more scripts | They never run. A run reports that as its result |
-//! | A script waits for a retry | It gets no more time, and its user event is reported as missed |
+//! | A script waits for a retry | It gets no more time. Its user event is left to the next agent, or reported as missed |
 //! | An event waits, or arrives late | It is named in the log |
 //!
 //! An agent may also crash, so [`Handlers::save`] keeps the record up to date in every turn.
@@ -58,7 +58,8 @@ impl Handlers {
     }
 
     /// Lets no script wait for a retry any more.
-    pub(crate) const fn stop_retries(&mut self) {
+    pub(crate) const fn stop_retries(&mut self, next_catches_up: bool) {
+        self.retries.next_catches_up = next_catches_up;
         self.retries.is_stopped = true;
     }
 

@@ -4,7 +4,7 @@
 use villein_core::internal::settings::{self, Tunable};
 use villein_core::{Config, Name, Profile, Wire};
 use villein_daemon::config::json_file::JsonFile;
-use villein_daemon::config::{Settings, config_file};
+use villein_daemon::config::{KeyMask, Settings, config_file};
 
 use crate::scenario::{HostId, addr, key_and_value};
 
@@ -36,7 +36,8 @@ impl AgentSettings {
 /// The agent's message for a file that it would refuse.
 pub fn read(name: &str, file: &[u8]) -> Result<AgentSettings, String> {
     let mut agent = Settings::defaults()?;
-    config_file::merge(&JsonFile::new(name, file), &mut agent)?;
+    config_file::merge(&JsonFile::new(name, file), &mut agent)
+        .map_err(|it| KeyMask::default().apply(&it))?;
     agent.correct_durations();
     let profile =
         Profile::from_name(&agent.profile).ok_or("profile must be one of lan, wan, local")?;
