@@ -79,6 +79,8 @@ fn no_error_about_a_flag_or_an_argument_repeats_a_secret() {
     }
     assert_hidden(&checked(&[&format!("-encrypt {KEY}")]));
     assert_hidden(&checked(&[&format!("-{KEY}")]));
+    let with_slash = format!("-tags-file={}/{}", &KEY[..30], &KEY[31..]);
+    assert_hidden(&checked(&[&with_slash]));
     assert_hidden(&checked(&[&format!("-encrypt{KEY}")]));
     assert_hidden(&checked(&["-rpc-auth=", "hunter2"]));
     assert_hidden(&checked(&["-rpc-auth hunter2"]));

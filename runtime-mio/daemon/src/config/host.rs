@@ -24,6 +24,7 @@ use super::start::node_config;
 use super::{AgentConfig, Settings};
 use crate::error::StartError;
 use crate::handlers::event_script::EventScript;
+use crate::key_mask::{HIDDEN, KeyMask};
 use crate::mdns;
 use crate::sys::{Access, files, socket_file};
 
@@ -223,9 +224,14 @@ fn directory_problem(file: &Path) -> Option<String> {
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or_else(|| Path::new("."));
     let error = denied(directory, Access::Create)?;
+    // The directory of a misplaced key is most of that key.
+    let directory = if KeyMask::default().finds_key(&file.to_string_lossy()) {
+        HIDDEN.into()
+    } else {
+        directory.to_string_lossy()
+    };
     Some(format!(
-        "this user cannot write to the directory {}: {error}",
-        directory.display()
+        "this user cannot write to the directory {directory}: {error}"
     ))
 }
 
