@@ -251,11 +251,13 @@ impl Config {
         if serf.user_event_bytes > limits::USER_EVENT_BYTES_MAX {
             return Err(ConfigError::UserEventBytes);
         }
-        Tunable::all().try_for_each(|tunable| tunable.check(swim, serf))?;
         if swim.lifeguard.confirmations_needed.is_none() {
-            let derived = Value::Number(swim.suspicion_mult.saturating_sub(2).into());
-            Range::Within(0, CONFIRMATIONS_MAX.into()).check("suspicion_mult - 2", derived)?;
+            // A suspicion then needs `suspicion_mult - 2` confirmations.
+            let most = usize::from(CONFIRMATIONS_MAX).saturating_add(2);
+            let value = Value::Number(swim.suspicion_mult.into());
+            Range::Within(1, most).check("suspicion_mult", value)?;
         }
+        Tunable::all().try_for_each(|tunable| tunable.check(swim, serf))?;
         if let Some(coalesce) = serf.coalesce {
             Range::Positive.check("coalesce.period", Value::Time(coalesce.period))?;
             Range::Positive.check("coalesce.quiet", Value::Time(coalesce.quiet))?;

@@ -22,7 +22,7 @@ pub struct Diagnosis {
     pub answered: u32,
     /// One finding per fault, worst first. Those whose cause [is no fault](Cause::is_fault) follow.
     pub findings: Vec<Finding>,
-    /// Sentences about what could not be tested.
+    /// Sentences about what could not be tested, and about settings that differ.
     pub notes: Vec<String>,
     /// Sentences about the member that the command named.
     pub evidence: Vec<String>,

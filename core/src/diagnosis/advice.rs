@@ -361,7 +361,9 @@ pub(super) fn other_key(survey: &Survey) -> Advice {
     );
     Advice::new(
         &causes,
-        &format!("compare 'serf keys -status' on both sides. {own}"),
+        &format!(
+            "compare 'serf keys -status' on both sides. {own}. A host that has missed a rotation needs another member's keyring file and a restart"
+        ),
     )
 }
 

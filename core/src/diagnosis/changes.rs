@@ -33,9 +33,7 @@ pub(super) fn left(case: &mut Case<'_>, named: Option<usize>) {
         }
         let (name, age) = (&subject.name, About(subject.status_age));
         if subject.is_forced {
-            let text = format!(
-                "{name} was removed {age} ago with 'serf force-leave'. It returns if its agent answers again."
-            );
+            let text = format!("{name} was removed {age} ago with 'serf force-leave'.");
             case.blame(Cause::ForceLeft, member, &[], text);
         } else {
             case.blame(
@@ -151,8 +149,10 @@ pub(super) fn restarted(case: &mut Case<'_>) {
         let links = survey.about(member);
         let is_new = match uptime.filter(|_| is_current) {
             Some(uptime) => uptime <= TESTS,
+            // A join target that is no member has no age.
             None => {
-                subject.status_age <= TESTS
+                subject.status != Status::None
+                    && subject.status_age <= TESTS
                     && (subject.failure.is_none() || has_ended(subject, RECENT))
             }
         };

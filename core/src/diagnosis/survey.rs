@@ -85,6 +85,8 @@ pub(crate) struct Subject {
     pub(crate) restarts: Option<Restarts>,
     /// The rest is its own report.
     pub(crate) own: Option<Own>,
+    /// Releases up to 0.2.6 do not report it.
+    pub(crate) probe_interval: Option<Duration>,
     pub(crate) unreadable_hosts: Vec<UnreadableHost>,
     pub(crate) troubles: Vec<Trouble>,
     /// The time since it has listed the asker as failed.
@@ -169,6 +171,7 @@ impl Subject {
             troubles: Vec::new(),
             asker_failed: None,
             own: None,
+            probe_interval: None,
             unreadable_hosts: Vec::new(),
             links: Vec::new(),
         }

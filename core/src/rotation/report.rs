@@ -311,7 +311,7 @@ impl fmt::Display for Failure {
                 f,
                 "the agent is {}, and reaches no other member, so a new key could lock it out. Repeat the \
                  command once one answers. If the others are gone for good, run 'serf force-leave -prune NAME' \
-                 for each that the log names as failed or previously known. If that does not help, as with \
+                 for each that the log names as failed or previously known, which locks those out. If that does not help, as with \
                  dead join targets, change the key with -install, -use and -remove. But if this host has \
                  missed a rotation, {COPY_KEYRING}",
                 if *contact == Contact::CutOff {
@@ -355,7 +355,7 @@ impl fmt::Display for Failure {
                 write!(
                     f,
                     "{risk}: {}. Repeat the command once they are back, or after removing them with \
-                     'serf force-leave'",
+                     'serf force-leave', which locks them out until they get a current keyring file",
                     list(members)
                 )?;
                 match risk {

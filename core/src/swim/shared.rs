@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::config::SwimConfig;
 use crate::api::io::Activity;
+use crate::api::open::Note;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::{Time, nanos};
@@ -42,6 +43,9 @@ use crate::wire::{Message, Ping};
 /// Number of proven members in a roll call.
 const ROLL_CALL_CONTROLS: usize = 3;
 
+/// Least time between two warnings about late acks.
+const LATE_WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
 /// The parts that `Swim` lends to the handler of each message and timer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Shared {
@@ -56,6 +60,8 @@ pub(crate) struct Shared {
     pub(super) silence: Silence,
     /// Limits the pings of [`Self::measure`].
     measuring_pings: TokenBucket,
+    /// The earliest time for the next [`Note::LateAcks`].
+    next_late_warning: Time,
     /// Events that Serf has not processed yet.
     pub(super) events: Vec<SwimEvent>,
     /// Probe ticks fall on this time plus multiples of `probe_interval`.
@@ -110,6 +116,7 @@ impl Shared {
             budgets: Budgets::new(ctx.table.hash_key()),
             relays: RelayCache::default(),
             awareness: Awareness::default(),
+            next_late_warning: Time::ZERO,
             same_address: SameAddress::default(),
             silence: Silence::default(),
             measuring_pings: TokenBucket::new(limits::MEASURING_PINGS_PER_SECOND_MAX),
@@ -175,6 +182,23 @@ impl Shared {
         self.streams.open_ping(ctx, to, ping, deadline);
     }
 
+    /// Says that a member's acks take `round_trip`. A full uplink makes those of all members late, so the
+    /// warnings about all of them share one limit.
+    pub(super) fn warn_of_late_acks(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        member: Slot,
+        round_trip: Duration,
+    ) {
+        if ctx.now >= self.next_late_warning
+            && let Some(name) = ctx.table.entry(member).map(|it| it.name().clone())
+        {
+            self.next_late_warning = ctx.now + LATE_WARNING_INTERVAL;
+            let timeout = ctx.config.swim.probe_timeout;
+            ctx.notes.push(Note::LateAcks(name, round_trip, timeout));
+        }
+    }
+
     /// Continues after this process has moved to another address.
     #[cfg(feature = "record")]
     pub(super) fn inherit(&mut self, ctx: &mut Ctx<'_>, old: &Self) {
@@ -188,6 +212,7 @@ impl Shared {
             awareness: _,
             same_address: _,
             measuring_pings: _,
+            next_late_warning: _,
             // The timers start afresh.
             schedule: _,
             repair: _,

@@ -1,6 +1,6 @@
 //! `serf keys -rotate` in scenarios.
 
-use super::{assert_output, expects, joined, run, steps};
+use super::{assert_output, expects, joined, met, play, run, steps};
 
 const ROTATE: &str = "key = { nodes = 'a', rotate = 'second' }";
 const ALL_ROTATED: &str = "at = '*'\nkeys = ['second']";
@@ -369,4 +369,74 @@ fn can_decrypt_names_a_node_that_lacks_a_key() {
         1,
         &["a lacks the primary key of b"],
     );
+}
+
+#[test]
+fn a_key_command_ends_with_the_last_response_to_either_of_its_queries() {
+    let script = steps(&[
+        ("1s", "unplug = 'n3'"),
+        ("1s", "key = { nodes = 'n1', list = true }"),
+        ("8s", "plug = 'n3'"),
+    ]);
+    // The retry comes at 9 s, and the timeout at 17 s.
+    let wanted = expects(&["at = 'n1'\nby = '13s'\nreplies = { contains = '14 of 14' }"]);
+    let settings = "profile = 'wan'\nencrypt = true\n";
+    let scenario = joined("n1..n14", "20s", &format!("{settings}{script}{wanted}"));
+    met(&play(&scenario));
+}
+
+#[test]
+fn each_change_of_a_keyring_is_logged_once_with_its_asker() {
+    let script = steps(&[
+        ("1s", "key = { nodes = 'a', install = 'second' }"),
+        ("5s", "key = { nodes = 'a', install = 'second' }"),
+        ("10s", "key = { nodes = 'a', use = 'second' }"),
+        ("15s", "key = { nodes = 'a', remove = 'first' }"),
+    ]);
+    let wanted = expects(&[
+        "logs = { contains = 'Installed the key with the fingerprint', count = 1 }",
+        "logs = { contains = 'Switched to the key', count = 1 }",
+        "logs = { contains = \"as asked by 'a'\", count = 3 }",
+    ]);
+    let scenario = joined("a b c", "20s", &format!("encrypt = true\n{script}{wanted}"));
+    met(&play(&scenario));
+}
+
+#[test]
+fn why_names_a_member_that_a_rotation_has_locked_out_long_ago() {
+    let script = steps(&[
+        ("1s", "unplug = 'shop'"),
+        ("60s", "force_leave = { nodes = 'a', target = 'shop' }"),
+        ("70s", "key = { nodes = 'a', install = 'second' }"),
+        ("80s", "key = { nodes = 'a', use = 'second' }"),
+        ("90s", "key = { nodes = 'a', remove = 'first' }"),
+        ("100s", "plug = 'shop'"),
+        ("9m", "why = 'a'"),
+    ]);
+    let wanted = expects(&["at = 'a'\nreplies = { contains = 'the address of shop' }"]);
+    let scenario = joined(
+        "a b shop",
+        "10m",
+        &format!("encrypt = true\n{script}{wanted}"),
+    );
+    met(&play(&scenario));
+}
+
+#[test]
+fn the_retry_of_a_change_does_not_undo_the_next_command() {
+    // The first response of n6 comes just after the retry has been sent.
+    let script = steps(&[
+        ("500ms", "pause = 'n6'"),
+        ("1s", "key = { nodes = 'n1', install = 'second' }"),
+        ("1s", "key = { nodes = 'n1', remove = 'second' }"),
+        ("2650ms", "resume = 'n6'"),
+    ]);
+    let settings = "encrypt = true\nkeyring_file = true\n[[node]]\nname = 'n2..n6'\nlike = 'serf-0.9'\n[link]\ndelay = '1ms..5ms'\n";
+    let wanted = expects(&["keys = ['first']"]);
+    let scenario = joined("n1..n6", "10s", &format!("{settings}{script}{wanted}"));
+    let (code, text) = run(
+        &scenario.replace("[run]", "[run]\nedition = 2\nplays = 1"),
+        "--seeds 0..200",
+    );
+    assert_eq!(code, 0, "{text}");
 }

@@ -271,3 +271,10 @@ fn a_wrong_protocol_direction_or_host_is_refuted() {
     assert!(!holds(Observed::PacketLoss, 10, &[1], &[3]));
     assert!(!holds(Observed::PingLoss, 10, &[1, 2], &[3, 4]));
 }
+
+#[test]
+fn a_join_target_is_not_called_new_for_want_of_its_report() {
+    let blocked = "[[link]]\nfrom = \"n7\"\nboth = true\nblock = \"tcp\"\n";
+    let faults = format!("{blocked}{}", newcomer("n1", ""));
+    assert_answer(&faults, "n7", &["[tcp-blocked]", "!only just started"]);
+}

@@ -6,6 +6,9 @@ use villein_core::internal::settings::Value;
 use crate::table;
 use villein_daemon::config::{Mark, Origins, Setting, Settings};
 
+/// A wider value, such as a list of handlers, does not push the origins of the other rows aside.
+const ALIGNED_MAX: usize = 32;
+
 /// Returns the settings that have a value, each with the file, flag or profile that it comes from.
 pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) -> Vec<u8> {
     let mut rows = Vec::new();
@@ -20,11 +23,14 @@ pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) 
                 None => continue,
             },
         };
-        rows.push(Vec::from(
-            [setting.path(), value, origin].map(String::into_bytes),
-        ));
+        rows.push((setting.path(), value, origin));
     }
-    table::columns(&rows)
+    let widths = rows.iter().map(|(_, value, _)| value.chars().count());
+    let width = widths.filter(|&it| it <= ALIGNED_MAX).max().unwrap_or(0);
+    let cells = rows.into_iter().map(|(path, value, origin)| {
+        Vec::from([path, format!("{value:width$}  {origin}")].map(String::into_bytes))
+    });
+    table::columns(&Vec::from_iter(cells))
 }
 
 /// Returns the file or flag that has set a value.
@@ -142,6 +148,16 @@ old settings stay, and the agent logs the error.
         ] {
             assert!(text.contains(row), "{text}");
         }
+    }
+
+    #[test]
+    fn a_long_value_does_not_widen_the_other_rows() {
+        let settings = Settings {
+            event_handlers: vec!["x".repeat(200)],
+            ..Settings::default()
+        };
+        let text = String::from_utf8(listing(&settings, &Origins::new(), Profile::Lan)).unwrap();
+        assert_eq!(text.lines().filter(|it| it.len() > 80).count(), 1, "{text}");
     }
 
     #[test]

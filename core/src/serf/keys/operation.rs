@@ -3,7 +3,8 @@
 //!
 //! An operation needs a response from every member that is live at its start. In Serf, one lost
 //! packet therefore fails it. Here, a second query after half the timeout names the members that
-//! have not responded (U-26). Both queries have the same deadline.
+//! have not responded (U-26). Both queries have the same deadline, and
+//! `query/key_queries.rs` ends them when nobody is missing.
 //!
 //! Invariant: only a member's first response is accepted, and the member must have been live at the start.
 
@@ -39,6 +40,7 @@ pub(in crate::serf) struct KeyOperation {
     id: RequestId,
     pub(in crate::serf) request: KeyRequest,
     pub(in crate::serf) is_started: bool,
+    pub(in crate::serf) has_retried: bool,
     /// Members that were asked and have not responded.
     missing: BTreeSet<Name>,
     /// The deadline that the first query and its retry share.
@@ -59,6 +61,7 @@ impl KeyOperation {
             id,
             request,
             is_started: false,
+            has_retried: false,
             missing: BTreeSet::new(),
             until: now,
             running_queries: 0,
@@ -178,6 +181,11 @@ impl KeyOperation {
             left_out = left_out.saturating_add(1);
         }
         left_out
+    }
+
+    /// Returns `true` if every member has responded to the first query or to its retry.
+    pub(in crate::serf) fn is_answered_after_retry(&self) -> bool {
+        self.has_retried && self.missing.is_empty()
     }
 
     pub(in crate::serf) fn is_over(&self, now: Time) -> bool {

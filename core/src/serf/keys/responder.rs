@@ -19,6 +19,7 @@ use super::payload::{KeyAnswer, read_request, write_answer};
 use crate::api::command::CommandError;
 use crate::api::io::{Persist, PersistError, PersistId};
 use crate::api::log::Log;
+use crate::api::open::{KeyChange, Note};
 use crate::api::phrases::{NoKeyring, TruncatedKeys};
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
@@ -54,6 +55,15 @@ impl KeyTask {
             Self::Use => "use-key",
             Self::Remove => "remove-key",
             Self::List => "list-keys",
+        }
+    }
+
+    const fn change(self) -> Option<KeyChange> {
+        match self {
+            Self::Install => Some(KeyChange::Installed),
+            Self::Use => Some(KeyChange::MadePrimary),
+            Self::Remove => Some(KeyChange::Removed),
+            Self::List => None,
         }
     }
 
@@ -131,13 +141,14 @@ pub(in crate::serf) fn handle(ctx: &mut Ctx<'_>, query: &KeyQuery<'_>, unsaved: 
     if task == KeyTask::List {
         Handled::List
     } else {
-        apply_change(ctx, task, &key, unsaved)
+        apply_change(ctx, query, &key, unsaved)
     }
 }
 
 /// Changes the keyring, and begins to write its file if there is one.
-fn apply_change(ctx: &mut Ctx<'_>, task: KeyTask, key: &[u8], unsaved: usize) -> Handled {
-    let has_file = ctx.config.serf.keyring_file;
+fn apply_change(ctx: &mut Ctx<'_>, query: &KeyQuery<'_>, key: &[u8], unsaved: usize) -> Handled {
+    let (task, has_file) = (query.task, ctx.config.serf.keyring_file);
+    let before = Vec::from_iter(ctx.keyring.keys().map(Key::fingerprint));
     // Check the limit first, because a refused change must not take effect.
     let result = if has_file && unsaved >= limits::PERSISTS_MAX {
         Err(CommandError::Busy.to_string())
@@ -146,6 +157,13 @@ fn apply_change(ctx: &mut Ctx<'_>, task: KeyTask, key: &[u8], unsaved: usize) ->
     };
     if let Err(message) = &result {
         ctx.log(Log::TaskFailed(task.log_text(), message.clone()));
+    }
+    // A query that is repeated changes nothing.
+    if ctx.keyring.keys().map(Key::fingerprint).ne(before)
+        && let (Some(change), Ok(key)) = (task.change(), Key::new(key))
+    {
+        let note = Note::KeyChanged(change, key.fingerprint(), query.from.clone());
+        ctx.notes.push(note);
     }
     if result.is_ok() && has_file {
         let id = ctx.persist(Persist::Keyring(ctx.keyring.keys().cloned().collect()));

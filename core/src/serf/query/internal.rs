@@ -9,7 +9,7 @@ use crate::api::command::Question;
 use crate::api::log::Log;
 use crate::serf::keys::responder::KeyTask;
 use crate::state::ctx::Ctx;
-use crate::wire::{Filter, Message, SerfMessage};
+use crate::wire::{Filter, Message, Query, SerfMessage};
 
 /// Prefix of the names of all internal queries.
 pub(super) const PREFIX: &[u8] = b"_serf_";
@@ -34,12 +34,17 @@ pub(super) fn may_queue(ctx: &Ctx<'_>, name: &[u8]) -> bool {
 /// Drops the key changes that still wait for gossip when the last live member has gone, for the same
 /// reason as in [`may_queue`].
 pub(in crate::serf) fn drop_queued_key_changes(ctx: &mut Ctx<'_>) {
+    drop_queued(ctx, |query| changes_keys(&query.name));
+}
+
+/// Stops gossiping the queries that match.
+pub(super) fn drop_queued(ctx: &mut Ctx<'_>, matches: impl Fn(&Query) -> bool) {
     let encoding = ctx.queues.encoding;
     ctx.queues
         .queries
         .broadcasts
         .invalidate_if(|_, bytes| match encoding.decode(bytes) {
-            Ok(Message::Serf(SerfMessage::Query(query))) => changes_keys(&query.name),
+            Ok(Message::Serf(SerfMessage::Query(query))) => matches(&query),
             _ => false,
         });
 }

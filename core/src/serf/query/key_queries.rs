@@ -3,14 +3,16 @@
 //! Invariants:
 //! - Operations run one at a time, in the order of their commands, and each gets one reply.
 //! - An operation ends only after all of its queries, so a late response cannot count for the next
-//!   operation.
+//!   operation. Once nobody is missing, it cancels those that still run.
+//! - A change is not over while its retry may be on the way to a member. The next operation could overtake
+//!   that retry, which would then undo it.
 
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Origin, Owner, Queries, internal};
+use super::{Origin, Owner, Queries, internal, key_of};
 use crate::api::command::{CommandError, KeyRequest, Reply};
 use crate::api::io::{PersistError, PersistId, RequestId};
 use crate::api::log::Log;
@@ -85,6 +87,7 @@ impl Queries {
         let question = internal::question(name, write_request(key), filters);
         // Count the query first, because it can end before `start_internal` returns.
         operation.running_queries = operation.running_queries.saturating_add(1);
+        operation.has_retried = !question.filters.is_empty();
         let asked = self.start_internal(ctx, Owner::Keys, question, timeout);
         if asked.is_err()
             && let Some(operation) = self.key_operations.front_mut()
@@ -111,6 +114,31 @@ impl Queries {
     pub(super) fn on_key_response(&mut self, ctx: &mut Ctx<'_>, from: Name, payload: &[u8]) {
         if let Some(operation) = self.key_operations.front_mut() {
             operation.on_response(ctx, from, payload);
+        }
+    }
+
+    /// Cancels the queries of an operation that has all its responses after a retry. Each query by itself may
+    /// still lack those that came for the other one. A single query ends like any other, and its gossip goes
+    /// on, which reaches members that were not awaited.
+    pub(super) fn cancel_answered_key_queries(&mut self, ctx: &mut Ctx<'_>) {
+        let front = self.key_operations.front();
+        let Some(operation) = front.filter(|it| it.is_answered_after_retry()) else {
+            return;
+        };
+        let of_keys = self
+            .running
+            .iter()
+            .filter(|(_, it)| it.owner == Owner::Keys);
+        let is_listing = matches!(operation.request, KeyRequest::List | KeyRequest::Status);
+        // The retry has the later Lamport time.
+        let retry = of_keys.clone().nth(1);
+        if !is_listing && retry.is_some_and(|(_, it)| !it.is_complete()) {
+            return;
+        }
+        let keys = Vec::from_iter(of_keys.map(|(&key, _)| key));
+        internal::drop_queued(ctx, |query| keys.contains(&key_of(query)));
+        for key in keys {
+            self.end_query(ctx, key);
         }
     }
 

@@ -105,6 +105,8 @@ pub(super) enum Part {
     /// The sender's `packet_bytes`. It shares the datagram of `Own`, so that a report without it
     /// is known to come from 0.2.2 or older.
     PacketBytes(usize),
+    /// The sender's `probe_interval`, which shows its profile. It shares that datagram too.
+    ProbeInterval(Duration),
 }
 
 impl Part {

@@ -307,7 +307,9 @@ impl Why {
         }
         // One part per datagram, so that the report also passes a link with a small MTU.
         let parts = self.on_ask(ctx, asker, call);
-        for parts in parts.chunk_by(|first, _| matches!(first, Part::PacketBytes(_))) {
+        let is_setting =
+            |part: &Part| matches!(part, Part::PacketBytes(_) | Part::ProbeInterval(_));
+        for parts in parts.chunk_by(|first, _| is_setting(first)) {
             if self.take_token(ctx.now, from) {
                 let report = WhyMessage::new(&ctx.config.name, asker, Body::Report(parts.into()));
                 ctx.send(Activity::Serf, from, &[report.for_packet(ctx, clock)]);

@@ -53,6 +53,7 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
         }
     }
     parts.push(Part::PacketBytes(ctx.config.swim.packet_bytes));
+    parts.push(Part::ProbeInterval(ctx.config.swim.probe_interval));
     parts.push(Part::Own {
         own: Own {
             announced: ctx.config.advertise,

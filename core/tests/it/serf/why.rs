@@ -586,3 +586,22 @@ fn an_mtu_of_1280_is_a_fault_only_beside_agents_with_larger_packets() {
         |config: &mut Config| (config.wire, config.swim.packet_bytes) = (Wire::Auto, 1_400);
     assert_eq!(findings(1_232, larger), Some(Cause::Mtu));
 }
+
+#[test]
+fn probe_intervals_that_differ_are_a_note_and_no_finding() {
+    let mut cluster = Cluster::joined(4, |config| {
+        if config.name != name(2) {
+            config.swim.probe_interval = 5 * SECOND;
+        }
+    });
+    cluster.run(20 * SECOND);
+    let diagnosis = why(&mut cluster, 0, None);
+    assert_eq!(causes(&diagnosis), []);
+    let wanted = "The probe intervals differ: 1s (as in the profile lan or local) on n2; 5s (as in the profile wan) on n";
+    assert!(
+        matches!(&diagnosis.notes[..], [note] if note.starts_with(wanted)),
+        "{:?}",
+        diagnosis.notes
+    );
+    assert_eq!(why(&mut Cluster::joined(4, |_| ()), 0, None).notes, [""; 0]);
+}

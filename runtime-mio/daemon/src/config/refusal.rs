@@ -203,13 +203,18 @@ fn causes_in_gossip(error: &ConfigError) -> Vec<Cause> {
         | ConfigError::SimulatedSeedWithKeys
         | _ => &[],
     };
+    let range = if let ConfigError::Range { min, max, .. } = error {
+        format!(" to a number from {min} to {max}")
+    } else {
+        String::new()
+    };
     let mut causes = Vec::new();
     for setting in Setting::all() {
         let name = setting.name();
         if setting.is_in_gossip() && names.contains(&name) {
             causes.push(Cause {
                 key: setting.key,
-                remedy: Some(format!("change '{name}', or remove it")),
+                remedy: Some(format!("change '{name}'{range}, or remove it")),
             });
         }
     }

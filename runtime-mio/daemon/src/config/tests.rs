@@ -480,7 +480,9 @@ fn a_number_that_is_ignored_replaced_or_refused_is_named_with_its_line() {
         Refusal::of_start(&refusal, &config.settings)
             .explain(&config.origins)
             .to_string(),
-        format!("{refusal}\n    {path}:3: change 'gossip_nodes', or remove it")
+        format!(
+            "{refusal}\n    {path}:3: change 'gossip_nodes' to a number from 0 to 64, or remove it"
+        )
     );
 }
 

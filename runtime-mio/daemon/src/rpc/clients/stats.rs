@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
+use villein_core::internal::go::duration::GoDuration;
 use villein_core::internal::keyring::SEALED_MAX;
 use villein_core::internal::time::About;
-use villein_core::{Name, Node, Reach, Trouble};
+use villein_core::{Name, Node, Profile, Reach, Trouble};
 
+use crate::config::CheckedSettings;
 use crate::handler_dispatch::Load;
 use crate::handlers::event_script::EventScript;
 use crate::rpc_protocol::{Pairs, Stats};
@@ -22,7 +24,7 @@ const SHOWN_MAX: usize = 5;
 /// Returns all sections of the statistics.
 pub(crate) fn sections(
     node: &Node,
-    scripts: &[EventScript],
+    settings: &CheckedSettings,
     load: &Load<'_>,
     has_reload_failed: bool,
 ) -> Stats {
@@ -31,10 +33,10 @@ pub(crate) fn sections(
     let mut sections: Stats = vec![
         ("agent".into(), pairs([("name", config.name.as_bytes())])),
         ("runtime".into(), runtime()),
-        ("gossip".into(), gossip(node, &stats)),
+        ("gossip".into(), gossip(node, &stats, settings.profile)),
         ("serf".into(), serf(&stats)),
         ("tags".into(), pairs(node.tags())),
-        ("event_handlers".into(), handlers(scripts)),
+        ("event_handlers".into(), handlers(&settings.event_handlers)),
     ];
     let reach = node.reach();
     for (name, entries) in [
@@ -80,12 +82,17 @@ fn serf(stats: &villein_core::Stats) -> Pairs {
     pairs(serf)
 }
 
-fn gossip(node: &Node, stats: &villein_core::Stats) -> Pairs {
+fn gossip(node: &Node, stats: &villein_core::Stats, profile: Profile) -> Pairs {
     let config = node.config();
     let mut gossip = vec![
         ("contact", node.contact().to_string()),
         ("encoding", stats.encoding.to_string()),
         ("wire", config.wire.to_string()),
+        ("profile", profile.to_string()),
+        (
+            "probe_interval",
+            GoDuration(config.swim.probe_interval).to_string(),
+        ),
     ];
     if stats.failed > 0 && node.has_last_peer_left() {
         // This tells a group that was scaled down from a host that has lost its network.
