@@ -24,6 +24,7 @@ use crate::results::history::{History, NODES_MAX};
 use crate::results::packet::Packets;
 use crate::results::recordings::Recordings;
 use crate::results::timeline::{EntrySink, Timeline};
+use crate::results::usage::UplinkUsage;
 use crate::scenario::{Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
 use crate::workers::both;
@@ -49,6 +50,8 @@ pub struct Outcome {
     pub(crate) views: Vec<String>,
     /// The periods in which queues of uplinks were full.
     pub(crate) full_queues: Vec<FullQueue>,
+    /// What each uplink has carried.
+    pub(crate) uplinks: Vec<UplinkUsage>,
     /// Counts of the injected faults.
     pub faults: Faults,
     /// The deliveries of user events that the expectation `delivered` has checked.
@@ -323,6 +326,7 @@ fn run(
         packets: played.packets,
         views: played.views,
         full_queues: played.full_queues,
+        uplinks: played.uplinks,
         faults: played.faults,
         owed: seen.owed,
         warnings,

@@ -391,6 +391,23 @@ impl Clock {
     }
 }
 
+/// Displays a number of bytes with a decimal unit, as providers bill them.
+#[derive(Clone, Copy)]
+pub(crate) struct Bytes(pub(crate) u64);
+
+impl fmt::Display for Bytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (unit, name) = match self.0 {
+            bytes @ ..1_000 => return write!(f, "{bytes} bytes"),
+            1_000..1_000_000 => (1_000, "kB"),
+            1_000_000..1_000_000_000 => (1_000_000, "MB"),
+            _ => (1_000_000_000, "GB"),
+        };
+        let tenths = (self.0 + unit / 20) / (unit / 10);
+        write!(f, "{}.{} {name}", tenths / 10, tenths % 10)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

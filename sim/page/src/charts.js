@@ -12,9 +12,10 @@ function drawAxis() {
   }
 }
 
-const LANES = ["cut", "unplug", "link", "crash", "pause", "stall", "disk", "clock", "forged", "dns", "members", "settings", "asked"];
-const LANE_COLOURS = { cut: "cut", unplug: "cut", link: "link", crash: "crash", pause: "pause", stall: "stall", disk: "stall" };
-const LANE_NAMES = { cut: "cuts", unplug: "interfaces", link: "links", crash: "processes", pause: "pauses", stall: "stalls", disk: "disks", clock: "clocks", forged: "forged packets", dns: "DNS", members: "members", settings: "tags and keys", asked: "events, queries" };
+// The editor shows only the first rows without scrolling, and uplinks can take many.
+const LANES = ["rotation", "cut", "unplug", "link", "crash", "pause", "stall", "disk", "clock", "forged", "dns", "members", "settings", "asked", "uplink"];
+const LANE_COLOURS = { cut: "cut", unplug: "cut", link: "link", uplink: "link", rotation: "failed", crash: "crash", pause: "pause", stall: "stall", disk: "stall" };
+const LANE_NAMES = { cut: "cuts", unplug: "interfaces", link: "links", uplink: "uplinks", rotation: "rotations", crash: "processes", pause: "pauses", stall: "stalls", disk: "disks", clock: "clocks", forged: "forged packets", dns: "DNS", members: "members", settings: "tags and keys", asked: "events, queries" };
 const LANE_ROW = 18;
 // What is drawn where, for the pointer.
 let drawnBars = [];

@@ -2,12 +2,14 @@
 
 use std::fs::File;
 use std::io::Read as _;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 use similar::TextDiff;
 use villein_sim::report::{agent_configs, repeat, run_command};
 use villein_sim::scenario::Scenario;
+use villein_sim::search::suggest::{Survey, phases};
 use villein_sim::snapshots::{self, FailedRun, Taken};
 use villein_sim::{escaped, escaped_lines};
 
@@ -32,6 +34,7 @@ pub(super) fn conclude(
     path: &Path,
     scenario: &Scenario,
     taken: &Result<Vec<Taken>, FailedRun>,
+    threads: usize,
 ) -> Result<FileResult, String> {
     let taken = match taken {
         Ok(taken) => taken,
@@ -48,11 +51,13 @@ pub(super) fn conclude(
         console::complain_line(escaped(&format!("{}: {warning}", scenario.file)));
     }
     match mode {
-        Some(mode) => compare(mode, path, scenario, taken),
-        None => Ok(disagreement(scenario, taken).unwrap_or_else(|| FileResult {
-            report: taken[0].text.clone(),
-            ..FileResult::new(0, "the snapshot was printed")
-        })),
+        Some(mode) => compare(mode, path, scenario, taken, threads),
+        None => Ok(
+            disagreement(scenario, taken, threads).unwrap_or_else(|| FileResult {
+                report: taken[0].text.clone(),
+                ..FileResult::new(0, "the snapshot was printed")
+            }),
+        ),
     }
 }
 
@@ -72,15 +77,34 @@ pub(super) fn warning_of_luck(
         Some(None) => "Let the run last longer, or use expectations instead".to_owned(),
     };
     let range = format!("{}..{}", seeds.start, seeds.end);
+    let wait = match other {
+        Some(_) => wait(scenario, seeds.clone(), threads),
+        None => String::new(),
+    };
     Some(escaped_lines([
         format!(
-            "{}: warning: the snapshot depends on chance: {} of {} other seeds have another result. {advice}. To compare them:",
+            "{}: warning: the snapshot depends on chance: {} of {} other seeds have another result. {advice}.{wait} To compare them:",
             scenario.file,
             others.len(),
             seeds.count()
         ),
         run_command(scenario, None, ["--snapshot=check", "--seeds", &range]),
     ]))
+}
+
+/// Says how long to wait after the first step whose effect on the member lists is not over by the next one.
+/// The sentence begins with a space. It is empty if there is no such step, or if the cluster is too large.
+fn wait(scenario: &Scenario, seeds: Range<u64>, threads: usize) -> String {
+    let Ok(survey) = Survey::run(scenario.clone(), scenario.until, seeds, threads, &|_| true)
+    else {
+        return String::new();
+    };
+    let mut phases = phases(scenario).into_iter();
+    let unsettled = phases.find(|phase| !survey.outcome(phase).is_settled_by(phase.end));
+    match unsettled.map(|phase| survey.suggest(&phase)) {
+        Some(Err(problem)) => format!(" With these seeds, {problem}."),
+        Some(Ok(_)) | None => String::new(),
+    }
 }
 
 /// Returns the step that ends the first phase in which two snapshots differ, unless the run ends it.
@@ -109,6 +133,7 @@ fn compare(
     path: &Path,
     scenario: &Scenario,
     taken: &[Taken],
+    threads: usize,
 ) -> Result<FileResult, String> {
     let file = path.with_extension("snap");
     let name = file.display().to_string();
@@ -132,7 +157,7 @@ fn compare(
         return passed("unchanged");
     };
     if (mode == Mode::Update || stored.is_none())
-        && let Some(result) = disagreement(scenario, taken)
+        && let Some(result) = disagreement(scenario, taken, threads)
     {
         return Ok(result);
     }
@@ -192,15 +217,18 @@ fn difference(
 }
 
 /// Describes how the seeds differ from each other, if they do.
-fn disagreement(scenario: &Scenario, taken: &[Taken]) -> Option<FileResult> {
+fn disagreement(scenario: &Scenario, taken: &[Taken], threads: usize) -> Option<FileResult> {
     let [usual, other, ..] = taken else {
         return None;
     };
     let diff = diff(&label(usual), &usual.text, other);
     let message = format!("{} has no single snapshot", scenario.file);
     let command = repeat(scenario, other.seeds[0]);
+    let seeds = taken.iter().flat_map(|it| &it.seeds);
+    let seeds = *seeds.clone().min()?..seeds.max()?.saturating_add(1);
+    let wait = wait(scenario, seeds, threads);
     let advice = format!(
-        "{} seeds give {} different snapshots. Leave more time between the steps, or use expectations instead. To inspect this one:",
+        "{} seeds give {} different snapshots. Leave more time between the steps, or use expectations instead.{wait} To inspect this one:",
         count_seeds(taken),
         taken.len()
     );

@@ -47,6 +47,7 @@ pub(crate) struct ReplyLine {
     pub(crate) command: String,
     /// The step that gave the command, if the reply can come after further steps.
     pub(crate) step: Option<Series>,
+    pub(crate) is_failed_rotation: bool,
     parts: Vec<Part>,
 }
 
@@ -86,6 +87,7 @@ impl ReplyLine {
             remark: None,
             command: command.to_owned(),
             step: None,
+            is_failed_rotation: false,
             parts: vec![Part::new(reply.to_owned(), "")],
         }
     }
@@ -178,6 +180,7 @@ impl ReplyLine {
         text: &str,
         absent: &BTreeSet<Name>,
     ) -> Self {
+        let is_failed_rotation = matches!(end, RotationEnd::Failed);
         let end = match end {
             RotationEnd::Done => "done",
             RotationEnd::Failed => "failed",
@@ -189,7 +192,11 @@ impl ReplyLine {
             parts.push(Part::new(format!("{} absent", absent.len()), &names));
         }
         let line = Self::plain(command, &format!("{}: {text}", sentence(&parts)));
-        Self { parts, ..line }
+        Self {
+            is_failed_rotation,
+            parts,
+            ..line
+        }
     }
 
     /// Describes a query that has ended.

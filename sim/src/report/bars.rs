@@ -27,11 +27,13 @@ pub(crate) enum Lane {
     Stall,
     Cut,
     Link,
+    Uplink,
     Clock,
     Forged,
     Dns,
     Asked,
     Settings,
+    FailedRotation,
     Members,
 }
 
@@ -47,11 +49,13 @@ impl Lane {
             Self::Stall => "stall",
             Self::Cut => "cut",
             Self::Link => "link",
+            Self::Uplink => "uplink",
             Self::Clock => "clock",
             Self::Forged => "forged",
             Self::Dns => "dns",
             Self::Asked => "asked",
             Self::Settings => "settings",
+            Self::FailedRotation => "rotation",
             Self::Members => "members",
         }
     }
@@ -95,7 +99,13 @@ impl Part {
 /// that exceed the limit.
 pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
     let end = Time::from_millis(end);
-    let drawn = Drawn::up_to(scenario, end + MILLISECOND, samples(scenario), &|_| true);
+    let mut drawn = Drawn::up_to(scenario, end + MILLISECOND, samples(scenario), &|_| true);
+    // A rate is a fault only while it fills the queue, which `uplinks.rs` draws. A step remains as a mark.
+    let is_initial = |item: &Item| scenario.uplinks.iter().any(|it| Some(it.line) == item.line);
+    drawn.retain(|item| item.lane != Lane::Uplink || !is_initial(item));
+    for item in drawn.iter_mut().filter(|it| it.lane == Lane::Uplink) {
+        item.until = None;
+    }
     let bar = |item: Item| Bar {
         lane: item.lane.name(),
         from: item.from.whole_millis(),
@@ -327,13 +337,16 @@ impl<'a> Drawn<'a> {
         let text = words::short_verb(self.scenario, &Verb::Uplink(rule.clone()));
         let parts = || rule.nodes.iter().copied().map(Part::Uplink);
         self.end(parts());
-        let uplink = self.uplinks.entry(rule.nodes[0]);
-        let uplink = uplink.or_insert(Uplink::UNLIMITED);
-        *uplink = rule.applied_to(*uplink);
-        if uplink.has_rate() {
-            self.open(Lane::Link, text, parts());
+        let mut has_rate = false;
+        for nodes in rule.groups() {
+            let uplink = self.uplinks.entry(nodes[0]).or_insert(Uplink::UNLIMITED);
+            *uplink = rule.applied_to(*uplink);
+            has_rate |= uplink.has_rate();
+        }
+        if has_rate {
+            self.open(Lane::Uplink, text, parts());
         } else {
-            self.mark(Lane::Link, text);
+            self.mark(Lane::Uplink, text);
         }
     }
 

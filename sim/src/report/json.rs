@@ -82,7 +82,11 @@ impl<'a, W: Write> JsonReport<'a, W> {
         if left_out > 0 {
             self.line(&json!({ "t_ns": end, "kind": "left-out", "entries": left_out }));
         }
-        self.line(&outcome.faults.json(scenario.until));
+        let mut faults = outcome.faults.json(scenario.until);
+        if !outcome.uplinks.is_empty() {
+            faults["uplinks"] = super::uplinks::json(scenario, outcome);
+        }
+        self.line(&faults);
         for warning in &outcome.warnings {
             self.line(&json!({ "t_ns": end, "kind": "warning", "text": warning.to_string() }));
         }

@@ -21,6 +21,7 @@ mod outages;
 mod sending;
 mod story;
 mod unmet;
+mod uplinks;
 
 pub(crate) use json::entry_json;
 pub use json::{JsonReport, json_line};
@@ -49,6 +50,7 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
     lines.extend(unmet::lines(scenario, outcome));
     lines.push(String::new());
     lines.push(format!("faults    {}", outcome.faults.line()));
+    lines.extend(uplinks::lines(scenario, outcome));
     lines.extend(outcome.warnings.iter().map(Warning::to_string));
     lines.push(format!("digest    {}", outcome.digest));
     lines.extend(findings.into_iter().map(|finding| finding.text));

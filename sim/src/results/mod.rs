@@ -8,3 +8,4 @@ pub(crate) mod packet;
 pub mod recordings;
 pub(crate) mod story;
 pub mod timeline;
+pub(crate) mod usage;

@@ -45,6 +45,8 @@ pub(crate) struct Topic {
     pub(crate) cause: Option<String>,
     /// The step in whose phase it belongs, whenever it occurs.
     pub(crate) step: Option<Series>,
+    /// Set for the reply of a rotation that has failed, which a page marks.
+    pub(crate) is_failed_rotation: bool,
 }
 
 impl Topic {
@@ -55,6 +57,7 @@ impl Topic {
             member: None,
             cause: None,
             step: None,
+            is_failed_rotation: false,
         }
     }
 
@@ -75,6 +78,7 @@ impl Topic {
                     member: Some(name.clone()),
                     cause: cause.as_ref().map(|cause| cause.summary.clone()),
                     step: None,
+                    is_failed_rotation: false,
                 };
                 (*host, topic)
             }

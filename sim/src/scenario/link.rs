@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::parse::Names;
-use super::parse::read::{Parsed, Table, Value};
+use super::parse::read::{Parsed, Problem, Table, Value};
 use super::{HostId, Route};
 use crate::faults::{Counter, Faults, RequestedFault};
 use crate::units::{Chance, Delay, Length, Span, duration};
@@ -125,9 +125,9 @@ macro_rules! properties {
 fn refuse_rate(table: &Table<'_>) -> Parsed<()> {
     let keys = ["rate", "bandwidth", "up", "down", "queue"];
     match table.entries().iter().find(|(key, _)| keys.contains(&&**key)) {
-        Some((key, value)) => Err(value.error(format!(
+        Some((key, value)) => Err(value.error(Problem::Misplaced(format!(
             "a link has no \"{key}\"; to limit the bandwidth, add [[uplink]] with nodes = [\"a\"], up = \"256kbit/s\" and down = \"2Mbit/s\""
-        ))),
+        )))),
         None => Ok(()),
     }
 }

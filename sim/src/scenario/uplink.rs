@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::parse::Names;
-use super::parse::read::{Parsed, Source, Table, Value};
+use super::parse::read::{Parsed, Problem, Source, Table, Value};
 use super::{HostId, Scenario, Verb};
 use crate::units::{Rate, join};
 
@@ -62,8 +62,10 @@ impl fmt::Display for Direction {
 /// A change of the uplink of some hosts. Properties that are `None` stay unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UplinkRule {
-    /// The hosts that share the uplink, sorted.
+    /// The hosts, sorted.
     pub(crate) nodes: Vec<HostId>,
+    /// Set if each of them has an uplink of its own. Otherwise they share one.
+    is_each: bool,
     /// Line in the scenario file.
     pub(crate) line: usize,
     up: Option<Rate>,
@@ -76,9 +78,10 @@ impl UplinkRule {
         let value = table.need("nodes")?;
         let mut nodes = names.list(&value, "uplink")?;
         nodes.sort();
-        refuse_link_keys(table)?;
+        refuse_common_mistakes(table)?;
         let rule = Self {
             nodes,
+            is_each: table.flag("each", false)?,
             line: value.source.line(&value.span),
             up: table.read("up", |value| value.parsed(Rate::read))?,
             down: table.read("down", |value| value.parsed(Rate::read))?,
@@ -89,6 +92,12 @@ impl UplinkRule {
             return Err(table.error("uplink needs up, down or queue, such as up = \"256kbit/s\""));
         }
         Ok(rule)
+    }
+
+    /// Returns the hosts behind each uplink that the rule is about.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &[HostId]> {
+        let size = if self.is_each { 1 } else { self.nodes.len() };
+        self.nodes.chunks(size.max(1))
     }
 
     /// Returns `uplink` with the properties of this rule.
@@ -103,6 +112,7 @@ impl UplinkRule {
     /// Lists the properties that the rule changes.
     pub(crate) fn text(&self) -> String {
         let all = [
+            self.is_each.then(|| "one each".to_owned()),
             self.up.map(|rate| format!("up {rate}")),
             self.down.map(|rate| format!("down {rate}")),
             self.queue.map(|bytes| format!("queue {bytes} bytes")),
@@ -111,16 +121,18 @@ impl UplinkRule {
     }
 }
 
-/// Points to `[[link]]` if an uplink has one of its most common keys.
-fn refuse_link_keys(table: &Table<'_>) -> Parsed<()> {
-    let entries = table.entries();
-    let is_of_link = |key: &str| ["delay", "loss"].contains(&key);
-    match entries.iter().find(|(key, _)| is_of_link(key)) {
-        Some((key, value)) => Err(value.error(format!(
-            "an uplink has no \"{key}\"; put it into a [[link]] with from = its nodes and both = true"
-        ))),
-        None => Ok(()),
+/// Says what to write instead of the keys that are most often tried in an uplink.
+fn refuse_common_mistakes(table: &Table<'_>) -> Parsed<()> {
+    for (key, value) in table.entries() {
+        let advice = match &*key {
+            "delay" | "loss" => "put it into a [[link]] with from = its nodes and both = true",
+            "rate" | "bandwidth" => "write up = \"256kbit/s\" and down = \"2Mbit/s\"",
+            _ => continue,
+        };
+        let problem = format!("an uplink has no \"{key}\"; {advice}");
+        return Err(value.error(Problem::Misplaced(problem)));
     }
+    Ok(())
 }
 
 /// Parses `[uplink]` or `[[uplink]]`.
@@ -134,23 +146,31 @@ pub(super) fn uplinks(value: &Value<'_>, names: &Names) -> Parsed<Vec<UplinkRule
 
 /// Checks that each host is behind only one uplink, and that some host is not behind it.
 pub(super) fn check_groups(source: &Source<'_>, scenario: &Scenario) -> Parsed<()> {
-    let mut first_rules = BTreeMap::<HostId, &UplinkRule>::new();
+    let mut first_groups = BTreeMap::<HostId, (&[HostId], usize)>::new();
     for rule in scenario.uplink_rules() {
-        if rule.nodes.len() == scenario.nodes.len() {
-            return Err(source.error_in_line(
-                rule.line,
-                "all nodes would share this uplink, so no packet would cross it; write one uplink for each host or site",
-            ));
-        }
-        for &host in &rule.nodes {
-            let first = *first_rules.entry(host).or_insert(rule);
-            if first.nodes != rule.nodes {
-                let problem = format!(
-                    "node \"{}\" is already behind the uplink of line {}; to change that uplink, name the same nodes",
-                    scenario.name(host),
-                    first.line
-                );
-                return Err(source.error_in_line(rule.line, problem));
+        for group in rule.groups() {
+            if group.len() == scenario.nodes.len() && !rule.is_each {
+                return Err(source.error_in_line(
+                    rule.line,
+                    "all nodes would share this uplink, so no packet would cross it; write one uplink for each site, or add each = true",
+                ));
+            }
+            for &host in group {
+                let (first, line) = *first_groups.entry(host).or_insert((group, rule.line));
+                if first != group {
+                    let how = if first.len() == 1 && group.len() > 1 {
+                        "name it alone, or add each = true"
+                    } else if rule.is_each {
+                        "name the same nodes, without each"
+                    } else {
+                        "name the same nodes"
+                    };
+                    let problem = format!(
+                        "node \"{}\" is already behind the uplink of line {line}; to change that uplink, {how}",
+                        scenario.name(host),
+                    );
+                    return Err(source.error_in_line(rule.line, problem));
+                }
             }
         }
     }

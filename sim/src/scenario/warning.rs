@@ -104,6 +104,8 @@ pub enum Doubt {
         /// The names of the scenario's keys.
         known: Vec<String>,
     },
+    /// A step starts a run with this name, for which no node has a handler.
+    NoAnswers(String),
     /// The error of a `dns` step would be valid as an answer.
     DnsError {
         /// The DNS name.
@@ -374,6 +376,10 @@ impl fmt::Display for Doubt {
                 f,
                 "no node ever has the key {name:?}, so removing it has no effect; the keys are {known:?}"
             ),
+            Self::NoAnswers(name) => write!(
+                f,
+                "no node has a handler for {name:?}: only answers count, not the handlers in an agent's configuration; add answers = {{ {name:?} = \"ok\" }} to a [[node]] with name = \"*\""
+            ),
             Self::DnsError { name, text } => write!(
                 f,
                 "lookups of {name} fail with the error {text:?}; for an answer, write [{text:?}]"
@@ -531,6 +537,7 @@ impl Scenario {
             )
         });
         warnings.extend(self.unknown_keys());
+        warnings.extend(self.unanswered_runs());
         if self.is_stateful() && !self.has_filter() {
             warnings.push(Warning::StatefulWithoutBlock);
         }
@@ -539,6 +546,22 @@ impl Scenario {
                 .iter()
                 .filter_map(|expect| self.absent_member(expect)),
         );
+        warnings
+    }
+
+    /// Returns a warning for each step whose run can only end with `no-handler`.
+    fn unanswered_runs(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        for step in self.steps.distinct() {
+            if let Verb::Run { run, .. } = &step.verb
+                && self
+                    .hosts()
+                    .all(|host| self.answer(host, &run.name).is_none())
+            {
+                let doubt = Doubt::NoAnswers(String::from_utf8_lossy(&run.name).into_owned());
+                warnings.push(Warning::Doubtful(Some(step.line), doubt));
+            }
+        }
         warnings
     }
 

@@ -114,8 +114,7 @@ impl WorldState<'_> {
                 }
             }
             Verb::Uplink(rule) => {
-                let before = self.network.uplinks.before(rule);
-                (rule.applied_to(before) == before).then_some(NoEffectReason::SameLinks)
+                (!self.network.uplinks.would_change(rule)).then_some(NoEffectReason::SameLinks)
             }
             Verb::Cut { .. }
             | Verb::CutOneWay { .. }

@@ -60,6 +60,7 @@ use crate::results::history::History;
 use crate::results::packet::Packets;
 use crate::results::recordings::Given;
 use crate::results::timeline::EntrySink;
+use crate::results::usage::UplinkUsage;
 use crate::scenario::{HostId, Scenario, Verb, Warning};
 use crate::units::SECOND;
 use crate::world::hosts::{Host, Hosts, Inbound, LaterInputs};
@@ -131,6 +132,7 @@ pub(crate) struct Played {
     pub(crate) inputs: u64,
     pub(crate) links: Links,
     pub(crate) full_queues: Vec<FullQueue>,
+    pub(crate) uplinks: Vec<UplinkUsage>,
     pub(crate) packets: Packets,
     pub(crate) views: Vec<String>,
     /// Warnings about steps that had no effect or did not end.
@@ -232,6 +234,7 @@ impl<'a> World<'a> {
             },
             packets: self.network.take_packets(),
             full_queues: self.network.uplinks.full_queues(self.schedule.zero()),
+            uplinks: self.network.uplinks.usage(),
             links: self.network.links,
             warnings: self
                 .warnings

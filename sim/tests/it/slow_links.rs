@@ -473,3 +473,68 @@ fn payloads_that_take_longer_than_the_timeout_reach_all_members() {
     );
     met(&play(&joined("n1..n19 far", "90s", &more)));
 }
+
+#[test]
+fn each_host_can_have_an_uplink_whose_bytes_and_drops_are_reported() {
+    let uplinks = "compress = false\n[uplink]\nnodes = 'shop1..shop3'\neach = true\nup = '64kbit/s'\nqueue = 4000\n";
+    let sale = "event = { nodes = 'shop1', name = 'sale', payload = { bytes = 400 } }";
+    let burst = steps(&[("1s", &format!("{sale}\nevery = '1ms'\ntimes = 5"))]);
+    let scenario = joined("dc shop1..shop3", "1100ms", &(uplinks.to_owned() + &burst));
+    let (_, text) = run(&scenario, "");
+    let line = |host: &str| {
+        let start = format!("uplink    {host}: up ");
+        text.lines().find(|it| it.starts_with(&start)).expect(&text)
+    };
+    assert!(line("shop1").contains("packets dropped; down"), "{text}");
+    assert!(!line("shop2").contains("dropped"), "{text}");
+}
+
+#[test]
+fn an_uplink_carries_what_the_expectation_traffic_counts() {
+    let uplink = "[uplink]\nnodes = '*'\neach = true\nup = '1Mbit/s'\n";
+    let none = expects(&["at = 'a'\ntraffic = { max_bytes = 0 }"]);
+    let (_, text) = run(
+        &joined("a b c", "1m", &(uplink.to_owned() + &none)),
+        "--format json",
+    );
+    let records = text
+        .lines()
+        .filter_map(|it| serde_json::from_str::<serde_json::Value>(it).ok());
+    let records = Vec::from_iter(records);
+    let of_kind = |kind: &str| records.iter().find(|it| it["kind"] == kind).expect(&text);
+    let sent = &of_kind("faults")["uplinks"][0]["up_bytes"];
+    let seen = of_kind("unmet")["seen"].as_str().unwrap();
+    assert!(seen.ends_with(&format!(" {sent}")), "{sent}: {seen}");
+}
+
+#[test]
+fn the_advice_for_a_rate_does_not_go_in_a_circle() {
+    for key in ["rate", "bandwidth"] {
+        let uplink = format!("[uplink]\nnodes = 'a'\n{key} = '1Mbit/s'");
+        let (_, text) = run(&joined("a b", "1s", &uplink), "");
+        assert!(
+            text.contains("write up = ") && !text.contains("[link]"),
+            "{text}"
+        );
+        let (_, text) = run(&joined("a b", "1s", &format!("{key} = 1")), "");
+        assert!(
+            text.contains("unknown key") && !text.contains("belongs"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn late_acks_are_logged_once_in_ten_minutes() {
+    let logs = |delay: &str, count: u32| {
+        let link = format!("[[link]]\nfrom = 'd..e'\ndelay = {delay:?}\n");
+        let wanted = format!("at = 'a'\nlogs = {{ contains = 'are late', count = {count} }}");
+        met(&play(&joined(
+            "a b c d e",
+            "15m",
+            &(link + &expects(&[&wanted])),
+        )));
+    };
+    logs("700ms", 2);
+    logs("300ms", 0);
+}

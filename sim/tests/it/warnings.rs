@@ -88,6 +88,10 @@ fn an_update_that_other_seeds_do_not_repeat() {
         text.contains("Leave more time before \"at 40s: heal all\""),
         "{text}"
     );
+    assert!(
+        text.contains("comes too early for a safe deadline: wait "),
+        "{text}"
+    );
     assert!(text.contains("--snapshot=check --seeds 2..21"), "{text}");
     assert!(!update("100s").contains("warning"));
 }
@@ -182,4 +186,14 @@ fn expectations_about_a_cluster_that_never_formed() {
             "{output}"
         );
     }
+}
+
+#[test]
+fn a_run_for_which_no_node_has_a_handler() {
+    let script = steps(&[("1s", "run = { nodes = 'a', name = 'deploy' }")]);
+    let warning = "add answers = { \"deploy\" = \"ok\" }";
+    assert!(run(&joined("a b", "5s", &script), "").1.contains(warning));
+    let answered = format!("[[node]]\nname = 'b'\nanswers = {{ \"deploy\" = \"ok\" }}\n{script}");
+    let (code, text) = run(&joined("a b", "5s", &answered), "");
+    assert!(code == 0 && !text.contains(warning), "{text}");
 }

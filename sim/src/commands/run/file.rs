@@ -124,7 +124,13 @@ impl RunArgs {
             console::complain_line("interrupted: no snapshot was taken");
             return Ok(FileResult::new(1, "interrupted"));
         }
-        let mut result = snapshot::conclude(self.snapshot, path, scenario, &taken)?;
+        let mut result = snapshot::conclude(
+            self.snapshot,
+            path,
+            scenario,
+            &taken,
+            commands::threads(self.jobs),
+        )?;
         if let (Some(snapshot::Mode::Update), None, Ok(taken)) =
             (self.snapshot, &self.seeds, &taken)
         {

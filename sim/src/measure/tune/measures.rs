@@ -114,6 +114,7 @@ fn crashes(cluster: &Cluster<'_>, down: Down) -> Detection {
 fn quiet(cluster: &Cluster<'_>) -> Findings {
     let mut world = cluster.settled();
     let packets = world.network.faults().packets;
+    let billed = world.network.traffic.total;
     world.run_for(WATCHED);
     let meter = world.observer.meter();
     Findings {
@@ -121,6 +122,7 @@ fn quiet(cluster: &Cluster<'_>) -> Findings {
         false_failures: meter.reports(MemberEventKind::Failed).count() as u64,
         packets: world.network.faults().packets - packets + meter.frames,
         bytes: meter.bytes,
+        billed_bytes: world.network.traffic.total - billed,
         ..Findings::default()
     }
 }

@@ -47,8 +47,10 @@ pub struct Findings {
     pub false_failures: u64,
     /// Datagrams and stream frames in that time.
     pub packets: u64,
-    /// Bytes of these packets.
+    /// Bytes of these packets, without headers.
     pub bytes: u64,
+    /// Bytes that the hosts have sent and received in that time, with the headers of IP, UDP and TCP.
+    pub billed_bytes: u64,
     /// Times from an event to its delivery at the last node.
     pub spread_ms: Vec<u64>,
     /// Events that had not reached every node after 10 s.
@@ -89,6 +91,7 @@ impl Findings {
         self.false_failures += other.false_failures;
         self.packets += other.packets;
         self.bytes += other.bytes;
+        self.billed_bytes += other.billed_bytes;
         self.spread_ms.extend(other.spread_ms);
         self.late += other.late;
         self.capacity.extend(other.capacity);

@@ -16,6 +16,7 @@ use serde_json::{Value, json as object};
 use super::measures::RATE_MAX;
 use super::{Detection, Findings, Plan};
 use crate::measure::experiment::Times;
+use crate::units::Bytes;
 
 /// Seconds in a day.
 const DAY: u64 = 86_400;
@@ -56,7 +57,7 @@ pub fn text(all: &[(&Plan, &Findings)]) -> String {
 }
 
 /// Returns the name and the text of each figure.
-fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
+fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 10] {
     let first = |found: &Detection| times(&found.first_ms, "crashes");
     let last = |found: &Detection| {
         times_and_late(&found.last_ms, "crashes", found.unnoticed, "ten minutes")
@@ -73,7 +74,14 @@ fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
             "idle traffic per node",
             match found.node_seconds {
                 0 => "not measured".to_owned(),
-                _ => format!("{bytes} bytes/s, {packets} packets/s"),
+                _ => format!("{bytes} bytes/s, {packets} packets/s (sent, without headers)"),
+            },
+        ),
+        (
+            "billed traffic per node, when idle",
+            match billed_per_day(found) {
+                None => "not measured".to_owned(),
+                Some(bytes) => format!("{} a day (sent and received, with headers)", Bytes(bytes)),
             },
         ),
         (
@@ -116,6 +124,7 @@ pub fn json(plan: &Plan, found: &Findings) -> Value {
         "false_failures": found.false_failures,
         "node_seconds": found.node_seconds,
         "bytes_per_second": found.bytes.checked_div(found.node_seconds),
+        "billed_bytes_per_day": billed_per_day(found),
         "packets": found.packets,
         "events_late": found.late,
         "event_spread": summary(&found.spread_ms),
@@ -189,6 +198,10 @@ fn false_failures(plan: &Plan, found: &Findings) -> String {
 
 fn per_second(found: &Findings, count: u64) -> u64 {
     count.checked_div(found.node_seconds).unwrap_or_default()
+}
+
+fn billed_per_day(found: &Findings) -> Option<u64> {
+    (found.billed_bytes * DAY).checked_div(found.node_seconds)
 }
 
 fn packets(found: &Findings) -> String {

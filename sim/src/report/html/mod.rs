@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use villein_core::Time;
 use villein_core::internal::time::nanos;
-use villein_page::Page;
+use villein_page::{Bar, Page};
 
 use crate::describe::words;
 use crate::play::{Outcome, Verdict};
 use crate::report;
 use crate::report::story::{self, Line, Style};
-use crate::report::{bars, sending, unmet};
+use crate::report::{bars, sending, unmet, uplinks};
 use crate::results::history::{Explanation, History};
 use crate::results::story::Kind;
 use crate::results::timeline::{Entry, What};
@@ -47,15 +47,24 @@ fn content<'a>(
     let mut divide = None;
     if let Ending::Played(outcome) = ending {
         page.explanation = unmet::lines(scenario, outcome).join("\n");
+        page.bars.extend(uplinks::bars(scenario, outcome));
         divide = outcome.unmet.first().map(|unmet| unmet.divide());
     }
     let lines = story::lines(scenario, &history.story, Style::Timeline, divide);
+    let failures = lines.iter().filter(|line| line.is_failed_rotation);
+    page.bars.extend(failures.map(|line| Bar {
+        lane: Lane::FailedRotation.name(),
+        from: line.at.whole_millis(),
+        until: None,
+        text: format!("failed on {}", line.who),
+    }));
     page.story = lines.into_iter().map(story_entry).collect();
     with_history(page, history)
 }
 
 fn story_entry(line: Line) -> (u64, &'static str, Vec<HostId>, Value) {
     let kind = match line.kind {
+        _ if line.is_failed_rotation => "failed",
         None | Some(Kind::Turn) => "step",
         Some(Kind::Member(kind)) => words::member_change(kind),
         Some(Kind::Suspicion) => "suspected",

@@ -56,6 +56,7 @@ pub(super) struct Line {
     pub(super) who: String,
     pub(super) what: String,
     pub(super) causes: Vec<String>,
+    pub(super) is_failed_rotation: bool,
 }
 
 impl Line {
@@ -229,6 +230,7 @@ impl Folder<'_> {
             who: wording::who(self.scenario, kind, group, self.style),
             what,
             causes: wording::causes(kind, group, first.at),
+            is_failed_rotation: topics.iter().any(|it| it.is_failed_rotation),
         };
         wording::what(self.scenario, kind, group, self.style)
             .into_iter()

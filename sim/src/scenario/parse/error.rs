@@ -81,6 +81,8 @@ pub enum Problem {
         /// What may have been meant, beginning with its punctuation.
         hint: Box<str>,
     },
+    /// A table has a key that is known to be a mistake there. The text says what to write instead.
+    Misplaced(String),
     /// A key is missing, or its value has the wrong type.
     Form(String),
     /// It probably follows from a mistake that has been recorded, and is not reported.
@@ -101,7 +103,7 @@ impl Problem {
                 *hint = with_example(hint).into();
             }
             Self::Form(text) => *text = with_example(text),
-            Self::Consequence | Self::Other(_) => return false,
+            Self::Misplaced(_) | Self::Consequence | Self::Other(_) => return false,
         }
         true
     }
@@ -123,7 +125,7 @@ impl fmt::Display for Problem {
                 write!(f, "unknown action \"{key}\" in [[step]]{hint}")
             }
             Self::Consequence => f.write_str("this depends on an invalid value"),
-            Self::Form(text) | Self::Other(text) => f.write_str(text),
+            Self::Misplaced(text) | Self::Form(text) | Self::Other(text) => f.write_str(text),
         }
     }
 }

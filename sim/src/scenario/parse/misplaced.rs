@@ -71,7 +71,9 @@ pub(super) fn explain(error: &mut ScenarioError, parse: impl Fn(&str) -> Option<
     let (key, table, hint) = match &mut error.problem {
         Problem::UnknownKey { key, table, hint } => (&**key, &**table, hint),
         Problem::UnknownAction { key, hint } => (&**key, "[[step]]", hint),
-        Problem::Form(_) | Problem::Consequence | Problem::Other(_) => return,
+        Problem::Misplaced(_) | Problem::Form(_) | Problem::Consequence | Problem::Other(_) => {
+            return;
+        }
     };
     let own = SECTIONS.iter().find(|it| it.name == table);
     let is_section = table == super::ROOT || own.is_some();
@@ -84,7 +86,7 @@ pub(super) fn explain(error: &mut ScenarioError, parse: impl Fn(&str) -> Option<
         let is_unknown = |it: &ScenarioError| {
             matches!(
                 it.problem,
-                Problem::UnknownKey { .. } | Problem::UnknownAction { .. }
+                Problem::UnknownKey { .. } | Problem::UnknownAction { .. } | Problem::Misplaced(_)
             )
         };
         !error.is_some_and(|it| it.all().any(is_unknown))

@@ -36,7 +36,7 @@ use self::uplinks::Uplinks;
 use crate::faults::Faults;
 use crate::results::cause::FailureCause;
 use crate::results::packet::Packets;
-use crate::scenario::{Address, Answer, HostId, Link, LinkProperty, Route, Scenario};
+use crate::scenario::{Address, Answer, Direction, HostId, Link, LinkProperty, Route, Scenario};
 use crate::world::hosts::{Hosts, Inbound};
 use crate::world::schedule::{Schedule, WorldEvent};
 
@@ -226,6 +226,15 @@ impl<'a> Network<'a> {
             let fate = self.links.packet(route, bytes.len(), now, &mut self.faults);
             self.enqueue(fate, route, size, now)
         };
+        // A datagram that its link loses has skipped the queues, and so has not used the rate either.
+        let has_left = match fate.original {
+            Err(LossCause::FullQueue(at)) => at.direction == Direction::Down,
+            Err(_) => false,
+            Ok(_) => true,
+        };
+        if has_left {
+            self.uplinks.count(route, Direction::Up, size);
+        }
         self.note_datagram(route, activity, &bytes, &fate, hosts, schedule);
         let source = hosts[from].address();
         let packet = |bytes| WorldEvent::Packet {
@@ -234,14 +243,26 @@ impl<'a> Network<'a> {
             bytes,
         };
         if let Some(travel_time) = fate.duplicate {
-            self.traffic.on_received(receiver, size);
+            self.count_received(route, size);
             schedule.push(travel_time, packet(bytes.clone()));
         }
         if let Ok(flight) = fate.original {
-            self.traffic.on_received(receiver, size);
+            self.count_received(route, size);
             self.links.damage(flight, &mut bytes, &mut self.faults);
             schedule.push(flight.travel_time, packet(bytes));
         }
+    }
+
+    /// Counts a packet that reaches the end of its route.
+    fn count_received(&mut self, route: Route, bytes: u64) {
+        self.traffic.on_received(route.to, bytes);
+        self.uplinks.count(route, Direction::Down, bytes);
+    }
+
+    /// Counts a segment that its sender's queue, if there is one, has let pass.
+    fn count_sent(&mut self, route: Route, bytes: u64) {
+        self.traffic.on_sent(route.from, bytes);
+        self.uplinks.count(route, Direction::Up, bytes);
     }
 
     /// Returns the fate of a datagram after the queues on its route.

@@ -527,7 +527,7 @@ impl Network<'_> {
         wait: Duration,
         schedule: &mut Schedule,
     ) {
-        self.traffic.on_sent(route.from, segment.sizes().0);
+        self.count_sent(route, segment.sizes().0);
         let timeouts = segment.timeouts(self.scenario.edition);
         let travel_time = self
             .links
@@ -577,9 +577,9 @@ impl Network<'_> {
         end.retransmissions = 0;
         let segment = end.in_flight.pop_front()?.segment;
         let (size, ack_size) = segment.sizes();
-        self.traffic.on_received(route.to, size);
-        self.traffic.on_sent(route.to, ack_size);
-        self.traffic.on_received(route.from, ack_size);
+        self.count_received(route, size);
+        self.count_sent(route.reversed(), ack_size);
+        self.count_received(route.reversed(), ack_size);
         self.receive(sender.peer(), route, segment, hosts, schedule)
     }
 

@@ -31,6 +31,8 @@ pub(crate) struct Traffic {
     /// Set if an expectation limits bytes. Otherwise nothing is kept.
     is_wanted: bool,
     counts: Vec<(HostId, TrafficUnit, u64)>,
+    /// All bytes that the hosts have sent and received. This is always kept.
+    pub(crate) total: u64,
 }
 
 impl Traffic {
@@ -43,17 +45,19 @@ impl Traffic {
         });
         Self {
             is_wanted,
-            counts: Vec::new(),
+            ..Self::default()
         }
     }
 
     pub(super) fn on_sent(&mut self, host: HostId, bytes: u64) {
+        self.total += bytes;
         if self.is_wanted {
             self.counts.push((host, TrafficUnit::SentBytes, bytes));
         }
     }
 
     pub(super) fn on_received(&mut self, host: HostId, bytes: u64) {
+        self.total += bytes;
         if self.is_wanted {
             self.counts.push((host, TrafficUnit::ReceivedBytes, bytes));
         }

@@ -582,10 +582,11 @@ fn queue_origin(scenario: &Scenario, at: Time, queue: Bottleneck, state: &str) -
         .filter(|(_, it)| it.nodes.contains(&queue.host))
         .last();
     let (since, rule) = last.expect("a rule has created the uplink");
+    let nodes = rule.groups().find(|it| it.contains(&queue.host));
     let text = format!(
         "the {state} {} queue of {} (line {})",
         queue.direction,
-        words::hosts_or_count(scenario, &rule.nodes),
+        words::hosts_or_count(scenario, nodes.unwrap_or_default()),
         rule.line
     );
     Origin {

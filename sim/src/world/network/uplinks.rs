@@ -15,6 +15,7 @@ use std::time::Duration;
 use villein_core::Time;
 
 use crate::results::cause::FullQueue;
+use crate::results::usage::{Carried, UplinkUsage};
 use crate::scenario::{Direction, HostId, Route, Scenario, Uplink, UplinkRule};
 use crate::units::{Rate, TimeExt};
 
@@ -47,6 +48,8 @@ struct Queue {
     /// When the last packet was dropped, or has ended a harmful wait.
     congested_until: Time,
     overflows: Vec<Overflow>,
+    /// The bytes that have passed, with their headers.
+    bytes: u64,
 }
 
 /// A period in which a queue has dropped packets.
@@ -82,28 +85,66 @@ impl Uplinks {
         }
     }
 
-    /// Returns the current properties of the uplink that a rule is about.
-    pub(crate) fn before(&self, rule: &UplinkRule) -> Uplink {
-        let group = self.groups.iter().find(|it| it.nodes == rule.nodes);
-        group.map_or(Uplink::UNLIMITED, |it| it.uplink)
+    /// Returns the index of the uplink that a group of a rule is behind, if it exists already.
+    fn find(&self, nodes: &[HostId]) -> Option<usize> {
+        *self.group_of.get(nodes.first()?.index())?
     }
 
-    /// Creates or changes an uplink. Waiting packets keep their times.
+    /// Returns `true` if a rule would change an uplink.
+    pub(crate) fn would_change(&self, rule: &UplinkRule) -> bool {
+        rule.groups().any(|nodes| {
+            let before = self
+                .find(nodes)
+                .map_or(Uplink::UNLIMITED, |it| self.groups[it].uplink);
+            rule.applied_to(before) != before
+        })
+    }
+
+    /// Creates or changes uplinks. Waiting packets keep their times.
     pub(crate) fn apply(&mut self, rule: &UplinkRule) {
-        let uplink = rule.applied_to(self.before(rule));
-        if let Some(group) = self.groups.iter_mut().find(|it| it.nodes == rule.nodes) {
-            group.uplink = uplink;
-            return;
+        for nodes in rule.groups() {
+            let index = self.find(nodes).unwrap_or_else(|| self.add(nodes));
+            let uplink = &mut self.groups[index].uplink;
+            *uplink = rule.applied_to(*uplink);
         }
+    }
+
+    /// Adds an unlimited uplink, and returns its index.
+    fn add(&mut self, nodes: &[HostId]) -> usize {
+        let index = self.groups.len();
         self.group_of.resize(self.hosts, None);
-        for host in &rule.nodes {
-            self.group_of[host.index()] = Some(self.groups.len());
+        for host in nodes {
+            self.group_of[host.index()] = Some(index);
         }
         self.groups.push(Group {
-            nodes: rule.nodes.clone(),
-            uplink,
+            nodes: nodes.to_vec(),
+            uplink: Uplink::UNLIMITED,
             queues: Default::default(),
         });
+        index
+    }
+
+    /// Counts a packet that has left the uplink of its sender, or has come in on that of its receiver.
+    pub(super) fn count(&mut self, route: Route, direction: Direction, bytes: u64) {
+        for (group, _) in self
+            .crossed(route)
+            .filter(|(_, at)| at.direction == direction)
+        {
+            self.groups[group].queues[direction as usize].bytes += bytes;
+        }
+    }
+
+    /// Returns what each uplink has carried and dropped.
+    pub(crate) fn usage(&self) -> Vec<UplinkUsage> {
+        let usage = |group: &Group| {
+            let [up, down] = group.queues.each_ref().map(|queue| Carried {
+                bytes: queue.bytes,
+                dropped: queue.overflows.iter().map(|it| it.packets).sum(),
+            });
+            let nodes = group.nodes.clone();
+            UplinkUsage { nodes, up, down }
+        };
+        self.groups.iter().map(usage).collect()
     }
 
     /// Returns the queues on a route, each with the index of its group.

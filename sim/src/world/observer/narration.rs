@@ -57,8 +57,8 @@ impl Observer<'_> {
         self.record_as(schedule, entry, None);
     }
 
-    /// Adds such an entry. In the story, `folded` takes the place of its text.
-    fn record_as(&mut self, schedule: &Schedule, entry: Entry, folded: Option<&str>) {
+    /// Adds such an entry. In the story, the folded form of its `reply` takes the place of its text.
+    fn record_as(&mut self, schedule: &Schedule, entry: Entry, reply: Option<&ReplyLine>) {
         let now = schedule.scenario_time();
         // A member that was forgotten can return with the same incarnation.
         if let Some(narration) = &mut self.narration
@@ -76,8 +76,9 @@ impl Observer<'_> {
         if self.narration.is_some()
             && let Some((host, mut topic)) = Topic::of(&entry)
         {
-            if let Some(text) = folded {
-                text.clone_into(&mut topic.text);
+            if let Some(reply) = reply {
+                reply.folded().clone_into(&mut topic.text);
+                topic.is_failed_rotation = reply.is_failed_rotation;
             }
             self.add_to_stories(schedule, host, topic, is_shown);
         }
@@ -157,7 +158,7 @@ impl Observer<'_> {
             self.add_topic(schedule, host, stable);
         }
         let text = line.text.clone();
-        self.record_as(schedule, Entry::Reply { host, text }, Some(line.folded()));
+        self.record_as(schedule, Entry::Reply { host, text }, Some(&line));
         if let Some(text) = line.remark {
             self.record_remark(schedule, host, text);
         }

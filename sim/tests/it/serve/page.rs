@@ -270,3 +270,74 @@ fn labels_differ_and_a_narrow_window_does_not_scroll_sideways() {
     page.call("Emulation.setDeviceMetricsOverride", window);
     wait_until(|| page.evaluate("document.documentElement.scrollWidth") == 640);
 }
+
+/// Returns the titles of the nodes on the ring after two minutes with a fault.
+fn ring_after(fault: &str) -> String {
+    let script = crate::steps(&[("1s", fault)]);
+    let server = Server::start(Some(&crate::joined("a b c d", "2m", &script)));
+    let mut page = open(&server);
+    page.evaluate("setTime(data.end)");
+    let titles =
+        "[...document.querySelectorAll('.host title')].map((it) => it.textContent).join('\\n')";
+    let mut ring = || page.evaluate(titles).as_str().unwrap().to_owned();
+    wait_until(|| ring().contains(" of 4"));
+    ring()
+}
+
+#[test]
+fn the_ring_shows_what_most_nodes_list_and_who_disagrees() {
+    if !has_chromium() {
+        return;
+    }
+    let ring = ring_after("unplug = 'd'");
+    assert!(
+        ring.contains("a: alive; failed for 1 of 4")
+            && ring.contains("d: failed; alive for 1 of 4"),
+        "{ring}"
+    );
+    let ring = ring_after("cut = [['a', 'b'], ['c', 'd']]");
+    assert_eq!(
+        ring.matches(": alive; failed for 2 of 4").count(),
+        4,
+        "{ring}"
+    );
+}
+
+#[test]
+fn the_time_axis_shows_full_queues_and_failed_rotations() {
+    if !has_chromium() {
+        return;
+    }
+    let sale = "event = { nodes = 'b', name = 'sale', payload = { bytes = 400 } }";
+    let script = crate::steps(&[
+        ("5s", &format!("{sale}\nevery = '1ms'\ntimes = 9")),
+        ("20s", "unplug = 'c'"),
+        ("50s", "key = { nodes = 'a', rotate = 'second' }"),
+    ]);
+    let settings = "encrypt = true\ncompress = false\n[uplink]\nnodes = 'b..c'\neach = true\nup = '256kbit/s'\nqueue = 4000\n";
+    let server = Server::start(Some(&crate::joined(
+        "a b c",
+        "2m",
+        &format!("{settings}{script}"),
+    )));
+    let mut page = open(&server);
+    let mut bars = |lane: &str| {
+        let list = format!(
+            "data.bars.filter((it) => it.lane === {lane:?}).map((it) => [it.until, it.text])"
+        );
+        page.evaluate(&list)
+    };
+    let full = bars("uplink");
+    let is_short = full[0][0].as_u64().is_some_and(|until| until < 20_000);
+    assert!(
+        is_short
+            && full[0][1]
+                .as_str()
+                .unwrap()
+                .starts_with("b: upload queue full"),
+        "{full}"
+    );
+    assert_eq!(bars("rotation"), json!([[null, "failed on a"]]));
+    page.fill("#search", "keys rotate");
+    page.wait_for(".entry.failed", "rotate");
+}

@@ -14,12 +14,14 @@ const STACKED_LABELS_MAX = 6;
 const FLYING_NODES_MAX = 16;
 // A real flight would be too short to see. This is its duration on the screen, in milliseconds.
 const FLIGHT = 400;
-// Without a selection, a node has the last of these statuses that any other gives it.
-const GRAVITY = ["unknown", "alive", "left", "leaving", "suspect", "failed"];
+// Of two statuses that as many nodes list, the earlier one counts.
+const STATUSES = ["alive", "left", "leaving", "suspect", "failed", "unknown"];
+// The shortest rim, so that a single node that disagrees is visible in a large cluster.
+const DISSENT_MIN = 0.12;
 const FAULT_BITS = { cut: 1, unplug: 2, loss: 4, block: 8 };
 const BLOCKED = FAULT_BITS.cut | FAULT_BITS.unplug;
 
-/** @type {{x: number, y: number, group: SVGElement, dot: SVGElement, mark: SVGElement, title: SVGElement, size: number}[]} */
+/** @type {{x: number, y: number, group: SVGElement, dot: SVGElement, dissent: SVGElement, mark: SVGElement, title: SVGElement, size: number}[]} */
 let drawn = [];
 /** The node that Tab moves to. */
 let current = 0;
@@ -53,9 +55,11 @@ function layOutRing() {
     }, node % Math.ceil(9.5 / spacing) === 0 ? name : "");
     const [dot, mark, title] = [shape("circle", { r: size }), shape("path", { class: "process" }), shape("title", {})];
     const halo = shape("circle", { class: "halo", r: size + (isLevel ? 3 : 1) });
-    const group = shape("g", { class: "host", role: "checkbox", transform: `translate(${x} ${y})` }, title, halo, dot, mark, label);
+    const rim = Math.max(2, size / 3);
+    const dissent = shape("circle", { class: "dissent", r: size - rim / 2, "stroke-width": rim, pathLength: 1, transform: "rotate(-90)" });
+    const group = shape("g", { class: "host", role: "checkbox", transform: `translate(${x} ${y})` }, title, halo, dot, dissent, mark, label);
     group.addEventListener("click", (event) => toggle(node, event.shiftKey));
-    return { x, y, group, dot, mark, title, size };
+    return { x, y, group, dot, dissent, mark, title, size };
   });
   hosts.replaceChildren(...drawn.map(({ group }) => group));
   drawnChanges = -1;
@@ -82,26 +86,44 @@ hosts.addEventListener("keydown", (event) => {
   drawn[current].group.focus();
 });
 
-/** @param {number} viewer @param {number} of @returns {string} */
-function statusOf(viewer, of) {
-  if (viewer >= 0) return STATES[beliefs.state[viewer * count + of]];
-  const gravities = [...names.keys()].map((node) => GRAVITY.indexOf(STATES[beliefs.state[node * count + of]]));
-  return GRAVITY[Math.max(...gravities)];
+/** Returns the nodes whose views count without a selection. That of a paused node is out of date. */
+function runningNodes() {
+  const withView = [...names.keys()].filter((node) => hasView(beliefs, node));
+  const awake = withView.filter((node) => beliefs.process[node] !== FROZEN);
+  return awake.length > 0 ? awake : withView;
+}
+
+/**
+ * Returns each status that the viewers list for a node, with their number. The most common one is first.
+ * @param {number[]} viewers @param {number} of @returns {[string, number][]}
+ */
+function votesFor(viewers, of) {
+  const listed = viewers.map((viewer) => STATES[beliefs.state[viewer * count + of]]);
+  /** @type {[string, number][]} */
+  const votes = STATUSES.map((status) => [status, listed.filter((it) => it === status).length]);
+  return votes.filter(([, number]) => number > 0).sort((one, other) => other[1] - one[1]);
 }
 
 function drawRing() {
   if (drawn.length !== count) return;
   const chosen = pinned?.[0] ?? names.indexOf(state.selection.at(-1) ?? "");
   const viewer = chosen >= 0 && hasView(beliefs, chosen) ? chosen : -1;
-  part("viewer").textContent = viewer >= 0 ? `as ${names[viewer]} sees it` : "the worst status that any node lists";
-  drawn.forEach(({ group, dot, mark, title, size }, node) => {
-    const [status, process, arm] = [statusOf(viewer, node), beliefs.process[node], size * 0.4];
+  const viewers = viewer >= 0 ? [viewer] : runningNodes();
+  part("viewer").textContent = viewer >= 0 ? `as ${names[viewer]} sees it` : "as most running nodes see it";
+  drawn.forEach(({ group, dot, dissent, mark, title, size }, node) => {
+    const [[status, agreeing] = ["unknown", 0], ...others] = votesFor(viewers, node);
+    const [process, arm] = [beliefs.process[node], size * 0.4];
+    // The rim has the next most common status, and its length is the share of the nodes that disagree.
+    const share = others.length > 0 ? Math.max(DISSENT_MIN, 1 - agreeing / viewers.length) : 0;
+    dissent.style.stroke = others.length > 0 ? `var(--${others[0][0]})` : "none";
+    dissent.style.strokeDasharray = `${share} 1`;
+    const disagreement = others.map(([other, number]) => `; ${other === "unknown" ? "not listed" : other} for ${number} of ${viewers.length}`).join("");
     const cross = `M${-arm} ${-arm}L${arm} ${arm}M${-arm} ${arm}L${arm} ${-arm}`;
     const bars = `M${-arm * 0.7} ${-arm}v${2 * arm}M${arm * 0.7} ${-arm}v${2 * arm}`;
     dot.style.fill = `var(--${status})`;
     mark.setAttribute("d", process === DOWN ? cross : process === FROZEN ? bars : "");
     mark.style.strokeWidth = String(Math.max(1, size / 5));
-    title.textContent = `${nameAt(node, time)}: ${status}${process === DOWN ? ", stopped" : process === FROZEN ? ", paused" : ""}`;
+    title.textContent = `${nameAt(node, time)}: ${status}${process === DOWN ? ", stopped" : process === FROZEN ? ", paused" : ""}${disagreement}`;
     group.setAttribute("aria-checked", String(state.selection.includes(names[node])));
     group.classList.toggle("viewer", node === viewer);
     group.setAttribute("tabindex", node === current ? "0" : "-1");
@@ -153,14 +175,14 @@ function drawFlights() {
   }));
 }
 
-for (const [word, fill, kind] of [...GRAVITY.slice(1).map((status) => [status, status]), ["not listed", "unknown"], ["cut", "cut", "line"], ["loss", "link", "line"]]) {
+for (const [word, fill, kind] of [...STATUSES.slice(0, -1).map((status) => [status, status]), ["not listed", "unknown"], ["cut", "cut", "line"], ["loss", "link", "line"]]) {
   const swatch = make("i", "", kind);
   swatch.style.background = `var(--${fill})`;
   const item = make("span");
   item.append(swatch, word);
   part("colours").append(item);
 }
-part("colours").append(make("span", "\u2003× stopped\u2003‖ paused"));
+part("colours").append(make("span", "\u2003× stopped\u2003‖ paused"), make("span", "\u2003rim: nodes that disagree"));
 
 /** @type {object | null} */
 let drawnRun = null;
