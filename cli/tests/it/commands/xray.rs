@@ -62,6 +62,8 @@ fn a_hundred_looks_and_a_test_of_links_change_nothing_at_either_make() {
             let clocks = ["member_time", "event_time", "query_time"].map(|name| agent.stat(name));
             let mut log = agent.process.output.lines();
             log.retain(|line| !line.contains("[DEBUG]") && !line.contains("agent.ipc"));
+            // The last line may have only its indentation yet.
+            log.retain(|line| !line.trim().is_empty());
             (agent.members(), clocks, log)
         };
         let before = agents.each_ref().map(state);
