@@ -311,9 +311,9 @@ impl fmt::Display for Failure {
                 f,
                 "the agent is {}, and reaches no other member, so a new key could lock it out. Repeat the \
                  command once one answers. If the others are gone for good, run 'serf force-leave -prune NAME' \
-                 for each that the log names as failed or previously known, which locks those out. If that does not help, as with \
-                 dead join targets, change the key with -install, -use and -remove. But if this host has \
-                 missed a rotation, {COPY_KEYRING}",
+                 for each that the log names as failed or previously known, which locks those out. If that \
+                 does not help, as with dead join targets, change the key with -install, -use and -remove. But \
+                 if this host has missed a rotation, {COPY_KEYRING}",
                 if *contact == Contact::CutOff {
                     "cut off"
                 } else {

@@ -58,15 +58,16 @@ impl KeyMask {
 
     /// Returns the text with [`HIDDEN`] in the place of each key.
     pub fn apply(&self, text: &str) -> String {
+        let keys = Vec::from_iter(self.keys(text));
         let (mut masked, mut copied) = (String::new(), 0);
-        for key in self.keys(text) {
+        for key in &keys {
             masked += &text[copied..key.start];
             masked += HIDDEN;
             copied = key.end;
         }
         masked += &text[copied..];
         // A key that is taken for a path has a directory, which a message can name separately.
-        for key in self.keys(text) {
+        for key in keys {
             if let Some((directory, _)) = text[key].rsplit_once('/')
                 && directory.len() >= TELLING_DIGITS
             {

@@ -11,7 +11,7 @@ use villein_daemon::config::{
     Slot, nearest,
 };
 
-use crate::args::{self, FlagError, flag_named, names};
+use crate::args::{self, Flag, FlagError, flag_named, names};
 use crate::mistakes::meant_flag;
 
 const ENCRYPTING_FLAGS: [&str; 2] = ["encrypt", "keyring-file"];
@@ -96,15 +96,17 @@ pub(super) struct Arguments {
 /// Parses the arguments after `serf agent`.
 pub(super) fn parse(words: &[OsString]) -> Result<Arguments, FlagError> {
     let (matches, operands) = args::matches(command(), words)?;
+    let command = command();
+    let flags = args::split(&command, words).flags;
     let mut arguments = Arguments {
         command_line: CommandLine {
             flags: given(&matches),
-            notes: [swallowed(&matches), replaced_keys(words)].concat(),
+            notes: [swallowed(&command, &matches), replaced_keys(&flags)].concat(),
             ignored: None,
         },
         check: Check::asked(&matches),
     };
-    arguments.add_ignored(&operands, detached_flag(words).as_deref());
+    arguments.add_ignored(&operands, detached_flag(&command, &flags));
     Ok(arguments)
 }
 
@@ -153,13 +155,12 @@ impl Arguments {
 
 /// Returns the name of the flag whose value the first operand may be, as in `-encrypt= KEY`, and in
 /// `-tag $UNSET -encrypt KEY`.
-fn detached_flag(words: &[OsString]) -> Option<String> {
-    let command = command();
-    let last = args::split(&command, words).flags.pop()?;
+fn detached_flag<'a>(command: &'a Command, flags: &'a [Flag<'_>]) -> Option<&'a str> {
+    let last = flags.last()?;
     match last.value.to_str()? {
-        "" => Some(last.name),
+        "" => Some(&last.name),
         value if value.contains('=') => None,
-        value => flag_named(&command, value).map(str::to_owned),
+        value => flag_named(command, value),
     }
 }
 
@@ -259,9 +260,7 @@ pub(crate) fn hint(wrong: &str) -> String {
 }
 
 /// Returns a warning for each flag that would have encrypted gossip, if a later and empty one did not replace it.
-fn replaced_keys(words: &[OsString]) -> Vec<IgnoredPart> {
-    let command = command();
-    let flags = args::split(&command, words).flags;
+fn replaced_keys(flags: &[Flag<'_>]) -> Vec<IgnoredPart> {
     let mut notes = Vec::new();
     for name in ENCRYPTING_FLAGS {
         let mut values = flags
@@ -280,9 +279,8 @@ fn replaced_keys(words: &[OsString]) -> Vec<IgnoredPart> {
 
 /// Returns a warning for each value that is probably the next flag. That happens with an unset
 /// shell variable: `-node $NAME -bind=10.0.0.1` names the node `-bind=10.0.0.1`.
-fn swallowed(matches: &ArgMatches) -> Vec<IgnoredPart> {
-    let command = command();
-    let is_flag = |value: &str| flag_named(&command, value).is_some();
+fn swallowed(command: &Command, matches: &ArgMatches) -> Vec<IgnoredPart> {
+    let is_flag = |value: &str| flag_named(command, value).is_some();
     let mut notes = Vec::new();
     for setting in Setting::all().filter(|setting| !setting.flag.is_empty()) {
         let is_path = matches!(Settings::default().slot(&setting), Slot::File(_));

@@ -4,7 +4,7 @@ use villein_core::Profile;
 use villein_core::internal::settings::Value;
 
 use crate::table;
-use villein_daemon::config::{Mark, Origins, Setting, Settings};
+use villein_daemon::config::{HIDDEN, Mark, Origins, Setting, Settings};
 
 /// A wider value, such as a list of handlers, does not push the origins of the other rows aside.
 const ALIGNED_MAX: usize = 32;
@@ -14,9 +14,7 @@ pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) 
     let mut rows = Vec::new();
     for (setting, value) in settings.values() {
         let (value, origin) = match value {
-            Some(_) if setting.is(Mark::Secret) => {
-                ("(not shown)".to_owned(), origin(&setting, origins))
-            }
+            Some(_) if setting.is(Mark::Secret) => (HIDDEN.to_owned(), origin(&setting, origins)),
             Some(value) => (value.to_string(), origin(&setting, origins)),
             None => match value_of_profile(&setting, profile) {
                 Some(value) => (value, format!("profile {profile}")),

@@ -40,11 +40,9 @@ pub struct Entry<'a> {
 impl Entry<'_> {
     fn turns_encryption_on(&self) -> bool {
         let key = self.key.to_ascii_lowercase();
-        matches!(&*key, "encrypt_key" | "keyring_file") && !matches!(self.value, "\"\"" | "null")
+        matches!(&*key, "encrypt_key" | "keyring_file") && !self.is_null() && self.value != "\"\""
     }
-}
 
-impl Entry<'_> {
     /// Returns `true` if the value is `null`, which sets nothing.
     pub fn is_null(&self) -> bool {
         self.value == "null"

@@ -39,6 +39,14 @@ fn open(options: FileOptions) -> Result<(Loop, Option<Content>), String> {
     Ok((Loop { poll, files }, found))
 }
 
+fn with_snapshot(path: &Path) -> Loop {
+    let options = FileOptions {
+        snapshot: Some(path.to_owned()),
+        ..FileOptions::default()
+    };
+    open(options).expect("opens").0
+}
+
 impl Loop {
     fn next(&mut self) -> Persisted {
         let mut events = Events::with_capacity(1);
@@ -166,11 +174,7 @@ fn a_file_that_cannot_be_written_says_so_in_its_answer() {
 fn records_that_wait_for_the_disk_are_bounded() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("snapshot");
-    let (mut one, _) = open(FileOptions {
-        snapshot: Some(path.clone()),
-        ..FileOptions::default()
-    })
-    .expect("opens");
+    let mut one = with_snapshot(&path);
     let writer = Arc::clone(&one.files.writer);
     // Holding the lock blocks the disk.
     let disk = writer.lock().expect("no panic");
@@ -199,11 +203,7 @@ fn records_that_wait_for_the_disk_are_bounded() {
 fn records_that_wait_for_the_disk_are_bounded_in_bytes_too() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("snapshot");
-    let (mut one, _) = open(FileOptions {
-        snapshot: Some(path),
-        ..FileOptions::default()
-    })
-    .expect("opens");
+    let mut one = with_snapshot(&path);
     let writer = Arc::clone(&one.files.writer);
     let disk = writer.lock().expect("no panic");
     let mut keep = |bytes| {
@@ -226,11 +226,7 @@ fn records_that_wait_for_the_disk_are_bounded_in_bytes_too() {
 fn a_record_is_written_at_once_even_if_its_sync_waits() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("snapshot");
-    let options = FileOptions {
-        snapshot: Some(path.clone()),
-        ..FileOptions::default()
-    };
-    let (mut one, _) = open(options).expect("opens");
+    let mut one = with_snapshot(&path);
     let keep_unsynced = |one: &mut Loop, now| {
         let kept = one
             .files
@@ -265,11 +261,7 @@ fn a_record_is_written_at_once_even_if_its_sync_waits() {
 fn at_shutdown_all_records_that_wait_for_the_disk_have_one_deadline() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("snapshot");
-    let options = FileOptions {
-        snapshot: Some(path.clone()),
-        ..FileOptions::default()
-    };
-    let (mut one, _) = open(options).expect("opens");
+    let mut one = with_snapshot(&path);
     let disk = one.files.hang();
     for id in 0..3 {
         one.files
