@@ -1,10 +1,10 @@
 //! Finds the new events below a node's mark, and a member that can prove their age.
 //!
 //! Summaries and fetches compare only the events from the mark on, because a node does not keep the past ones.
-//! So it states its *doubts*: its mark, and the time since its join. The events of a member that are below
-//! that mark, and may be younger than that join, are its *candidates*. Usually there are none. Otherwise its
-//! summary has their digest, and its page has the events. The node remembers the last digests that it has settled,
-//! so that it does not fetch the same candidates again.
+//! So it states its *doubts*: the times between its floor and its mark, and the time since its join. The events
+//! of a member that have such a time, and may be younger than that join, are its *candidates*. Usually there are
+//! none. Otherwise its summary has their digest, and its page has the events. The node remembers the last digests
+//! that it has settled, so that it does not fetch the same candidates again.
 //!
 //! Most members get an event in a datagram, which gives only a lower bound for its age (`base/age.rs`). The
 //! node needs the upper one (`cutoff.rs`), which the event's sender has, but events do not name their sender.

@@ -1,4 +1,4 @@
-//! The part of the window below a mark: the past events that this node has skipped there, and the events that
+//! The part of the log between a floor and a mark: the past events that this node has skipped there, and the events that
 //! may be new to another node (`referral.rs`).
 
 use core::ops::Range;
@@ -18,10 +18,10 @@ impl EventLog {
         self.raise_floor(mark.window_start());
     }
 
-    /// The same, until [`Self::unskip`].
+    /// Raises the mark until [`Self::unskip`]. The floor stays, because a further group may have sent more
+    /// than a window of events since this node's first contact.
     pub(in crate::serf::events) fn raise_mark_for_now(&mut self, mark: LamportTime) {
         self.cutoff.raise_for_now(mark);
-        self.raise_floor(mark.window_start());
     }
 
     /// Records that an event below the mark is skipped. Only its id is kept. If it were passed on, an old
@@ -36,9 +36,11 @@ impl EventLog {
         self.note_name(name, event.ltime, event.coalesce, true);
     }
 
-    /// Returns what this node needs to know about the window below its mark, unless that part is empty.
+    /// Returns what this node needs to know about the events below its mark, unless it accepts none.
     pub(in crate::serf::events) fn doubts(&self, ctx: &Ctx<'_>) -> Option<Doubts> {
-        (self.window_floor() < self.mark()).then(|| Doubts {
+        let since = self.floor.max(LamportTime(1));
+        (since < self.mark()).then(|| Doubts {
+            since,
             below: self.mark(),
             younger_than: self.cutoff.since_join(ctx),
         })
@@ -50,7 +52,7 @@ impl EventLog {
         times: Range<LamportTime>,
         doubts: Doubts,
     ) -> impl Iterator<Item = (EventId, &Entry)> {
-        let times = times.start.max(self.window_start())..times.end.min(doubts.below);
+        let times = times.start.max(doubts.since)..times.end.min(doubts.below);
         self.range(times).filter(move |(_, entry)| {
             let may_be_proven = entry.received.age.max().is_some() || entry.source.is_some();
             may_be_proven
