@@ -75,9 +75,9 @@ impl Cutoff {
         self.final_mark = self.final_mark.max(mark);
     }
 
-    /// Ends the skipping by age, and undoes [`Self::raise_for_now`].
-    pub(super) const fn undo(&mut self) {
-        self.mark = self.final_mark;
+    /// Ends the skipping by age, and undoes [`Self::raise_for_now`] from the time `since` on.
+    pub(super) fn undo(&mut self, since: LamportTime) {
+        self.mark = self.final_mark.max(self.mark.min(since));
         self.skips_by_age_until = Time::ZERO;
     }
 

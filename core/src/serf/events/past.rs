@@ -60,7 +60,7 @@ impl UserEvents {
             Past::SkipOlderAndUndated => {
                 self.skip_older(ctx, events);
                 let young = self.first_young(ctx, events).unwrap_or(until);
-                self.log.raise_mark_for_now(young.min(until));
+                self.log.raise_mark_for_strangers(young.min(until));
             }
         }
         if past.raises_mark() {

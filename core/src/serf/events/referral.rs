@@ -1,7 +1,7 @@
 //! Finds the new events below a node's mark, and a member that can prove their age.
 //!
 //! Summaries and fetches compare only the events from the mark on, because a node does not keep the past ones.
-//! So it states its *doubts*: the times between its floor and its mark, and the time since its join. The events
+//! So it states its *doubts*: a range of times below its mark, and the time since its join. The events
 //! of a member that have such a time, and may be younger than that join, are its *candidates*. Usually there are
 //! none. Otherwise its summary has their digest, and its page has the events. The node remembers the last digests
 //! that it has settled, so that it does not fetch the same candidates again.
@@ -17,7 +17,8 @@
 //! - A node mentions its own candidates only for a few rounds after they may have become news to others.
 //!   Hearing of them starts rounds, so they would otherwise keep each other running.
 //! - An event is not decided while its referrals are followed, and the rounds of repair go on meanwhile.
-//! - After [`limits::AGE_REFERRALS_MAX`] pages without a result, the event is skipped. The sender may be gone.
+//! - After [`limits::AGE_REFERRALS_MAX`] pages without a result, the open candidates of all pages are skipped.
+//!   The sender may be gone.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -42,7 +43,7 @@ pub(super) struct Referrals {
     followed: Option<(EventId, GossipAddr)>,
     /// The address to fetch from next.
     next: Option<GossipAddr>,
-    /// The pages that have left a doubt since an event below the mark was last decided.
+    /// The pages that have left a doubt since an age was last proven, or candidates were last settled.
     count: u8,
 }
 
@@ -71,7 +72,9 @@ impl Referrals {
     }
 
     pub(super) fn settle(&mut self, digest: u64) {
-        remember(&mut self.settled, digest);
+        if remember(&mut self.settled, digest) {
+            self.count = 0;
+        }
     }
 
     /// Records the digest in a member's question. Returns `true` if it is news.
@@ -107,7 +110,7 @@ impl Referrals {
         self.count = self.count.saturating_add(1);
     }
 
-    pub(super) const fn on_decided(&mut self) {
+    pub(super) const fn on_proven(&mut self) {
         self.count = 0;
     }
 

@@ -181,7 +181,7 @@ pub(crate) struct CandidatesRequest {
 /// Describes the events that only their age can show to be new (`events/referral.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Doubts {
-    /// The floor of the node that asks.
+    /// The oldest time that the asking node looks for.
     pub(in crate::serf) since: LamportTime,
     /// Its mark.
     pub(in crate::serf) below: LamportTime,

@@ -40,8 +40,7 @@ pub(super) enum Exemption {
     JoinedMeanwhile,
     /// The same, but the host has had no time or no means to fetch that age.
     NotFetched,
-    /// It was more than a window behind when the host joined, or is below the mark and the window of all
-    /// holders.
+    /// It is below the mark of the host or of all holders, and more than a window behind their clock.
     BelowWindow,
     /// Only agents that have stopped held it.
     HoldersStopped,

@@ -65,7 +65,7 @@ pub(super) enum Skipped {
     SentBefore,
     /// It was sent later, by a member whose clock was behind. Only its age shows that.
     BelowMark,
-    /// The same, but by more than a window when the process started or joined, so that it rejects the event.
+    /// The same, but it is below the window, where repair does not look for such events.
     BelowWindow,
 }
 
@@ -87,8 +87,6 @@ pub(super) struct Process {
     has_attempted: bool,
     /// Its event clock after the last input.
     pub(super) clock: u64,
-    /// Its event clock at its start or at its first contact, whichever is later.
-    first_clock: u64,
     /// It must skip the events from before its start that are below this Lamport time.
     must_skip: u64,
     /// The running joins of operators.
@@ -140,7 +138,6 @@ impl Receiver {
             started_at: now,
             has_history: lists_others || clock > BLANK_CLOCK,
             clock,
-            first_clock: clock,
             ..Process::default()
         };
         let continues = process.has_history && self.left_snapshot == snapshot;
@@ -239,7 +236,7 @@ impl Receiver {
         let process = &mut self.process;
         let is_first_contact = node.has_contact() && process.contact_at.is_none();
         if is_first_contact {
-            (process.contact_at, process.first_clock) = (Some(now), clock);
+            process.contact_at = Some(now);
             if self.joined_at.is_none() {
                 self.joined_at = Some(now);
                 self.joined_clock = Some(clock);
@@ -383,10 +380,7 @@ impl Receiver {
         // A process takes over the mark of the previous one.
         if is_before(self.skip.at) || self.process.contact_at.is_none_or(is_before) {
             Some(Skipped::SentBefore)
-        } else if ltime.saturating_add(SEEN_TIMES)
-            < self.process.first_clock.max(self.skips_below())
-            || ltime < self.replay_start()
-        {
+        } else if self.is_below_window(ltime) {
             Some(Skipped::BelowWindow)
         } else {
             Some(Skipped::BelowMark)

@@ -1,5 +1,5 @@
-//! The part of the log between a floor and a mark: the past events that this node has skipped there, and the events that
-//! may be new to another node (`referral.rs`).
+//! The part of the log between a floor and a mark: the past events that this node has skipped there, and the
+//! events that may be new to another node (`referral.rs`).
 
 use core::ops::Range;
 
@@ -18,10 +18,17 @@ impl EventLog {
         self.raise_floor(mark.window_start());
     }
 
-    /// Raises the mark until [`Self::unskip`]. The floor stays, because a further group may have sent more
-    /// than a window of events since this node's first contact.
+    /// The same, until [`Self::unskip`].
     pub(in crate::serf::events) fn raise_mark_for_now(&mut self, mark: LamportTime) {
         self.cutoff.raise_for_now(mark);
+        self.raise_floor(mark.window_start());
+    }
+
+    /// Raises the mark for a further group, until [`Self::unskip`]. Either group may have sent more than a
+    /// window of events since this node's first contact, so the floor stays, and the doubts reach down to it.
+    pub(in crate::serf::events) fn raise_mark_for_strangers(&mut self, mark: LamportTime) {
+        self.cutoff.raise_for_now(mark);
+        self.doubts_below_window = true;
     }
 
     /// Records that an event below the mark is skipped. Only its id is kept. If it were passed on, an old
@@ -36,9 +43,15 @@ impl EventLog {
         self.note_name(name, event.ltime, event.coalesce, true);
     }
 
-    /// Returns what this node needs to know about the events below its mark, unless it accepts none.
+    /// Returns what this node needs to know about the events below its mark, unless it looks for none.
     pub(in crate::serf::events) fn doubts(&self, ctx: &Ctx<'_>) -> Option<Doubts> {
-        let since = self.floor.max(LamportTime(1));
+        // An event from the moment of the join can keep causing empty fetches, because the delay of each
+        // message decides whether it is a candidate. The window puts an end to that.
+        let since = if self.doubts_below_window {
+            self.floor.max(LamportTime(1))
+        } else {
+            self.window_floor()
+        };
         (since < self.mark()).then(|| Doubts {
             since,
             below: self.mark(),

@@ -196,6 +196,8 @@ pub(crate) struct EventLog {
     bytes: usize,
     floor: LamportTime,
     pub(super) cutoff: Cutoff,
+    /// Set by [`Self::raise_mark_for_strangers`].
+    doubts_below_window: bool,
     /// A hole from this time on is a loss. It is 0 before the host's first contact.
     expected_from: LamportTime,
     is_newcomer: bool,

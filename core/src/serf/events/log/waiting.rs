@@ -77,11 +77,10 @@ impl EventLog {
         }
     }
 
-    /// Undoes [`Self::raise_mark_for_now`], and [`Self::skip`] from the remaining mark on. Events below the
-    /// window stay skipped.
+    /// Undoes [`Self::raise_mark_for_now`], and [`Self::skip`] from the remaining mark on. Past events below
+    /// the window stay skipped.
     pub(in crate::serf::events) fn unskip(&mut self) {
-        self.raise_floor(self.mark().min(self.window_start()));
-        self.cutoff.undo();
+        self.cutoff.undo(self.window_start());
         self.past.split_off(&EventId::first_at(self.mark()));
         let window = EventId::first_at(self.window_mark())..;
         for (id, entry) in self.entries.range_mut(window) {
