@@ -13,6 +13,8 @@
 //!   its members were bad. So there, each part of the template that a rejected member needs must
 //!   also print something for an accepted one. For a single member its lines suffice, so that the
 //!   only backup can be left out.
+//! - A search for a first list gives up if [`CHECKS_MAX`] checks have accepted nobody, which is the case if
+//!   about the first two dozen members all fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

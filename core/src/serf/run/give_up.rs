@@ -11,6 +11,9 @@
 //!
 //! Once the result has arrived, giving up on the fetch loses only the output.
 //!
+//! If TCP is blocked, the attempts to transfer a payload or an output add about 5 s to a run. They add
+//! more for dozens of members, and up to 30 s if round trips take 250 ms or more.
+//!
 //! Silence alone does not show that a restarted member is down, because the asker may be the one
 //! that is cut off ([`Outage`]). The same process id proves later that the member has stayed up.
 

@@ -24,6 +24,8 @@
 //!   been announced.
 //! - A member is `ok` only if the same new process has answered before and after the last stage,
 //!   both times while the member was listed as alive.
+//!
+//! A stop in the handlers' last fraction of a second counts as the restart that they have asked for.
 
 use alloc::format;
 use alloc::string::String;

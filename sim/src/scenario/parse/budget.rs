@@ -2,6 +2,12 @@
 //!
 //! Repetitions, nodes and counts each have a limit, but they multiply: ten lines can ask for 500
 //! million of something. So all draw on one budget, before their copies are made.
+//!
+//! Each repetition of a step costs its nodes times its `count`, or more if it has many parts or a long
+//! payload. An expectation costs the size of the cluster, `retry_join` its targets times its nodes, and any
+//! other list of nodes its length. A setting costs its size for each node that gets a copy.
+//!
+//! The budget does not cover the member lists, whose memory grows with the square of the cluster's size.
 
 use toml::de::DeValue;
 

@@ -1,7 +1,8 @@
 //! The settings of the template engine.
 //!
 //! A wrong file is worse than an old one. So a missing tag is an error wherever it would be printed,
-//! and steps and output are limited.
+//! and steps and output are limited. The nesting of values is not: a `namespace` that contains itself,
+//! or is nested 100,000 deep, can abort the watcher.
 
 use std::collections::BTreeSet;
 use std::io;

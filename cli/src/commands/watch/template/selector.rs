@@ -6,6 +6,21 @@
 //!
 //! `role=web,cache` is hidden too, but still meets `if "web" in m.tags.role`. So one trial has the real
 //! value. No trial's output or error leaves this module, because a hidden value must not reach the file.
+//!
+//! # Limits
+//!
+//! The trials compare outputs, so they can misjudge. The manual's remedy is to select by `raw_tags`.
+//!
+//! - A member that its hidden value still selects is removed once one of its lines would be printed
+//!   differently or in another section. That catches a move from an `if` to an `elif`, but also a further
+//!   role that adds a word to the line or shifts a running number.
+//! - An entry's need for a tag is overlooked if the template stores the tag with `set`, tests it, and prints it
+//!   only through a filter such as `min` or `tojson`. An empty value then removes the member.
+//! - A member is deselected only if the whole template prints nothing for it with an unknown value, apart from
+//!   totals such as `members | length`. So it keeps its entry, even an outdated one, if the template has an
+//!   `else`, tests with `!=`, prints the member outside the condition, or uses the value as the key of a table.
+//! - A kept entry does not follow later changes of the member's other tags. A new member, or any member after a
+//!   restart of the watcher, has no entry to keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
