@@ -18,6 +18,15 @@
 //! strangers. Such a skipped event is logged like any other, so that repair takes it to the other restarted
 //! agents in time. Of one below the mark, only the id is kept.
 //!
+//! # Limits
+//!
+//! - The bounds of an age widen by a few round trips, and by about 0.1 s for each member on the event's way. An
+//!   event that was sent that soon after this process started stays in doubt.
+//! - Repeated jumps of a member's clock, or one of less than 1.5 s, can make this process skip an event from the
+//!   first seconds after its start.
+//! - If a host's clock stops unnoticed, as in a paused virtual machine, its events look younger by that time. A
+//!   new process can then handle a past event, unless its join target had that event too.
+//!
 //! # Invariants
 //!
 //! - Only a lower bound proves that an event is old, and only an upper bound that it is young.

@@ -18,7 +18,8 @@
 //!   Hearing of them starts rounds, so they would otherwise keep each other running.
 //! - An event is not decided while its referrals are followed, and the rounds of repair go on meanwhile.
 //! - After [`limits::AGE_REFERRALS_MAX`] pages without a result, the open candidates of all pages are skipped.
-//!   The sender may be gone.
+//!   The sender may be gone. That takes up to a minute, or two if many senders are out of reach. It also takes
+//!   about a minute if the event has come through Villein 0.2.6 or older, which gives no upper bound.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
