@@ -3,6 +3,10 @@
 //! It asks the local agent for its statistics and its failed members, and sends nothing to the
 //! cluster. [`judge`] turns the answer into a [`State`] and one line: the first critical condition,
 //! or else all warnings. HashiCorp's agents lack most statistics, and their checks are skipped.
+//!
+//! An agent without live peers is critical unless the last of them has left. The order is the one in
+//! which the agent learns of it: a member that crashes just before the others leave is declared failed
+//! after them, so it counts as the last one.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -9,6 +9,9 @@
 //! 1. A query for each prober itself shows which of them acknowledge queries.
 //! 2. Each prober tries its targets in turn: with relays if it can, and then with pings.
 //! 3. The ends of the failed links are checked again, because a restart resembles a lost link.
+//!
+//! A member that has a snapshot and has seen no query since it started does not acknowledge the query of
+//! step 1. Its links get only pings, so the direction of a loss stays unknown.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{

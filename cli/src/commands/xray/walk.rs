@@ -7,6 +7,10 @@
 //!
 //! The first answer shows what all would cost. If that exceeds `-budget`, the scan asks a random
 //! sample, and the members that somebody does not list as alive.
+//!
+//! With `-watch`, a member that has answered once stays in the survey until the cluster removes it, even
+//! if the members that answer now do not list it. If several agents without snapshots restart between
+//! two scans, that can be mistaken for such a removal.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;

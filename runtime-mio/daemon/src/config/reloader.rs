@@ -213,7 +213,7 @@ fn warning_of_next_start(mut config: AgentConfig) -> Option<String> {
     }
 }
 
-/// Makes the checks of `serf agent -check`.
+/// Makes the checks of `serf agent -check`. They do not notice a port that is in use.
 fn check_next_start(config: &mut AgentConfig) -> Result<(), Refusal> {
     let settings = &mut config.settings;
     for path in [&mut settings.keyring_file, &mut settings.tags_file] {
