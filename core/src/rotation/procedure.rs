@@ -25,6 +25,15 @@
 //! - Except to make room, a key is removed only if each live or failed member has confirmed the switch.
 //! - Hosts that the rotation goes on without are named before the change that can lock them out.
 //! - All waits for restarts together take at most [`RESTART_WAIT_MAX`], or the patience if that is shorter.
+//!
+//! Limits:
+//! - Step 2 waits for nobody if no switch is needed, even if an interrupted or parallel command has only just
+//!   made the switch.
+//! - The agent may have started after a host left (`node/absentees.rs`). If that was in about the last 30 s
+//!   before the agent's join (`lan`), the wait counts from the join, even after a forced leave before or
+//!   just after the join. A host that left earlier is only named, and only if it has no `forget_after` and a
+//!   Villein peer still lists it as left.
+//! - After a second restart, the agent names only the former members that it has kept (`serf/contacts/former.rs`).
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;

@@ -10,6 +10,9 @@
 //!
 //! The last two are *provisional*: the network of the cluster may not be up yet, or the name server
 //! may not have answered. `driver/own_address/` corrects them.
+//!
+//! An interface with the default route never counts as a container bridge. An address whose label has no
+//! colon counts as an interface of its own (`interfaces.rs`).
 
 use std::cmp::Reverse;
 use std::iter;
