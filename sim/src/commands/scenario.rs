@@ -15,21 +15,44 @@ pub(crate) fn execute() -> ExitCode {
 mod tests {
     use villein_core::Profile;
     use villein_core::internal::settings::Tunable;
+    use villein_daemon::config::Setting;
+
+    const HEADING: &str = "## The keys of `config`\n\n";
+
+    const SHARED: &str = "\
+These keys have the meaning and the default of an agent's setting, which is described under
+[Profiles](../docs/reference/profiles.md) or [Settings](../docs/reference/configuration.md).
+
+| Key | The agent's setting |
+|---|---|
+";
+
+    const OWN: &str = "
+An agent has no setting for these:
+
+| Key | lan | wan | local | Description | Range |
+|---|---|---|---|---|---|
+";
 
     #[test]
     fn the_reference_ends_with_every_key_of_config() {
-        const HEADING: &str = "## The keys of `config`\n\n";
-        let (written, _) = super::REFERENCE.split_once(HEADING).unwrap();
-        let mut page = format!(
-            "{written}{HEADING}| Key | lan | wan | local | Description | Range |\n|---|---|---|---|---|---|\n"
-        );
+        let (mut shared, mut own) = (SHARED.to_owned(), OWN.to_owned());
         for tunable in Tunable::all() {
             let Tunable {
                 name, help, range, ..
             } = tunable;
-            let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
-            page += &format!("| `{name}` | {lan} | {wan} | {local} | {help} | {range} |\n");
+            let sets_it = |it: &Setting| it.tunable().is_some_and(|set| set.name == *name);
+            if let Some(setting) = Setting::all().find(sets_it) {
+                let is_opposite = setting.key.starts_with("disable_");
+                let not = if is_opposite { "not " } else { "" };
+                shared += &format!("| `{name}` | {not}`{}` |\n", setting.path());
+            } else {
+                let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
+                own += &format!("| `{name}` | {lan} | {wan} | {local} | {help} | {range} |\n");
+            }
         }
+        let (written, _) = super::REFERENCE.split_once(HEADING).unwrap();
+        let page = format!("{written}{HEADING}{shared}{own}");
         villein_testing::assert_generated_page("sim/SCENARIOS.md", &page);
     }
 }

@@ -57,6 +57,8 @@ fn value_of_profile(setting: &Setting, profile: Profile) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use villein_core::internal::settings::Range;
+
     use super::*;
     use villein_daemon::config::Slot;
 
@@ -67,9 +69,8 @@ mod tests {
 `.json` files). Files override the defaults in their order, and flags override files. Lists and tags
 of all sources are combined. `false`, `0` and an empty string do not replace a value of an earlier
 file. A join target without a port is tried at the port that this agent advertises, and then at the
-one that it binds. docs/reference/profiles.md has the defaults of the profiles, and the ranges.
-docs/operators/tags.md shows the format of the tags file, and docs/operators/key-rotation.md that of
-the keyring file.
+one that it binds. [Tags](../operators/tags.md) shows the format of the tags file, and
+[Encryption keys](../operators/key-rotation.md) that of the keyring file.
 
 ```json
 {
@@ -87,33 +88,36 @@ files. `serf agent -check-reload` checks only what SIGHUP applies, so it accepts
 running agent whose host has lost an address.
 
 A key such as `mdns.interface` is in an object: `\"mdns\": { \"interface\": \"eth0\" }`. Durations are
-written as `\"1m30s\"`. SIGHUP applies the settings that are marked with \"yes\". For the others,
-restart the agent. HashiCorp's Serf 0.9.4 refuses keys with a star. If a file cannot be parsed, the
-old settings stay, and the agent logs the error.
+written as `\"1m30s\"`. A duration of 0 keeps the default, so write a negative one to get zero. For
+`reconnect_interval` and `broadcast_timeout`, a negative duration means 1 s.
+
+SIGHUP applies the settings that are marked with \"yes\". For the others, restart the agent. If a file
+cannot be parsed, the old settings stay, and the agent logs the error. HashiCorp's Serf 0.9.4
+refuses keys with a star.
 
 | Key | Flag | Value | Default | Meaning | SIGHUP |
 |---|---|---|---|---|---|
 ";
 
+    const LAST_ROW: &str = "| `gossip.KEY` *, `refused_grace` * |  |  | by profile | \
+        [The timing of failure detection and gossip](profiles.md) |  |\n";
+
     fn reference() -> String {
         let mut text = HEAD.to_owned();
         let mut settings = Settings::default();
-        for setting in Setting::all() {
+        for setting in Setting::all().filter(|it| !it.follows_profile()) {
             let flag = if setting.flag.is_empty() {
                 String::new()
             } else {
                 format!("`{}`", setting.flag)
             };
             let slot = settings.slot(&setting);
-            let inverted = if matches!(slot, Slot::Toggle(_)) {
-                " (the flag sets false)"
-            } else {
-                ""
+            let value = match (&slot, setting.tunable().map(|it| it.range)) {
+                (Slot::Toggle(_), _) => format!("{} (the flag sets false)", slot.form()),
+                (_, Some(range @ Range::Within(..))) => format!("{}, {range}", slot.form()),
+                _ => slot.form().to_owned(),
             };
-            let value = format!("{}{inverted}", slot.form());
-            let default = if setting.follows_profile() {
-                "by profile".to_owned()
-            } else if setting.default().is_empty() {
+            let default = if setting.default().is_empty() {
                 String::new()
             } else {
                 format!("`{}`", setting.default())
@@ -130,7 +134,7 @@ old settings stay, and the agent logs the error.
                 setting.help()
             ));
         }
-        text
+        text + LAST_ROW
     }
 
     #[test]
