@@ -92,7 +92,7 @@ impl Refusals {
                 let reason = match Shortage::of(error) {
                     Some(shortage) => shortage.to_string(),
                     None => format!(
-                        "{}. Check the network card, routes and firewall of this host",
+                        "{}. Check the network interface, routes and firewall of this host",
                         os_error(error)
                     ),
                 };
@@ -144,7 +144,7 @@ mod tests {
         };
         let first = refuse(0, 101);
         let wanted = "[ERR] memberlist: Failed to send ping: write udp 10.0.0.1:7946->10.0.0.2:7946: sendto: network is \
-                      unreachable. Check the network card";
+                      unreachable. Check the network interface";
         assert!(first.len() == 1 && first[0].contains(wanted), "{first:?}");
         for second in (1..3_600).step_by(50) {
             assert!(refuse(second, 101).is_empty(), "after {second} s");
