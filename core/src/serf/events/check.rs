@@ -8,7 +8,8 @@
 //! The member compares the digest with that of its own events in the range. If they are equal, it
 //! confirms at once. Otherwise it fetches the range from the sender, and reports its progress.
 //!
-//! The sender gives up on a member that is silent or makes no progress, so every check ends.
+//! The sender gives up on a member that is silent or makes no progress, so every check ends. It gives up
+//! after a probe interval of silence, or if a page of 256 KiB takes the member over 20 s.
 
 use alloc::vec::Vec;
 use core::ops::Range;
