@@ -44,8 +44,8 @@ An agent has no setting for these:
             let sets_it = |it: &Setting| it.tunable().is_some_and(|set| set.name == *name);
             if let Some(setting) = Setting::all().find(sets_it) {
                 let is_opposite = setting.key.starts_with("disable_");
-                let not = if is_opposite { "not " } else { "" };
-                shared += &format!("| `{name}` | {not}`{}` |\n", setting.path());
+                let prefix = if is_opposite { "the opposite of " } else { "" };
+                shared += &format!("| `{name}` | {prefix}`{}` |\n", setting.path());
             } else {
                 let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
                 own += &format!("| `{name}` | {lan} | {wan} | {local} | {help} | {range} |\n");

@@ -16,7 +16,8 @@ profile. To override one value, set its key in a [configuration file](configurat
 the agent.
 
 `probe_timeout` must be below `probe_interval`. A time of zero is shown as `off`. To set one, write
-a negative time, because 0 keeps the default.
+a negative time, because 0 keeps the default. With `refused_grace` off, a killed process is reported
+only when its suspicion ends.
 
 | | Key | Range | lan | wan | local |
 |---|---|---|---|---|---|
