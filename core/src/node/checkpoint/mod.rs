@@ -25,7 +25,7 @@ use crate::state::stable::StableState;
 use crate::wire::native::Appended;
 
 /// Version of the encoding of [`Node`].
-pub const CHECKPOINT_VERSION: u16 = 65;
+pub const CHECKPOINT_VERSION: u16 = 66;
 
 /// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
 const CHECKPOINT_BYTES: usize = 4096;
