@@ -20,11 +20,11 @@ mod tests {
     const HEADING: &str = "## The keys of `config`\n\n";
 
     const SHARED: &str = "\
-These keys have the meaning and the default of an agent's setting, which is described under
+These keys have the same meaning as an agent's setting, which is described under
 [Profiles](../docs/reference/profiles.md) or [Settings](../docs/reference/configuration.md).
 
-| Key | The agent's setting |
-|---|---|
+| Key | lan | wan | local | The agent's setting | Range |
+|---|---|---|---|---|---|
 ";
 
     const OWN: &str = "
@@ -42,13 +42,15 @@ An agent has no setting for these:
                 name, help, range, ..
             } = tunable;
             let sets_it = |it: &Setting| it.tunable().is_some_and(|set| set.name == *name);
+            let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
+            let row =
+                |text: &str| format!("| `{name}` | {lan} | {wan} | {local} | {text} | {range} |\n");
             if let Some(setting) = Setting::all().find(sets_it) {
                 let is_opposite = setting.key.starts_with("disable_");
                 let prefix = if is_opposite { "the opposite of " } else { "" };
-                shared += &format!("| `{name}` | {prefix}`{}` |\n", setting.path());
+                shared += &row(&format!("{prefix}`{}`", setting.path()));
             } else {
-                let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
-                own += &format!("| `{name}` | {lan} | {wan} | {local} | {help} | {range} |\n");
+                own += &row(help);
             }
         }
         let (written, _) = super::REFERENCE.split_once(HEADING).unwrap();
