@@ -21,7 +21,7 @@ mod tests {
 
     const SHARED: &str = "\
 These keys have the same meaning as an agent's setting, which is described under
-[Profiles](../docs/reference/profiles.md) or [Settings](../docs/reference/configuration.md).
+[Profiles](docs/reference/profiles.md) or [Settings](docs/reference/configuration.md).
 
 | Key | lan | wan | local | The agent's setting | Range |
 |---|---|---|---|---|---|
@@ -36,7 +36,7 @@ An agent has no setting for these:
 
     #[test]
     fn the_reference_ends_with_every_key_of_config() {
-        let (mut shared, mut own) = (SHARED.to_owned(), OWN.to_owned());
+        let (mut shared, mut own) = (SHARED.replace("](docs/", "](../docs/"), OWN.to_owned());
         for tunable in Tunable::all() {
             let Tunable {
                 name, help, range, ..

@@ -60,6 +60,7 @@ mod tests {
     use villein_core::internal::settings::Range;
 
     use super::*;
+    use crate::commands::agent::tests::assert_reference_page;
     use villein_daemon::config::Slot;
 
     const HEAD: &str = "\
@@ -69,8 +70,8 @@ mod tests {
 `.json` files). Files override the defaults in their order, and flags override files. Lists and tags
 of all sources are combined. `false`, `0` and an empty string do not replace a value of an earlier
 file. A join target without a port is tried at the port that this agent advertises, and then at the
-one that it binds. [Tags](../operators/tags.md) shows the format of the tags file, and
-[Encryption keys](../operators/key-rotation.md) that of the keyring file.
+one that it binds. [Tags](docs/operators/tags.md) shows the format of the tags file, and
+[Encryption keys](docs/operators/key-rotation.md) that of the keyring file.
 
 ```json
 {
@@ -100,7 +101,7 @@ refuses keys with a star.
 ";
 
     const LAST_ROW: &str = "| `gossip.KEY` *, `refused_grace` * |  |  | by profile | \
-        [The timing of failure detection and gossip](profiles.md) |  |\n";
+        [The timing of failure detection and gossip](docs/reference/profiles.md) |  |\n";
 
     fn reference() -> String {
         let mut text = HEAD.to_owned();
@@ -164,6 +165,6 @@ refuses keys with a star.
 
     #[test]
     fn the_reference_lists_every_setting() {
-        villein_testing::assert_generated_page("docs/reference/configuration.md", &reference());
+        assert_reference_page("docs/reference/configuration.md", &reference());
     }
 }

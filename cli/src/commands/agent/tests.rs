@@ -12,7 +12,7 @@ const HEAD: &str = "\
 
 `-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for
 distant sites, and `local` for agents on one machine. All agents of a cluster should have the same
-profile. To override one value, set its key in a [configuration file](configuration.md), and restart
+profile. To override one value, set its key in a [configuration file](docs/reference/configuration.md), and restart
 the agent.
 
 `probe_timeout` must be below `probe_interval`. A time of zero is shown as `off`. To set one, write
@@ -28,8 +28,8 @@ const SIZES: &str = "
 
 A member that does not answer is suspected first. If its host does not refuse connections, as after
 a loss of power, it is reported when the suspicion ends. The suspicion is shortest if several other
-members get no answer either. [Reliability](../reliability.md) has typical times, and
-[Failure detection](../internals/failure-detection.md) the formulas.
+members get no answer either. [Reliability](docs/reliability.md) has typical times, and
+[Failure detection](docs/internals/failure-detection.md) the formulas.
 
 | | Members | lan | wan | local |
 |---|---|---|---|---|
@@ -83,7 +83,15 @@ fn reference() -> String {
     page
 }
 
+/// Checks a page of the reference against a `text` whose links start at the root of the repository.
+pub(super) fn assert_reference_page(page: &str, text: &str) {
+    let text = text
+        .replace("](docs/reference/", "](")
+        .replace("](docs/", "](../");
+    villein_testing::assert_generated_page(page, &text);
+}
+
 #[test]
 fn the_reference_has_the_times_of_every_profile() {
-    villein_testing::assert_generated_page("docs/reference/profiles.md", &reference());
+    assert_reference_page("docs/reference/profiles.md", &reference());
 }
