@@ -491,3 +491,21 @@ fn repair_ends_although_each_member_has_other_events_below_its_mark() {
     let idle = streams(260) - streams(200);
     assert!(idle < 120, "{idle}");
 }
+
+#[test]
+fn an_event_from_the_moment_of_a_join_does_not_keep_causing_fetches() {
+    let streams = |sent_at| {
+        let text = "[run]\nedition = 2\nplays = 1\nuntil = '60s'\n[cluster]\ncount = 4\nstart = 'joined'\n\
+            [[step]]\nat = '12s'\nevery = '1s'\ntimes = 40\nevent = { nodes = 'n1', name = 'e{}' }\n";
+        let script = steps(&[
+            ("5s", "stop = 'n4'"),
+            (sent_at, "event = { nodes = 'n1', name = 'deploy' }"),
+            ("10s", "restart = 'n4'"),
+        ]);
+        let outcome = play(&(text.to_owned() + &script));
+        met(&outcome);
+        outcome.faults.streams
+    };
+    let (earlier, at_the_join) = (streams("9s"), streams("10s"));
+    assert!(at_the_join <= earlier + 3, "{earlier}, {at_the_join}");
+}

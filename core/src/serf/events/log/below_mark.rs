@@ -45,8 +45,8 @@ impl EventLog {
 
     /// Returns what this node needs to know about the events below its mark, unless it looks for none.
     pub(in crate::serf::events) fn doubts(&self, ctx: &Ctx<'_>) -> Option<Doubts> {
-        // An event from the moment of the join can keep causing empty fetches, because the delay of each
-        // message decides whether it is a candidate. The window puts an end to that.
+        // The delays on its way decide whether an event from the moment of the join is a candidate. After a
+        // burst, members can so offer more digests than this node remembers. The window ends those fetches.
         let since = if self.doubts_below_window {
             self.floor.max(LamportTime(1))
         } else {
@@ -67,10 +67,11 @@ impl EventLog {
     ) -> impl Iterator<Item = (EventId, &Entry)> {
         let times = times.start.max(doubts.since)..times.end.min(doubts.below);
         self.range(times).filter(move |(_, entry)| {
-            let may_be_proven = entry.received.age.max().is_some() || entry.source.is_some();
-            may_be_proven
-                && entry.fired.is_some()
-                && ctx.age_now(entry.received).min() <= doubts.younger_than
+            let Dated { age, at } = entry.received;
+            let may_be_proven = age.max().is_some() || entry.source.is_some();
+            // `Ctx::age_now` rounds to milliseconds, so a summary and its fetch could disagree in every round.
+            let min_age = age.min().saturating_add(ctx.running_time(at));
+            may_be_proven && entry.fired.is_some() && min_age <= doubts.younger_than
         })
     }
 

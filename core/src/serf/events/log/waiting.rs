@@ -77,8 +77,8 @@ impl EventLog {
         }
     }
 
-    /// Undoes [`Self::raise_mark_for_now`], and [`Self::skip`] from the remaining mark on. Past events below
-    /// the window stay skipped.
+    /// Undoes [`Self::raise_mark_for_now`] and [`Self::raise_mark_for_strangers`], and [`Self::skip`] from the
+    /// remaining mark on. Past events below the window stay skipped.
     pub(in crate::serf::events) fn unskip(&mut self) {
         self.cutoff.undo(self.window_start());
         self.past.split_off(&EventId::first_at(self.mark()));
