@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::api::settings::{Lifeguard, SerfConfig, SwimConfig};
 use crate::api::settings::{Range, Tunable, Value};
 use crate::base::limits;
-use crate::base::scale::{CONFIRMATIONS_MAX, suspicion_min};
+use crate::base::scale::{SUSPICION_MULT_MAX, suspicion_min};
 use crate::base::types::{GossipAddr, JoinTarget, Meta, Name, Tags, Versions};
 use crate::wire::Encoding;
 use crate::wire::keyring::Key;
@@ -252,10 +252,8 @@ impl Config {
             return Err(ConfigError::UserEventBytes);
         }
         if swim.lifeguard.confirmations_needed.is_none() {
-            // A suspicion then needs `suspicion_mult - 2` confirmations.
-            let most = usize::from(CONFIRMATIONS_MAX).saturating_add(2);
             let value = Value::Number(swim.suspicion_mult.into());
-            Range::Within(1, most).check("suspicion_mult", value)?;
+            Range::Within(1, SUSPICION_MULT_MAX).check("suspicion_mult", value)?;
         }
         Tunable::all().try_for_each(|tunable| tunable.check(swim, serf))?;
         if let Some(coalesce) = serf.coalesce {

@@ -107,6 +107,9 @@ const DECAY: [[u64; 9]; 9] = include!("decay.in");
 
 /// Largest number of confirmations in the table of logarithms.
 pub(crate) const CONFIRMATIONS_MAX: u8 = 8;
+/// The largest `suspicion_mult` without `confirmations_needed`. A suspicion then needs `suspicion_mult - 2`
+/// confirmations.
+pub const SUSPICION_MULT_MAX: usize = CONFIRMATIONS_MAX as usize + 2;
 
 /// Returns the suspicion timeout after `seen` of `needed` confirmations: `max - (max - min) *
 /// ln(seen + 1) / ln(needed + 1)`, rounded down to milliseconds and at least `min` (protocol.md

@@ -41,11 +41,10 @@ An agent has no setting for these:
             let Tunable {
                 name, help, range, ..
             } = tunable;
-            let sets_it = |it: &Setting| it.tunable().is_some_and(|set| set.name == *name);
             let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
             let row =
                 |text: &str| format!("| `{name}` | {lan} | {wan} | {local} | {text} | {range} |\n");
-            if let Some(setting) = Setting::all().find(sets_it) {
+            if let Some(setting) = Setting::of_tunable(tunable) {
                 let is_opposite = setting.key.starts_with("disable_");
                 let prefix = if is_opposite { "the opposite of " } else { "" };
                 shared += &row(&format!("{prefix}`{}`", setting.path()));

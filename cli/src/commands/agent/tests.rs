@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use villein_core::internal::scale::{push_pull_interval, suspicion_min};
+use villein_core::internal::scale::{SUSPICION_MULT_MAX, push_pull_interval, suspicion_min};
 use villein_core::internal::settings::{Range, Tunable, Value};
 use villein_core::{Profile, SwimConfig};
 use villein_daemon::config::Setting;
@@ -56,16 +56,12 @@ fn shortest_suspicion(swim: &SwimConfig, members: u64) -> Duration {
 fn reference() -> String {
     let mut page = HEAD.to_owned();
     for tunable in Tunable::all() {
-        let sets_it = |it: &Setting| it.tunable().is_some_and(|set| set.name == tunable.name);
-        let Some(setting) = Setting::all()
-            .filter(Setting::follows_profile)
-            .find(sets_it)
-        else {
+        let Some(setting) = Setting::of_tunable(tunable).filter(Setting::follows_profile) else {
             continue;
         };
         let range = match tunable.name {
             // More needs `confirmations_needed`, which an agent cannot set.
-            "suspicion_mult" => Range::Within(1, 10),
+            "suspicion_mult" => Range::Within(1, SUSPICION_MULT_MAX),
             _ => tunable.range,
         };
         let help = tunable.help.trim_end_matches('.');

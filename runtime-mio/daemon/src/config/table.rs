@@ -234,6 +234,11 @@ impl Setting {
         Tunable::all().find(|tunable| tunable.name == self.tunable)
     }
 
+    /// Returns the setting that changes this one of the protocol, if the agent has any.
+    pub fn of_tunable(tunable: &Tunable) -> Option<Self> {
+        Self::all().find(|setting| setting.tunable == tunable.name)
+    }
+
     /// Returns `true` if it is a key of the object `gossip`.
     pub fn is_in_gossip(&self) -> bool {
         self.object() == "gossip"
