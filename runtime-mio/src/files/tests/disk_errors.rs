@@ -505,7 +505,7 @@ fn half_a_record_never_becomes_one_with_the_next() {
         })
         .collect();
     let (mut states, mut refused) = (0, 0);
-    for length in repetitions(2, 1..12) {
+    for length in repetitions(3, 1..12) {
         for at in 0.. {
             let disk = SimulatedDisk::new(u64::from(at), Trouble::None);
             let mut writer =
