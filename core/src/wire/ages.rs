@@ -11,6 +11,8 @@
 //!
 //! Each age is written as its lower bound and its *spread*, the distance to its upper bound. Rounding only
 //! widens the bounds.
+//!
+//! Serf's push/pull lacks the coalesce flag of an event, so here that flag travels with the age.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -28,6 +30,23 @@ const STEP_MILLIS: u64 = 100;
 const NO_UPPER_BOUND: u32 = 0;
 /// The Lamport time of the events whose payloads are ages.
 const AGES_TIME: LamportTime = LamportTime(0);
+/// In a push/pull, the spread shares a number with the coalesce flag, which is 0 if unknown, 1 if unset and 2
+/// if set. That usually saves a byte per event.
+const FLAG_STATES: u64 = 3;
+
+/// What a push/pull between Villein agents tells of an event, besides what Serf's does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Details {
+    pub(crate) age: Age,
+    pub(crate) coalesce: Option<bool>,
+}
+
+impl Details {
+    pub(crate) const UNKNOWN: Self = Self {
+        age: Age::UNKNOWN,
+        coalesce: None,
+    };
+}
 
 fn steps(count: u32) -> Duration {
     Duration::from_millis(u64::from(count).saturating_mul(STEP_MILLIS))
@@ -71,15 +90,19 @@ pub(super) fn take_from_datagram(messages: &mut Vec<Received>) -> Option<Age> {
     Some(Age::at_least(steps(number)))
 }
 
-/// Adds the `ages` of a push/pull's `events`, one for each in their order.
-pub(crate) fn add_to_push_pull(events: &mut Vec<EventsAt>, ages: &[Age]) {
+/// Adds the `details` of a push/pull's `events`, one for each in their order.
+pub(crate) fn add_to_push_pull(events: &mut Vec<EventsAt>, details: &[Details]) {
     let mut encoded = Vec::new();
     let mut previous = 0;
-    for &age in ages {
+    for &Details { age, coalesce } in details {
         // Events with adjacent Lamport times have similar ages, so the difference is short.
         let (millis, spread) = split(age);
         let difference = millis.wrapping_sub(previous).cast_signed();
-        encoded.extend(postcard::to_allocvec(&(difference, spread)).unwrap_or_default());
+        let flag = coalesce.map_or(0, |is_set| if is_set { 2 } else { 1 });
+        let packed = u64::from(spread)
+            .saturating_mul(FLAG_STATES)
+            .saturating_add(flag);
+        encoded.extend(postcard::to_allocvec(&(difference, packed)).unwrap_or_default());
         previous = millis;
     }
     add_encoded(events, &encoded);
@@ -113,18 +136,22 @@ pub(crate) fn separate(events: &[EventsAt]) -> (Vec<u8>, &[EventsAt]) {
     }
 }
 
-/// Decodes the ages of a push/pull with `count` events. Returns `None` unless there is exactly one for
+/// Decodes the details of a push/pull with `count` events. Returns `None` unless there is exactly one for
 /// each, because an age must never go to the wrong event.
-pub(crate) fn of_push_pull(mut encoded: &[u8], count: usize) -> Option<Vec<Age>> {
-    let mut ages = Vec::new();
+pub(crate) fn of_push_pull(mut encoded: &[u8], count: usize) -> Option<Vec<Details>> {
+    let mut details = Vec::new();
     let mut millis = 0_u32;
     for _ in 0..count {
-        let ((difference, spread), rest) = postcard::take_from_bytes::<(i32, u32)>(encoded).ok()?;
+        let ((difference, packed), rest) = postcard::take_from_bytes::<(i32, u64)>(encoded).ok()?;
         encoded = rest;
         millis = millis.wrapping_add_signed(difference);
-        ages.push(join(millis, spread));
+        let (spread, flag) = (packed / FLAG_STATES, packed % FLAG_STATES);
+        details.push(Details {
+            age: join(millis, u32::try_from(spread).ok()?),
+            coalesce: (flag > 0).then_some(flag == 2),
+        });
     }
-    encoded.is_empty().then_some(ages)
+    encoded.is_empty().then_some(details)
 }
 
 #[cfg(test)]
@@ -145,10 +172,12 @@ mod tests {
     }
 
     #[test]
-    fn a_push_pull_has_one_age_for_each_event_or_none() {
-        let age =
-            |number: u64| millis(5_000_000 - 1_000 * number, Some(5_000_000 - 1_000 * number));
-        let ages = Vec::from_iter((0..4_000).map(age).chain([Age::UNKNOWN]));
+    fn a_push_pull_has_details_for_each_event_or_for_none() {
+        let details = |number: u64| Details {
+            age: millis(5_000_000 - 1_000 * number, Some(5_000_000 - 1_000 * number)),
+            coalesce: Some(number.is_multiple_of(2)),
+        };
+        let ages = Vec::from_iter((0..4_000).map(details).chain([Details::UNKNOWN]));
         let mut events = Vec::new();
         add_to_push_pull(&mut events, &ages);
         let (encoded, real) = separate(&events);

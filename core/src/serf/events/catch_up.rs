@@ -625,9 +625,8 @@ impl CatchUp {
         self.hold.get_or_insert_with(new).await_next(now, awaited);
     }
 
-    /// Tries to fetch the events that a push/pull has just brought. A push/pull lacks their
-    /// coalesce flags and ages, but a fetch includes them. Returns `true` if the caller can discard
-    /// the events of the push/pull.
+    /// Tries to fetch the events that a push/pull has just brought without their coalesce flags or
+    /// ages. Returns `true` if the caller can discard the events of the push/pull.
     pub(super) fn fetch_instead(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -8,7 +8,8 @@ use crate::base::lamport::LamportTime;
 use crate::serf::events::UserEvents;
 use crate::serf::events::log::Logged;
 use crate::state::ctx::Ctx;
-use crate::wire::{EventsAt, ages};
+use crate::wire::EventsAt;
+use crate::wire::ages::{self, Details};
 
 /// The events that a peer has sent, in Lamport order (U-39).
 pub(crate) struct PeerEvents {
@@ -27,32 +28,37 @@ impl PeerEvents {
         let count = times.iter().map(|at| at.events.len()).sum();
         let told = ages::of_push_pull(&encoded, count);
         let has_ages = told.is_some();
-        let told = told
-            .into_iter()
-            .flatten()
-            .map(|it| it.on_arrival(since_request));
+        let told = told.into_iter().flatten();
+        let details = told.chain(core::iter::repeat(Details::UNKNOWN));
         let events = times.into_iter().flat_map(|EventsAt { ltime, events }| {
-            events.into_iter().map(move |fired| Logged {
+            events.into_iter().map(move |fired| (ltime, fired))
+        });
+        let events = events.zip(details).map(|((ltime, fired), details)| {
+            let event = Logged {
                 ltime,
                 fired,
-                coalesce: None,
-            })
+                coalesce: details.coalesce,
+            };
+            (event, details.age.on_arrival(since_request))
         });
-        let ages = told.chain(core::iter::repeat(Age::UNKNOWN));
         Self {
-            events: events.zip(ages).collect(),
+            events: events.collect(),
             has_ages,
         }
     }
 }
 
 impl UserEvents {
-    /// Returns the events of the window from `since` on, with their ages.
+    /// Returns the events of the window from `since` on, with their ages and coalesce flags.
     pub(in crate::serf) fn offered(&self, ctx: &Ctx<'_>, since: LamportTime) -> Vec<EventsAt> {
         let mut times = Vec::<EventsAt>::new();
         let mut told = Vec::new();
-        for (Logged { ltime, fired, .. }, dated) in self.log.offered(since) {
-            told.push(ctx.age_now(dated));
+        for (event, dated) in self.log.offered(since) {
+            told.push(Details {
+                age: ctx.age_now(dated),
+                coalesce: event.coalesce,
+            });
+            let Logged { ltime, fired, .. } = event;
             match times.last_mut().filter(|at| at.ltime == ltime) {
                 Some(at) => at.events.push(fired),
                 None => times.push(EventsAt {

@@ -77,7 +77,7 @@ pub(super) struct Logged {
     pub(super) ltime: LamportTime,
     /// The name and the payload.
     pub(super) fired: Fired,
-    /// `None` if unknown, because a push/pull does not carry the coalesce flag.
+    /// `None` if unknown, because the push/pulls of Serf and of releases until 0.2.6 lack the flag.
     pub(super) coalesce: Option<bool>,
 }
 
