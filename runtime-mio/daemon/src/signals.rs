@@ -121,7 +121,7 @@ pub(super) fn on_signal(
         return metrics.dump(context);
     }
     if !matches!(context.stage(), Stage::Starting | Stage::Running) {
-        context.cancel_member_wait();
+        context.cancel_join_wait();
     }
     match context.stage() {
         Stage::Running => {}

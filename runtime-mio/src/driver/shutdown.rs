@@ -72,8 +72,8 @@ impl StopLimit {
     }
 }
 
-/// The wait of a leave or a stop for the agent's first member.
-pub(super) struct MemberWait<Ticket> {
+/// The wait of a leave or a stop for the agent's join, without which its confirmed events could be lost.
+pub(super) struct JoinWait<Ticket> {
     /// The requesters of the leaves that wait.
     pub(super) leaves: Vec<Asker<Ticket>>,
     /// The number of user events that it is for, or 0 if nothing waits.
@@ -81,7 +81,7 @@ pub(super) struct MemberWait<Ticket> {
     pub(super) is_cancelled: bool,
 }
 
-impl<Ticket> MemberWait<Ticket> {
+impl<Ticket> JoinWait<Ticket> {
     pub(super) const NEW: Self = Self {
         leaves: Vec::new(),
         events: 0,
@@ -95,8 +95,8 @@ impl<P: Parts> Driver<P> {
     pub(crate) fn poll_leave(&mut self, now: Time) {
         let hurry_at = self.stop_limit.as_mut().map(|it| &mut it.hurry_at);
         let must_hurry = hurry_at.is_some_and(|it| it.take_if(|at| *at <= now).is_some());
-        if !self.commands.member_wait.leaves.is_empty() && !self.awaits_members(must_hurry) {
-            for asker in mem::take(&mut self.commands.member_wait.leaves) {
+        if !self.commands.join_wait.leaves.is_empty() && !self.awaits_join(must_hurry) {
+            for asker in mem::take(&mut self.commands.join_wait.leaves) {
                 self.command(asker, Command::Leave);
             }
         }
@@ -116,17 +116,18 @@ impl<P: Parts> Driver<P> {
         }
     }
 
-    /// Returns `true` while the end of the agent has to wait for its first member. Warns if that wait
-    /// ends without one.
-    fn awaits_members(&mut self, is_late: bool) -> bool {
-        let count = self.node.events_awaiting_members();
-        let wait = &mut self.commands.member_wait;
+    /// Returns `true` while the end of the agent has to wait for its join. Warns if that wait is cut
+    /// short, or ends without a member.
+    fn awaits_join(&mut self, is_late: bool) -> bool {
+        let count = self.node.events_awaiting_join();
+        let wait = &mut self.commands.join_wait;
         if count > 0 && !is_late && !wait.is_cancelled {
             wait.events = count;
             return true;
         }
+        let has_joined = count == 0 && self.node.contact() == Contact::Connected;
         let count = count.max(mem::take(&mut wait.events));
-        if count > 0 && self.node.contact() != Contact::Connected {
+        if count > 0 && !has_joined {
             self.logger.warn(format_args!(
                 "agent: user events may reach no other member, because this agent ends before it has joined (count: {count})"
             ));
@@ -137,7 +138,7 @@ impl<P: Parts> Driver<P> {
     /// Returns `true` while a stop has to wait for the user events that the agent has accepted.
     pub(crate) fn drains_events(&mut self) -> bool {
         let stop_at = self.stop_limit.map_or(Time::MAX, |it| it.stop_at);
-        if self.drain_until.is_none() && self.awaits_members(stop_at <= self.now()) {
+        if self.drain_until.is_none() && self.awaits_join(stop_at <= self.now()) {
             return true;
         }
         if self.drain_until.is_none() && self.node.is_sending_events() {

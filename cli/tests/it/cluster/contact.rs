@@ -137,6 +137,36 @@ fn a_stop_or_a_leave_lets_the_join_take_a_confirmed_event_along() {
 }
 
 #[test]
+fn a_leave_waits_for_the_cluster_although_another_new_agent_has_answered() {
+    let (net, folder) = (net!(), Folder::new());
+    let old = Agent::start(net, 11, "old", &["-profile=lan"]);
+    let go = folder.path("go");
+    let slow_target = format!(
+        "-retry-join=exec=until [ -e {go} ]; do sleep 0.1; done; echo {}",
+        old.ip
+    );
+    // On a busy machine, an agent may stop waiting for its join before that succeeds.
+    let arrives = |host: u8| {
+        _ = std::fs::remove_file(&go);
+        let name = format!("n{host}");
+        let peer = Agent::start(net, host + 10, &format!("peer{host}"), &["-profile=lan"]);
+        let words = ["-profile=lan", "-retry-join", &peer.ip, &slow_target];
+        let agent = Agent::start(net, host, &name, &words);
+        agent.process.output.wait_for("EventMemberJoin: peer");
+        agent.client().event(&name, "");
+        agent.process.signal(Signal::INT);
+        agent.process.output.wait_for("requesting graceful leave");
+        folder.write("go", "");
+        let has_joined = agent.process.end().1.contains("EventMemberJoin: old ");
+        has_joined.then_some(name)
+    };
+    let name = (12..17)
+        .find_map(arrives)
+        .expect("the agent joins before it ends");
+    old.process.output.wait_for(&format!("user-event: {name}"));
+}
+
+#[test]
 fn a_second_signal_ends_the_wait_for_the_join_with_a_warning() {
     let net = net!();
     // On a busy machine, an agent may have stopped waiting before it gets the signals.

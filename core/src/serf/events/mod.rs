@@ -204,9 +204,9 @@ impl UserEvents {
         self.join_wait.is_some()
     }
 
-    /// Returns the number of events that wait with a promise (`outbox.rs`).
-    pub(crate) const fn promised(&self) -> usize {
-        self.outbox.promised()
+    /// Returns the number of events that wait for the join with a promise (`outbox.rs`).
+    pub(crate) fn awaiting_join(&self) -> usize {
+        self.held_until().map_or(0, |_| self.outbox.promised())
     }
 
     /// See [`JoinWait::on_newer_clock`].
@@ -245,7 +245,7 @@ impl UserEvents {
     /// Sends the accepted events and those that wait for a join without a pause, because this node is
     /// about to leave or stop.
     pub(super) fn send_at_once(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        while self.promised() > 0 {
+        while self.outbox.promised() > 0 {
             self.accept_next(ctx, direct);
         }
         if self.join_wait.take().is_some() {
@@ -582,7 +582,7 @@ impl UserEvents {
     /// Returns `true` if this node must still send one of its own events to other members.
     pub(super) fn has_unsent(&self, direct: &Direct) -> bool {
         // Once one member has confirmed the large events, slower members can fetch them from there.
-        self.promised() > 0
+        self.outbox.promised() > 0
             || direct.has_events_except_transfers()
             || (direct.has_events() && !self.own.is_all_confirmed())
     }
