@@ -8,8 +8,9 @@
 //! The member compares the digest with that of its own events in the range. If they are equal, it
 //! confirms at once. Otherwise it fetches the range from the sender, and reports its progress.
 //!
-//! The sender gives up on a member that is silent or makes no progress, so every check ends. It gives up
-//! after a probe interval of silence, or if a page of 256 KiB takes the member over 20 s.
+//! The sender gives up on a member that is silent or makes no progress, so every check ends. It waits a
+//! probe interval for the first answer (five during a leave, and longer on a distant link), and two stream
+//! timeouts for each page.
 
 use alloc::vec::Vec;
 use core::ops::Range;

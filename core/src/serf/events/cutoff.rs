@@ -22,6 +22,8 @@
 //!
 //! - The bounds of an age widen by a few round trips, and by about 0.1 s for each member on the event's way. An
 //!   event that was sent that soon after this process started stays in doubt.
+//! - A member cannot time a question that it gets. So it may not offer an event below the mark that was sent
+//!   within the delay of one message after the join (`referral.rs`).
 //! - Repeated jumps of a member's clock, or one of less than 1.5 s, can make this process skip an event from the
 //!   first seconds after its start.
 //! - If a host's clock stops unnoticed, as in a paused virtual machine, its events look younger by that time. A

@@ -234,7 +234,7 @@ impl Setting {
         Tunable::all().find(|tunable| tunable.name == self.tunable)
     }
 
-    /// Returns the setting that changes this one of the protocol, if the agent has any.
+    /// Returns the agent's setting for a tunable, if it has one.
     pub fn of_tunable(tunable: &Tunable) -> Option<Self> {
         Self::all().find(|setting| setting.tunable == tunable.name)
     }

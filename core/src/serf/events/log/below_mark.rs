@@ -45,8 +45,8 @@ impl EventLog {
 
     /// Returns what this node needs to know about the events below its mark, unless it looks for none.
     pub(in crate::serf::events) fn doubts(&self, ctx: &Ctx<'_>) -> Option<Doubts> {
-        // The delays on its way decide whether an event from the moment of the join is a candidate. After a
-        // burst, members can so offer more digests than this node remembers. The window ends those fetches.
+        // The delays of messages decide whether an event from the moment of the join is a candidate, so fetches
+        // for it can repeat. They end when it falls below `since`, which the window reaches before the floor.
         let since = if self.doubts_below_window {
             self.floor.max(LamportTime(1))
         } else {
