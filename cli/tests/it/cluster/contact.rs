@@ -139,14 +139,17 @@ fn a_stop_or_a_leave_lets_the_join_take_a_confirmed_event_along() {
 #[test]
 fn a_leave_waits_for_the_cluster_although_another_new_agent_has_answered() {
     let (net, folder) = (net!(), Folder::new());
-    let old = Agent::start(net, 11, "old", &["-profile=lan"]);
+    let log = folder.write("log", "");
+    let handler = format!("-event-handler=user=echo $SERF_USER_EVENT at $SERF_USER_LTIME >>{log}");
+    let old = Agent::start(net, 11, "old", &["-profile=lan", &handler]);
+    old.client().event("earlier", "");
     let go = folder.path("go");
     let slow_target = format!(
         "-retry-join=exec=until [ -e {go} ]; do sleep 0.1; done; echo {}",
         old.ip
     );
     // On a busy machine, an agent may stop waiting for its join before that succeeds.
-    let arrives = |host: u8| {
+    let has_the_clock_of_the_cluster = |host: u8| {
         _ = std::fs::remove_file(&go);
         let name = format!("n{host}");
         let peer = Agent::start(net, host + 10, &format!("peer{host}"), &["-profile=lan"]);
@@ -157,13 +160,13 @@ fn a_leave_waits_for_the_cluster_although_another_new_agent_has_answered() {
         agent.process.signal(Signal::INT);
         agent.process.output.wait_for("requesting graceful leave");
         folder.write("go", "");
-        let has_joined = agent.process.end().1.contains("EventMemberJoin: old ");
-        has_joined.then_some(name)
+        if !agent.process.end().1.contains("EventMemberJoin: old ") {
+            return false;
+        }
+        let handled = old.wait_until(&name, |_| folder.read("log"), |it| it.contains(&name));
+        !handled.contains(&format!("{name} at 1\n"))
     };
-    let name = (12..17)
-        .find_map(arrives)
-        .expect("the agent joins before it ends");
-    old.process.output.wait_for(&format!("user-event: {name}"));
+    assert!((12..17).any(has_the_clock_of_the_cluster));
 }
 
 #[test]
