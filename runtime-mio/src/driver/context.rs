@@ -205,7 +205,9 @@ impl<Ticket> Context<'_, Ticket> {
     /// Makes the agent exit within `timeout`. With `has_leave_handlers`, the leave is cut short
     /// early enough for the handlers of this agent's own leave event to run.
     pub fn limit_stop(&mut self, timeout: Duration, has_leave_handlers: bool) {
-        *self.stop_limit = Some(StopLimit::new(self.now, timeout, has_leave_handlers));
+        // An early cut would also end a wait for the join, and lose the events that a client was told of.
+        let favours_handlers = has_leave_handlers && self.node.events_awaiting_join() == 0;
+        *self.stop_limit = Some(StopLimit::new(self.now, timeout, favours_handlers));
     }
 
     /// Lets a stop no longer wait for the agent's join, and drops a leave that does.

@@ -4,8 +4,8 @@
 //! own limit. After a signal, a [`StopLimit`] also bounds their sum, because the sender of the signal
 //! will kill the process.
 //!
-//! A client may have been told that its event is sent, while that event still waits for the agent's first
-//! member. A leave or a stop then lets the join go on first, as the client would have by waiting.
+//! A client may have been told that its event is sent, while that event still waits for the agent's join. A
+//! leave or a stop then lets the join go on first, as the client would have by waiting.
 
 use std::io;
 use std::mem;
@@ -47,10 +47,10 @@ pub(crate) struct StopLimit {
 
 impl StopLimit {
     /// Divides `timeout`, in which the process must exit, among the stages.
-    pub(super) fn new(now: Time, timeout: Duration, has_leave_handlers: bool) -> Self {
+    pub(super) fn new(now: Time, timeout: Duration, favours_handlers: bool) -> Self {
         let running = timeout.saturating_sub(SHUTDOWN_RESERVED);
         // The handlers run while the leave is being announced.
-        let after_hurry = if has_leave_handlers {
+        let after_hurry = if favours_handlers {
             HANDLERS_END_MAX
         } else {
             ANNOUNCING

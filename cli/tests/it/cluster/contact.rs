@@ -170,6 +170,25 @@ fn a_leave_waits_for_the_cluster_although_another_new_agent_has_answered() {
 }
 
 #[test]
+fn a_leave_handler_does_not_shorten_the_wait_for_the_join() {
+    let net = net!();
+    let one = Agent::start(net, 11, "n1", &["-profile=lan"]);
+    // The lookup outlasts the 2.5 s that such a leave otherwise waits for its events.
+    let target = format!("-retry-join=exec=sleep 3.5; echo {}", one.ip);
+    let words = ["-profile=lan", "-event-handler=member-leave=true", &target];
+    // On a busy machine, an agent may stop waiting for its join before that succeeds.
+    let joins_first = |host: u8| {
+        let agent = Agent::start(net, host, &format!("n{host}"), &words);
+        agent.client().event("booted", "");
+        agent.process.signal(Signal::INT);
+        let log = agent.process.end().1;
+        !log.contains("user events may reach no other member")
+    };
+    assert!((12..17).any(joins_first));
+    one.process.output.wait_for("user-event: booted");
+}
+
+#[test]
 fn a_second_signal_ends_the_wait_for_the_join_with_a_warning() {
     let net = net!();
     // On a busy machine, an agent may have stopped waiting before it gets the signals.
