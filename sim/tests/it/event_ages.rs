@@ -509,3 +509,20 @@ fn an_event_from_the_moment_of_a_join_does_not_keep_causing_fetches() {
     let (earlier, at_the_join) = (streams("9s"), streams("10s"));
     assert!(at_the_join <= earlier + 3, "{earlier}, {at_the_join}");
 }
+
+#[test]
+fn agents_that_meet_each_other_first_do_not_coalesce_their_replay() {
+    for seed in 0..6 {
+        let text = format!(
+            "[run]\nedition = 2\nplays = 1\nseed = {seed}\nuntil = '40s'\n[cluster]\ncount = 4\nstart = 'joined'\n\
+            snapshot = true\nreplay = true\nretry_join = {{ targets = ['n1', 'n2', 'n3', 'n4'], replay = true }}\n\
+            [[step]]\nat = '10s'\nevery = '2s'\ntimes = 5\n\
+            event = {{ nodes = 'n1', name = 'deploy', payload = 'v{{}}', coalesce = true }}\n"
+        );
+        let script = steps(&[
+            ("5s", "stop = ['n3', 'n4']"),
+            ("25s", "restart = ['n3', 'n4']"),
+        ]);
+        met(&play(&(text + &script + &expects(&[&deploys("n3", 5)]))));
+    }
+}
