@@ -77,7 +77,7 @@ pub(super) struct Logged {
     pub(super) ltime: LamportTime,
     /// The name and the payload.
     pub(super) fired: Fired,
-    /// `None` if unknown, because the push/pulls of Serf and of releases until 0.2.6 lack the flag.
+    /// `None` if the event has come with a push/pull that lacks the flag, or whose flags are ignored (`repair.rs`).
     pub(super) coalesce: Option<bool>,
 }
 
