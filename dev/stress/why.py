@@ -226,6 +226,8 @@ FAULTS = {
 FROM_THE_START = {"copied-address": {6: [f"-advertise={ip(3)}"]}, "container": {6: ["-advertise=10.77.0.99"]}}
 # Only the sender's report shows that the other direction works, and HashiCorp's agents send none.
 WITH_ORIGINALS = {"one-way": ("partial-link", "h2")}
+# An agent without descriptors can neither accept connections nor open them, and reports both.
+FURTHER_FINDINGS = {"no-descriptors": [("shortage", "h3")]}
 
 
 def play(arguments, fault):
@@ -263,7 +265,7 @@ def main():
             wanted = (arguments.original and WITH_ORIGINALS.get(fault)) or FAULTS[fault][:2]
             shown = reply["findings"] + (reply["changes"] if wanted[0] in ("left", "restarted") else [])
             found = [(finding["cause"], wanted[1] and finding["member"]) for finding in shown]
-            if (found or [(None, None)]) != [wanted]:
+            if (found or [(None, None)]) != [wanted, *FURTHER_FINDINGS.get(fault, [])]:
                 problems.append(f"{fault}: {found}")
             if any(len(finding["text"].split()) > 100 for finding in shown):
                 problems.append(f"{fault}: a finding has over 100 words")
