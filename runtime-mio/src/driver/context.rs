@@ -15,7 +15,7 @@ use villein_core::{Command, Node, Request, RequestId, Stimulus, Time};
 
 use crate::driver::Driver;
 use crate::driver::parts::Parts;
-use crate::driver::shutdown::{JoinWait, StopLimit};
+use crate::driver::shutdown::{EndDelay, StopLimit};
 use crate::driver::stage::{End, LeaveDeadline, Stage};
 use crate::limits::HANDLERS_END_MAX;
 use crate::log::Logger;
@@ -48,7 +48,7 @@ pub(crate) struct Commands<Ticket> {
     /// What the core gets after the current call.
     queue: Vec<(RequestId, Queued)>,
     has_requested_leave: bool,
-    pub(super) join_wait: JoinWait<Ticket>,
+    pub(super) end_delay: EndDelay<Ticket>,
 }
 
 /// A command or a request for the core.
@@ -72,7 +72,7 @@ impl<Ticket> Commands<Ticket> {
             next_id: 0,
             queue: Vec::new(),
             has_requested_leave: false,
-            join_wait: JoinWait::NEW,
+            end_delay: EndDelay::NEW,
         }
     }
 
@@ -178,7 +178,7 @@ impl<Ticket> Context<'_, Ticket> {
         self.logger
             .info(format_args!("agent: requesting graceful leave from Serf"));
         if self.node.events_awaiting_join() > 0 {
-            self.commands.join_wait.leaves.push(asker);
+            self.commands.end_delay.leaves.push(asker);
         } else {
             self.commands.give(asker, Command::Leave);
         }
@@ -212,8 +212,8 @@ impl<Ticket> Context<'_, Ticket> {
 
     /// Lets a stop no longer wait for the agent's join, and drops a leave that does.
     pub fn cancel_join_wait(&mut self) {
-        self.commands.join_wait.is_cancelled = true;
-        self.commands.join_wait.leaves.clear();
+        self.commands.end_delay.is_cancelled = true;
+        self.commands.end_delay.leaves.clear();
     }
 
     /// Stops the agent at once.

@@ -73,7 +73,7 @@ impl StopLimit {
 }
 
 /// The wait of a leave or a stop for the agent's join, without which its confirmed events could be lost.
-pub(super) struct JoinWait<Ticket> {
+pub(super) struct EndDelay<Ticket> {
     /// The requesters of the leaves that wait.
     pub(super) leaves: Vec<Asker<Ticket>>,
     /// The number of user events that it is for, or 0 if nothing waits.
@@ -81,7 +81,7 @@ pub(super) struct JoinWait<Ticket> {
     pub(super) is_cancelled: bool,
 }
 
-impl<Ticket> JoinWait<Ticket> {
+impl<Ticket> EndDelay<Ticket> {
     pub(super) const NEW: Self = Self {
         leaves: Vec::new(),
         events: 0,
@@ -95,8 +95,8 @@ impl<P: Parts> Driver<P> {
     pub(crate) fn poll_leave(&mut self, now: Time) {
         let hurry_at = self.stop_limit.as_mut().map(|it| &mut it.hurry_at);
         let must_hurry = hurry_at.is_some_and(|it| it.take_if(|at| *at <= now).is_some());
-        if !self.commands.join_wait.leaves.is_empty() && !self.awaits_join(must_hurry) {
-            for asker in mem::take(&mut self.commands.join_wait.leaves) {
+        if !self.commands.end_delay.leaves.is_empty() && !self.awaits_join(must_hurry) {
+            for asker in mem::take(&mut self.commands.end_delay.leaves) {
                 self.command(asker, Command::Leave);
             }
         }
@@ -120,7 +120,7 @@ impl<P: Parts> Driver<P> {
     /// short, or ends without a member.
     fn awaits_join(&mut self, is_late: bool) -> bool {
         let count = self.node.events_awaiting_join();
-        let wait = &mut self.commands.join_wait;
+        let wait = &mut self.commands.end_delay;
         if count > 0 && !is_late && !wait.is_cancelled {
             wait.events = count;
             return true;
