@@ -11,6 +11,14 @@ fn wait_for_contact(agent: &Agent, state: &str) {
     agent.wait_until(&line, |it| it.ask(&["info"]), |info| info.contains(&line));
 }
 
+/// Returns a flag that joins `target`, with a lookup that ends only when there is a file at `path`.
+fn join_once_file_exists(path: &str, target: &Agent) -> String {
+    format!(
+        "-retry-join=exec=until [ -e {path} ]; do sleep 0.1; done; echo {}",
+        target.ip
+    )
+}
+
 /// Checks that each command that depends on the member list warns, and still does its work.
 fn assert_commands_warn(agent: &Agent, warning: &str) {
     for words in [
@@ -113,10 +121,7 @@ fn a_stop_or_a_leave_lets_the_join_take_a_confirmed_event_along() {
         let (net, folder) = (net!(), Folder::new());
         let one = Agent::start(net, 11, "n1", &["-profile=lan"]);
         let go = folder.path("go");
-        let target = format!(
-            "-retry-join=exec=until [ -e {go} ]; do sleep 0.1; done; echo {}",
-            one.ip
-        );
+        let target = join_once_file_exists(&go, &one);
         // On a busy machine, an agent may stop waiting for its join before that succeeds.
         let arrives = |host: u8| {
             _ = std::fs::remove_file(&go);
@@ -144,10 +149,7 @@ fn a_leave_waits_for_the_cluster_although_another_new_agent_has_answered() {
     let old = Agent::start(net, 11, "old", &["-profile=lan", &handler]);
     old.client().event("earlier", "");
     let go = folder.path("go");
-    let slow_target = format!(
-        "-retry-join=exec=until [ -e {go} ]; do sleep 0.1; done; echo {}",
-        old.ip
-    );
+    let slow_target = join_once_file_exists(&go, &old);
     // On a busy machine, an agent may stop waiting for its join before that succeeds.
     let has_the_clock_of_the_cluster = |host: u8| {
         _ = std::fs::remove_file(&go);
