@@ -526,3 +526,17 @@ fn agents_that_meet_each_other_first_do_not_coalesce_their_replay() {
         met(&play(&(text + &script + &expects(&[&deploys("n3", 5)]))));
     }
 }
+
+#[test]
+fn a_young_agent_handles_each_missed_event_if_either_side_looks_like_serf() {
+    for like_serf in ["'n3'", "['n1', 'n2']"] {
+        let text = format!(
+            "[run]\nedition = 2\nplays = 1\nuntil = '120s'\n[cluster]\ncount = 3\nstart = 'joined'\n\
+            [[node]]\nname = {like_serf}\nwire = 'memberlist'\n\
+            [[step]]\nat = '15s'\nevery = '4s'\ntimes = 3\n\
+            event = {{ nodes = 'n1', name = 'deploy', payload = 'v{{}}', coalesce = true }}\n"
+        );
+        let script = steps(&[("5s", "cut = [['n3'], '*']"), ("55s", "heal = 'all'")]);
+        met(&play(&(text + &script + &expects(&[&deploys("n3", 3)]))));
+    }
+}
