@@ -29,7 +29,7 @@ const RESTART_MAX: u64 = 4_500;
 type DrawSteps = fn(&mut Incident) -> u64;
 
 /// The kinds of incidents with their titles.
-const KINDS: [(&str, DrawSteps); 4] = [
+const KINDS: [(&str, DrawSteps); 5] = [
     ("planned restarts", Incident::planned_restarts),
     (
         "members are removed during an outage",
@@ -42,6 +42,10 @@ const KINDS: [(&str, DrawSteps); 4] = [
     (
         "some sites cannot reach each other",
         Incident::partial_links,
+    ),
+    (
+        "a host starts during a partition",
+        Incident::start_in_a_partition,
     ),
 ];
 
@@ -202,6 +206,34 @@ impl Incident {
         let heals = BEGIN + 30_000 + self.draw.below(90_000);
         self.writer.on(heals, "heal", "all");
         self.writer.expect("never_events = [\"member-failed\"]");
+        self.converges_by(heals + SETTLES)
+    }
+
+    /// A new host joins the side of a partition whose event clock is ahead. It skips the past events
+    /// of that side, but handles a later one of the other side, whose Lamport time is lower.
+    fn start_in_a_partition(&mut self) -> u64 {
+        self.spare = true;
+        let behind = self.some(self.names.len() - 1);
+        let mut ahead = others(&self.names, &behind);
+        let (target, sender) = (self.draw.one_of(&ahead), self.draw.one_of(&behind));
+        ahead.push(SPARE.to_owned());
+        self.writer.on(BEGIN, "cut", [behind, ahead]);
+        let past = "name = \"past\", count = 20, coalesce = false";
+        self.writer.with(BEGIN + 1_000, "event", [&target], past);
+        let starts = BEGIN + 5_000 + self.draw.below(30_000);
+        let keys = format!("join = [{target:?}]");
+        self.writer.with(starts, "restart", [SPARE], &keys);
+        // Right after the start, the bounds of an age are too wide to prove that the event is new.
+        let sent = starts + 3_000 + self.draw.below(20_000);
+        self.writer
+            .with(sent, "event", [sender], "name = \"later\"");
+        let heals = sent + self.draw.below(30_000);
+        self.writer.on(heals, "heal", "all");
+        for (name, count) in [("past", 0), ("later", 1)] {
+            let events = format!("{{ kind = \"user\", name = {name:?}, count = {count} }}");
+            self.writer
+                .expect(&format!("at = {SPARE:?}\nevents = {events}"));
+        }
         self.converges_by(heals + SETTLES)
     }
 
