@@ -48,6 +48,12 @@ impl ScenarioWriter {
         self.expect(&format!("from = \"{from}ms\"\n{text}"));
     }
 
+    /// Expects that each of these hosts handles the user event with this name `count` times.
+    pub(crate) fn expect_event(&mut self, hosts: impl Debug, name: &str, count: u64) {
+        let events = format!("{{ kind = \"user\", name = {name:?}, count = {count} }}");
+        self.expect(&format!("at = {hosts:?}\nevents = {events}"));
+    }
+
     /// Adds an expectation.
     pub(crate) fn expect(&mut self, text: &str) {
         let _ = write!(self.expects, "\n[[expect]]\n{text}\n");

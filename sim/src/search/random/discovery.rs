@@ -124,10 +124,7 @@ impl Discovery {
     fn send(&mut self, at: u64, sender: &str, name: &str, count: u64) {
         self.writer
             .with(at, "event", [sender], &format!("name = {name:?}"));
-        self.writer.expect(&format!(
-            "at = {:?}\nevents = {{ kind = \"user\", name = {name:?}, count = {count} }}",
-            self.new
-        ));
+        self.writer.expect_event(&self.new, name, count);
     }
 
     /// Draws between two and `most` addresses that no host has.
@@ -298,8 +295,7 @@ impl Discovery {
         let joined_by = START + lookup + JOINS;
         let sender = self.draw.one_of(&self.new[1..]);
         self.send(joined_by - JOINS / 2, &sender, "booted", 1);
-        self.writer
-            .expect("at = \"recent\"\nevents = { kind = \"user\", name = \"booted\", count = 1 }");
+        self.writer.expect_event("recent", "booted", 1);
         joined_by
     }
 

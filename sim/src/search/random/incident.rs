@@ -229,11 +229,8 @@ impl Incident {
             .with(sent, "event", [sender], "name = \"later\"");
         let heals = sent + self.draw.below(30_000);
         self.writer.on(heals, "heal", "all");
-        for (name, count) in [("past", 0), ("later", 1)] {
-            let events = format!("{{ kind = \"user\", name = {name:?}, count = {count} }}");
-            self.writer
-                .expect(&format!("at = {SPARE:?}\nevents = {events}"));
-        }
+        self.writer.expect_event(SPARE, "past", 0);
+        self.writer.expect_event(SPARE, "later", 1);
         self.converges_by(heals + SETTLES)
     }
 

@@ -154,9 +154,7 @@ impl Load {
     /// Expects that these members handle each event of each stream.
     fn expect_all(&mut self, members: &[String]) {
         for (name, count) in &self.streams {
-            let events = format!("{{ kind = \"user\", name = {name:?}, count = {count} }}");
-            self.writer
-                .expect(&format!("at = {members:?}\nevents = {events}"));
+            self.writer.expect_event(members, name, *count);
         }
     }
 
