@@ -3,7 +3,7 @@
 
     dev/bench/report.py core                     instructions (valgrind), time and allocations (divan) of the core
     dev/bench/report.py simulator                sim speed and sim sweep
-    dev/bench/report.py large                    scale-10k and heal-1k: half an hour, and 16 GiB
+    dev/bench/report.py large                    scale-10k and heal-1k: an hour, and 20 GiB
     dev/bench/report.py agents --rounds 5        real agents beside Debian's `serf` (agent_bench.py): hours
     dev/bench/report.py commands                 `serf members` of both programs against one agent with 100 members
 
