@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 90
     container:
       # The package needs at least the libc that it was built with.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     env:
       DEBFULLNAME: ${{ vars.DEBFULLNAME }}

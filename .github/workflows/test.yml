@@ -22,17 +22,19 @@ jobs:
           - { group: package, steps: setup readme package kills xray }
           - { group: api, steps: api }
           - { group: deny, steps: deny }
-          - { group: msrv, steps: msrv }
     runs-on: ubuntu-latest
     timeout-minutes: 60
     container:
       # Debian has packages of HashiCorp's Serf and Chromium. The tests create namespaces, and need orphans to be reaped.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size=1g
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # The steps api and upgrade need the last release.
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: sim/package.json
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none

@@ -97,7 +97,7 @@ fn with_brackets(item: &[u8]) -> Option<Vec<u8>> {
         let whole = last
             .strip_prefix(before)
             .and_then(|it| it.strip_suffix(after));
-        let short = Some(last).filter(|_| after.is_empty());
+        let short = after.is_empty().then_some(last);
         let mut ends = whole.into_iter().chain(short);
         ends.find_map(|high| range(before, low, high, after))
     })

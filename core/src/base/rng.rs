@@ -271,7 +271,7 @@ mod tests {
         original.mix_nonce(&[9; 32]);
         original.fill(Purpose::Nonce, &mut [0; 12]);
         original.next_u64(Purpose::Stagger);
-        let bytes = postcard::to_allocvec(&original).expect("encodes");
+        let bytes = postcard::to_vec(&original).expect("encodes");
         let mut restored: Rng = postcard::from_bytes(&bytes).expect("decodes");
         for purpose in [Purpose::Nonce, Purpose::Stagger, Purpose::Relay] {
             assert_eq!(

@@ -226,8 +226,8 @@ mod tests {
             assert_eq!(map.contains(other), model.contains_key(&other));
             assert_eq!(map.len(), model.len());
             if round % 100 == 0 {
-                let bytes = postcard::to_allocvec(&map).expect("encodes");
-                assert_eq!(Ok(&bytes), postcard::to_allocvec(&model).as_ref());
+                let bytes = postcard::to_vec(&map).expect("encodes");
+                assert_eq!(Ok(&bytes), postcard::to_vec(&model).as_ref());
                 map = postcard::from_bytes(&bytes).expect("decodes");
             }
         }
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_checkpoint_with_a_slot_beyond_every_table_is_refused() {
-        let bytes = postcard::to_allocvec(&[(Slot(u32::MAX), 1_u8)][..]).expect("encodes");
+        let bytes = postcard::to_vec(&[(Slot(u32::MAX), 1_u8)][..]).expect("encodes");
         assert!(postcard::from_bytes::<SlotMap<u8>>(&bytes).is_err());
     }
 }

@@ -139,8 +139,7 @@ impl Writer {
 fn frame(content: &Frame<'_>, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME]);
-    let at = core::mem::take(out);
-    *out = postcard::to_extend(content, at).expect("every length is known");
+    postcard::to_extend(content, out).expect("every length is known");
     let entry = out.get_mut(start..).unwrap_or_default();
     if let Some((head, content)) = entry.split_first_chunk_mut::<FRAME>() {
         let length = u32::try_from(content.len()).unwrap_or(u32::MAX);

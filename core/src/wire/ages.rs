@@ -102,7 +102,7 @@ pub(crate) fn add_to_push_pull(events: &mut Vec<EventsAt>, details: &[Details]) 
         let packed = u64::from(spread)
             .saturating_mul(FLAG_STATES)
             .saturating_add(flag);
-        encoded.extend(postcard::to_allocvec(&(difference, packed)).unwrap_or_default());
+        encoded.extend(postcard::to_vec(&(difference, packed)).unwrap_or_default());
         previous = millis;
     }
     add_encoded(events, &encoded);

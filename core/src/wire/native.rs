@@ -5,8 +5,10 @@
 //! before anything is copied.
 
 use alloc::vec::Vec;
+use core::convert::Infallible;
 
 use postcard::ser_flavors::Flavor;
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 
 use super::{Budget, Message, SerfMessage, StreamMessage, UserEvent, WireError, bounds};
@@ -165,9 +167,9 @@ fn only<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> Result<T, WireError> {
 fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, WireError> {
     let mut reader = postcard::Deserializer::from_bytes(rest);
     let value = T::deserialize(&mut reader).map_err(|error| {
-        if error == postcard::Error::DeserializeUnexpectedEnd {
+        if error == DeserializerError::Decode(DecodeError::Pop(UnexpectedEnd)) {
             WireError::Truncated
-        } else if error == postcard::Error::SerdeDeCustom {
+        } else if matches!(error, DeserializerError::Custom(_)) {
             // From a check in `fields.rs`, or an unknown variant.
             WireError::OutOfRange
         } else {
@@ -197,15 +199,17 @@ pub(crate) struct Appended<'a>(pub(crate) &'a mut Vec<u8>);
 
 impl Flavor for Appended<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         // Most numbers have one byte, for which a call of `memcpy` is slow.
         match *bytes {
             [byte] => self.0.push(byte),
@@ -214,7 +218,7 @@ impl Flavor for Appended<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

@@ -18,6 +18,9 @@ use villein_core::{
     Profile, Saved, Seed, Stimulus, StreamEvent, StreamId, SwimState, Time, UserEvent,
 };
 
+// The manifest says why it names these. Cargo would report them as unused.
+use {divan as _, insta as _, villein as _};
+
 /// An operation that nodes perform often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {

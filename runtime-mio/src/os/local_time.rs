@@ -97,7 +97,8 @@ impl Stamp {
         ];
         // Months count from 1 to 12.
         let month = MONTHS[usize::from(self.0.month()) - 1];
-        format!("{month} {:>2} {}", self.0.month_day(), self.time_of_day())
+        let day = self.0.month_day();
+        fmt::from_fn(move |f| write!(f, "{month} {day:>2} {}", self.time_of_day()))
     }
 
     fn time_of_day(self) -> String {

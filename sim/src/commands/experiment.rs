@@ -105,9 +105,10 @@ impl Swim {
         let repetitions = self.repetitions;
         let plan = SwimPlan { repetitions };
         let threads = super::threads(self.jobs);
-        Ok(print_tables(plan.runs(), "clusters", |stop, each| {
+        print_tables(plan.runs(), "clusters", |stop, each| {
             swim_text(plan, &swim(plan, threads, stop, each))
-        }))
+        });
+        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -151,9 +152,10 @@ impl Recovery {
             mixed: self.mixed,
         };
         let threads = super::threads(self.jobs);
-        Ok(print_tables(plan.runs(), "runs", |stop, each| {
+        print_tables(plan.runs(), "runs", |stop, each| {
             recovery_text(&plan, &recovery(&plan, threads, stop, each))
-        }))
+        });
+        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -220,7 +222,7 @@ fn print_tables(
     runs: u64,
     what: &'static str,
     measure: impl FnOnce(&AtomicBool, &(dyn Fn(u64) + Sync)) -> String,
-) -> ExitCode {
+) {
     let stop = super::interrupted();
     let progress = Progress::new(runs, what);
     let tables = measure(&stop, &|done| progress.reach(done));
@@ -229,7 +231,6 @@ fn print_tables(
     if stop.load(Ordering::Relaxed) {
         console::complain_line(format!("interrupted: the tables contain the {what} so far"));
     }
-    ExitCode::SUCCESS
 }
 
 impl Lifeguard {

@@ -183,7 +183,7 @@ fn difference(
     other: &Taken,
 ) -> FileResult {
     let diff = diff(name, stored.unwrap_or_default(), other);
-    let seed = Some(other.seeds[0]).filter(|_| !other.seeds.contains(&scenario.seed));
+    let seed = (!other.seeds.contains(&scenario.seed)).then_some(other.seeds[0]);
     let mut lines = Vec::from_iter(agent_configs(scenario).map(|it| format!("config    {it}")));
     lines.push("To see the timeline with times and causes, run:".to_owned());
     lines.push(run_command(scenario, seed, []));

@@ -146,7 +146,7 @@ fn validate_file(path: &Path, template: Option<&Path>) -> Result<(), String> {
         return Err("it is the template".into());
     }
     let file = written_file(path)?;
-    let folder = file.parent().filter(|it| *it != "");
+    let folder = file.parent().filter(|it| !it.is_empty());
     let folder = folder.unwrap_or_else(|| ".".as_ref());
     match files::check_access(folder, Access::Create) {
         // The file is then overwritten in place.

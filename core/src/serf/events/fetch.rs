@@ -171,15 +171,15 @@ fn fill(
         }
         spent = spent.saturating_add(cost(&event.fired));
         last_ltime = Some(event.ltime);
-        encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
+        encoded.extend(postcard::to_vec(&event).unwrap_or_default());
         let age = ctx.age_now(dated);
         if event.ltime < candidates_below && age.max().is_none() {
             page.referrals
                 .extend(log.source(&event).map(|addr| (index, addr)));
         }
         let (millis, spread) = ages::split(age);
-        minima.extend(postcard::to_allocvec(&millis).unwrap_or_default());
-        spreads.extend(postcard::to_allocvec(&spread).unwrap_or_default());
+        minima.extend(postcard::to_vec(&millis).unwrap_or_default());
+        spreads.extend(postcard::to_vec(&spread).unwrap_or_default());
     }
     (page.ages, page.spreads) = (minima.into(), spreads.into());
     page.events = encoded.into();

@@ -328,7 +328,7 @@ impl Restart {
                 // The process may have started after the timeout, and only then ends the handlers.
                 let limit = busy_until.max(self.current.first_answer) + KILL_WAIT;
                 let stuck = self.result(RunStatus::Unknown, "still running after the timeout");
-                return Some(stuck).filter(|_| now >= limit);
+                return (now >= limit).then_some(stuck);
             }
             if now < busy_until {
                 return None;

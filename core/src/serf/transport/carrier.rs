@@ -39,6 +39,6 @@ pub(in crate::serf) fn carrier(
         relay_factor: 0,
         timeout: Duration::ZERO,
         name: name.into(),
-        payload: postcard::to_allocvec(payload).unwrap_or_default().into(),
+        payload: postcard::to_vec(payload).unwrap_or_default().into(),
     }
 }

@@ -223,8 +223,6 @@ fn read_trailer(trailer: &[u8], parts: &mut Vec<Part>) {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
-
     use super::*;
 
     #[test]
@@ -237,7 +235,7 @@ mod tests {
             body: Body::Report(Vec::new()),
         };
         let trailer = (2_usize, Part::AskerFailed(Duration::from_secs(3)), 99_u8);
-        let bytes = postcard::to_extend(&(message, trailer), vec![]).expect("encodes");
+        let bytes = postcard::to_vec(&(message, trailer)).expect("encodes");
         let read = WhyMessage::read(&bytes).expect("decodes").body;
         assert!(matches!(read, Body::Report(parts) if matches!(parts[..], [Part::AskerFailed(_)])));
     }

@@ -356,7 +356,7 @@ fn filters_to(rtts: &[u64], rtt: u64) {
         for &rtt in rtts {
             // Encode and decode the node before each update, because the filter's history must
             // survive a checkpoint.
-            let bytes = postcard::to_allocvec(&node).expect("encodes");
+            let bytes = postcard::to_vec(&node).expect("encodes");
             node = postcard::from_bytes(&bytes).expect("decodes");
             node.update(
                 &mut rng(),
@@ -484,7 +484,7 @@ fn a_restored_engine_goes_on_with_the_same_bits() {
             .expect("accepted");
     };
     (0..50).for_each(|step| measure(&mut node, &mut rng, step));
-    let bytes = postcard::to_allocvec(&(&node, &rng)).expect("encodes");
+    let bytes = postcard::to_vec(&(&node, &rng)).expect("encodes");
     let (mut copy, mut copied_rng): (Vivaldi, Rng) = postcard::from_bytes(&bytes).expect("decodes");
     (50..100).for_each(|step| {
         measure(&mut node, &mut rng, step);

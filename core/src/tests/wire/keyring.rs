@@ -146,7 +146,7 @@ fn a_ring_that_was_saved_seals_and_opens_again() {
         key(2),
         Key::new(&[3; 24]).expect("size"),
     ]);
-    let saved = postcard::to_allocvec(&ring).expect("saves");
+    let saved = postcard::to_vec(&ring).expect("saves");
     let restored: Keyring = postcard::from_bytes(&saved).expect("restores");
     assert_eq!(restored, ring);
     let json: Keyring =
@@ -183,7 +183,7 @@ fn a_ring_knows_how_far_its_primary_key_is_worn() {
         [Some(50), None, Some(75)]
     );
     let mut restored: Keyring =
-        postcard::from_bytes(&postcard::to_allocvec(&ring).expect("saves")).expect("restores");
+        postcard::from_bytes(&postcard::to_vec(&ring).expect("saves")).expect("restores");
     assert_eq!(
         (
             restored.sealed(),

@@ -924,17 +924,17 @@ fn no_entry_is_shorter_than_its_minimum() {
         incarnation: Incarnation(0),
         ..Alive::new("a", addr)
     };
-    let node = postcard::to_allocvec(&NodeState {
+    let node = postcard::to_vec(&NodeState {
         alive,
         state: SwimState::Alive,
     });
     assert!(node.is_ok_and(|bytes| bytes.len() >= NODE_BYTES_MIN));
     assert_eq!(
-        postcard::to_allocvec(&(&name, LamportTime(0))).map(|bytes| bytes.len()),
+        postcard::to_vec(&(&name, LamportTime(0))).map(|bytes| bytes.len()),
         Ok(STATUS_BYTES_MIN)
     );
     assert_eq!(
-        postcard::to_allocvec(&name).map(|bytes| bytes.len()),
+        postcard::to_vec(&name).map(|bytes| bytes.len()),
         Ok(NAME_BYTES_MIN)
     );
 }
@@ -961,7 +961,7 @@ fn counts_and_lengths_of_streams_are_bounded_before_they_are_believed() {
     let max = limits::PUSH_PULL_NODES_MAX;
     let left = |count: u32| {
         let head =
-            postcard::to_allocvec(&(2_u32, true, 0_u64, 0_u64, 0_u64, 0_u32, 0_u32, count, 0_u32))
+            postcard::to_vec(&(2_u32, true, 0_u64, 0_u64, 0_u64, 0_u32, 0_u32, count, 0_u32))
                 .expect("head");
         plain_frame(
             &[

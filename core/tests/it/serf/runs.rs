@@ -492,7 +492,7 @@ fn a_run_in_a_recording_of_0_2_0_is_read() {
     let mut run = Run::new("x");
     (run.exclude, run.pause, run.wait_for_restart) = (vec![name(1)], SECOND, Some(SECOND));
     assert_eq!(
-        postcard::from_bytes(&postcard::to_allocvec(&run).unwrap()),
+        postcard::from_bytes(&postcard::to_vec(&run).unwrap()),
         Ok(run)
     );
 }

@@ -96,13 +96,13 @@ fn announced(single: &mut SingleNode, timeout: Duration, members: &[usize], byte
 fn announce(single: &mut SingleNode, asked: &Query, member: usize, bytes: usize) {
     let (ltime, id) = (asked.ltime, asked.id);
     let ready = (name(member), READY, QueryKey { ltime, id }, bytes);
-    hear_control(single, member, postcard::to_allocvec(&ready));
+    hear_control(single, member, postcard::to_vec(&ready).expect("encodes"));
 }
 
-fn hear_control(single: &mut SingleNode, member: usize, payload: postcard::Result<Vec<u8>>) {
+fn hear_control(single: &mut SingleNode, member: usize, payload: Vec<u8>) {
     let carrier = Query {
         origin: addr(member).into(),
-        payload: payload.expect("encodes").into(),
+        payload: payload.into(),
         ..query(0, 0, "_serf_delivery1")
     };
     single.hear(member, &[query_message(carrier)]);
@@ -135,7 +135,7 @@ fn only_a_fetch_that_the_peer_has_closed_falls_back_to_a_push_pull() {
         });
         // A summary of the times 1 to 9, with a digest that differs and without a reply.
         let summary = (name(1), SUMMARY, 1_u64, 9_u64, [7_u8; 8], true);
-        hear_control(&mut single, 1, postcard::to_allocvec(&summary));
+        hear_control(&mut single, 1, postcard::to_vec(&summary).expect("encodes"));
         let stream = single.dials()[0].id;
         end(&mut single, stream);
         single.dials().len()

@@ -10,7 +10,7 @@ use villein_releases::{Cluster, addr, config, describe, event};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let directory = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: store DIRECTORY")?);
-    let serialized = postcard::to_allocvec(&config(1)).map_err(|error| error.to_string())?;
+    let serialized = postcard::to_vec(&config(1)).map_err(|error| error.to_string())?;
     fs::write(directory.join("config.postcard"), serialized)?;
 
     // n1 to n3 keep running, n4 fails, and n5 leaves.
