@@ -152,7 +152,7 @@ impl Rate {
         if lower == "none" {
             return Ok(Self::Unlimited);
         }
-        let amount = lower.strip_suffix("/s").unwrap_or(&lower);
+        let amount = lower.trim_suffix("/s");
         let bits = Self::UNITS.iter().find_map(|&(unit, places)| {
             let number = amount.strip_suffix(&unit.to_ascii_lowercase())?;
             decimal(number.trim_end(), 10_u64.pow(places))

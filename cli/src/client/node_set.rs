@@ -148,7 +148,7 @@ enum Position {
 fn skip_filler(mut set: &[u8], position: Position) -> &[u8] {
     let is_item_start = position != Position::InItem;
     if is_item_start {
-        set = set.strip_prefix(BOM).unwrap_or(set);
+        set = set.trim_prefix(BOM);
     }
     let blanks = set.iter().take_while(|byte| b" \t".contains(byte)).count();
     match &set[blanks..] {

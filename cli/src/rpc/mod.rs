@@ -481,6 +481,7 @@ pub(crate) fn statistic<'a>(stats: &'a Stats, section: &str, key: &str) -> Optio
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io::{self, Cursor, Read, Write};
 
     use super::*;
@@ -580,7 +581,7 @@ mod tests {
         agent.write_all(&header(1)).unwrap();
         client.monitor(b"info".to_vec()).unwrap();
         let tick = client.next_run_record(1, Duration::from_millis(1));
-        assert!(matches!(tick, Ok(None)));
+        assert_matches!(tick, Ok(None));
         agent
             .write_all(&[&header(1)[..], b"\x81\xa3Log\xa4last"].concat())
             .unwrap();
@@ -589,9 +590,6 @@ mod tests {
             client.next_record(),
             Some(StreamRecord::Log(b"last".to_vec()))
         );
-        assert!(matches!(
-            client.next_run_record(1, TIMEOUT),
-            Err(RpcError::Closed)
-        ));
+        assert_matches!(client.next_run_record(1, TIMEOUT), Err(RpcError::Closed));
     }
 }

@@ -206,7 +206,7 @@ fn lists_ports(host: &str) -> bool {
 
 /// Returns the address in `[ADDRESS]`.
 fn bracketed(text: &str) -> Option<IpAddr> {
-    text.strip_prefix('[')?.strip_suffix(']')?.parse().ok()
+    text.strip_circumfix('[', ']')?.parse().ok()
 }
 
 /// Returns Go's error text for an invalid port.

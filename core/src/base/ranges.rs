@@ -94,9 +94,7 @@ fn with_brackets(item: &[u8]) -> Option<Vec<u8>> {
         is_valid.then(|| [before, b"[", low, b"-", high, b"]", after].concat())
     };
     numbers_in(first).find_map(|(before, low, after)| {
-        let whole = last
-            .strip_prefix(before)
-            .and_then(|it| it.strip_suffix(after));
+        let whole = last.strip_circumfix(before, after);
         let short = after.is_empty().then_some(last);
         let mut ends = whole.into_iter().chain(short);
         ends.find_map(|high| range(before, low, high, after))

@@ -68,6 +68,8 @@ impl Leaver {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
 
     #[test]
@@ -84,6 +86,6 @@ mod tests {
         for report in [Leaver::Pruned, Leaver::Earlier, recent(3)] {
             leavers.record(&name, report);
         }
-        assert!(matches!(leavers.get(&name), Some(Leaver::Pruned)));
+        assert_matches!(leavers.get(&name), Some(Leaver::Pruned));
     }
 }

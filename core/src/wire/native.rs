@@ -5,7 +5,6 @@
 //! before anything is copied.
 
 use alloc::vec::Vec;
-use core::convert::Infallible;
 
 use postcard::ser_flavors::Flavor;
 use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
@@ -199,17 +198,17 @@ pub(crate) struct Appended<'a>(pub(crate) &'a mut Vec<u8>);
 
 impl Flavor for Appended<'_> {
     type Output = ();
-    type PushError = Infallible;
-    type FinalizeError = Infallible;
+    type PushError = !;
+    type FinalizeError = !;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
+    fn try_push(&mut self, byte: u8) -> Result<(), !> {
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), !> {
         // Most numbers have one byte, for which a call of `memcpy` is slow.
         match *bytes {
             [byte] => self.0.push(byte),
@@ -218,7 +217,7 @@ impl Flavor for Appended<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> Result<(), Infallible> {
+    fn finalize(self) -> Result<(), !> {
         Ok(())
     }
 }

@@ -129,6 +129,8 @@ impl Runner {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -138,7 +140,7 @@ mod tests {
         *runner.survivor.lock() = Some(ended);
         let run = |secs| runner.run(shell("exit 0"), [].into(), Duration::from_secs(secs));
         for _ in 0..2 {
-            assert!(matches!(run(0), Err(Failure::Unkillable)));
+            assert_matches!(run(0), Err(Failure::Unkillable));
         }
         drop(survivor);
         assert!(run(60).is_ok());

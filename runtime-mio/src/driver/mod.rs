@@ -77,7 +77,7 @@ use crate::os::pause::{PROTOCOL, PauseDetector};
 use crate::os::tokens::Source;
 
 /// Interval at which fresh entropy is mixed into the nonces.
-const ENTROPY_INTERVAL: Duration = Duration::from_secs(3_600);
+const ENTROPY_INTERVAL: Duration = Duration::from_hours(1);
 /// Interval at which the stack is wiped if the node has keys.
 const STACK_WIPED_EVERY: Duration = Duration::from_secs(1);
 /// Interval at which a leaving agent checks whether its last user events have been sent. It has to

@@ -6,7 +6,6 @@
 //! A part is a type with private fields. It acts on the rest of the agent only through the
 //! [`Context`] that it has during a call.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,5 +164,5 @@ pub enum Polled {
 pub(crate) struct NoParts;
 
 impl Parts for NoParts {
-    type Ticket = Infallible;
+    type Ticket = !;
 }

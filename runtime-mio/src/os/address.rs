@@ -108,7 +108,7 @@ fn parse_port(port: &str) -> Result<u16, String> {
     if port.is_empty() {
         return Ok(0);
     }
-    let digits = port.strip_prefix(['+', '-']).unwrap_or(port);
+    let digits = port.trim_prefix(['+', '-']);
     if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return port
             .parse()

@@ -37,7 +37,7 @@ impl Zone {
             }
             TimeZone::from_tz_data(&fs::read(path).ok()?).ok()
         };
-        let zone = match tz.map(|tz| tz.strip_prefix(':').unwrap_or(tz)) {
+        let zone = match tz.map(|tz| tz.trim_prefix(':')) {
             None => read(Path::new("/etc/localtime")),
             Some("") => None,
             Some(path) if path.starts_with('/') => read(Path::new(path)),

@@ -24,9 +24,9 @@ use crate::testing::hosts::HostId;
 use crate::testing::world::World;
 
 /// How far a wait without a timeout advances the cluster before it gives up.
-const WAIT_MAX: Duration = Duration::from_secs(3_600);
+const WAIT_MAX: Duration = Duration::from_hours(1);
 /// A longer timeout counts as none, because simulating it would take minutes.
-const TIMEOUT_MAX: Duration = Duration::from_secs(48 * 3_600);
+const TIMEOUT_MAX: Duration = Duration::from_hours(48);
 /// The time that a blocking wait takes if its result is there, so that a retry loop makes progress.
 const WAIT_MIN: Duration = Duration::from_micros(10);
 /// Tasks that run or wait this often at one instant are in an endless loop.

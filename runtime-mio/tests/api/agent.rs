@@ -1,5 +1,6 @@
 //! The API of `Agent` and `Builder`.
 
+use std::assert_matches;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
@@ -261,7 +262,7 @@ fn a_run_has_a_result_for_each_program(net: &Net) {
         Err(Error::Refused("no member is named 'c'".into()))
     );
     let refused = a.run(Run::new("deploy").payload([0; 65_537])).wait();
-    assert!(matches!(refused, Err(Error::TooLong(_))));
+    assert_matches!(refused, Err(Error::TooLong(_)));
 }
 
 fn a_run_can_exclude_members_and_wait_for_a_restart(net: &Net) {

@@ -1,5 +1,6 @@
 //! The faults and the clock of the simulated cluster.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -257,7 +258,7 @@ fn hosts_have_the_addresses_of_their_builders() {
 #[cfg(feature = "record")]
 fn a_recording_is_refused() {
     let started = Cluster::new(1).start(Agent::builder("a").record("recording"));
-    assert!(matches!(started, Err(Error::Start(text)) if text.contains("cannot record")));
+    assert_matches!(started, Err(Error::Start(text)) if text.contains("cannot record"));
 }
 
 #[test]

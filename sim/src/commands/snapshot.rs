@@ -123,7 +123,7 @@ fn is_heading(line: &str) -> bool {
 pub(super) fn is_ours(file: &Path) -> bool {
     let mut start = Vec::new();
     let read = File::open(file).and_then(|it| it.take(16).read_to_end(&mut start));
-    let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
+    let start = start.trim_prefix("\u{feff}".as_bytes());
     read.is_ok() && start.starts_with(b"at 0s: ")
 }
 

@@ -108,7 +108,7 @@ impl ReplyLine {
         for (index, part) in self.parts.iter().enumerate() {
             let separator = if index == 0 { ": " } else { ", " };
             let after = rest.and_then(|it| it.strip_prefix(separator)?.strip_prefix(&part.head));
-            rest = after.map(|it| it.strip_prefix(&part.list).unwrap_or(it));
+            rest = after.map(|it| it.trim_prefix(&part.list));
         }
         rest == Some("") || self.text == text
     }

@@ -339,7 +339,7 @@ pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, (usize, &'static str)> {
         let line = line_at(bytes, error.valid_up_to());
         (line, "a character is not UTF-8: save the file as UTF-8")
     })?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+    Ok(text.trim_prefix('\u{feff}'))
 }
 
 impl Scenario {

@@ -57,7 +57,10 @@ pub fn phases(scenario: &Scenario) -> Vec<Range<Time>> {
     let mut times = vec![Time::ZERO];
     times.extend(steps.map(|step| step.at).chain([scenario.until]));
     times.dedup();
-    times.windows(2).map(|ends| ends[0]..ends[1]).collect()
+    times
+        .array_windows()
+        .map(|&[start, end]| start..end)
+        .collect()
 }
 
 impl<'a> Survey<'a> {

@@ -1,5 +1,7 @@
 //! Shrinking of failing scenarios. The result has no unneeded parts and is still the same incident.
 
+use std::assert_matches;
+
 use villein_sim::play::{Verdict, play_once};
 use villein_sim::scenario::{Scenario, Steps};
 use villein_sim::search::shrink::{ShrinkError, shrink};
@@ -409,10 +411,10 @@ fn a_scenario_that_does_not_fail_or_cannot_be_read_is_not_shrunk() {
         "never_events = [\"member-failed\"]",
         "never_events = [\"member-reap\"]",
     );
-    assert!(matches!(
+    assert_matches!(
         shrink("busy.toml", &passes, &[], None, &|_, _, _| {}),
         Err(ShrinkError::Passes)
-    ));
+    );
     let bad = BUSY.replace("crash", "crsh");
     let Err(ShrinkError::Scenario(error)) = shrink("busy.toml", &bad, &[], None, &|_, _, _| {})
     else {

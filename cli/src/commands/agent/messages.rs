@@ -22,7 +22,7 @@ impl Messages {
         let text = self.mask.apply(text);
         let text = lossy(&escape_lines(format!("==> {text}").as_bytes()));
         let lines = self.log.lines(level, &text);
-        ui::print_exact(lines.strip_suffix('\n').unwrap_or(&lines));
+        ui::print_exact(lines.trim_suffix('\n'));
     }
 
     /// Prints the warnings that an agent writes to its log.

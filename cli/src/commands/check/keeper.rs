@@ -3,7 +3,6 @@
 //! An agent without a tags file loses the tag at a restart or reload. So the tag is read at an
 //! interval, which involves only the local agent, and is set only if it differs.
 
-use std::convert::Infallible;
 use std::thread;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ pub(super) fn keep(
     link: &mut Link,
     key: &str,
     health: impl Fn() -> Option<Health>,
-) -> Result<Infallible, ConnectError> {
+) -> Result<!, ConnectError> {
     let mut client = Client::connect(rpc)?;
     link.greet(&mut client)?;
     loop {

@@ -125,7 +125,7 @@ impl Printer {
         let now = self.time_of(view);
         let then = self.zone.stamp(began).dashed();
         let today = now.split_inclusive(' ').next().unwrap_or_default();
-        let then = then.strip_prefix(today).unwrap_or(&then);
+        let then = then.trim_prefix(today);
         match age.as_secs() {
             seconds @ ..120 => format!("{then} ({seconds}s)"),
             seconds @ ..7_200 => format!("{then} ({}m)", seconds / 60),

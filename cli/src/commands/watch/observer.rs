@@ -9,7 +9,6 @@
 //! *holds* the member in the list. The header of `roster.rs` has the rules.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -152,7 +151,7 @@ impl Observer {
     }
 
     /// Feeds the roster until the connection fails.
-    fn follow(&mut self, mut session: Session) -> Result<Infallible, RpcError> {
+    fn follow(&mut self, mut session: Session) -> Result<!, RpcError> {
         let mut pruned = BTreeSet::new();
         // After a change, read the list once more at this time, so that one run of the command
         // covers all changes within `BATCH_TIME`.

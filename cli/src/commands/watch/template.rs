@@ -242,9 +242,9 @@ fn read_source(path: &Path) -> Result<String, String> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the invalid line.
 fn decode(bytes: &[u8]) -> Result<String, usize> {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
+    let decoded = match bytes {
+        [0xff, 0xfe, ..] => String::from_utf16le(bytes),
+        [0xfe, 0xff, ..] => String::from_utf16be(bytes),
         _ => {
             // Zero bytes are a sign of UTF-16 without a byte order mark.
             let is_invalid = |line: &[u8]| line.contains(&0) || str::from_utf8(line).is_err();
@@ -254,10 +254,8 @@ fn decode(bytes: &[u8]) -> Result<String, usize> {
             };
         }
     };
-    let (pairs, rest) = bytes.as_chunks();
-    let units = Vec::from_iter(pairs.iter().copied().map(unit));
-    match String::from_utf16(&units) {
-        Ok(text) if rest.is_empty() && !text.contains('\0') => Ok(text),
+    match decoded {
+        Ok(text) if !text.contains('\0') => Ok(text),
         _ => Err(1),
     }
 }

@@ -120,7 +120,7 @@ fn noise(number: usize) -> Vec<u8> {
 fn bomb() -> Vec<u8> {
     let (mut bytes, mut bits, mut held) = (Vec::new(), 0_u32, 0);
     for code in [256, 0].into_iter().chain(258..4_095) {
-        let width = 32 - u32::leading_zeros(code.max(256));
+        let width = u32::bit_width(code.max(256));
         bits |= code << held;
         held += width;
         while held >= 8 {

@@ -311,7 +311,7 @@ const PROSE: &str = "\n[help prose removed by make.sh: a re-implementation write
 
 /// Returns a captured text without the marker for help.
 fn without_prose(text: &str) -> &str {
-    text.strip_suffix(PROSE).unwrap_or(text)
+    text.trim_suffix(PROSE)
 }
 
 /// Returns our text without its help, if the capture has the marker for help.

@@ -98,7 +98,7 @@ impl Range {
                     min,
                     max,
                 };
-                (min..=max).contains(&value).then_some(()).ok_or(error)
+                (min..=max).contains(&value).ok_or(error)
             }
             _ => Ok(()),
         }

@@ -205,7 +205,7 @@ tunables! {
     }
 }
 
-const DAY: Duration = Duration::from_secs(24 * 3_600);
+const DAY: Duration = Duration::from_hours(24);
 
 const fn secs(count: u64) -> Duration {
     Duration::from_secs(count)

@@ -70,7 +70,7 @@ fn quote(text: &str) -> String {
 /// Parses a duration and returns nanoseconds. It may be negative.
 pub fn parse(text: &str) -> Result<i64, DurationError> {
     let invalid = || DurationError::Invalid(text.into());
-    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['-', '+']);
     if unsigned == "0" {
         return Ok(0);
     }

@@ -37,7 +37,7 @@ pub fn parse_bool(text: &str) -> Result<bool, ValueError> {
 /// Underscores are allowed between digits.
 pub fn parse_int(text: &str) -> Result<i64, ValueError> {
     let negative = text.starts_with('-');
-    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['-', '+']);
     let (radix, digits) = match unsigned.as_bytes() {
         [b'0', b'x' | b'X', ..] => (16, &unsigned[2..]),
         [b'0', b'o' | b'O', ..] => (8, &unsigned[2..]),

@@ -168,7 +168,7 @@ fn preparation_cost(pattern: &[u8]) -> usize {
 fn plain_text(pattern: &[u8]) -> Option<Matcher> {
     let (text, start) = strip_caret(pattern);
     let end = text.ends_with(b"$");
-    let text = text.strip_suffix(b"$").unwrap_or(text);
+    let text = text.trim_suffix(b"$");
     let is_plain = text
         .iter()
         .all(|byte| byte.is_ascii() && !br"\.+*?()|[]{}^$".contains(byte));

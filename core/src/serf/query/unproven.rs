@@ -202,12 +202,13 @@ impl Unproven {
 
     fn drop_expired(&mut self, ctx: &mut Ctx<'_>) {
         let patience = ctx.config.swim.probe_interval;
-        while let Some(it) = self.waiting.front()
-            && ctx.now.since(it.since) > patience
+        let now = ctx.now;
+        while let Some(expired) = self
+            .waiting
+            .pop_front_if(|it| now.since(it.since) > patience)
         {
-            let (kind, bytes) = (it.kind, it.bytes());
-            self.waiting.pop_front();
-            self.waiting_bytes -= bytes;
+            self.waiting_bytes -= expired.bytes();
+            let kind = expired.kind;
             let limit = self.budget(kind).limit(Exceeded::Own { is_first: false });
             ctx.count_dropped(kind.what(), limit, 1);
         }

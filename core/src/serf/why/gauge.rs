@@ -453,7 +453,7 @@ const fn gaps(bits: u64) -> u32 {
 
 /// Returns the number of pings that were sent after the last answered ping.
 fn unanswered_at_end(sent: u64, answered: u64) -> u32 {
-    sent.checked_shr(u64::BITS - answered.leading_zeros())
+    sent.checked_shr(answered.bit_width())
         .map_or(0, u64::count_ones)
 }
 

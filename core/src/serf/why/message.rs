@@ -223,6 +223,8 @@ fn read_trailer(trailer: &[u8], parts: &mut Vec<Part>) {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
 
     #[test]
@@ -237,6 +239,6 @@ mod tests {
         let trailer = (2_usize, Part::AskerFailed(Duration::from_secs(3)), 99_u8);
         let bytes = postcard::to_vec(&(message, trailer)).expect("encodes");
         let read = WhyMessage::read(&bytes).expect("decodes").body;
-        assert!(matches!(read, Body::Report(parts) if matches!(parts[..], [Part::AskerFailed(_)])));
+        assert_matches!(read, Body::Report(parts) if matches!(parts[..], [Part::AskerFailed(_)]));
     }
 }

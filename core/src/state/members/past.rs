@@ -56,7 +56,7 @@ impl Table {
             reporter: inherited.informant.clone(),
             suspected: Duration::ZERO,
             age,
-            in_last_hour: u32::from(age <= Duration::from_secs(3_600)),
+            in_last_hour: u32::from(age <= Duration::from_hours(1)),
         })
     }
 }

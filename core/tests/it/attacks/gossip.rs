@@ -1,5 +1,6 @@
 //! Attacks by hosts that reach the gossip port, with and without the key (threat-model.md).
 
+use std::assert_matches;
 use std::net::Ipv6Addr;
 
 use villein_core::internal::msgpack::{Dialect, Writer};
@@ -778,7 +779,7 @@ fn a_name_with_control_characters_is_refused() {
         Time::ZERO,
         Saved::default(),
     );
-    assert!(matches!(refused, Err(ConfigError::BadName(_))));
+    assert_matches!(refused, Err(ConfigError::BadName(_)));
 }
 
 #[test]

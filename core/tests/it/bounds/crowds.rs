@@ -7,7 +7,7 @@ use crate::*;
 const RESPONSES: usize = limits::UNPROVEN_RESPONSES_PER_SECOND_MAX as usize;
 const RELAYS: usize = limits::UNPROVEN_RELAYS_PER_SECOND_MAX as usize;
 const PINGS: usize = limits::UNPROVEN_PINGS_PER_SECOND_MAX as usize;
-const PROBE_INTERVAL: Duration = Duration::from_secs(3_600);
+const PROBE_INTERVAL: Duration = Duration::from_hours(1);
 
 fn in_one_subnet(number: usize) -> SocketAddr {
     let number = u16::try_from(number).expect("a small cluster");

@@ -7,7 +7,7 @@ use villein_core::internal::wire::{memberlist, tags};
 
 use crate::*;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn event(ltime: u64, name: usize, bytes: usize) -> Message {
     let name = format!("e{name}").into_bytes().into();

@@ -1,6 +1,8 @@
 //! The MessagePack reader and writer, compared with another implementation and tested at their
 //! limits.
 
+use std::assert_matches;
+
 use villein_core::internal::msgpack::{Dialect, Limits, ReadError, Reader, Scan, Writer};
 
 use crate::*;
@@ -247,8 +249,8 @@ fn a_scan_finds_the_end_of_a_value_that_comes_byte_by_byte() {
         Ok(value.len()),
         "in one piece"
     );
-    assert!(matches!(
+    assert_matches!(
         Scan::default().end(&[0x91, 0xc1], LIMITS),
         Err(ReadError::Invalid(_))
-    ));
+    );
 }

@@ -106,7 +106,7 @@ fn the_next_deadline_is_always_later_and_a_long_gap_fires_periodic_timers_once()
     let mut single = SingleNode::with_peers(1, |_| ());
     single.wait(1_500 * MILLISECOND);
     single.sent();
-    single.now = single.now + Duration::from_secs(3_600);
+    single.now = single.now + Duration::from_hours(1);
     single.give(Stimulus::Tick);
     let pings = single
         .sent()

@@ -1,5 +1,7 @@
 //! Recordings: round trips of all inputs, and detection of damaged or truncated files.
 
+use std::assert_matches;
+
 use villein_core::internal::record::{
     Entry, Head, Problem, Reader, RecordError, Writer, build, guard,
 };
@@ -219,7 +221,7 @@ fn every_stimulus_is_read_as_it_was_written() {
         // The `Debug` output contains all fields, even an IPv6 scope.
         assert_eq!(read, stimulus);
     }
-    assert!(matches!(entries.last(), Some(Entry::End { .. })));
+    assert_matches!(entries.last(), Some(Entry::End { .. }));
 }
 
 #[test]
@@ -398,8 +400,5 @@ fn a_changed_configuration_is_checked_as_a_new_one_is() {
     assert_eq!(changed.config().swim.gossip_nodes, 1);
     let refused =
         Node::restore_exact_with(&bytes, |config| config.swim.probe_interval = Duration::ZERO);
-    assert!(matches!(
-        refused,
-        Err(villein_core::RestoreError::Config(_))
-    ));
+    assert_matches!(refused, Err(villein_core::RestoreError::Config(_)));
 }

@@ -667,7 +667,7 @@ fn u24_two_queries_of_one_moment_have_collectors_of_their_own() {
 fn a_query_that_is_ended_has_its_end_and_its_place_is_free() {
     let mut single = SingleNode::with_peers(1, |_| ());
     let question = |ack| Question {
-        timeout: Some(Duration::from_secs(86_400)),
+        timeout: Some(Duration::from_hours(24)),
         ack,
         ..question("q")
     };

@@ -5,7 +5,7 @@ use villein_core::internal::forget_after;
 use crate::node::upgrade;
 use crate::*;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn permanent(config: &mut Config) {
     config.serf.reconnect_timeout = 10 * MINUTE;

@@ -1,5 +1,7 @@
 //! A retry-join with many addresses, or with a command.
 
+use std::assert_matches;
+
 use super::history;
 use crate::*;
 
@@ -152,7 +154,7 @@ fn a_ping_can_be_sent_from_a_spare_socket() {
     };
     assert!(!single.out.iter().any(is_probe));
     let (_, first) = &single.sent()[0];
-    assert!(matches!(first, Message::Ping(ping) if ping.source.is_some()));
+    assert_matches!(first, Message::Ping(ping) if ping.source.is_some());
 }
 
 #[test]

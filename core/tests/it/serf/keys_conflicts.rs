@@ -1,5 +1,7 @@
 //! Key operations, name conflicts, tag changes and pruning (protocol.md 2.4, 2.9, 2.12).
 
+use std::assert_matches;
+
 use villein_core::KeyOutcome;
 
 use crate::*;
@@ -638,7 +640,7 @@ fn only_results_of_checks_apply_without_being_kept() {
         single.command(Command::SetTags { set, delete });
         let (id, _) = single.persists().pop().expect("a write");
         single.persisted(id, Err(PersistError("disk full".into())));
-        assert!(matches!(single.replies()[..], [Reply::Failed(_)]));
+        assert_matches!(single.replies()[..], [Reply::Failed(_)]);
         assert_eq!(single.node.tags(), failing);
     }
 }

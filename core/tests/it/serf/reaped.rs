@@ -7,7 +7,7 @@ use villein_core::internal::snapshot;
 use crate::*;
 
 const KEPT: usize = limits::FORMER_KEPT_MAX;
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn reaps_soon(config: &mut Config) {
     config.serf.reconnect_timeout = 10 * SECOND;

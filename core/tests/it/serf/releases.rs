@@ -1,5 +1,7 @@
 //! The releases of members, and the age of their status.
 
+use std::assert_matches;
+
 use villein_core::{MemberDetails, Release};
 
 use crate::*;
@@ -89,10 +91,7 @@ fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
         single.wait(5 * MILLISECOND);
     }
     let release = single.node.details(&name(1)).unwrap().release;
-    assert!(matches!(
-        release,
-        Some(Release::OlderVillein | Release::Serf)
-    ));
+    assert_matches!(release, Some(Release::OlderVillein | Release::Serf));
     assert_eq!(attempts, 4);
 }
 

@@ -1,5 +1,7 @@
 //! Runs: the handshake, batches, large payloads and outputs, and their limits.
 
+use std::assert_matches;
+
 use villein_core::{Amount, Run, RunError, RunId, RunOffer, RunResult, RunStatus, RunUpdate};
 
 use crate::*;
@@ -462,7 +464,7 @@ fn selection_matches_whole_tags_in_natural_order() {
         Err(RunError::UnknownMembers(vec![name(3)]))
     );
     assert_eq!(select(Some(vec![]), "db"), Err(RunError::NoMatch));
-    assert!(matches!(select(None, "a)|(b"), Err(RunError::Pattern(_))));
+    assert_matches!(select(None, "a)|(b"), Err(RunError::Pattern(_)));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Large messages: the shared queue of streams, and what HashiCorp's agents get.
 
+use std::assert_matches;
+
 use villein_core::internal::wire::{memberlist, native};
 use villein_core::{Amount, Run, RunStatus, RunUpdate};
 
@@ -305,7 +307,7 @@ fn a_large_query_is_not_gossiped_but_its_lamport_time_is() {
         panic!("a query is a user message");
     };
     let sent = memberlist::decode_serf(&bytes);
-    assert!(matches!(sent, Ok(SerfMessage::Query(query)) if query.no_broadcast));
+    assert_matches!(sent, Ok(SerfMessage::Query(query)) if query.no_broadcast);
     assert_eq!(gossiped_queries(&mut single), [1].into());
 }
 
@@ -370,7 +372,7 @@ fn hashicorps_agent_that_refuses_tcp_has_not_started_the_run() {
     let Note::Run(_, update) = &updates[1] else {
         panic!("{updates:?}");
     };
-    assert!(matches!(&**update, RunUpdate::Result(_, it) if it.status == RunStatus::Unreachable));
+    assert_matches!(&**update, RunUpdate::Result(_, it) if it.status == RunStatus::Unreachable);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The causes of faults (docs/internals/why.md). `sim experiment why` covers the kinds of faults.
 
+use std::assert_matches;
+
 use villein_core::{Cause, Diagnosis, Reason, Request};
 
 use crate::*;
@@ -559,7 +561,7 @@ fn damaged_messages_do_not_keep_a_command_from_its_reply() {
                 }
             }
         }
-        assert!(matches!(nodes[0].replies()[..], [Reply::Why(_)]));
+        assert_matches!(nodes[0].replies()[..], [Reply::Why(_)]);
     }
 }
 

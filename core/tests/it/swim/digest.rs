@@ -1,6 +1,8 @@
 //! Digests (protocol.md 1.10): nodes with equal digests skip the push/pull. Every difference that a
 //! push/pull would transfer changes the digest.
 
+use std::assert_matches;
+
 use villein_core::internal::wire::{Clocks, Digest, memberlist, native};
 
 use crate::*;
@@ -269,7 +271,7 @@ fn a_join_is_told_all_at_once_and_takes_no_digest() {
     let id = StreamId(2);
     single.stream(id, StreamEvent::Connected);
     let (messages, _) = said(&mut single, id);
-    assert!(matches!(&messages[..], [StreamMessage::PushPull(_)]));
+    assert_matches!(&messages[..], [StreamMessage::PushPull(_)]);
     answer(&mut single, id, &StreamMessage::Digest(NOTHING));
     assert_eq!(said(&mut single, id), (vec![], Some(StreamAction::Abort)));
 }

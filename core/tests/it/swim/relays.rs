@@ -1,5 +1,7 @@
 //! Members that a node reaches only through others (docs/internals/failure-detection.md).
 
+use std::assert_matches;
+
 use crate::*;
 
 /// Returns a node that pings members before it accepts reports about them.
@@ -299,7 +301,7 @@ fn a_report_and_a_claim_are_checked_over_tcp_if_the_member_missed_its_last_ping(
         }
         single.out.clear();
         single.hear(2, &[message]);
-        assert!(matches!(single.dials()[..], [Dial { to, .. }] if to == addr(1)));
+        assert_matches!(single.dials()[..], [Dial { to, .. }] if to == addr(1));
     }
 }
 

@@ -210,10 +210,7 @@ fn driver_input<'a>(host: &host::Host, pick: &mut Pick<'a>) -> Stimulus<'a> {
         }
         8 | 9 => Stimulus::Persisted {
             id: pick.among(&host.writes).unwrap_or(PersistId(u64::MAX)),
-            result: pick
-                .coin()
-                .then_some(())
-                .ok_or_else(|| PersistError("disk full".into())),
+            result: pick.coin().ok_or_else(|| PersistError("disk full".into())),
         },
         _ => Stimulus::Stream {
             id: pick.among(&host.streams).unwrap_or(StreamId(0)),

@@ -149,7 +149,7 @@ impl World {
             for id in self.hosts[number].unanswered.clone() {
                 self.request(number, Request::ResumeResponses(id));
             }
-            let end = self.now + Duration::from_secs(3_600);
+            let end = self.now + Duration::from_hours(1);
             while let Some(id) = self.hosts[number].unanswered.first() {
                 assert!(self.now < end, "n{number} never answers {id:?}");
                 if !self.serve(number) {

@@ -52,7 +52,7 @@ impl Entry<'_> {
 impl<'a> JsonFile<'a> {
     /// Takes the content of a file. `path` is for messages.
     pub fn new(path: &'a str, bytes: &'a [u8]) -> Self {
-        let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
+        let bytes = bytes.trim_prefix(BYTE_ORDER_MARK);
         Self {
             is_confidential: false,
             path,

@@ -107,7 +107,7 @@ fn trim_and_log(invocation: &Invocation, output: &mut Tail, logger: &mut Logger)
     let bytes = output.bytes.make_contiguous();
     let start = bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX);
     let text = String::from_utf8_lossy(&bytes[start..]);
-    let text = text.strip_suffix('\n').unwrap_or(&text);
+    let text = text.trim_suffix('\n');
     let kind = invocation.kind.as_str();
     let lines = format_args!("agent: Event '{kind}' script output: {text}");
     logger.log_lines(Level::Debug, Breaks::None, lines);

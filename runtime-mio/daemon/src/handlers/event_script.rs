@@ -138,7 +138,7 @@ impl EventScript {
     /// Returns `true` if the script is a shell that executes its standard input: `sh`, `/bin/bash
     /// -s`, `argv:/bin/sh -x`.
     pub fn runs_its_input(&self) -> bool {
-        let line = self.script.strip_prefix(ARGV).unwrap_or(&self.script);
+        let line = self.script.trim_prefix(ARGV);
         let mut words = line.split_whitespace();
         let program = words.next().unwrap_or_default();
         let is_shell = SHELLS.contains(&program.rsplit('/').next().unwrap_or_default());

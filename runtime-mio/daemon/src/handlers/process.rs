@@ -194,7 +194,7 @@ impl Script {
         let waker = Arc::clone(waker);
         let killer = Arc::<Killer>::default();
         let if_limited = limit.map(|_| Arc::clone(&killer));
-        let words = line.strip_prefix(ARGV).unwrap_or(&line).to_owned();
+        let words = line.trim_prefix(ARGV).to_owned();
         let launch = Arc::<Watched<Launch>>::default();
         let launched = Arc::clone(&launch);
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]

@@ -317,6 +317,7 @@ impl Adopted {
 #[cfg(all(test, target_os = "linux", not(feature = "posix")))]
 #[expect(clippy::disallowed_methods, reason = "a test may wait")]
 mod tests {
+    use std::assert_matches;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt as _;
     use std::process::Child;
@@ -417,7 +418,7 @@ mod tests {
         host.record(&this_boot(), "null", 0o600);
         let mut first = host.open();
         let limit = first.adopted[0].handler.limit;
-        assert!(matches!(limit, Some(Limit::Release(at)) if at <= uptime() + ADOPTED_WAIT_MAX));
+        assert_matches!(limit, Some(Limit::Release(at)) if at <= uptime() + ADOPTED_WAIT_MAX);
         first.save([].into_iter());
         first.finish(villein_testing::PATIENCE);
         let mut second = host.open();
@@ -426,7 +427,7 @@ mod tests {
         assert!(!second.poll(Time::ZERO + POLL_INTERVAL, &mut host.logger));
         second.adopted[0].handler.limit = Some(Limit::Release(uptime()));
         assert!(second.poll(Time::ZERO + 2 * POLL_INTERVAL, &mut host.logger));
-        assert!(matches!(host.child.try_wait(), Ok(None)));
+        assert_matches!(host.child.try_wait(), Ok(None));
     }
 
     #[test]

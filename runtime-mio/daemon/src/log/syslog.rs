@@ -154,7 +154,7 @@ impl SyslogQueue {
     /// break.
     fn record(&self, level: Level, stamp: &Stamp, text: &str) -> String {
         let priority = self.facility * 8 + severity(level);
-        let text = text.strip_suffix('\n').unwrap_or(text);
+        let text = text.trim_suffix('\n');
         let mut record = format!(
             "<{priority}>{} serf[{}]: {text}",
             stamp.rfc3164(),

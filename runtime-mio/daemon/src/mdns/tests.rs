@@ -1,5 +1,6 @@
 //! Tests of the handling of answers.
 
+use std::assert_matches;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use villein_core::JoinError;
@@ -305,7 +306,7 @@ fn who_repeats_an_answer_puts_nobody_off() {
         "but not for ever"
     );
     worker.report_hosts(at(2_000));
-    assert!(matches!(told.try_recv(), Ok(Found::Hosts(hosts)) if hosts.len() == 39));
+    assert_matches!(told.try_recv(), Ok(Found::Hosts(hosts)) if hosts.len() == 39);
     worker.gather(host(1), at(5_000));
     assert_eq!(worker.report_at, Some(at(5_100)), "and anew");
 }

@@ -167,10 +167,7 @@ impl Metrics {
     /// just been written. Earlier records that are still listed here were never written, and get no
     /// sample.
     pub(crate) fn on_persisted(&mut self, id: PersistId, now: Time) {
-        while let Some(&write) = self.snapshot_writes.front()
-            && write.id <= id
-        {
-            self.snapshot_writes.pop_front();
+        while let Some(write) = self.snapshot_writes.pop_front_if(|write| write.id <= id) {
             if write.id == id {
                 self.telemetry
                     .sample(now, write.metric, millis(now.since(write.began)));

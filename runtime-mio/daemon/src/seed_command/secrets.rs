@@ -18,7 +18,7 @@ const LAUNCHERS: [&str; 4] = ["env", "sh", "bash", "python3"];
 
 /// Returns the path with which a command line begins, unless that may be something else.
 pub(super) fn program_path(line: &str) -> Option<&str> {
-    let line = line.strip_prefix(ARGV).unwrap_or(line);
+    let line = line.trim_prefix(ARGV);
     line.split_whitespace()
         .next()
         .filter(|first| is_path(first))

@@ -9,7 +9,6 @@
 //! - Until then it is limited in size and time. If too many wait, the oldest one is closed.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::Shutdown;
 use std::thread;
@@ -38,7 +37,7 @@ pub(super) fn serve(
     mut listener: TcpListener,
     token: &Token,
     answer: &(impl Fn(&Request) -> Result<Reply, Refusal> + Sync),
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     // There are few sockets, so each event makes the loop try them all.
     const ANY: mio::Token = mio::Token(0);
     let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(CONNECTIONS_MAX));

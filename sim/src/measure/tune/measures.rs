@@ -22,7 +22,7 @@ const CRASHES: usize = 8;
 /// Maximum time for the detection of a crash.
 const NOTICED_BY: Duration = Duration::from_secs(600);
 /// Time for which an idle cluster is observed.
-const WATCHED: Duration = Duration::from_secs(3_600);
+const WATCHED: Duration = Duration::from_hours(1);
 /// Length of a partition.
 const PARTED: Duration = Duration::from_secs(60);
 /// Maximum time for the recovery from a partition.

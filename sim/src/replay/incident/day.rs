@@ -10,7 +10,7 @@ use tz::UtcDateTime;
 
 use crate::units::{SECOND, TimeExt};
 
-pub(super) const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const DAY: Duration = Duration::from_hours(24);
 
 /// A time of day in UTC, with or without its date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,7 +22,7 @@ pub(crate) fn key_and_value(setting: &str) -> Option<(&str, &str)> {
     let (key, value) = setting.split_once('=')?;
     let mut key = key.trim();
     for section in ["run.", "link.", "cluster.", "config.", "gossip."] {
-        key = key.strip_prefix(section).unwrap_or(key);
+        key = key.trim_prefix(section);
     }
     let key = key.trim_matches(['"', '\'']);
     (!setting.contains('\n')).then(|| (key, value.trim()))

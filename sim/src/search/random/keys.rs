@@ -22,8 +22,7 @@ impl RandomScenario {
         let mut at = self.operations.one_of(faults) - self.operations.below(4_000);
         let gap = self.operations.one_of(&[10, 1_000, 3_000]);
         let mut asker = self.operations.one_of(&self.names);
-        for keys in KEYS.windows(2).take(1 + self.operations.index(2)) {
-            let (old, new) = (keys[0], keys[1]);
+        for [old, new] in KEYS.array_windows().take(1 + self.operations.index(2)) {
             let list = "list = true".to_owned();
             for operation in [
                 format!("install = {new:?}"),

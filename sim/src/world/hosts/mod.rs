@@ -338,7 +338,7 @@ impl<'a> Hosts<'a> {
         let mut clocks = Draw::new(seed, Purpose::Clock);
         let list = scenario.nodes.iter().map(|node| {
             // Any origin works. At least one hour leaves room for a slow clock.
-            let hour = Duration::from_secs(3_600);
+            let hour = Duration::from_hours(1);
             let origin = Time::ZERO + hour + clocks.duration_below(hour);
             let clock = Clock {
                 origin,

@@ -1,6 +1,8 @@
 //! Properties of the MessagePack reader for arbitrary bytes: captured values, every first byte,
 //! truncated and damaged input.
 
+use std::assert_matches;
+
 use villein_core::internal::msgpack::{ReadError, Reader, Scan, Value};
 
 use super::vectors::*;
@@ -176,10 +178,10 @@ fn a_hundred_thousand_lists_and_maps_are_skipped_without_recursion() {
         deep.push(0xc0);
         let mut reader = Reader::new(&deep, LIMITS);
         assert_eq!(reader.skip().map(|()| reader.position()), Ok(deep.len()));
-        assert!(matches!(
+        assert_matches!(
             Value::read(&mut Reader::new(&deep, LIMITS)),
             Err(ReadError::Invalid(_))
-        ));
+        );
     }
     let kept = [&[0x91; 16][..], &[0xc0]].concat();
     assert!(
