@@ -29,10 +29,10 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init --shm-size=1g
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The steps api and upgrade need the last release.
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
           node-version-file: sim/package.json
       - uses: mamba-org/setup-micromamba@v3
@@ -56,7 +56,7 @@ jobs:
     env:
       CI: "false" # Tests that need Linux or HashiCorp's Serf may skip.
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: rustup update stable --no-self-update
       - uses: Swatinem/rust-cache@v2
         with:
