@@ -10,7 +10,6 @@ use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use crate::api::io::{Output, StreamAction};
 use crate::api::open::Note;
-use crate::wire::native::Appended;
 
 /// Hashes outputs one after the other.
 #[derive(Clone)]
@@ -105,7 +104,7 @@ impl OutputHash {
         self.number(tag);
         let mut scratch = core::mem::take(&mut self.scratch);
         scratch.clear();
-        let written = postcard::serialize_with_flavor(value, Appended(&mut scratch));
+        let written = postcard::to_extend(value, &mut scratch);
         debug_assert!(written.is_ok(), "all lengths are known");
         self.bytes(&scratch);
         self.scratch = scratch;

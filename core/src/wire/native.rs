@@ -6,7 +6,6 @@
 
 use alloc::vec::Vec;
 
-use postcard::ser_flavors::Flavor;
 use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 
@@ -185,39 +184,9 @@ fn append(kind: u8, value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
 }
 
 fn push(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
-    let done = postcard::serialize_with_flavor(value, Appended(out));
+    let done = postcard::to_extend(value, out);
     debug_assert!(
         done.is_ok(),
         "a message has only what postcard can write: {done:?}"
     );
-}
-
-/// Appends serialised data to a borrowed vector. Postcard's own flavors copy byte by byte, or need
-/// their own vector.
-pub(crate) struct Appended<'a>(pub(crate) &'a mut Vec<u8>);
-
-impl Flavor for Appended<'_> {
-    type Output = ();
-    type PushError = !;
-    type FinalizeError = !;
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> Result<(), !> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), !> {
-        // Most numbers have one byte, for which a call of `memcpy` is slow.
-        match *bytes {
-            [byte] => self.0.push(byte),
-            _ => self.0.extend_from_slice(bytes),
-        }
-        Ok(())
-    }
-
-    fn finalize(self) -> Result<(), !> {
-        Ok(())
-    }
 }

@@ -22,7 +22,6 @@ use crate::api::config::{Config, ConfigError};
 use crate::base::identity::Interner;
 use crate::node::Node;
 use crate::state::stable::StableState;
-use crate::wire::native::Appended;
 
 /// Version of the encoding of [`Node`].
 pub const CHECKPOINT_VERSION: u16 = 66;
@@ -161,6 +160,6 @@ fn split_version(bytes: &[u8]) -> Result<(u16, &[u8]), RestoreError> {
 )]
 fn encode(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(CHECKPOINT_BYTES);
-    postcard::serialize_with_flavor(value, Appended(&mut bytes)).expect("every length is known");
+    postcard::to_extend(value, &mut bytes).expect("every length is known");
     bytes
 }
