@@ -18,7 +18,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{EventsAt, Fired, Message, Received, SerfMessage};
+use super::{EventsAt, Fired, Message, Received, SerfMessage, native};
 use crate::base::age::Age;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -102,7 +102,7 @@ pub(crate) fn add_to_push_pull(events: &mut Vec<EventsAt>, details: &[Details]) 
         let packed = u64::from(spread)
             .saturating_mul(FLAG_STATES)
             .saturating_add(flag);
-        encoded.extend(postcard::to_vec(&(difference, packed)).unwrap_or_default());
+        native::push(&(difference, packed), &mut encoded);
         previous = millis;
     }
     add_encoded(events, &encoded);

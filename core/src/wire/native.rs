@@ -121,8 +121,8 @@ fn encode_stream(message: &StreamMessage, out: &mut Vec<u8>) {
         StreamMessage::Ping(ping) => append(stream_kind::PING, ping, out),
         StreamMessage::Ack(seq) => append(stream_kind::ACK, seq, out),
         StreamMessage::Error(text) => {
-            let end = prefix(text, limits::ERROR_BYTES_MAX).len();
-            append(stream_kind::ERROR, text.get(..end).unwrap_or_default(), out);
+            let text = prefix(text, limits::ERROR_BYTES_MAX);
+            append(stream_kind::ERROR, text, out);
         }
         StreamMessage::User(message) => append(stream_kind::USER, message, out),
         StreamMessage::Digest(digest) => append(stream_kind::DIGEST, digest, out),
@@ -183,7 +183,8 @@ fn append(kind: u8, value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
     push(value, out);
 }
 
-fn push(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
+/// Appends the encoding of a value.
+pub(crate) fn push(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
     let done = postcard::to_extend(value, out);
     debug_assert!(
         done.is_ok(),

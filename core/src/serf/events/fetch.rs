@@ -40,7 +40,7 @@ use crate::base::types::Name;
 use crate::serf::events::log::{EventLog, Logged, cost};
 use crate::serf::transport::control::{CandidatesRequest, FetchRequest, Page};
 use crate::state::ctx::Ctx;
-use crate::wire::ages;
+use crate::wire::{ages, native};
 
 /// The bytes charged for a request. Each logged event adds one, for the work of comparing digests.
 const REQUEST_COST: usize = 1 << 10;
@@ -171,15 +171,15 @@ fn fill(
         }
         spent = spent.saturating_add(cost(&event.fired));
         last_ltime = Some(event.ltime);
-        encoded.extend(postcard::to_vec(&event).unwrap_or_default());
+        native::push(&event, &mut encoded);
         let age = ctx.age_now(dated);
         if event.ltime < candidates_below && age.max().is_none() {
             page.referrals
                 .extend(log.source(&event).map(|addr| (index, addr)));
         }
         let (millis, spread) = ages::split(age);
-        minima.extend(postcard::to_vec(&millis).unwrap_or_default());
-        spreads.extend(postcard::to_vec(&spread).unwrap_or_default());
+        native::push(&millis, &mut minima);
+        native::push(&spread, &mut spreads);
     }
     (page.ages, page.spreads) = (minima.into(), spreads.into());
     page.events = encoded.into();
