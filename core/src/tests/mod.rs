@@ -16,4 +16,4 @@ use crate::base::types::{GossipAddr, Incarnation, Name};
 
 mod base;
 mod formats;
-mod wire;
+pub(crate) mod wire;

@@ -215,3 +215,25 @@ fn numbers(mut unread: &[u8]) -> impl Iterator<Item = u32> {
         number
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::wire::listing::Listing;
+    use crate::wire::Fired;
+
+    #[test]
+    fn an_event_in_a_page_has_these_bytes() {
+        let event = Logged {
+            ltime: LamportTime(3),
+            fired: Fired {
+                name: [4].into(),
+                payload: [5].into(),
+            },
+            coalesce: Some(false),
+        };
+        let mut listing = Listing::default();
+        listing.value("event", &event);
+        insta::assert_snapshot!(listing.0, @"event: 03010401050100");
+    }
+}

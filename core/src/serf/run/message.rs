@@ -163,3 +163,6 @@ pub(super) fn read(carrier: &Query, me: &Name) -> Option<Envelope> {
     }
     Some(envelope)
 }
+
+#[cfg(test)]
+mod tests;

@@ -316,12 +316,4 @@ pub(crate) struct ReleaseAnswer {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_of_an_older_release_has_no_ages() {
-        let page: Page = postcard::from_bytes(&[0, 0, 2, 0, 1, 7]).expect("a page");
-        assert_eq!((&*page.events, &*page.ages), (&[7][..], &[][..]));
-    }
-}
+mod tests;

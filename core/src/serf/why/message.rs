@@ -193,8 +193,16 @@ impl WhyMessage {
     }
 
     fn carrier(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
+        match self.with_trailer() {
+            Some(report) => carrier(ctx, clock, NAME, &report),
+            None => carrier(ctx, clock, NAME, self),
+        }
+    }
+
+    /// Splits a report into the message with its inline parts, and its trailer.
+    fn with_trailer(&self) -> Option<(Self, Vec<Part>)> {
         let Body::Report(parts) = &self.body else {
-            return carrier(ctx, clock, NAME, self);
+            return None;
         };
         let (inline, mut trailer): (_, Vec<_>) =
             parts.iter().cloned().partition(Part::is_in_first_release);
@@ -204,7 +212,7 @@ impl WhyMessage {
             body: Body::Report(inline),
             ..*self
         };
-        carrier(ctx, clock, NAME, &(message, trailer))
+        Some((message, trailer))
     }
 }
 
@@ -222,23 +230,4 @@ fn read_trailer(trailer: &[u8], parts: &mut Vec<Part>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use core::assert_matches;
-
-    use super::*;
-
-    #[test]
-    fn trailer_is_read_up_to_the_first_unknown_part() {
-        let id = Id::of(&"a".into());
-        let message = WhyMessage {
-            from: id,
-            to: id,
-            is_forwarded: false,
-            body: Body::Report(Vec::new()),
-        };
-        let trailer = (2_usize, Part::AskerFailed(Duration::from_secs(3)), 99_u8);
-        let bytes = postcard::to_vec(&(message, trailer)).expect("encodes");
-        let read = WhyMessage::read(&bytes).expect("decodes").body;
-        assert_matches!(read, Body::Report(parts) if matches!(parts[..], [Part::AskerFailed(_)]));
-    }
-}
+mod tests;

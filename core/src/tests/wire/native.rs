@@ -7,21 +7,25 @@ use alloc::vec::Vec;
 use core::fmt::Write;
 use core::time::Duration;
 
+use super::listing::{Listing, hex};
+use crate::base::age::Age;
 use crate::base::coordinate::Coordinate;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng, Seed};
 use crate::base::types::{GossipAddr, Incarnation, Meta, Name, QueryId, SeqNo, Versions};
+use crate::wire::ages::{self, Details};
 use crate::wire::keyring::{Key, Keyring};
+use crate::wire::memberlist;
 use crate::wire::native::push_pull::{NAME_BYTES_MIN, NODE_BYTES_MIN, STATUS_BYTES_MIN};
 use crate::wire::native::{
     self, PART_OVERHEAD, decode, encode, open_packet, open_packet_with, packet_overhead,
     seal_packet, seal_stream,
 };
 use crate::wire::{
-    Accused, Ack, Alive, Budget, Clocks, Digest, Envelope, EventsAt, Filter, Fired, Incoming,
-    IndirectPing, Intent, Message, NodeState, Ping, PushPull, Query, QueryResponse, Relay, ReplyTo,
-    SerfMessage, SerfState, StreamMessage, SwimState, UserEvent, WireError,
+    Accused, Ack, Alive, Budget, Checksum, Clocks, Digest, Envelope, EventsAt, Filter, Fired,
+    Incoming, IndirectPing, Intent, Mark, Message, NodeState, Ping, PushPull, Query, QueryResponse,
+    Relay, ReplyTo, SerfMessage, SerfState, StreamMessage, SwimState, UserEvent, WireError,
 };
 
 const NONCE: [u8; 12] = *b"twelve bytes";
@@ -257,13 +261,6 @@ fn packet(messages: &[(&str, Message)], envelope: Envelope<'_>) -> Box<[u8]> {
     seal_packet(&parts, envelope, NONCE)
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes everything");
-        text
-    })
-}
-
 /// Runs the check with and without keys, with and without label.
 fn in_every_envelope(check: impl Fn(Envelope<'_>)) {
     for keyring in [Keyring::default(), ring(&[&[7; 16], &[8; 24], &[9; 32]])] {
@@ -308,6 +305,38 @@ fn packets_and_streams_have_these_bytes() {
         }
     }
     insta::assert_snapshot!("native-frames", text);
+}
+
+#[test]
+fn marks_and_ages_have_these_bytes() {
+    let mut listing = Listing::default();
+    let checksum = Mark::Checksum(Checksum::new(3));
+    listing.bytes("direct mark", &encoded(&Mark::Direct.encoded()));
+    listing.bytes("checksum mark", &encoded(&checksum.encoded()));
+    let age = ages::for_datagram(Duration::from_secs(3)).expect("an age");
+    listing.bytes("age of a datagram", &encoded(&age));
+
+    let envelope = Envelope {
+        keyring: &Keyring::default(),
+        label: b"",
+    };
+    let user = StreamMessage::User([3].into());
+    listing.bytes("user stream", &seal_stream(&user, envelope, NONCE, true));
+    let StreamMessage::PushPull(mut state) = push_pull() else {
+        unreachable!();
+    };
+    let details = Details {
+        age: Age::between(Duration::from_secs(3), Some(Duration::from_secs(4))),
+        coalesce: Some(true),
+    };
+    ages::add_to_push_pull(&mut state.serf.events, &[details]);
+    let message = StreamMessage::PushPull(state);
+    let frame = seal_stream(&message, envelope, NONCE, true);
+    listing.bytes("push/pull with ages", &frame);
+    let theirs = memberlist::seal_stream(&message, envelope, NONCE, true, false);
+    listing.bytes("the same in memberlist's encoding", &theirs);
+    assert_eq!(open_stream(&frame, envelope, false), Ok(Some(message)));
+    insta::assert_snapshot!("marks-and-ages", listing.0);
 }
 
 #[test]
