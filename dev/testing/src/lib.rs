@@ -19,7 +19,7 @@ pub use hex::{try_unhex, unhex};
 pub use installed::{has_loopback_aliases, hashicorp_serf, hashicorp_serf_in, installed, skip};
 pub use msgpack::{Value, map, text};
 pub use random::Random;
-pub use releases::releases;
+pub use releases::{changed_files, releases};
 pub use slow_reader::{SlowReader, stalled};
 pub use sockets::{lock_many_files, settle, wait_for_events};
 pub use thorough::{is_thorough, repetitions};

@@ -2,22 +2,23 @@
 
 use std::process::Command;
 
-use villein_testing::{is_thorough, releases};
+use villein_testing::{changed_files, is_thorough, releases};
 
 use crate::{met, play};
 
 #[test]
 fn a_stored_scenario_still_passes() {
     for (_, files) in releases() {
-        let text = std::fs::read_to_string(files.join("scenario.toml"));
-        met(&play(&text.expect("a scenario")));
+        met(&play(&files.read("scenario.toml")));
     }
 }
 
-/// Runs the scenarios in this folder of each release that has it, and checks their snapshots.
-fn check_snapshots(folder: &str, flags: &[&str]) {
-    let directories = releases().into_iter().map(|(_, it)| it.join(folder));
-    let directories = Vec::from_iter(directories.filter(|it| it.is_dir()));
+/// Checks the snapshots of the `scenarios` of each release that has changed a file in `folder`.
+fn check_snapshots(folder: &str, scenarios: &str, flags: &[&str]) {
+    let releases = releases();
+    let with_changes = releases.iter().zip(changed_files());
+    let changed = with_changes.filter(|(_, (_, changed))| changed.join(folder).is_dir());
+    let directories = Vec::from_iter(changed.map(|((_, files), _)| files.path(scenarios)));
     assert!(!directories.is_empty());
     let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
     sim.args(["run", "--snapshot=check"]);
@@ -37,18 +38,21 @@ fn check_snapshots(folder: &str, flags: &[&str]) {
 
 #[test]
 fn stored_snapshots_are_unchanged() {
-    check_snapshots("snapshots", &[]);
+    check_snapshots("snapshots", "snapshots", &[]);
 }
 
 #[test]
 fn the_tests_that_init_has_written_still_pass() {
     let seeds = if is_thorough() { "0..5" } else { "0..1" };
-    check_snapshots("init/tests", &["--seeds", seeds]);
+    check_snapshots("init", "init/tests", &["--seeds", seeds]);
 }
 
 #[test]
 fn the_inputs_of_a_stored_recording_are_listed() {
-    for (version, files) in releases() {
+    let mut recorded = changed_files();
+    recorded.retain(|(_, files)| files.join("recording").is_dir());
+    assert!(!recorded.is_empty());
+    for (version, files) in recorded {
         let replay = |options: &[&str]| {
             let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
             let output = sim.arg("replay").arg(files.join("recording")).args(options);
@@ -57,11 +61,6 @@ fn the_inputs_of_a_stored_recording_are_listed() {
             (output.status.code(), out.unwrap(), err.unwrap())
         };
         let (code, listing, problem) = replay(&[]);
-        // A release replays its own recording until the node's state changes.
-        if code == Some(0) && version == env!("CARGO_PKG_VERSION") {
-            assert!(listing.contains("replays exactly"), "{listing}");
-            continue;
-        }
         assert_eq!(code, Some(2), "{problem}");
         assert!(
             problem.contains(&format!("recorded by villein {version}"))

@@ -11,7 +11,7 @@ use crate::support::process::{Agent, wait_for_members};
 fn the_files_of_an_agent_open_whole() {
     for (_, files) in releases() {
         let (net, folder) = (net!(), Folder::new());
-        let read = |name: &str| fs::read_to_string(files.join(name)).expect("a stored file");
+        let read = |name: &str| files.read(name);
         let keys: Vec<String> = serde_json::from_str(&read("keyring")).expect("a keyring");
         // Only the paths and the network differ from the stored files.
         let snapshot = read("snapshot");
@@ -21,7 +21,7 @@ fn the_files_of_an_agent_open_whole() {
         let stored_net = peer.and_then(|addr| addr.strip_suffix("2:7946"));
         let moved = |text: &str| text.replace(stored_net.expect("a peer"), &net.ip(1));
         // Releases before 0.2.2 have neither this file nor templates.
-        let has_handlers = files.join("snapshot.handlers").exists();
+        let has_handlers = fs::exists(files.path("snapshot.handlers")).expect("a folder");
         if has_handlers {
             let path = folder.write("snapshot.handlers", &read("snapshot.handlers"));
             fs::set_permissions(path, Permissions::from_mode(0o600)).expect("it is ours");

@@ -1,8 +1,6 @@
 //! A cluster in memory that uses only the public API of `villein-core`. `store.rs` saves its nodes
 //! when a release is made, and the tests of later releases restore them.
 
-mod hidden_paths;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
