@@ -97,8 +97,8 @@
 //!
 //! [`Builder::start`] returns before the agent has joined. Until then it knows only itself. Its
 //! events reach the others after the join, but nobody answers its queries. A program that makes
-//! decisions about the whole cluster awaits [`Agent::joined`] first, or [`Agent::try_joined`] to
-//! tell a wrong key from a cluster that does not run yet. [`Builder::snapshot`] remembers the members
+//! decisions about the whole cluster awaits [`Agent::joined`] first. Its [`JoinError`]
+//! tells a wrong key from a cluster that does not run yet. [`Builder::snapshot`] remembers the members
 //! for the next start.
 //!
 //! # When this member is cut off
@@ -175,7 +175,6 @@
 //!   the target `villein` and the agent's name in the field `member`. They come from a thread of the
 //!   agent, so they need a global subscriber.
 //! - `record`: recordings for the simulator, with [`Builder::record`](Builder).
-//! - `daemon`: the same as `record`. The daemon behind `serf agent` is a package of its own.
 
 #![deny(clippy::print_stdout)]
 // Tests may wait for files and threads.

@@ -127,42 +127,27 @@ impl Builder {
     /// Sets the address for the traffic with other members, with a port if that is not 7946. Port 0
     /// takes a free one, which [`Agent::addr`] returns. UDP and TCP are used. Without this setting,
     /// the agent listens on all addresses of the host, and advertises a private one.
-    pub fn bind(mut self, addr: impl Into<String>) -> Self {
-        self.bind = addr.into();
+    pub fn bind(mut self, addr: impl fmt::Display) -> Self {
+        self.bind = addr.to_string();
         self
-    }
-
-    /// Same as [`Builder::bind`], for a `SocketAddr`.
-    pub fn bind_addr(self, addr: SocketAddr) -> Self {
-        self.bind(addr.to_string())
     }
 
     /// Sets the address that other members use, if it is another one, for example because of NAT.
     ///
     /// Without a port it is 7946, as in Serf, and the log has a warning if another one is bound. If
     /// [`Builder::bind`] has port 0, it is the port that the system has chosen.
-    pub fn advertise(mut self, addr: impl Into<String>) -> Self {
-        self.advertise = Some(addr.into());
+    pub fn advertise(mut self, addr: impl fmt::Display) -> Self {
+        self.advertise = Some(addr.to_string());
         self
-    }
-
-    /// Same as [`Builder::advertise`], for a `SocketAddr`.
-    pub fn advertise_addr(self, addr: SocketAddr) -> Self {
-        self.advertise(addr.to_string())
     }
 
     /// Adds members to join: host names or IP addresses, with a port if that differs from this agent's.
     /// Some of them are enough, and this member itself may be among them. They are tried until one
     /// answers, and again if the cluster is lost. [`Agent::joined`] waits for that.
-    pub fn join<T: AsRef<str>>(mut self, addrs: impl IntoIterator<Item = T>) -> Self {
-        self.join
-            .extend(addrs.into_iter().map(|addr| addr.as_ref().into()));
+    pub fn join(mut self, addrs: impl IntoIterator<Item: fmt::Display>) -> Self {
+        let targets = addrs.into_iter().map(|it| it.to_string().as_str().into());
+        self.join.extend(targets);
         self
-    }
-
-    /// Same as [`Builder::join`], for `SocketAddr`s.
-    pub fn join_addrs(self, addrs: impl IntoIterator<Item = SocketAddr>) -> Self {
-        self.join(addrs.into_iter().map(|addr| addr.to_string()))
     }
 
     /// Adds a tag, which all members see. All tags together have 512 bytes at most.
@@ -400,8 +385,10 @@ impl Builder {
         } else {
             None
         };
-        let mut options = NodeOptions::default();
-        options.replay = self.replay;
+        let mut options = NodeOptions {
+            replay: self.replay,
+            ..NodeOptions::default()
+        };
         for setting in &self.settings {
             setting(&mut config, &mut options).map_err(Error::Start)?;
         }

@@ -15,9 +15,8 @@ use crate::agent::feed::{Pending, Sender, pending};
 use crate::agent::request::{Error, refusal, request};
 use crate::driver::controls::{Control, Controls, NextCall, Observer};
 
-/// The reason why [`Agent::try_joined`](crate::Agent::try_joined) or
-/// [`Agent::try_join`](crate::Agent::try_join) has found no cluster. `Display` writes the problem
-/// with each address.
+/// The reason why [`Agent::joined`](crate::Agent::joined) or [`Agent::join`](crate::Agent::join) has
+/// found no cluster. `Display` writes the problem with each address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinError {
     kind: JoinErrorKind,
@@ -86,46 +85,22 @@ impl fmt::Display for JoinError {
 
 impl std::error::Error for JoinError {}
 
-impl From<JoinError> for Error {
-    fn from(error: JoinError) -> Self {
-        Self::Join(error.text)
-    }
-}
-
-/// Turns the outcome of a join into the result of its request. It is [`flat`] for `join` and
-/// `joined`, which return a `JoinError` as an `Error`. It is `Ok` for `try_join` and `try_joined`,
-/// which return it as a nested result.
-type Wrap<T, R> = fn(Result<T, JoinError>) -> Result<R, Error>;
-
-pub(super) fn flat<T>(outcome: Result<T, JoinError>) -> Result<T, Error> {
-    outcome.map_err(Error::from)
-}
-
 /// Makes one attempt. The result is the number of addresses that have answered.
-pub(super) fn join<R: Send + 'static>(
-    controls: &Controls,
-    command: Command,
-    wrap: Wrap<u32, R>,
-) -> Pending<R> {
+pub(super) fn join(controls: &Controls, command: Command) -> Pending<u32> {
     request(controls, command, move |reply| {
         Some(match reply {
             Reply::Joined {
                 contacted: 0,
                 errors,
-            } if !errors.is_empty() => wrap(Err(JoinError::new(&errors))),
-            Reply::Joined { contacted, .. } => wrap(Ok(contacted)),
+            } if !errors.is_empty() => Err(Error::Join(JoinError::new(&errors))),
+            Reply::Joined { contacted, .. } => Ok(contacted),
             other => Err(refusal(other)),
         })
     })
 }
 
 /// Waits for another live member. After the timeout, the join in `attempt` supplies the reason.
-pub(super) fn joined<R: Send + 'static>(
-    controls: &Controls,
-    timeout: Duration,
-    attempt: Command,
-    wrap: Wrap<(), R>,
-) -> Pending<R> {
+pub(super) fn joined(controls: &Controls, timeout: Duration, attempt: Command) -> Pending<()> {
     let (sender, pending) = pending(controls.simulation());
     let wait = JoinWait {
         timeout,
@@ -133,7 +108,6 @@ pub(super) fn joined<R: Send + 'static>(
         attempt,
         waiter: Some(Waiter {
             sender,
-            wrap,
             controls: controls.clone(),
         }),
     };
@@ -142,23 +116,22 @@ pub(super) fn joined<R: Send + 'static>(
 }
 
 /// The driver's side of [`joined`], until its timeout.
-struct JoinWait<R> {
+struct JoinWait {
     timeout: Duration,
     /// Set by the first call, because only the driver knows the time.
     deadline: Option<Time>,
     attempt: Command,
     /// `None` once the wait has ended.
-    waiter: Option<Waiter<R>>,
+    waiter: Option<Waiter>,
 }
 
 /// The caller of [`joined`].
-struct Waiter<R> {
-    sender: Sender<Result<R, Error>>,
-    wrap: Wrap<(), R>,
+struct Waiter {
+    sender: Sender<Result<(), Error>>,
     controls: Controls,
 }
 
-impl<R: Send + 'static> Observer for JoinWait<R> {
+impl Observer for JoinWait {
     fn observe(&mut self, node: &Node, now: Time) -> NextCall {
         let deadline = *self.deadline.get_or_insert(now + self.timeout);
         let Some(waiter) = self.waiter.take() else {
@@ -176,9 +149,9 @@ impl<R: Send + 'static> Observer for JoinWait<R> {
     }
 }
 
-impl<R: Send + 'static> Waiter<R> {
+impl Waiter {
     fn succeed(self) {
-        self.sender.send((self.wrap)(Ok(())));
+        self.sender.send(Ok(()));
     }
 
     fn join_once_more(self, attempt: Command) {
@@ -195,7 +168,7 @@ impl<R: Send + 'static> Waiter<R> {
     /// A join also succeeds with the agent's own address, so the member list decides the result.
     fn on_last_attempt(self, reply: Reply) {
         let failure = match reply {
-            Reply::Joined { errors, .. } => (self.wrap)(Err(JoinError::new(&errors))),
+            Reply::Joined { errors, .. } => Err(Error::Join(JoinError::new(&errors))),
             other => Err(refusal(other)),
         };
         let controls = self.controls.clone();

@@ -176,29 +176,25 @@ impl Agent {
     /// The first member of a cluster always gets the error. It cannot know whether the others have
     /// not started yet or are out of reach. A program that must not decide alone waits until
     /// [`Agent::members`] has a majority of the members that it expects.
-    pub fn joined(&self, timeout: Duration) -> Pending<()> {
-        let attempt = self.join_command(self.0.join.clone());
-        join::joined(&self.0.controls, timeout, attempt, join::flat)
-    }
-
-    /// Same as [`Agent::joined`], with a typed reason. It tells the normal start of the first member
-    /// from a wrong configuration:
+    ///
+    /// The kind of the error tells the normal start of the first member from a wrong configuration:
     ///
     /// ```no_run
-    /// use villein::JoinErrorKind;
+    /// use villein::{Error, JoinErrorKind};
     ///
-    /// # async fn run(me: villein::Agent) -> Result<(), villein::Error> {
-    /// match me.try_joined(std::time::Duration::from_secs(10)).await? {
-    ///     Err(error) if error.kind() == JoinErrorKind::WrongKey => return Err(error.into()),
-    ///     Err(error) => println!("starting alone: {error}"),
-    ///     Ok(()) => {}
+    /// # async fn run(me: villein::Agent) -> Result<(), Error> {
+    /// match me.joined(std::time::Duration::from_secs(10)).await {
+    ///     Err(Error::Join(error)) if error.kind() != JoinErrorKind::WrongKey => {
+    ///         println!("starting alone: {error}");
+    ///     }
+    ///     result => result?,
     /// }
     /// # Ok(())
     /// # }
     /// ```
-    pub fn try_joined(&self, timeout: Duration) -> Pending<Result<(), JoinError>> {
+    pub fn joined(&self, timeout: Duration) -> Pending<()> {
         let attempt = self.join_command(self.0.join.clone());
-        join::joined(&self.0.controls, timeout, attempt, Ok)
+        join::joined(&self.0.controls, timeout, attempt)
     }
 
     /// Joins the cluster of these addresses. The result is how many of them have answered. It is an
@@ -207,23 +203,9 @@ impl Agent {
     /// An address is a host name or an IP address, with a port if that differs from this agent's.
     /// [`Builder::join`] is the better way for addresses that are known at the start: it tries them
     /// until one answers.
-    pub fn join<T: AsRef<str>>(&self, addrs: impl IntoIterator<Item = T>) -> Pending<u32> {
-        let targets = addrs.into_iter().map(|addr| addr.as_ref().into()).collect();
-        join::join(&self.0.controls, self.join_command(targets), join::flat)
-    }
-
-    /// Same as [`Agent::join`], for `SocketAddr`s.
-    pub fn join_addrs(&self, addrs: impl IntoIterator<Item = SocketAddr>) -> Pending<u32> {
-        self.join(addrs.into_iter().map(|addr| addr.to_string()))
-    }
-
-    /// Same as [`Agent::join`], with a typed reason if no address has answered.
-    pub fn try_join<T: AsRef<str>>(
-        &self,
-        addrs: impl IntoIterator<Item = T>,
-    ) -> Pending<Result<u32, JoinError>> {
-        let targets = addrs.into_iter().map(|addr| addr.as_ref().into()).collect();
-        join::join(&self.0.controls, self.join_command(targets), Ok)
+    pub fn join(&self, addrs: impl IntoIterator<Item: fmt::Display>) -> Pending<u32> {
+        let targets = addrs.into_iter().map(|it| it.to_string().as_str().into());
+        join::join(&self.0.controls, self.join_command(targets.collect()))
     }
 
     /// Sends an event to all members, also to this one. The result arrives when the event is on its

@@ -8,6 +8,7 @@ use std::fmt;
 use villein_core::{Command, CommandError, Reply};
 
 use crate::agent::feed::{Pending, pending};
+use crate::agent::join::JoinError;
 use crate::driver::controls::{Control, Controls};
 
 /// The reason why an agent cannot start, or why a request has failed.
@@ -18,9 +19,8 @@ pub enum Error {
     Start(String),
     /// The agent cannot start, because another program uses its address. Another port may be free.
     AddressInUse(String),
-    /// None of the addresses could be joined. [`Agent::try_joined`](crate::Agent::try_joined) and
-    /// [`Agent::try_join`](crate::Agent::try_join) return the reason as a type.
-    Join(String),
+    /// None of the addresses could be joined.
+    Join(JoinError),
     /// The request breaks a rule of the cluster.
     Refused(String),
     /// The request has more bytes than the cluster allows. The text names the limit.
@@ -37,9 +37,9 @@ impl fmt::Display for Error {
         match self {
             Self::Start(problem)
             | Self::AddressInUse(problem)
-            | Self::Join(problem)
             | Self::Refused(problem)
             | Self::TooLong(problem) => f.write_str(problem.trim()),
+            Self::Join(error) => error.fmt(f),
             Self::Busy => f.write_str("too many requests are waiting for the agent"),
             Self::Ended => f.write_str("the agent has ended"),
         }

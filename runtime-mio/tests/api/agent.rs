@@ -367,7 +367,7 @@ fn mistakes_are_named(net: &Net) {
     assert_eq!(alone.to_string(), "no other member has been found");
     let nobody = a.join(["127.0.0.1:1"]).wait().expect_err("nobody is there");
     assert!(
-        matches!(&nobody, Error::Join(text) if text.ends_with("connection refused")),
+        matches!(&nobody, Error::Join(error) if error.to_string().ends_with("connection refused")),
         "{nobody}"
     );
     let pattern = a

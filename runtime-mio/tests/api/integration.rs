@@ -39,7 +39,7 @@ fn names(events: Vec<Event>) -> Vec<String> {
 fn replayed_events_wait_for_the_first_feed(net: &Net) {
     let a = net.start(agent("a")).unwrap();
     a.event("pause", "3").wait().unwrap();
-    let b = agent("b").join_addrs([a.addr()]).replay();
+    let b = agent("b").join([a.addr()]).replay();
     let b = net.start(b).unwrap();
     b.on_query("load", |_| "1").unwrap();
     b.joined(secs(10)).wait().unwrap();
@@ -140,12 +140,13 @@ fn a_failed_join_has_a_kind(net: &Net) {
     let base = agent("x").profile(Profile::Lan);
     let a = net.start(base.clone().name("a").key(KEY)).unwrap();
     let (member, nobody) = (a.addr().to_string(), "127.0.0.1:1".to_owned());
+    let kind_of = |error: Error| match error {
+        Error::Join(error) => error.kind(),
+        other => panic!("{other}"),
+    };
     let kind = |builder: Builder, addrs: &[&String]| {
         let b = net.start(builder.join(addrs).crash_on_drop()).unwrap();
-        let error = b.try_joined(Duration::ZERO).wait().unwrap().unwrap_err();
-        let untyped = b.joined(Duration::ZERO).wait().unwrap_err();
-        assert!(matches!(untyped, Error::Join(_)), "{untyped}");
-        error.kind()
+        kind_of(b.joined(Duration::ZERO).wait().unwrap_err())
     };
     assert_eq!(kind(base.clone(), &[]), JoinErrorKind::NoOtherMember);
     assert_eq!(kind(base.clone(), &[&nobody]), JoinErrorKind::Unreachable);
@@ -159,9 +160,9 @@ fn a_failed_join_has_a_kind(net: &Net) {
     assert_eq!(kind(other_label, &[&member]), JoinErrorKind::Rejected);
 
     let b = net.start(base.key(KEY)).unwrap();
-    let malformed = b.try_join(["127.0.0.1:x"]).wait().unwrap().unwrap_err();
-    assert_eq!(malformed.kind(), JoinErrorKind::Unresolved);
-    assert_eq!(b.try_join([&nobody, &member]).wait(), Ok(Ok(1)));
+    let malformed = b.join(["127.0.0.1:x"]).wait().unwrap_err();
+    assert_eq!(kind_of(malformed), JoinErrorKind::Unresolved);
+    assert_eq!(b.join([&nobody, &member]).wait(), Ok(1));
 }
 
 fn tags_change_together_and_keep_their_bytes(net: &Net) {
@@ -185,12 +186,12 @@ fn tags_change_together_and_keep_their_bytes(net: &Net) {
 fn clones_of_a_builder_share_their_log(net: &Net) {
     let starts = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&starts);
-    let base = agent("").bind_addr(([127, 0, 0, 1], 0).into());
+    let base = agent("").bind(std::net::SocketAddr::from(([127, 0, 0, 1], 0)));
     let base = base.log(move |_, line| {
         counted.fetch_add(line.contains("agent starting").into(), Ordering::SeqCst);
     });
     let [a, b] = ["a", "b"].map(|name| net.start(base.clone().name(name)).unwrap());
-    assert_eq!(b.join_addrs([a.addr()]).wait(), Ok(1));
+    assert_eq!(b.join([a.addr()]).wait(), Ok(1));
     net.wait_until(|| starts.load(Ordering::SeqCst) == 2);
 }
 

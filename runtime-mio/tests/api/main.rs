@@ -5,6 +5,8 @@
 mod agent;
 mod banner;
 mod cluster;
+mod errors;
+mod examples;
 mod integration;
 mod original;
 
@@ -44,7 +46,7 @@ impl Net {
     fn pair(&self, change: impl Fn(Builder) -> Builder) -> [Agent; 2] {
         let a = self.start(change(agent("a"))).expect("starts");
         let b = self
-            .start(change(agent("b")).join([a.addr().to_string()]))
+            .start(change(agent("b")).join([a.addr()]))
             .expect("starts");
         b.joined(secs(10)).wait().expect("a answers");
         assert_eq!([&a, &b].map(|agent| agent.members().len()), [2, 2]);
