@@ -14,6 +14,7 @@ use crate::output::lossy;
 
 /// Maximum names of all sets together. With [`BYTES_MAX`], they fit into one RPC request.
 const NAMES_MAX: usize = 50_000;
+/// A set is an argument, which `"$(cat a b)"` can fill with several files. So any item can follow this mark.
 const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// A flag whose values are sets.

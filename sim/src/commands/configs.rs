@@ -7,6 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_json::Value;
+use villein_core::internal::saved_text::decode;
 use villein_daemon::config::config_file::files_of;
 use villein_sim::escaped_lines;
 use villein_sim::scenario::{ConfigList, Scenario, agent_warnings, config_lists};
@@ -41,8 +42,8 @@ pub(super) fn warnings<'a>(lists: impl IntoIterator<Item = &'a [PathBuf]>) -> St
 /// Formats a warning for each file that is valid JSON, but seems to have placeholders in its strings.
 /// The error about any other file has its own hint.
 pub(super) fn unrendered_templates(paths: &[PathBuf]) -> String {
-    let has_placeholders = |text: String| {
-        let Ok(Value::Object(mut settings)) = serde_json::from_str(&text) else {
+    let has_placeholders = |bytes: Vec<u8>| {
+        let Ok(Value::Object(mut settings)) = serde_json::from_str(&decode(&bytes).text) else {
             return false;
         };
         // Commands have placeholders of their own.
@@ -52,8 +53,7 @@ pub(super) fn unrendered_templates(paths: &[PathBuf]) -> String {
     };
     let files = paths.iter().flat_map(|path| files_of(path));
     // A pipe can be read only once.
-    let templates =
-        files.filter(|it| it.is_file() && fs::read_to_string(it).is_ok_and(has_placeholders));
+    let templates = files.filter(|it| it.is_file() && fs::read(it).is_ok_and(has_placeholders));
     escaped_lines(templates.map(|file| {
         format!(
             "warning: {} seems to have placeholders. If it is a template, render it for one host, and name the result",

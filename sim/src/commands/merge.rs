@@ -3,11 +3,12 @@
 
 use std::cell::LazyCell;
 use std::fs::File;
-use std::io::{BufReader, stdin};
+use std::io::{BufRead, BufReader, Read, stdin};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use encoding_rs_io::DecodeReaderBytes;
 use serde_json::json;
 use villein_sim::search::line;
 use villein_sim::search::merge::{Gap, Merger};
@@ -81,10 +82,10 @@ impl Merge {
         for argument in &self.files {
             for path in logs(argument).map_err(|error| unreadable(argument, &error))? {
                 let warnings = if path == Path::new("-") {
-                    merger.read("standard input", stdin().lock())?
+                    merger.read("standard input", decoded(stdin()))?
                 } else {
                     let file = File::open(&path).map_err(|error| unreadable(&path, &error))?;
-                    merger.read(&path.display().to_string(), BufReader::new(file))?
+                    merger.read(&path.display().to_string(), decoded(file))?
                 };
                 for warning in warnings {
                     console::complain_line(format!("warning: {warning}"));
@@ -129,6 +130,11 @@ fn logs(argument: &Path) -> std::io::Result<Vec<PathBuf>> {
     paths.retain(|path| path.is_file());
     paths.sort();
     Ok(paths)
+}
+
+/// Decodes a log while it is read, because it can be too large for `saved_text::decode`.
+fn decoded(log: impl Read) -> impl BufRead {
+    BufReader::new(DecodeReaderBytes::new(log))
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> String {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use similar::TextDiff;
+use villein_core::internal::saved_text::decode;
 use villein_sim::report::{agent_configs, repeat, run_command};
 use villein_sim::scenario::Scenario;
 use villein_sim::search::suggest::{Survey, phases};
@@ -122,9 +123,8 @@ fn is_heading(line: &str) -> bool {
 /// Returns `true` if a file is a snapshot of ours. Those of insta begin with a header of their own.
 pub(super) fn is_ours(file: &Path) -> bool {
     let mut start = Vec::new();
-    let read = File::open(file).and_then(|it| it.take(16).read_to_end(&mut start));
-    let start = start.trim_prefix("\u{feff}".as_bytes());
-    read.is_ok() && start.starts_with(b"at 0s: ")
+    let read = File::open(file).and_then(|it| it.take(32).read_to_end(&mut start));
+    read.is_ok() && decode(&start).text.starts_with("at 0s: ")
 }
 
 /// Checks or updates the file of the scenario at `path`. `taken` has at least one snapshot.

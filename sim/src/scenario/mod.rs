@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use villein_core::internal::saved_text::{SavedText, decode};
 use villein_core::{
     JoinTarget, Level, Name, Profile, SerfConfig, SwimConfig, Tags, Time, Versions, Wire,
 };
@@ -321,27 +322,6 @@ pub struct HandlerAnswer {
     pub restart: Option<Delay>,
 }
 
-/// Returns the number of the line that contains an offset, starting with 1.
-fn line_at(text: &[u8], offset: usize) -> usize {
-    let before = text.iter().take(offset);
-    before.filter(|byte| **byte == b'\n').count() + 1
-}
-
-/// Returns the text of a file without its byte-order mark, or the line with the problem.
-pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, (usize, &'static str)> {
-    if bytes.starts_with(b"\xff\xfe")
-        || bytes.starts_with(b"\xfe\xff")
-        || bytes.get(..4).is_some_and(|start| start.contains(&0))
-    {
-        return Err((1, "the file is UTF-16: save it as UTF-8"));
-    }
-    let text = str::from_utf8(bytes).map_err(|error| {
-        let line = line_at(bytes, error.valid_up_to());
-        (line, "a character is not UTF-8: save the file as UTF-8")
-    })?;
-    Ok(text.trim_prefix('\u{feff}'))
-}
-
 impl Scenario {
     /// Reads a scenario file.
     ///
@@ -354,7 +334,7 @@ impl Scenario {
     /// Returns the text of a scenario file.
     ///
     /// # Errors
-    /// The file cannot be read, is too large, or is not UTF-8.
+    /// The file cannot be read, is too large, or is neither UTF-8 nor UTF-16 with a byte-order mark.
     pub fn read(path: &Path) -> Result<String, ScenarioError> {
         Self::read_up_to(path, Self::FILE_BYTES_MAX)
     }
@@ -371,8 +351,12 @@ impl Scenario {
         let wrong = |line, problem: String| ScenarioError::new(file.clone(), line, problem);
         let bytes = read_bounded(path, bytes_max)
             .map_err(|error| wrong(0, format!("cannot be read: {error}")))?;
-        let text = utf8(&bytes).map_err(|(line, problem)| wrong(line, problem.to_owned()))?;
-        Ok(text.to_owned())
+        let SavedText { text, invalid_line } = decode(&bytes);
+        if let Some(line) = invalid_line {
+            let problem = "a character is not UTF-8: save the file as UTF-8";
+            return Err(wrong(line, problem.to_owned()));
+        }
+        Ok(text.into_owned())
     }
 
     /// Parses a scenario. Errors and reports refer to it as `file`.

@@ -467,17 +467,13 @@ fn a_scenario_in_another_encoding_is_refused_with_its_line() {
         "a byte-order mark"
     );
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [[b"\xff\xfe", &*utf16].concat(), utf16] {
-        let (code, error) = run(&bytes);
-        assert_eq!(
-            (
-                code,
-                error.contains("x.toml:1: the file is UTF-16: save it as UTF-8")
-            ),
-            (Some(2), true),
-            "{error}"
-        );
-    }
+    assert_eq!(
+        run(&[b"\xff\xfe", &*utf16].concat()),
+        (Some(0), String::new()),
+        "as PowerShell writes it"
+    );
+    let (code, error) = run(&utf16);
+    assert!(code == Some(2) && error.contains("x.toml:1: "), "{error}");
     let (code, error) = run(b"[run]\ntitle = \"K\xf6ln\"\nuntil = \"2s\"\n");
     assert_eq!(
         (code, error.contains("x.toml:2: a character is not UTF-8")),

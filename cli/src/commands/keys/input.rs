@@ -3,6 +3,7 @@
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use villein_core::Key;
+use villein_core::internal::saved_text::decode;
 
 use crate::error::{ErrorMessage, Hint};
 use crate::ui;
@@ -25,15 +26,16 @@ pub(super) fn key_of(value: &[u8]) -> Result<Vec<u8>, ErrorMessage> {
 
 fn read() -> Result<String, String> {
     let mut input = io::stdin().lock().take(BYTES_MAX);
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let read = if io::stdin().is_terminal() {
         ui::complain("Enter the key:");
-        input.read_line(&mut text)
+        input.read_until(b'\n', &mut bytes)
     } else {
-        input.read_to_string(&mut text)
+        input.read_to_end(&mut bytes)
     };
     read.map_err(|error| error.to_string())?;
-    let mut words = text.trim_start_matches('\u{feff}').split_whitespace();
+    let text = decode(&bytes).text;
+    let mut words = text.split_whitespace();
     let key = words.next().ok_or("it is empty")?;
     if words.next().is_some() || input.limit() == 0 {
         return Err("it has more than a key".into());

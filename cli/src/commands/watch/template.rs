@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use villein::internal::os::bounded;
 use villein::internal::os::errors::os_error;
+use villein_core::internal::saved_text::{SavedText, decode};
 use villein_daemon::member_line;
 
 use self::blame::Search;
@@ -229,35 +230,21 @@ fn read_source(path: &Path) -> Result<String, String> {
     let file = path.display();
     let bytes = bounded::read(path, SOURCE_BYTES_MAX)
         .map_err(|error| format!("cannot read the template '{file}': {}", os_error(&error)))?;
-    let text = decode(&bytes)
-        .map_err(|line| format!("{file}:{line}: the text is not UTF-8: save it as UTF-8"))?;
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let SavedText { text, invalid_line } = decode(&bytes);
+    // Jinja would copy zero bytes to the output, and see no tags between them.
+    let zero_line = || Some(text.lines().position(|line| line.contains('\0'))? + 1);
+    if let Some(line) = invalid_line.or_else(zero_line) {
+        return Err(format!(
+            "{file}:{line}: the text is not UTF-8: save it as UTF-8"
+        ));
+    }
+    let text = text.replace("\r\n", "\n");
     // An editor may have truncated the file in the middle of saving it. Rendering that would empty
     // the output file.
     if text.trim().is_empty() {
         return Err(format!("{file}:1: the template is empty"));
     }
     Ok(text)
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the invalid line.
-fn decode(bytes: &[u8]) -> Result<String, usize> {
-    let decoded = match bytes {
-        [0xff, 0xfe, ..] => String::from_utf16le(bytes),
-        [0xfe, 0xff, ..] => String::from_utf16be(bytes),
-        _ => {
-            // Zero bytes are a sign of UTF-16 without a byte order mark.
-            let is_invalid = |line: &[u8]| line.contains(&0) || str::from_utf8(line).is_err();
-            return match bytes.split(|&byte| byte == b'\n').position(is_invalid) {
-                Some(index) => Err(index + 1),
-                None => Ok(String::from_utf8_lossy(bytes).into_owned()),
-            };
-        }
-    };
-    match decoded {
-        Ok(text) if !text.contains('\0') => Ok(text),
-        _ => Err(1),
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use villein::internal::os::bounded;
 use villein::internal::os::errors::os_error;
 use villein_core::Key;
 use villein_core::internal::limits::LABEL_BYTES_MAX;
+use villein_core::internal::saved_text::decode;
 use villein_daemon::config::state_files::read_keys;
 
 /// The flags that describe the cluster.
@@ -131,8 +132,7 @@ impl ProductArgs {
 /// Parses a keyring file, or a file with one key. The parser's own error is replaced, because it is
 /// worded for an agent and would advise generating a new key.
 fn keys_in(bytes: &[u8], path: &str) -> Result<Vec<Key>, String> {
-    let text = String::from_utf8_lossy(bytes);
-    if let Ok(key) = Key::from_base64(text.trim_start_matches('\u{feff}').trim()) {
+    if let Ok(key) = Key::from_base64(decode(bytes).text.trim()) {
         return Ok(vec![key]);
     }
     match read_keys(bytes, path) {

@@ -171,6 +171,26 @@ fn a_refused_setting_is_named_with_its_line_and_the_cure() {
 }
 
 #[test]
+fn files_from_powershell_work_like_clean_ones() {
+    let folder = Folder::new();
+    let write = |name: &str, text: &str| {
+        let text = format!("\u{feff}{text}\r\n");
+        let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        std::fs::write(folder.path(name), bytes).expect("a file");
+        folder.path(name)
+    };
+    let tags = write("tags", r#"{"site": "Köln"}"#);
+    let keyring = write("keyring", &format!("[{:?}]", villein_testing::KEY));
+    let config = format!(r#"{{"tags_file": {tags:?}, "keyring_file": {keyring:?}}}"#);
+    let config = write("agent.json", &config);
+    let agent = Agent::start(net!(), 11, "n1", &["-config-file", &config]);
+    assert!(agent.ask(&["members"]).ends_with("  site=Köln\n"));
+    assert!(agent.ask(&["keys", "-list"]).contains(villein_testing::KEY));
+    let log = agent.process.output.text();
+    assert!(!log.contains("UTF-8"), "{log}");
+}
+
+#[test]
 fn what_has_no_effect_is_in_the_log() {
     let net = net!();
     let folder = Folder::new();

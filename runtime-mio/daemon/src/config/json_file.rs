@@ -11,16 +11,18 @@ use std::fmt;
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
+use villein_core::internal::saved_text::{SavedText, decode};
 
 use super::IgnoredPart;
-use crate::json::repair::{BYTE_ORDER_MARK, readable};
+use crate::json::repair::readable;
 
-/// The text of a JSON file, without its byte-order mark.
+/// The text of a JSON file.
 pub struct JsonFile<'a> {
     /// Set if errors must not quote its values.
     pub(super) is_confidential: bool,
     path: &'a str,
-    bytes: &'a [u8],
+    /// The first line that is not UTF-8.
+    invalid_line: Option<usize>,
     /// The content, with U+FFFD in place of invalid UTF-8.
     pub text: Cow<'a, str>,
     /// The offsets of the line breaks in `text`.
@@ -52,12 +54,12 @@ impl Entry<'_> {
 impl<'a> JsonFile<'a> {
     /// Takes the content of a file. `path` is for messages.
     pub fn new(path: &'a str, bytes: &'a [u8]) -> Self {
-        let bytes = bytes.trim_prefix(BYTE_ORDER_MARK);
+        let SavedText { text, invalid_line } = decode(bytes);
         Self {
             is_confidential: false,
             path,
-            bytes,
-            text: readable(bytes),
+            invalid_line,
+            text: readable(text),
             breaks: OnceCell::new(),
         }
     }
@@ -143,18 +145,11 @@ impl<'a> JsonFile<'a> {
 
     /// Returns a message if the text is not UTF-8. The invalid bytes have been replaced by U+FFFD.
     fn invalid_letter(&self) -> Option<String> {
-        let line = self.invalid_line()?;
+        let line = self.invalid_line?;
         Some(self.note(
             line,
             "a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
         ))
-    }
-
-    /// Returns the first line that is not UTF-8.
-    fn invalid_line(&self) -> Option<usize> {
-        let error = str::from_utf8(self.bytes).err()?;
-        let valid = &self.bytes[..error.valid_up_to()];
-        Some(line_after(&String::from_utf8_lossy(valid)))
     }
 
     /// Returns a message if anything but whitespace follows the byte offset `end`.
@@ -216,7 +211,7 @@ impl<'a> JsonFile<'a> {
             error.line()
         };
         // In some encodings, one byte of a multi-byte character looks like a quote or a backslash.
-        if self.invalid_line() == Some(line) {
+        if self.invalid_line == Some(line) {
             return self.invalid_letter();
         }
         Some(self.note(line, self.cause_at(error, line)?))
@@ -224,16 +219,13 @@ impl<'a> JsonFile<'a> {
 
     /// Returns what is wrong with the file as a whole.
     fn cause_of_the_file(&self, sample: &str) -> Option<String> {
-        if is_utf16(self.bytes) {
-            return Some("the file is UTF-16: save it as UTF-8".to_owned());
-        }
-        if self.bytes.starts_with(APPLE_DOUBLE) {
+        if self.text.starts_with(APPLE_DOUBLE) {
             return Some(
                 "this is no configuration but a file that macOS made for another one: delete it"
                     .to_owned(),
             );
         }
-        if !self.bytes.is_empty() && self.bytes.iter().all(|byte| *byte == 0) {
+        if !self.text.is_empty() && self.text.bytes().all(|byte| byte == 0) {
             return Some(format!(
                 "the file has only zero bytes, perhaps since a power cut: write {sample}, or restore it"
             ));
@@ -340,19 +332,7 @@ fn foreign_constant(word: &str) -> Option<&'static str> {
 
 /// The first bytes of the files `._NAME` that macOS writes beside others on foreign file systems
 /// (RFC 1740).
-const APPLE_DOUBLE: &[u8] = &[0, 5, 0x16, 7];
-
-/// Returns `true` if a text is UTF-16. Its first character is ASCII and has a zero byte, or there
-/// is a byte-order mark.
-fn is_utf16(bytes: &[u8]) -> bool {
-    match bytes {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => true,
-        [0, letter, ..] | [letter, 0, ..] => {
-            letter.is_ascii_graphic() || letter.is_ascii_whitespace()
-        }
-        _ => false,
-    }
-}
+const APPLE_DOUBLE: &str = "\0\x05\x16\x07";
 
 /// Returns the number of the line that follows `before`.
 fn line_after(before: &str) -> usize {
@@ -409,11 +389,6 @@ mod tests {
     fn a_syntax_error_is_explained_with_its_line_and_the_cure() {
         for (text, cause) in [
             (&b""[..], "a.json:1: the file is empty: write {} into it"),
-            (
-                b"\xff\xfe{\0}\0",
-                "a.json:1: the file is UTF-16: save it as UTF-8",
-            ),
-            (b"{\0}\0", "a.json:1: the file is UTF-16: save it as UTF-8"),
             (
                 b"# web\nnode_name: web1\n",
                 "a.json:1: the file is not JSON, which begins with { here",
@@ -498,8 +473,11 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_no_part_of_the_text() {
-        assert_eq!(JsonFile::new("", b"\xef\xbb\xbf{}").text, "{}");
+    fn a_file_from_windows_has_the_same_text() {
+        for bytes in [&b"\xef\xbb\xbf{}"[..], b"\xff\xfe{\0}\0", b"\xfe\xff\0{\0}"] {
+            let file = JsonFile::new("", bytes);
+            assert_eq!((&*file.text, file.losses()), ("{}", Vec::new()));
+        }
     }
 
     #[test]

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use villein_core::internal::saved_text::decode;
+
 use super::refusal::Refusal;
-use crate::json::repair::BYTE_ORDER_MARK;
 
 /// A token read from a file.
 #[derive(Debug)]
@@ -17,8 +18,7 @@ pub struct TokenFile {
 }
 
 impl TokenFile {
-    /// Reads the file and removes a byte-order mark, and one line break at its end. The error's
-    /// message has no full stop.
+    /// Reads the file and removes one line break at its end. The error's message has no full stop.
     pub fn read(path: &Path) -> Result<Self, Refusal> {
         let shown = path.display();
         let prefix = format!("Error reading RPC token '{shown}': ");
@@ -35,11 +35,10 @@ impl TokenFile {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(failed(format!("it has more than {TOKEN_BYTES_MAX} bytes")));
         }
-        if token.starts_with(b"\xff\xfe") || token.starts_with(b"\xfe\xff") {
-            return Err(failed("it is UTF-16. Save it as UTF-8".into()));
-        }
-        if token.starts_with(BYTE_ORDER_MARK) {
-            token.drain(..BYTE_ORDER_MARK.len());
+        // A token may also be random bytes, which decoding would make easier to guess.
+        let saved = decode(&token);
+        if saved.invalid_line.is_none() {
+            token = saved.text.as_bytes().to_vec();
         }
         if token.ends_with(b"\n") {
             token.pop();
@@ -80,6 +79,7 @@ mod tests {
             (b" a\r", b" a\r"),
             (b"\xff\n", b"\xff"),
             (b"\xef\xbb\xbfa\r\n", b"a"),
+            (b"\xff\xfea\0\r\0\n\0", b"a"),
         ] {
             assert_eq!(read(content).as_deref(), Ok(token));
         }
@@ -113,14 +113,6 @@ mod tests {
                 "Error reading RPC token '/': read /: is a directory"
             );
         }
-    }
-
-    #[test]
-    fn a_token_file_in_utf_16_is_refused_with_the_cure() {
-        assert_eq!(
-            read(b"\xff\xfea\0").unwrap_err(),
-            "Error reading RPC token 'FILE': it is UTF-16. Save it as UTF-8"
-        );
     }
 
     #[test]

@@ -2,13 +2,9 @@
 
 use std::borrow::Cow;
 
-/// The mark that Windows writes before UTF-8.
-pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-
-/// Replaces invalid UTF-8 and escaped lone surrogates by U+FFFD, as Go does. Positions before the
-/// first invalid byte do not change, so error positions stay correct.
-pub(crate) fn readable(text: &[u8]) -> Cow<'_, str> {
-    let mut text = String::from_utf8_lossy(text);
+/// Replaces escaped lone surrogates by U+FFFD, as Go does. Positions do not change, so those in
+/// errors stay correct.
+pub(crate) fn readable(mut text: Cow<'_, str>) -> Cow<'_, str> {
     for at in lone_surrogates(text.as_bytes()) {
         text.to_mut().replace_range(at..at + ESCAPE.len(), ESCAPE);
     }
@@ -65,14 +61,13 @@ mod tests {
             (r#""\u00fc""#, "ü"),
         ] {
             assert_eq!(
-                serde_json::from_str::<String>(&readable(text.as_bytes())).unwrap(),
+                serde_json::from_str::<String>(&readable(text.into())).unwrap(),
                 value,
                 "{text}"
             );
         }
         for text in ["\"a\\", "\"\\ud8", "\\", "\"\\ud800\\u", "\"\\u+123\""] {
-            assert_eq!(readable(text.as_bytes()).len(), text.len());
+            assert_eq!(readable(text.into()).len(), text.len());
         }
-        assert_eq!(readable(b"\"\xff\\udfff\""), "\"\u{fffd}\\ufffd\"");
     }
 }

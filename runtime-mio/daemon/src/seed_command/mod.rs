@@ -20,6 +20,7 @@ use villein::internal::os::clock::Clock;
 use villein::internal::os::errors::os_error;
 use villein::internal::os::resolve::{Query, resolve_listed};
 use villein::internal::os::threads::{self, Watched};
+use villein_core::internal::saved_text::decode;
 use villein_core::{JoinTarget, ResolveError, Time};
 
 use self::secrets::{excerpt, program_path};
@@ -114,10 +115,10 @@ impl Exec {
     fn addresses(&self, warning: &mut Option<String>) -> Result<Vec<SocketAddr>, String> {
         let mut outputs = [Vec::new(), Vec::new()];
         let result = run(&self.runner, &self.line, &mut outputs);
-        let [text, errors] = outputs.map(|it| String::from_utf8_lossy(&it).into_owned());
+        let [text, errors] = outputs.map(|it| decode(&it).text.into_owned());
         let errors = || excerpt(&errors, &self.line);
         result.map_err(|error| format!("the command failed: {error}{}", errors()))?;
-        let words = text.trim_start_matches('\u{feff}').split_whitespace();
+        let words = text.split_whitespace();
         let count = words.clone().count();
         let hosts = words.flat_map(|word| Query::of(&word.into(), 0));
         let found = Vec::from_iter(resolve_listed(hosts.collect()).into_iter().flatten());

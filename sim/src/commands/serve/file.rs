@@ -1,20 +1,17 @@
 //! The scenario's file, which a text editor or another page may change at any time.
 //!
-//! A browser's text has only `\n`, so a file's byte-order mark and line endings are restored when it
-//! is saved. It is replaced atomically, and keeps its symbolic links and permissions.
+//! A browser's text has only `\n`, so a file's line endings are restored when it is saved, always
+//! as UTF-8. It is replaced atomically, and keeps its symbolic links and permissions.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use villein::internal::files::durable::replace_shared;
-use villein::internal::os::bounded;
 use villein_sim::scenario::{Scenario, config_paths};
 
 use super::http::{Refusal, Status};
 use crate::commands::read_if_present;
-
-const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 pub(super) struct File {
     path: PathBuf,
@@ -70,12 +67,8 @@ impl File {
         if let Some(other) = self.text()?.filter(|it| Some(it.as_str()) != known) {
             return Ok(other);
         }
-        let old = bounded::read(&self.path, Scenario::FILE_BYTES_MAX).unwrap_or_default();
-        let old = String::from_utf8_lossy(&old);
-        let mut new = text.replace('\n', if old.contains("\r\n") { "\r\n" } else { "\n" });
-        if old.starts_with(BYTE_ORDER_MARK) {
-            new.insert_str(0, BYTE_ORDER_MARK);
-        }
+        let old = Scenario::read(&self.path).unwrap_or_default();
+        let new = text.replace('\n', if old.contains("\r\n") { "\r\n" } else { "\n" });
         replace(&self.path, new.as_bytes()).map_err(|error| {
             let message = format!("{}: cannot be written: {error}", self.name());
             Refusal::new(Status::FileError, message)

@@ -83,8 +83,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let (file, text) = (source.file, source.text);
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
-        let mut lines = text.trim_start_matches('\u{feff}').lines();
-        let line = lines.nth(source.line(&span) - 1).unwrap_or_default();
+        let line = text.lines().nth(source.line(&span) - 1).unwrap_or_default();
         let problem = other_format(source)
             .or_else(|| pasted::problem(line))
             .or_else(|| repeated_section(line));

@@ -39,7 +39,7 @@ impl fmt::Display for Document {
 impl Document {
     /// Parses a text that the scenario parser has accepted.
     pub(super) fn parse(file: &str, text: &str) -> Self {
-        let lines = Vec::from_iter(text.trim_start_matches('\u{feff}').lines());
+        let lines = Vec::from_iter(text.lines());
         let (origin, lines) = match &lines[..] {
             [first, rest @ ..] if first.starts_with(HEADER) => {
                 let failure = rest.iter().take_while(|line| line.starts_with(INDENT));

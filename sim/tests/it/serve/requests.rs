@@ -149,11 +149,11 @@ fn a_changed_file_is_not_overwritten_and_keeps_its_line_endings() {
     }
     assert_eq!(server.file(), "\u{feff}one\r\n");
     assert_eq!(save(json!("one\n")), "two\n");
-    assert_eq!(server.file(), "\u{feff}two\r\n");
+    assert_eq!(server.file(), "two\r\n");
     let shorter = json!({ "call": "save", "text": "3", "known": "two\n" });
     assert_eq!(
         (server.call(shorter).0, server.file()),
-        (200, "\u{feff}3".to_owned())
+        (200, "3".to_owned())
     );
     assert_eq!(std::fs::read_dir(server.dir.path()).unwrap().count(), 1);
 }
@@ -188,9 +188,9 @@ fn a_save_that_does_not_fit_leaves_the_file_as_it_was() {
 #[test]
 fn a_file_that_cannot_be_used_is_bad_usage() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("wide.toml"), b"\xff\xfe#\0").unwrap();
+    std::fs::write(dir.path().join("latin.toml"), b"# K\xf6ln").unwrap();
     for (file, wanted) in [
-        ("wide.toml", "UTF-16"),
+        ("latin.toml", "not UTF-8"),
         (".", "cannot be read"),
         ("no/x.toml", "directory"),
     ] {

@@ -273,7 +273,7 @@ fn templates_work_as_editors_save_them() {
 #[test]
 fn mistakes_are_found_at_the_start_with_file_and_line() {
     let each = |text| format!("{{% for m in members %}}\n{{{{ {text} }}}}{{% endfor %}}").into();
-    let rows: [(Vec<u8>, &str); 11] = [
+    let rows: [(Vec<u8>, &str); 12] = [
         ("\n{% for".into(), "FILE:2: syntax error"),
         ("\n{% include 'other' %}".into(), "FILE:2: syntax error"),
         ("\n{{ memebers }}".into(), "FILE:2: undefined value"),
@@ -289,6 +289,7 @@ fn mistakes_are_found_at_the_start_with_file_and_line() {
             "FILE:2: unknown function: tags have no methods",
         ),
         (b"\ncaf\xe9".into(), "FILE:2: the text is not UTF-8"),
+        ("{\0{\0".into(), "FILE:1: the text is not UTF-8"),
         (" \r\n".into(), "FILE:1: the template is empty"),
         (
             vec![b'x'; 2 << 20],
