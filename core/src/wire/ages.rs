@@ -3,33 +3,26 @@
 //! | Message | Where the ages are |
 //! |---|---|
 //! | A datagram | In a nack behind its last event, which has a lower bound for all of its events |
-//! | A native push/pull | In the payloads of events of Lamport time 0, which no release accepts |
+//! | A native push/pull | In the payloads of events of Lamport time 0, which no real event has (`native/push_pull.rs`) |
 //! | A push/pull in memberlist's encoding | In the field `Ages`, because HashiCorp's agents accept that time |
-//! | The page of a fetch | In fields that older releases do not read (`serf/events/fetch.rs`) |
-//!
-//! [`SerfState`](super::SerfState) is a closed public type, so in memory it always has the native form.
+//! | The page of a fetch | In fields of their own (`serf/events/fetch.rs`) |
 //!
 //! Each age is written as its lower bound and its *spread*, the distance to its upper bound. Rounding only
 //! widens the bounds.
 //!
 //! Serf's push/pull lacks the coalesce flag of an event, so here that flag travels with the age.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{EventsAt, Fired, Message, Received, SerfMessage, native};
+use super::{Message, Received, SerfMessage, native};
 use crate::base::age::Age;
-use crate::base::lamport::LamportTime;
-use crate::base::limits;
 use crate::base::types::SeqNo;
 
 /// The unit of a spread, and of the lower bound in a datagram.
 const STEP_MILLIS: u64 = 100;
 /// The spread of an age without an upper bound. Any other is one more than its number of steps.
 const NO_UPPER_BOUND: u32 = 0;
-/// The Lamport time of the events whose payloads are ages.
-const AGES_TIME: LamportTime = LamportTime(0);
 /// In a push/pull, the spread shares a number with the coalesce flag, which is 0 if unknown, 1 if unset and 2
 /// if set. That usually saves a byte per event.
 const FLAG_STATES: u64 = 3;
@@ -90,8 +83,8 @@ pub(super) fn take_from_datagram(messages: &mut Vec<Received>) -> Option<Age> {
     Some(Age::at_least(steps(number)))
 }
 
-/// Adds the `details` of a push/pull's `events`, one for each in their order.
-pub(crate) fn add_to_push_pull(events: &mut Vec<EventsAt>, details: &[Details]) {
+/// Encodes the `details` of a push/pull's events, one for each in their order.
+pub(crate) fn for_push_pull(details: &[Details]) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut previous = 0;
     for &Details { age, coalesce } in details {
@@ -105,35 +98,7 @@ pub(crate) fn add_to_push_pull(events: &mut Vec<EventsAt>, details: &[Details]) 
         native::push(&(difference, packed), &mut encoded);
         previous = millis;
     }
-    add_encoded(events, &encoded);
-}
-
-pub(super) fn add_encoded(events: &mut Vec<EventsAt>, encoded: &[u8]) {
-    let as_event = |chunk: &[u8]| Fired {
-        name: Box::default(),
-        payload: chunk.into(),
-    };
-    let chunks = Vec::from_iter(encoded.chunks(limits::USER_EVENT_BYTES_MAX).map(as_event));
-    if !chunks.is_empty() {
-        let ages = EventsAt {
-            ltime: AGES_TIME,
-            events: chunks,
-        };
-        events.insert(0, ages);
-    }
-}
-
-/// Returns the encoded ages of a push/pull, and its real events.
-pub(crate) fn separate(events: &[EventsAt]) -> (Vec<u8>, &[EventsAt]) {
-    match events.split_first() {
-        Some((first, rest))
-            if first.ltime == AGES_TIME && first.events.iter().all(|it| it.name.is_empty()) =>
-        {
-            let chunks = first.events.iter().flat_map(|it| &it.payload);
-            (chunks.copied().collect(), rest)
-        }
-        Some(_) | None => (Vec::new(), events),
-    }
+    encoded
 }
 
 /// Decodes the details of a push/pull with `count` events. Returns `None` unless there is exactly one for
@@ -178,10 +143,7 @@ mod tests {
             coalesce: Some(number.is_multiple_of(2)),
         };
         let ages = Vec::from_iter((0..4_000).map(details).chain([Details::UNKNOWN]));
-        let mut events = Vec::new();
-        add_to_push_pull(&mut events, &ages);
-        let (encoded, real) = separate(&events);
-        assert!(real.is_empty() && events.iter().any(|at| at.events.len() > 1));
+        let encoded = for_push_pull(&ages);
         assert!(encoded.len() < 3 * ages.len() + 8, "{}", encoded.len());
         assert_eq!(of_push_pull(&encoded, ages.len() - 1), None);
         assert_eq!(of_push_pull(&encoded, ages.len() + 1), None);

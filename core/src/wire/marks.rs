@@ -1,8 +1,7 @@
 //! What Villein adds to a packet in the form of a nack (gossip-wire.md 8.5).
 //!
 //! Other agents ignore the nack of an unknown probe. The decoder takes these nacks out of a packet's
-//! messages, so that no code can take one for an answer. They cannot be variants of [`Message`], which is
-//! a closed public type.
+//! messages, so that no code can take one for an answer.
 
 use alloc::vec::Vec;
 

@@ -91,9 +91,7 @@ impl Recent<Fired> {
         if !replay {
             self.least = self.least.max(state.event_ltime);
         }
-        // The decoder turns Villein's field `Ages`, which Serf ignores, into events of time 0.
-        let times = state.events.into_iter().filter(|at| at.ltime.0 > 0);
-        for EventsAt { ltime, events } in times {
+        for EventsAt { ltime, events } in state.events {
             for Fired { name, payload } in events {
                 let event = UserEvent {
                     ltime,

@@ -9,25 +9,25 @@ use crate::base::lamport::LamportTime;
 use crate::serf::events::UserEvents;
 use crate::serf::events::log::Logged;
 use crate::state::ctx::Ctx;
-use crate::wire::EventsAt;
 use crate::wire::ages::{self, Details};
+use crate::wire::{EventsAt, SerfState};
 
 /// The events that a peer has sent, in Lamport order (U-39).
 pub(crate) struct PeerEvents {
     pub(super) events: Vec<(Logged, Age)>,
-    /// `false` for HashiCorp's agents, and for releases until 0.2.6.
+    /// `false` for HashiCorp's agents.
     pub(super) has_ages: bool,
 }
 
 impl PeerEvents {
-    /// Reads the events of a push/pull. `since_request` is as for [`Age::on_arrival`].
-    pub(crate) fn new(mut times: Vec<EventsAt>, since_request: Option<Duration>) -> Self {
-        let (encoded, _) = ages::separate(&times);
+    /// Takes the events out of a push/pull. `since_request` is as for [`Age::on_arrival`].
+    pub(crate) fn take(state: &mut SerfState, since_request: Option<Duration>) -> Self {
+        let mut times = core::mem::take(&mut state.events);
         // No real event has this time.
         times.retain(|at| at.ltime > LamportTime(0));
         times.sort_by_key(|at| at.ltime);
         let count = times.iter().map(|at| at.events.len()).sum();
-        let told = ages::of_push_pull(&encoded, count);
+        let told = ages::of_push_pull(&state.ages, count);
         let has_ages = told.is_some();
         let told = told.into_iter().flatten();
         let details = told.chain(core::iter::repeat(Details::UNKNOWN));
@@ -50,8 +50,8 @@ impl PeerEvents {
 }
 
 impl UserEvents {
-    /// Returns the events of the window from `since` on, with their ages and coalesce flags.
-    pub(in crate::serf) fn offered(&self, ctx: &Ctx<'_>, since: LamportTime) -> Vec<EventsAt> {
+    /// Puts the events of the window from `since` on into a push/pull, with their ages and coalesce flags.
+    pub(in crate::serf) fn offer(&self, ctx: &Ctx<'_>, since: LamportTime, state: &mut SerfState) {
         let mut times = Vec::<EventsAt>::new();
         let mut told = Vec::new();
         // The flags replace a fetch, and nobody fetches from a node that looks like HashiCorp's.
@@ -70,7 +70,7 @@ impl UserEvents {
                 }),
             }
         }
-        ages::add_to_push_pull(&mut times, &told);
-        times
+        state.events = times;
+        state.ages = ages::for_push_pull(&told);
     }
 }

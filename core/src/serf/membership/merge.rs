@@ -23,7 +23,7 @@ use crate::serf::intent::{Listed, broadcast_join};
 use crate::state::ctx::Ctx;
 use crate::state::leavers::Leaver;
 use crate::state::members::{Member, OrderedLookup};
-use crate::wire::{Clocks, Digest, EventsAt, Intent, NodeState, SerfState};
+use crate::wire::{Clocks, Digest, Intent, NodeState, SerfState};
 
 impl Serf {
     /// Returns the Serf part of a push/pull whose member list is `nodes`, without events. A peer refuses a state
@@ -55,12 +55,13 @@ impl Serf {
                 .map(|member| member.name().clone())
                 .collect(),
             events: Vec::new(),
+            ages: Vec::new(),
         }
     }
 
-    /// Returns the user events for a push/pull, from this Lamport time on, with their ages.
-    pub(crate) fn offered_events(&self, ctx: &Ctx<'_>, since: LamportTime) -> Vec<EventsAt> {
-        self.events.offered(ctx, since)
+    /// Puts the user events from this Lamport time on into a push/pull, with their ages.
+    pub(crate) fn offer_events(&self, ctx: &Ctx<'_>, since: LamportTime, state: &mut SerfState) {
+        self.events.offer(ctx, since, state);
     }
 
     fn clocks(&self, ctx: &Ctx<'_>) -> Clocks {

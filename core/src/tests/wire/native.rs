@@ -210,6 +210,7 @@ fn push_pull() -> StreamMessage {
                     payload: Box::from(*b"now"),
                 }],
             }],
+            ages: Vec::new(),
         },
         unreadable: 0,
     })
@@ -329,7 +330,7 @@ fn marks_and_ages_have_these_bytes() {
         age: Age::between(Duration::from_secs(3), Some(Duration::from_secs(4))),
         coalesce: Some(true),
     };
-    ages::add_to_push_pull(&mut state.serf.events, &[details]);
+    state.serf.ages = ages::for_push_pull(&[details]);
     let message = StreamMessage::PushPull(state);
     let frame = seal_stream(&message, envelope, NONCE, true);
     listing.bytes("push/pull with ages", &frame);
@@ -337,6 +338,21 @@ fn marks_and_ages_have_these_bytes() {
     listing.bytes("the same in memberlist's encoding", &theirs);
     assert_eq!(open_stream(&frame, envelope, false), Ok(Some(message)));
     insta::assert_snapshot!("marks-and-ages", listing.0);
+}
+
+#[test]
+fn ages_that_exceed_the_size_of_an_event_arrive_whole() {
+    let StreamMessage::PushPull(mut state) = push_pull() else {
+        unreachable!();
+    };
+    let bytes = (0..=250).cycle().take(2 * limits::USER_EVENT_BYTES_MAX + 1);
+    state.serf.ages = bytes.collect();
+    let message = StreamMessage::PushPull(state);
+    in_every_envelope(|envelope| {
+        let frame = seal_stream(&message, envelope, NONCE, true);
+        let opened = open_stream(&frame, envelope, true);
+        assert_eq!(opened, Ok(Some(message.clone())));
+    });
 }
 
 #[test]
@@ -567,6 +583,7 @@ impl Draw {
                 .collect(),
             left: (0..self.next() % 5).map(|_| self.name()).collect(),
             events: self.events(),
+            ages: self.bytes(0, 9),
         };
         StreamMessage::PushPull(PushPull {
             join: self.coin(),

@@ -11,7 +11,7 @@ use crate::base::types::Name;
 use crate::formats::msgpack::{
     Encode, Optional, ReadError, Reader, Writer, nil_if_empty, read_fields, structure,
 };
-use crate::wire::{Budget, EventsAt, Fired, PushPull, SerfState, WireError, ages, bounds};
+use crate::wire::{Budget, EventsAt, Fired, PushPull, SerfState, WireError, bounds};
 
 /// Type byte of Serf's state.
 const SERF_STATE: u8 = 2;
@@ -47,28 +47,19 @@ structure! {
     }
 }
 
-/// Serf's state as it is read. `ages` is Villein's own field (`wire/ages.rs`).
-#[derive(Default)]
-struct StateFields {
-    state: SerfState,
-    ages: Vec<u8>,
-}
-
-impl StateFields {
-    fn read(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Self, ReadError> {
-        let mut read = Self::default();
-        let state = &mut read.state;
-        read_fields!(reader,
-            0 b"LTime" => state.ltime = fields::ltime(reader)?,
-            1 b"StatusLTimes" => state.statuses = read_statuses(reader, budget)?,
-            2 b"LeftMembers" => state.left = read_left(reader, budget)?,
-            3 b"EventLTime" => state.event_ltime = fields::ltime(reader)?,
-            4 b"Events" => state.events = read_events(reader, budget)?,
-            5 b"QueryLTime" => state.query_ltime = fields::ltime(reader)?,
-            6 b"Ages" => read.ages = read_ages(reader, budget)?,
-        )?;
-        Ok(read)
-    }
+/// Reads Serf's state. `Ages` is Villein's own field (`wire/ages.rs`).
+fn read_state_fields(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<SerfState, ReadError> {
+    let mut state = SerfState::default();
+    read_fields!(reader,
+        0 b"LTime" => state.ltime = fields::ltime(reader)?,
+        1 b"StatusLTimes" => state.statuses = read_statuses(reader, budget)?,
+        2 b"LeftMembers" => state.left = read_left(reader, budget)?,
+        3 b"EventLTime" => state.event_ltime = fields::ltime(reader)?,
+        4 b"Events" => state.events = read_events(reader, budget)?,
+        5 b"QueryLTime" => state.query_ltime = fields::ltime(reader)?,
+        6 b"Ages" => state.ages = read_ages(reader, budget)?,
+    )?;
+    Ok(state)
 }
 
 impl Encode for SerfState {
@@ -80,11 +71,11 @@ impl Encode for SerfState {
             statuses,
             left,
             events,
+            ages,
         } = self;
-        let (ages, events) = ages::separate(events);
         writer
             .structure()
-            .field(b"Ages", Optional(nil_if_empty(&ages)))
+            .field(b"Ages", Optional(nil_if_empty(ages)))
             .field(b"EventLTime", event_ltime)
             .field(b"Events", ring(events))
             .field(b"LTime", ltime)
@@ -179,15 +170,12 @@ pub(super) fn read_state(bytes: &[u8], budget: &mut Budget) -> Result<SerfState,
     let Some((&SERF_STATE, behind)) = bytes.split_first() else {
         return Err(WireError::Unexpected);
     };
-    let StateFields { mut state, ages } = StateFields::read(&mut Reader::whole(behind), budget)?;
-    ages::add_encoded(&mut state.events, &ages);
-    Ok(state)
+    Ok(read_state_fields(&mut Reader::whole(behind), budget)?)
 }
 
 fn read_ages(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Vec<u8>, ReadError> {
     let ages = reader.raw()?;
-    // They are copied once more, into the events.
-    within(budget.allocate(ages.len().saturating_mul(2)))?;
+    within(budget.allocate(ages.len()))?;
     Ok(ages.into())
 }
 

@@ -1,6 +1,7 @@
 //! The native encoding of push/pulls: a head with the lengths of all lists, and then the entries of
 //! the members, the statuses, the members that have left, and the user events. Each event is
-//! encoded with its Lamport time.
+//! encoded with its Lamport time. The ages of the events come first in that list, cut into the
+//! payloads of events without a name.
 
 use alloc::vec::Vec;
 
@@ -8,10 +9,14 @@ use serde::Deserialize;
 
 use super::{push, take};
 use crate::base::lamport::LamportTime;
+use crate::base::limits;
 use crate::wire::{Budget, EventsAt, Fired, NodeState, PushPull, SerfState, WireError, bounds};
 
 /// The flag `join`, the times of the member, event and query clock, and the lengths of the lists.
 type Lengths = (bool, LamportTime, LamportTime, LamportTime, [u32; 4]);
+
+/// The Lamport time of the entries whose payloads are ages. No real event has it.
+const AGES_TIME: LamportTime = LamportTime(0);
 
 /// Typical bytes of a member and its status in a push/pull, with a short name and short tags.
 const NODE_BYTES_USUAL: usize = 64;
@@ -32,11 +37,16 @@ pub(super) fn append(state: &PushPull, out: &mut Vec<u8>) {
         statuses,
         left,
         events,
+        ages,
     } = &state.serf;
     let events = || {
-        events
-            .iter()
-            .flat_map(|at| at.events.iter().map(move |event| (at.ltime, event)))
+        let chunks = ages.chunks(limits::USER_EVENT_BYTES_MAX);
+        let ages = chunks.map(|chunk| (AGES_TIME, &[][..], chunk));
+        let events = events.iter().flat_map(|at| {
+            let fired = at.events.iter();
+            fired.map(|event| (at.ltime, &*event.name, &*event.payload))
+        });
+        ages.chain(events)
     };
     // Numbers above `u32::MAX` saturate. The receiver rejects them, because they exceed every
     // limit.
@@ -67,13 +77,17 @@ pub(super) fn read(mut bytes: &[u8]) -> Result<PushPull, WireError> {
         Ok((name(member, budget)?, ltime))
     };
     let nodes = take_list(rest, nodes, NODE_BYTES_MIN, budget, node)?;
+    let statuses = take_list(rest, statuses, STATUS_BYTES_MIN, budget, status)?;
+    let left = take_list(rest, left, NAME_BYTES_MIN, budget, name)?;
+    let (events, ages) = take_events(rest, events, budget)?;
     let serf = SerfState {
         ltime,
         event_ltime,
         query_ltime,
-        statuses: take_list(rest, statuses, STATUS_BYTES_MIN, budget, status)?,
-        left: take_list(rest, left, NAME_BYTES_MIN, budget, name)?,
-        events: take_events(rest, events, budget)?,
+        statuses,
+        left,
+        events,
+        ages,
     };
     if rest.is_empty() {
         Ok(PushPull {
@@ -105,15 +119,22 @@ fn take_list<'a, E: Deserialize<'a>, T>(
     Ok(taken)
 }
 
-/// Decodes `count` events and groups consecutive ones with the same Lamport time.
+/// Decodes `count` entries into the events, grouped by their Lamport time, and their ages.
 fn take_events(
     rest: &mut &[u8],
     count: u32,
     budget: &mut Budget,
-) -> Result<Vec<EventsAt>, WireError> {
+) -> Result<(Vec<EventsAt>, Vec<u8>), WireError> {
     let mut events: Vec<EventsAt> = Vec::new();
+    let mut ages: Vec<&[u8]> = Vec::new();
     for _ in 0..bounds::entries(count)? {
         let (ltime, name, payload): (LamportTime, &[u8], &[u8]) = take(rest)?;
+        budget.allocate(bounds::event(name, payload)?)?;
+        if ltime == AGES_TIME && name.is_empty() && events.is_empty() {
+            budget.grow(&ages)?;
+            ages.push(payload);
+            continue;
+        }
         if events.last().is_none_or(|last| last.ltime != ltime) {
             budget.grow(&events)?;
             events.push(EventsAt {
@@ -121,7 +142,6 @@ fn take_events(
                 events: Vec::new(),
             });
         }
-        budget.allocate(bounds::event(name, payload)?)?;
         if let Some(at) = events.last_mut() {
             budget.grow(&at.events)?;
             at.events.push(Fired {
@@ -130,5 +150,5 @@ fn take_events(
             });
         }
     }
-    Ok(events)
+    Ok((events, ages.concat()))
 }

@@ -120,6 +120,8 @@ pub(super) fn stream_message(pick: &mut Pick<'_>) -> StreamMessage {
                     ltime: ltime(pick),
                     events: pick.list(2, fired),
                 }),
+                // The native encoding reads the events of time 0 as ages.
+                ages: Vec::new(),
             },
             unreadable: 0,
         }),
