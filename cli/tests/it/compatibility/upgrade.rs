@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use rustix::process::Signal;
+use serde_json::json;
 use villein_testing::Folder;
 
-use crate::support::process::{Agent, Net, Program, wait_for_members};
+use crate::support::process::{Agent, Net, Program, original, wait_for_members};
 
 /// Returns the binary that `packaging/test-upgrade` has built.
 pub(crate) fn earlier_release() -> Program {
@@ -86,4 +87,62 @@ fn a_cluster_is_upgraded_and_downgraded_one_host_at_a_time() {
         .output
         .wait_for("switching the gossip encoding to native");
     replace_all(&mut agents, &before, net, &folder);
+}
+
+/// `packaging/test-upgrade` runs it.
+#[test]
+#[ignore = "needs VILLEIN_BEFORE: the path of the program of an earlier release"]
+fn an_upgrade_and_a_rollback_beside_serf_lose_no_event() {
+    let Some(serf) = original() else { return };
+    let (net, folder) = (net!(), Folder::new());
+    let start = |program: &Program, number: u8| {
+        let name = format!("n{number}");
+        let handled = folder.path(&format!("{name}-handled"));
+        let config = json!({
+            "snapshot_path": folder.path(&format!("{name}-snapshot")),
+            "retry_join": [net.ip(14)],
+            "retry_interval": "1s",
+            "replay_on_join": true,
+            "event_handlers": [format!("user=echo $SERF_USER_EVENT >>{handled}")],
+        });
+        let config = folder.write(&format!("{name}.json"), &config.to_string());
+        let words = ["-profile=lan", "-config-file", &config];
+        Agent::start_program(program.clone(), net, 10 + number, &name, &words)
+    };
+    let mut sent = Vec::new();
+    let mut send_from_each = |agents: &[Agent]| {
+        for agent in agents {
+            let event = format!("e{:03}", sent.len());
+            agent.ask(&["event", "-coalesce=false", &event]);
+            sent.push(event);
+        }
+    };
+
+    let mut agents = vec![start(&serf, 4)];
+    agents.extend((1..=3).map(|number| start(&earlier_release(), number)));
+    let all_alive = "n1 alive, n2 alive, n3 alive, n4 alive";
+    wait_for_members(&agents, all_alive);
+    for program in [later_release(), earlier_release()] {
+        for number in 1..=3 {
+            send_from_each(&agents);
+            let old = agents.remove(1);
+            old.process.signal(Signal::TERM);
+            old.process.output.wait_for_end();
+            send_from_each(&agents);
+            agents.push(start(&program, number));
+            wait_for_members(&agents, all_alive);
+        }
+    }
+    send_from_each(&agents);
+
+    for agent in &agents {
+        let handled = |_: &Agent| {
+            let text = folder.read(&format!("{}-handled", agent.name));
+            let mut events = Vec::from_iter(text.lines().map(str::to_owned));
+            events.sort();
+            events.join(" ")
+        };
+        let wanted = sent.join(" ");
+        agent.wait_until(&wanted, handled, |it| *it == wanted);
+    }
 }
