@@ -20,7 +20,6 @@ jobs:
           - { group: test, steps: setup test slow portable upgrade }
           - { group: simulator, steps: scenarios sweep experiments }
           - { group: package, steps: setup readme package kills xray }
-          - { group: api, steps: api }
           - { group: deny, steps: deny }
     runs-on: ubuntu-latest
     timeout-minutes: 60
@@ -31,7 +30,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # The steps api and upgrade need the last release.
+          fetch-depth: 0 # The step upgrade needs the last release.
       - uses: actions/setup-node@v7
         with:
           node-version-file: sim/package.json

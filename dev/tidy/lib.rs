@@ -6,7 +6,5 @@ mod citations;
 mod layers;
 mod links;
 mod mutants;
-mod open_enums;
-mod public_paths;
 mod systems;
 mod waits;

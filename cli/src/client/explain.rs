@@ -38,8 +38,7 @@ pub(crate) fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
     }
 }
 
-/// Returns whether the agent is in contact with its cluster. HashiCorp's agents and Villein 0.2.1
-/// do not report that.
+/// Returns whether the agent is in contact with its cluster. HashiCorp's agents do not report that.
 pub(crate) fn contact(stats: &Stats) -> Option<Contact> {
     let name = statistic(stats, "gossip", "contact")?;
     let mut all = Contact::ALL.iter().copied();

@@ -408,10 +408,9 @@ fn judge(answer: &Answer, checks: Checks) -> Assessment {
             line: problems.join("; ") + &hint,
         };
     }
-    // An agent that does not report its contact (HashiCorp's, or Villein before 0.2.2) does not
-    // report failed handlers either.
+    // HashiCorp's agent reports neither its contact nor failed handlers.
     if checks.handlers && contact(&answer.stats).is_none() {
-        let line = "-check-handlers needs an agent of Villein 0.2.2 or later".to_owned();
+        let line = "-check-handlers needs a Villein agent, and this one is HashiCorp's".to_owned();
         return Assessment {
             state: State::Unknown,
             line,

@@ -320,7 +320,6 @@ impl Default for SerfConfig {
 
 /// The reason why a configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// The name is empty or too long.
     #[error(

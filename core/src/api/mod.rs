@@ -1,8 +1,7 @@
 //! The interface for programs that run a node: configuration, inputs, outputs, commands, events and
 //! log records.
 //!
-//! `settings/` has the table of protocol parameters. Released types such as `Command`, `Log` and
-//! `Config` are closed, so newer commands, outputs and options are in `open.rs`.
+//! `settings/` has the table of protocol parameters. `open.rs` has the requests, notes and options.
 
 pub mod command;
 pub mod config;

@@ -1,11 +1,11 @@
 //! Texts that one process writes and another must recognise.
 //!
-//! Some facts travel only inside a text, because a message of Serf or a released type has no field
+//! Some facts travel only inside a text, because a message of Serf or of Villein has no field
 //! for them: the reason of a [`RunResult`], the answer to a key query, the text of a finding. Each
 //! such fact is a type here, which has both the words and their reader. All other code uses the
 //! type.
 //!
-//! The writer may be an older release or HashiCorp's agent, so the words must not change.
+//! The writer may be the previous release or HashiCorp's agent, so the words must not change.
 //!
 //! Four texts belong to larger types, and have their readers beside those: `wire::says_no_key`,
 //! `keyring::says_full`, `JoinErrors::has_closed_stream` and `log::MemberLine`.

@@ -28,7 +28,6 @@ impl fmt::Display for RunId {
 
 /// A number of members, written as `5` or `10%`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Amount {
     /// This many members.
     Count(u32),
@@ -69,7 +68,6 @@ impl fmt::Display for Amount {
 
 /// A request to run the handlers for one name on selected members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Run {
     /// The name that the handlers are configured for.
     pub name: Box<[u8]>,
@@ -170,7 +168,6 @@ pub(crate) fn is_run_name(name: &[u8]) -> bool {
 
 /// The reason why a run was refused. Nothing was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
-#[non_exhaustive]
 pub enum RunError {
     /// The name is empty, too long or reserved.
     #[error(
@@ -225,7 +222,6 @@ fn some_names(names: &[Name]) -> String {
 
 /// The outcome of a run on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum RunStatus {
     /// The handlers exited with 0.
     Ok,
@@ -281,7 +277,6 @@ impl fmt::Display for RunStatus {
 /// The result of a run on one member. It is displayed as its status and reason.
 // Members send it as it is, so a new field needs a new name in `serf/run/message.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RunResult {
     /// The outcome.
     pub status: RunStatus,
@@ -334,7 +329,7 @@ impl RunResult {
             let excess = output.len().saturating_sub(limits::RUN_OUTPUT_BYTES_MAX);
             self.truncated |= excess > 0;
             output.drain(..excess);
-            // The driver, or a member that runs 0.2.0, may have made the cut.
+            // The driver may have made the cut.
             if self.truncated && output.len() == limits::RUN_OUTPUT_BYTES_MAX {
                 output.drain(..partial_character(output));
             }
@@ -399,12 +394,10 @@ impl fmt::Display for RunResult {
 /// The progress of a run that this node has asked for. The first update is `Refused` or
 /// `Selected`. After `Selected`, each member gets one `Result` unless it is a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub enum RunUpdate {
     /// The run was refused. No other update follows.
     Refused(RunError),
     /// The members were selected.
-    #[non_exhaustive]
     Selected {
         /// The id of the run.
         id: RunId,
@@ -454,7 +447,6 @@ impl RunUpdate {
 
 /// A run that a member has offered to this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RunOffer {
     /// The id of the run.
     pub id: RunId,
@@ -479,7 +471,6 @@ impl fmt::Display for RunOffer {
 
 /// A run whose handlers an earlier process of this member has started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct InheritedRun {
     /// The id of the run.
     pub id: RunId,
@@ -503,7 +494,6 @@ impl InheritedRun {
 /// The state of the handlers of an [`InheritedRun`].
 // Members send it as it is, so an asker ignores an answer with a variant that it does not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum InheritedHandlers {
     /// They have outlived their agent, and this process has adopted them.
     Running,

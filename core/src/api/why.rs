@@ -14,7 +14,6 @@ use crate::base::types::Name;
 
 /// The faults of a cluster, found by tests between its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// Number of members that were tested, including this one.
     pub asked: u32,
@@ -32,7 +31,6 @@ pub struct Diagnosis {
 
 /// One fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// The kind of fault.
     pub cause: Cause,
@@ -58,7 +56,6 @@ macro_rules! causes {
     ($($(#[$doc:meta])* $cause:ident => $name:literal,)*) => {
         /// A kind of finding. New ones go at the end, because reports and recordings have their numbers.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[non_exhaustive]
         pub enum Cause {
             $($(#[$doc])* $cause,)*
         }
@@ -154,7 +151,6 @@ impl Cause {
 
 /// A fault that an agent has noticed by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Trouble {
     /// The kind of fault.
     pub cause: Cause,
@@ -166,7 +162,6 @@ pub struct Trouble {
 
 /// The evidence for the report of a failed member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Reason {
     /// Its host refused a connection of this node or of the member that reported it.
     Refused,
@@ -191,7 +186,6 @@ impl fmt::Display for Reason {
 
 /// The reason why the system refuses to send a datagram. The most telling ones come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SendError {
     /// The socket is for IPv4 and the address for IPv6, or the other way round.
     AddressFamily,
@@ -219,7 +213,6 @@ impl fmt::Display for SendError {
 
 /// The last failure of a member. `Display` writes its time, its reason and the count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Failure {
     /// The evidence.
     pub reason: Reason,

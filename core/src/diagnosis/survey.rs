@@ -85,7 +85,6 @@ pub(crate) struct Subject {
     pub(crate) restarts: Option<Restarts>,
     /// The rest is its own report.
     pub(crate) own: Option<Own>,
-    /// Releases up to 0.2.6 do not report it.
     pub(crate) probe_interval: Option<Duration>,
     pub(crate) unreadable_hosts: Vec<UnreadableHost>,
     pub(crate) troubles: Vec<Trouble>,
@@ -130,7 +129,7 @@ pub(crate) struct Link {
     /// Time for which the target's name had been listed at the command, at least.
     pub(crate) known_seconds: u64,
     pub(crate) is_listed_failed: bool,
-    /// These travel separately, because 0.1.0 does not know them.
+    /// These travel separately, as parts of their own.
     #[serde(skip)]
     pub(crate) marks: Vec<Mark>,
     /// Why the reporter's own host has refused to send pings. It travels separately, too.

@@ -35,7 +35,6 @@ use crate::wire::{Budget, Envelope, Incoming, Message, SerfMessage};
 ///
 /// The [crate's documentation](crate) has an example.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Backlog {
     has_postponed_datagram: bool,
     /// The streams that were accepted during the stall.
@@ -44,7 +43,6 @@ pub struct Backlog {
 
 /// Says that an input must follow the due timers.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Postponed {
     /// Set if the input also has answers that those timers may wait for. Pass this to
     /// [`Node::request`] at once, with the time [`Node::before_timers`]. It has no reply.

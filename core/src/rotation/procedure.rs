@@ -105,7 +105,7 @@ pub enum Action {
 pub enum Input {
     /// The rotation starts, or a wait has ended.
     Tick,
-    /// The reply to [`Request::Status`]. An agent of 0.2.5 or older reports no absentees.
+    /// The reply to [`Request::Status`].
     Status(KeyStatus, Absentees),
     /// The reply to another request.
     Changed(KeyReply),

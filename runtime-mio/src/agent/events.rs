@@ -62,7 +62,7 @@ pub enum Event {
     /// Other members had declared this one failed, because it was cut off or its process was
     /// stalled. They may have taken over its work meanwhile. The event arrives when this member is
     /// back. After a partition, each side can get it, unless the other side was a single member.
-    /// If all other members run HashiCorp's Serf or Villein 0.2.1, it can be missing.
+    /// If all other members run HashiCorp's Serf, it can be missing.
     DeclaredFailed,
 }
 

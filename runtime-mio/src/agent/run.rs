@@ -165,8 +165,7 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
             | RunUpdate::Deferred(..)
             | RunUpdate::AskerStops
             | RunUpdate::Interrupted(..)
-            | RunUpdate::Latecomer(..)
-            | _ => {}
+            | RunUpdate::Latecomer(..) => {}
         }
         results.is_read()
     });
@@ -188,7 +187,6 @@ fn refusal(error: &RunError) -> Error {
         | RunError::NoMatch
         | RunError::NotMember
         | RunError::WaitForRestart
-        | RunError::Pause
-        | _ => Error::Refused(error.to_string()),
+        | RunError::Pause => Error::Refused(error.to_string()),
     }
 }

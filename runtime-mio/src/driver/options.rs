@@ -20,7 +20,7 @@ pub struct Options {
     /// Configuration of the node. [`crate::driver::Driver::start`] sets `advertise` and
     /// `sends_from_advertise` in it.
     pub config: Config,
-    /// The newer settings of the node. `Config` is a closed type of a release, and cannot grow.
+    /// The settings of the node that are not in its `Config`.
     pub node: villein_core::Options,
     /// Address for gossip. Port 0 lets the system choose. Both `0.0.0.0` and `::` listen on IPv4
     /// and IPv6.

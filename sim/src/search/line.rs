@@ -61,11 +61,6 @@ pub fn write(played: &Played, origin: &Origin) -> Value {
 
 /// Reads the line of a seed. The error has the problem and its remedy.
 pub(super) fn read(line: &Value) -> Result<(Played, Origin), String> {
-    if ["range", "shard", "build"].map(|key| line.get(key)) == [None; 3] {
-        let problem =
-            "written by an older sim, whose output does not show whether a sweep is complete";
-        return Err(format!("{problem}. Run the sweep again with this sim"));
-    }
     let number = |key| field(line, key, Value::as_u64);
     let text = |key| field(line, key, |value| value.as_str().map(str::to_owned));
     let text_or_null = |key| match line.get(key) {

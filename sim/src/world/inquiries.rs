@@ -135,8 +135,7 @@ impl World<'_> {
 const fn software(release: Option<&Release>) -> &'static str {
     match release {
         Some(Release::Villein(_)) => "villein",
-        Some(Release::OlderVillein) => "older villein",
         Some(Release::Serf) => "serf",
-        None | Some(_) => "unknown",
+        None => "unknown",
     }
 }

@@ -336,8 +336,7 @@ impl<'a> Runs<'a> {
             | RunUpdate::AskerStops
             | RunUpdate::Interrupted(..)
             | RunUpdate::Fetching(..)
-            | RunUpdate::Latecomer(..)
-            | _ => return Ok(None),
+            | RunUpdate::Latecomer(..) => return Ok(None),
         };
         text.step = *step;
         self.asked.remove(&(host, request));

@@ -265,12 +265,17 @@ fn a_scenario_of_another_build_is_written_only_if_it_plays_the_same() {
 }
 
 #[test]
+fn a_log_from_powershell_is_read() {
+    let text = format!("\u{feff}{}", WHOLE.replace('\n', "\r\n"));
+    let log = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    assert_whole(&[log], &WHOLE);
+}
+
+#[test]
 fn unusable_input_is_refused_with_its_place() {
-    let released = r#"{"kind":"seed","seed":49,"failure":null,"digest":"84535cebc9f124eebd1e611d94773db9","inputs":2002}"#;
     for (log, words, wanted) in [
-        (released, "logs", "logs/1:1: written by an older sim"),
         (
-            &changed(&WHOLE, &[("build", "b")]),
+            &*changed(&WHOLE, &[("build", "b")]),
             "logs",
             "logs/1:1: run by build b, but logs/0:1 by",
         ),

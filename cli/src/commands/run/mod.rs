@@ -33,9 +33,8 @@ use std::time::Duration;
 use clap::{CommandFactory as _, Parser};
 use villein_core::internal::go::duration;
 use villein_core::internal::limits::RUN_PAYLOAD_BYTES_MAX;
-use villein_core::internal::phrases::NotAlive;
 use villein_core::internal::time::nanos;
-use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus, Status};
+use villein_core::{Amount, Name, Run, RunError, Status};
 use villein_daemon::config::tag_pair;
 use villein_daemon::rpc_protocol::texts::KnownError;
 use villein_daemon::rpc_protocol::{self as rpc, RunSelection};
@@ -139,10 +138,8 @@ fn execute(words: &[OsString]) -> Result<u8, ErrorMessage> {
         let members = client.members().map_err(not_started)?;
         args.set_names(&mut run, &members).map_err(usage)?;
     }
-    check_support(&mut client, &run)?;
     if run.dry_run {
-        let mut selection = select(&mut client, &run)?;
-        adopt_named(&mut selection);
+        let selection = select(&mut client, &run)?;
         let alive = alive_members(&mut client).map_err(not_started)?;
         printer::dry_run(format, &run, &selection, &not_alive(&selection, &alive))?;
         return Ok(0);
@@ -173,7 +170,7 @@ fn start(
         heartbeat: nanos(HEARTBEAT_LIMIT),
         ..run.into()
     };
-    let AcceptedRun { seq, mut selection } = match client.run(request) {
+    let AcceptedRun { seq, selection } = match client.run(request) {
         Ok(accepted) => accepted,
         Err(error @ RpcError::Refused(_)) => {
             return Err(refusal(&mut client, run, error));
@@ -186,7 +183,6 @@ fn start(
             return Ok(3);
         }
     };
-    let adopted = adopt_named(&mut selection);
     let capacity = selection.members.len() - not_alive(&selection, &alive).len();
     let restart = OwnRestart::new(args.rpc.clone(), run, &selection, alive);
     let report = RunReport {
@@ -198,11 +194,7 @@ fn start(
         results: Results::new(selection.members, selection.left),
         took: Duration::ZERO,
     };
-    let mut printer = Printer::new(report, stdout, format, args.verbose, began);
-    for name in adopted {
-        let result = RunResult::new(RunStatus::Unreachable, NotAlive::Left.to_string());
-        printer.on_result(&name, result);
-    }
+    let printer = Printer::new(report, stdout, format, args.verbose, began);
     Ok(Follower::new(printer, signals).follow(client, seq, restart))
 }
 
@@ -257,42 +249,6 @@ fn matching_left_members(client: &mut Client, run: &Run) -> Vec<Vec<u8>> {
         Ok(selection) => selection.members,
         Err(_) => Vec::new(),
     }
-}
-
-/// Fails if the agent would ignore a flag, as 0.2.0 does with fields that it does not know.
-fn check_support(client: &mut Client, run: &Run) -> Result<(), ErrorMessage> {
-    let flag = if run.wait_for_restart.is_some() {
-        "-wait-for-restart"
-    } else if !run.pause.is_zero() {
-        "-pause"
-    } else if !run.exclude.is_empty() {
-        "-exclude"
-    } else {
-        return Ok(());
-    };
-    if is_from_0_2_0(&select(client, run)?) {
-        let error = format!(
-            "Error: the asking agent runs Villein 0.2.0, which is too old for {flag}. Upgrade and \
-             restart it first, or ask a newer one with -rpc-addr. Nothing was started"
-        );
-        return Err(error.into());
-    }
-    Ok(())
-}
-
-/// Recognises an agent of Villein 0.2.0: later ones send their process id with each selection.
-const fn is_from_0_2_0(selection: &RunSelection) -> bool {
-    selection.process.is_empty()
-}
-
-/// Adds the named members that an agent of 0.2.0 has omitted because they have left, and returns
-/// them.
-fn adopt_named(selection: &mut RunSelection) -> Vec<Vec<u8>> {
-    if !is_from_0_2_0(selection) {
-        return Vec::new();
-    }
-    selection.members.extend_from_slice(&selection.left);
-    std::mem::take(&mut selection.left)
 }
 
 /// Fails if an operand looks like a flag. Flags end at the first operand, so

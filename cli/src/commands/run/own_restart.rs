@@ -68,14 +68,10 @@ enum Agent {
 /// Returns what a selection says about the agent's process and the run with this id.
 fn answer(selection: &RunSelection, run_id: &[u8]) -> ProcessAnswer {
     let id = String::from_utf8_lossy(&selection.process);
-    let run = selection
-        .inherited
-        .iter()
-        .flatten()
-        .find(|it| it.id == run_id);
+    let run = selection.inherited.iter().find(|it| it.id == run_id);
     ProcessAnswer {
         id: u64::from_str_radix(&id, 16).unwrap_or_default(),
-        can_adopt: selection.inherited.is_some(),
+        can_adopt: true,
         run: run.and_then(|it| it.read_run()),
     }
 }
@@ -89,12 +85,7 @@ impl OwnRestart {
         alive: Vec<Vec<u8>>,
     ) -> Self {
         let old = answer(selection, &selection.id);
-        let mut restart = Restart::new(Time::ZERO, run, &old);
-        // An agent before 0.2.2 never announces its stop. It accepts any restart of another member
-        // as orderly, so treat its own restart the same way.
-        if !old.can_adopt {
-            restart.on_announced_end(Time::ZERO);
-        }
+        let restart = Restart::new(Time::ZERO, run, &old);
         Self {
             rpc,
             run_id: selection.id.clone(),

@@ -31,7 +31,7 @@ use crate::{args, ui};
 /// tags, and the reason of a failure. Members that have left since this agent started are included. The last line sums up
 /// the statuses, the releases and this agent's contact with its cluster.
 ///
-/// The release is a version of Villein, <0.2.2 for an older one, or serf for HashiCorp's. A dash
+/// The release is a version of Villein, or serf for HashiCorp's. A dash
 /// means unknown. The exit code is 0 even if members have failed or none matches: to check the
 /// cluster in a script, use serf health.
 #[derive(Debug, Parser)]

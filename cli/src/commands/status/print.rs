@@ -205,8 +205,8 @@ fn summary(view: &View) -> Vec<String> {
         Some(Contact::CutOff) => "is cut off, so this list may be out of date",
         Some(Contact::Joining) => "is still joining, so members may be missing",
         Some(Contact::Alone) => "is alone",
-        Some(Contact::Connected | _) => "is connected",
-        None => "tells less, because it runs HashiCorp's Serf or a Villein before 0.2.2",
+        Some(Contact::Connected) => "is connected",
+        None => "tells less, because it runs HashiCorp's Serf",
     };
     sentences.push(format!("This agent ({}) {contact}.", shown(&view.agent)));
     sentences

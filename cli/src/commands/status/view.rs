@@ -1,13 +1,11 @@
-//! Asks the agent for its members. Older agents and HashiCorp's tell less, and leave fields empty.
+//! Asks the agent for its members. HashiCorp's agent tells less, and leaves fields empty.
 //!
 //! Gossip does not carry the release of a member. The agent marks a member as *pending* if it should
 //! be asked, so the first [`View`] lacks releases. The [`Poller`] has the agent find them, and fetches
-//! the list again. An agent before 0.2.7 sends one question each time that a request for the list names a
-//! member, so that request is repeated until the view has *settled*.
+//! the list again.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::collections::VecDeque;
+use std::time::{Duration, SystemTime};
 
 use villein_core::internal::limits::{PING_TIMEOUT_MAX, RELEASES_ASKED_MAX, RELEASES_FOUND_MAX};
 use villein_core::internal::ranges::natural_order;
@@ -21,13 +19,6 @@ use crate::client::stopwatch;
 use crate::error::ErrorMessage;
 use crate::output::lossy;
 use crate::rpc::{Client, statistic};
-
-/// The first release whose agents have the command `find-releases`.
-const FINDS_RELEASES_SINCE: [u64; 3] = [0, 2, 7];
-/// The time between two requests while an older agent asks members for their release.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The longest wait for those answers.
-const SETTLE_MAX: Duration = Duration::from_secs(5);
 
 /// By how much the start of a status can differ between two views.
 const JITTER_MAX: Duration = Duration::from_secs(2);
@@ -58,8 +49,6 @@ pub(super) struct View {
     pub(super) unknown_keys: Vec<Vec<u8>>,
     /// Set if the wait for releases has timed out.
     pub(super) is_partial: bool,
-    /// Set if the agent has the command `find-releases`.
-    finds_releases: bool,
 }
 
 /// One member of a view.
@@ -93,19 +82,9 @@ impl Poller {
 
     /// Waits until each selected member has been asked for its release.
     pub(super) fn settled(&mut self, client: &mut Client) -> Result<View, ErrorMessage> {
-        let began = stopwatch();
         // These may be left from another agent.
         self.pending.clear();
-        let view = self.fetch(client)?;
-        if view.finds_releases {
-            self.find_releases(client, view)
-        } else {
-            self.poll(client, view, began)
-        }
-    }
-
-    /// Has the agent ask the members that are pending in the `first` view, and returns a new one.
-    fn find_releases(&mut self, client: &mut Client, first: View) -> Result<View, ErrorMessage> {
+        let first = self.fetch(client)?;
         let names = Vec::from(std::mem::take(&mut self.pending));
         if names.is_empty() {
             return Ok(first);
@@ -120,33 +99,6 @@ impl Poller {
         // Without a timeout, a member is pending only if it is new or due again.
         view.is_partial = has_timed_out && view.rows.iter().any(|row| row.is_pending);
         Ok(view)
-    }
-
-    /// Fetches further views from an older agent, until none of the members has stayed pending.
-    fn poll(
-        &mut self,
-        client: &mut Client,
-        mut view: View,
-        began: Instant,
-    ) -> Result<View, ErrorMessage> {
-        // Remember who has been settled once. Otherwise the wait might not end, because one member
-        // can become pending again while another is still being asked.
-        let mut settled = BTreeSet::new();
-        loop {
-            let done = view.rows.iter().filter(|row| !row.is_pending);
-            settled.extend(done.map(|row| row.member.name.clone()));
-            let is_settled = |row: &Row| settled.contains(&row.member.name);
-            view.is_partial = !view.rows.iter().all(is_settled);
-            if !view.is_partial || stopwatch() - began >= SETTLE_MAX {
-                return Ok(view);
-            }
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "the agent does not tell when it knows more"
-            )]
-            thread::sleep(POLL_INTERVAL);
-            view = self.fetch(client)?;
-        }
     }
 
     /// Returns what the agent knows now.
@@ -193,8 +145,6 @@ impl Poller {
             unknown,
             unknown_keys,
             is_partial: false,
-            finds_releases: own_version(&stats)
-                .is_some_and(|it| it[..] >= FINDS_RELEASES_SINCE[..]),
         })
     }
 }
@@ -257,17 +207,6 @@ impl Row {
             && self.is_suspected == before.is_suspected
             && !has_restarted
     }
-}
-
-/// Returns the numbers in the agent's version, or `None` for HashiCorp's agent.
-fn own_version(stats: &Stats) -> Option<Vec<u64>> {
-    let version = lossy(read_runtime_version(statistic(
-        stats, "runtime", "version",
-    )?)?);
-    let numbers = version
-        .split(['.', '-', '+'])
-        .map_while(|it| it.parse().ok());
-    Some(numbers.collect())
 }
 
 /// Guesses a member's release from the statistics and its encoding, for an agent that does not

@@ -121,7 +121,7 @@ impl Observer {
                     if error.known() == Some(KnownError::UnsupportedCommand) =>
                 {
                     return "Error: the agent lacks the RPC command 'ping', which serf watch needs. It \
-                            is HashiCorp's or older than Villein 0.2.2: upgrade and restart it"
+                            is HashiCorp's: replace it with Villein's"
                         .into();
                 }
                 Err(error) => error,

@@ -75,7 +75,7 @@ struct Prober<'s> {
     is_heard: bool,
 }
 
-/// Whether a prober forwards queries. Older Villein agents do not.
+/// Whether a prober forwards queries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Forwards {
     Unknown,

@@ -237,7 +237,10 @@ fn health_does_not_vouch_for_the_handlers_of_an_agent_that_cannot_tell() {
     let Some(program) = original() else { return };
     let agent = Agent::start_program(program, net!(), 11, "n1", &[]);
     let run = agent.run(&["health", "-check-handlers"]);
-    assert!(run.code == Some(3) && run.stdout.contains("0.2.2"), "{run}");
+    assert!(
+        run.code == Some(3) && run.stdout.contains("needs a Villein agent"),
+        "{run}"
+    );
 }
 
 #[test]

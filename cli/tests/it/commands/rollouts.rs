@@ -411,8 +411,8 @@ fn sigterm_gets_past_a_blocked_or_slow_reader() {
     }
 }
 
-/// Runs the command against an agent that selects n1 as 0.2.0 does, sends these records, and exits.
-fn with_fake_agent(flag: &str, records: Vec<Packed>) -> (crate::support::serf::Finished, Packed) {
+/// Runs the command against an agent that selects n1, sends these records, and exits.
+fn with_fake_agent(records: Vec<Packed>) -> crate::support::serf::Finished {
     let mut then = vec![map([("Members", Packed::Array(vec![text("n1")]))])];
     then.extend(
         records
@@ -421,23 +421,8 @@ fn with_fake_agent(flag: &str, records: Vec<Packed>) -> (crate::support::serf::F
     );
     let reply = Step::with("run", Answer::Reply { error: "", then });
     let agent = FakeAgent::start(vec![Step::ok("handshake"), reply]);
-    let output = command(&["run", "-rpc-addr", &agent.address, "-batch=1", flag, "x"]).output();
-    (
-        crate::support::serf::Finished::of(&[], output.expect("it starts")),
-        agent.bodies().remove(1),
-    )
-}
-
-#[test]
-fn an_asking_agent_that_is_too_old_for_a_flag_starts_nothing() {
-    for flag in ["-wait-for-restart", "-pause", "-exclude"] {
-        let (ended, request) = with_fake_agent(&format!("{flag}=1s"), Vec::new());
-        assert!(
-            ended.code == Some(1) && ended.stderr.contains(&format!("too old for {flag}")),
-            "{ended}"
-        );
-        assert_eq!(*request.field("DryRun"), Packed::Bool(true));
-    }
+    let output = command(&["run", "-rpc-addr", &agent.address, "-batch=1", "x"]).output();
+    crate::support::serf::Finished::of(&[], output.expect("it starts"))
 }
 
 #[test]
@@ -447,7 +432,7 @@ fn a_status_survives_the_loss_of_the_agent_while_the_output_is_fetched() {
         ("Status", text("failed")),
         ("Type", text("fetching")),
     ]);
-    let (ended, _) = with_fake_agent("-format=text", vec![record]);
+    let ended = with_fake_agent(vec![record]);
     assert!(
         ended.code == Some(2) && ended.stdout.starts_with("== n1: failed, output lost"),
         "{ended}"

@@ -11,7 +11,7 @@
 //! | Direct send (`transport/direct/`) | Carries the load, in batches. Commands wait while its queue is full, or most members are behind (`events/flow.rs`) |
 //! | Gossip | Covers a sender that dies half way, and senders that only gossip. A long queue takes no events that were sent directly |
 //! | Summary and fetch (`events/catch_up.rs`) | Finds differences, and fetches those ranges, oldest first |
-//! | Push/pull | The first contact, and older agents. It carries 512 Lamport times |
+//! | Push/pull | The first contact, and HashiCorp's agents. It carries 512 Lamport times |
 //!
 //! Lost responses to a query are polled for (`query/retry.rs`). Messages that are too large for a
 //! datagram take a stream (`transport/transfers.rs`), except that large events reach HashiCorp's agents in

@@ -3,7 +3,7 @@
 //! The others may have taken over the work of a member that was frozen or cut off. That member
 //! rarely receives the `dead` message: it usually refutes a suspicion, and is alive again without
 //! having learned what happened. So when a failed member returns, a few of those that listed it as
-//! failed send it a *notice*. Older agents and HashiCorp's send none. With them, a `dead` message
+//! failed send it a *notice*. HashiCorp's agents send none. With them, a `dead` message
 //! about this node, or such an entry in a push/pull, serves as the notice.
 //!
 //! A node that is cut off declares all others failed, which must not alarm them when it returns.

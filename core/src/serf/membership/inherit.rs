@@ -9,7 +9,7 @@
 //!   until an informant is not searching itself, or until it reaches its limits.
 //! - It asks one more whenever a push/pull or a `dead` message names a member that it has never heard
 //!   of. That covers a lost answer, and a member that was still a suspect at the start. Suspects
-//!   themselves are not passed on, because most of them are only restarting. An older agent goes on
+//!   themselves are not passed on, because most of them are only restarting. HashiCorp's agent goes on
 //!   naming members that others have forgotten, so the same names cause this ever less often.
 //!
 //! An informant may have missed a leave, a force-leave or a prune. So an answer also has the

@@ -1,15 +1,14 @@
 //! Finds out which release each member runs, and since when, for `serf status`.
 //!
-//! The release cannot travel with a member's tags: it would take room from them, and 0.2.1 reads any
-//! further byte there as "no native encoding". So a node asks the members when a client wants to
-//! know. An idle cluster sends nothing.
+//! The release cannot travel with a member's tags: it would take room from them. So a node asks the
+//! members when a client wants to know. An idle cluster sends nothing.
 //!
 //! ```text
 //! asker -- AskRelease + ping --> member      one datagram
-//!       <- Release, ack -------              older agents and HashiCorp's send only the ack
+//!       <- Release, ack -------              HashiCorp's agents send only the ack
 //! ```
 //!
-//! The ping tells an old agent from an unreachable one. A *round* repeats that datagram until the member's
+//! The ping tells such an agent from an unreachable one. A *round* repeats that datagram until the member's
 //! release is clear. Rounds wait in a queue, so that a cluster of any size takes one request per
 //! [`limits::RELEASES_FOUND_MAX`] members, and the answers do not overflow the socket.
 //!
@@ -57,7 +56,7 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(40);
 /// Two answers that date the start of a process less than this apart mean the same start.
 const UPTIME_JITTER_MAX: Duration = Duration::from_secs(1);
 /// After this many acks without an answer, packet loss is an unlikely reason.
-const ACKS_OF_OLD_AGENT: u8 = 4;
+const ACKS_OF_SERF: u8 = 4;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Releases {
@@ -279,7 +278,7 @@ impl Releases {
             version: VERSION.into(),
             uptime: ctx.now.since(ctx.evidence.started()),
         });
-        // It takes the same way as the ack, so that a firewall cannot make this agent look old.
+        // It takes the same way as the ack, so that a firewall cannot make this agent look like Serf.
         let to = To::new(source, ctx.fallback_encoding());
         let message = Message::Serf(Control::Members(answer).message(ctx, clock));
         ctx.send(Activity::Serf, to, &[message]);
@@ -313,14 +312,12 @@ impl Releases {
             return;
         };
         asked.acks = asked.acks.saturating_add(1);
-        if asked.acks >= ACKS_OF_OLD_AGENT {
+        // A member that announces the native encoding runs Villein, so its answers were lost.
+        if asked.acks >= ACKS_OF_SERF && !member.announces_native() {
             asked.result = Some(Found {
                 at: now,
                 incarnation: member.incarnation(),
-                release: match member.announces_native() {
-                    true => Release::OlderVillein,
-                    false => Release::Serf,
-                },
+                release: Release::Serf,
                 uptime: None,
             });
             self.open.remove(&seq);

@@ -271,7 +271,7 @@ impl Responder {
         message: SerfMessage,
     ) {
         let member = if node.as_bytes().is_empty() {
-            // Old releases send no name, so the member must be looked up by its address.
+            // Old releases of Serf send no name, so the member must be looked up by its address.
             if !ctx.take_one(&mut self.nameless, "relays without a name") {
                 return;
             }

@@ -32,10 +32,9 @@ pub(super) const NO_CONNECTION: &str = "it could not be reached over TCP";
 pub(super) const NO_OUTPUT: &str = "it could not be fetched over TCP";
 const NO_CONTACT: &str = "contact was lost";
 const CUT_OFF: &str = "the asking agent was cut off";
-const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.1.0): it has no handler, or that failed, \
+const NO_PLAIN_ANSWER: &str = "no answer to a plain query (HashiCorp's Serf): it has no handler, or that failed, \
                                was slow, or printed nothing or too much";
-pub(super) const TOO_OLD: &str =
-    "its agent (HashiCorp's Serf or Villein 0.1.0) is too old for -wait-for-restart";
+pub(super) const TOO_OLD: &str = "its agent (HashiCorp's Serf) is too old for -wait-for-restart";
 
 /// The state of the wait for one member. Most fields are copies from its
 /// [`Target`](super::target::Target).

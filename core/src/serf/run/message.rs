@@ -64,8 +64,7 @@ pub(super) enum Message {
         /// The size of the output if it was left out and has to be fetched, otherwise zero.
         missing_bytes: usize,
     },
-    /// Names the handler that the run waits for. Sent in addition to `Queued`, because an asker
-    /// that runs 0.2.0 ignores this variant.
+    /// Names the handler that the run waits for. Sent in addition to `Queued`.
     Behind(String),
 }
 

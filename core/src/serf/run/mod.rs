@@ -20,7 +20,7 @@
 //! Only the asker retransmits: it repeats the offer, and later the confirmation, and the member
 //! answers each with its state. Each repetition is called a *poll*.
 //!
-//! A *legacy agent* (HashiCorp's Serf or Villein 0.1.0) does not know runs. It acks the offer like
+//! A *legacy agent* (HashiCorp's Serf) does not know runs. It acks the offer like
 //! any other query, and then gets a *plain query* with the run's name and payload instead.
 //!
 //! The *program* is the application that uses this node. On the asker, it starts the run and reads

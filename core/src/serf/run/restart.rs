@@ -53,9 +53,8 @@ const GRACE_MIN: Duration = Duration::from_secs(10);
 const KILL_WAIT: Duration = limits::HANDLER_KILL_DELAY.saturating_mul(3);
 
 /// Returns the query key with which a run polls for process ids. Its Lamport time is so high that
-/// no real query can have this key, so agents since 0.2.0 answer with `Control::Unseen`, which
-/// contains the id. Since 0.2.2, those with handlers answer with `Control::Process` instead, unless
-/// the query id is the 0 that older askers send.
+/// no real query can have this key, so agents answer with `Control::Unseen`, which contains the id.
+/// Those with handlers answer with `Control::Process` instead.
 pub(super) const fn poll_key(run: RunId) -> QueryKey {
     QueryKey {
         ltime: LamportTime(run.0 | 0b11 << 62),
@@ -94,7 +93,7 @@ fn has_shutdown_signal(result: &RunResult) -> bool {
 pub struct ProcessAnswer {
     /// The id of the process.
     pub id: u64,
-    /// Unset for an agent before 0.2.2, and for a program without handlers.
+    /// Unset for a program without handlers.
     pub can_adopt: bool,
     /// What the process has inherited of the run.
     pub run: Option<InheritedRun>,
@@ -289,7 +288,7 @@ impl Restart {
             return None;
         }
         // An agent that could adopt handlers, but has no record of them, is awaited until they time
-        // out. Older ones never have a record, and that wait would stall each upgrade from them.
+        // out. A program without handlers never has a record, so that wait would be in vain.
         if answer.run.is_none() && !(old.can_adopt && answer.can_adopt) {
             self.busy_until = None;
         }

@@ -308,7 +308,7 @@ impl Target {
         if let Phase::Identifying(nonce) = self.phase {
             self.restart = Some(Box::new(Restart::new(now, &env.shared.run, answer)));
             let step = self.confirm(env, nonce);
-            // An older agent says `Running` only when it is polled, and its handlers may stop it
+            // A program without handlers says `Running` only when it is polled, and it may stop
             // before the next poll is due.
             if !answer.can_adopt && self.is_confirmed(nonce) {
                 env.send_confirmation(nonce);

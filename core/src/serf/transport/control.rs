@@ -140,7 +140,6 @@ pub(crate) struct Summary {
     /// Set if this summary answers another summary. A reply is never answered with a summary, so
     /// that two members cannot answer each other forever.
     pub(crate) is_reply: bool,
-    /// Releases until 0.2.6 neither send nor read this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "trailing")]
     pub(crate) earlier: Option<Earlier>,
@@ -163,7 +162,6 @@ pub(crate) struct FetchRequest {
     pub(in crate::serf) ranges: Vec<RangeDigest>,
     /// The time since the requester's first contact, if that was a blank contact.
     pub(in crate::serf) contact_age: Option<Duration>,
-    /// Releases until 0.2.6 neither send nor read this field.
     #[serde(deserialize_with = "trailing")]
     pub(in crate::serf) candidates: Option<CandidatesRequest>,
 }
@@ -211,11 +209,10 @@ pub(crate) struct Page {
     #[serde(with = "fields::bytes")]
     pub(in crate::serf) events: Box<[u8]>,
     /// A lower bound for the age of each event in milliseconds, encoded in the same way.
-    /// Releases before 0.2.3 neither send nor read this field.
     #[serde(serialize_with = "fields::bytes::serialize")]
     #[serde(deserialize_with = "trailing_bytes")]
     pub(in crate::serf) ages: Box<[u8]>,
-    /// The spread of each age (`wire/ages.rs`). Releases until 0.2.6 lack this field and those below.
+    /// The spread of each age (`wire/ages.rs`).
     #[serde(serialize_with = "fields::bytes::serialize")]
     #[serde(deserialize_with = "trailing_bytes")]
     pub(in crate::serf) spreads: Box<[u8]>,

@@ -1,11 +1,11 @@
 //! The messages of a diagnosis. Each is encoded with postcard and travels in a [`carrier`].
 //!
 //! Postcard cannot skip an unknown enum variant, so an unknown [`Part`] inside a report would make
-//! the whole message undecodable. Parts that release 0.1.0 lacks are therefore sent in a trailer,
-//! which 0.1.0 ignores. Later releases read the trailer up to the first part that they don't know.
+//! the whole message undecodable. All but the four basic parts are therefore sent in a trailer, which
+//! an agent reads up to the first part that it doesn't know.
 //!
 //! ```text
-//! | WhyMessage, with the parts that 0.1.0 knows | number of newer parts | part | part | ...
+//! | WhyMessage, with the basic parts | number of further parts | part | part | ...
 //! ```
 
 use alloc::boxed::Box;
@@ -15,7 +15,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::panel::Panel;
-use crate::api::why::{Cause, Failure, SendError, Trouble};
+use crate::api::why::{Failure, SendError, Trouble};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
@@ -102,15 +102,14 @@ pub(super) enum Part {
     Crash(Id, Failure),
     /// The targets to which the sender's own host has refused to send.
     CannotSend(Vec<(Id, SendError)>),
-    /// The sender's `packet_bytes`. It shares the datagram of `Own`, so that a report without it
-    /// is known to come from 0.2.2 or older.
+    /// The sender's `packet_bytes`. It shares the datagram of `Own`, so that no report lacks it.
     PacketBytes(usize),
     /// The sender's `probe_interval`, which shows its profile. It shares that datagram too.
     ProbeInterval(Duration),
 }
 
 impl Part {
-    const fn is_in_first_release(&self) -> bool {
+    const fn is_inline(&self) -> bool {
         matches!(
             self,
             Self::Own { .. } | Self::UnreadableHost(_) | Self::Failed { .. } | Self::Links(_)
@@ -204,10 +203,7 @@ impl WhyMessage {
         let Body::Report(parts) = &self.body else {
             return None;
         };
-        let (inline, mut trailer): (_, Vec<_>) =
-            parts.iter().cloned().partition(Part::is_in_first_release);
-        // Releases up to 0.2.6 stop reading at this cause.
-        trailer.sort_by_key(|it| matches!(it, Part::Trouble(it) if it.cause == Cause::Shortage));
+        let (inline, trailer): (_, Vec<_>) = parts.iter().cloned().partition(Part::is_inline);
         let message = Self {
             body: Body::Report(inline),
             ..*self

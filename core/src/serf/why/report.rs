@@ -27,8 +27,7 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
     let mut parts: Vec<Part> = unreadable.map(Part::UnreadableHost).collect();
     if let Some(links) = links {
         let mut troubles = evidence.troubles(now, ctx.table, ctx.queues);
-        // Do not report that this node has missed events. That is not a current fault, and release
-        // 0.2.0 cannot decode `Cause::EventsMissed`.
+        // Do not report that this node has missed events. That is not a current fault.
         troubles.retain(|trouble| trouble.cause != Cause::EventsMissed);
 
         parts.extend(failed_members(now, ctx.table, exam).take(PARTS_PER_KIND_MAX));

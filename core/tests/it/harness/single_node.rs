@@ -55,8 +55,10 @@ impl SingleNode {
 
     /// Returns a node with one proven peer that leaves its events and queries to gossip.
     pub(crate) fn gossiping(change: impl FnOnce(&mut Config)) -> Self {
-        let mut options = Options::default();
-        options.direct_send = false;
+        let options = Options {
+            direct_send: false,
+            ..Options::default()
+        };
         let mut single = Self::with_options(&options, change);
         single.meet(1);
         single.out.clear();

@@ -4,8 +4,10 @@ use crate::*;
 
 /// Returns a node that has just been asked to send an event.
 fn booted(targets: &[&str], awaits_join: bool) -> SingleNode {
-    let mut options = Options::default();
-    options.events_await_join = awaits_join;
+    let options = Options {
+        events_await_join: awaits_join,
+        ..Options::default()
+    };
     let mut single = SingleNode::with_options(&options, |config| {
         if !targets.is_empty() {
             config.serf.retry_join = retry_join(targets, 30 * SECOND, 0);
@@ -136,8 +138,10 @@ fn a_leave_or_a_stop_sends_a_waiting_event_first() {
 
 #[test]
 fn the_first_waiting_events_are_promised_and_sent_at_a_stop_whatever_their_size() {
-    let mut options = Options::default();
-    options.events_await_join = true;
+    let options = Options {
+        events_await_join: true,
+        ..Options::default()
+    };
     let mut single = SingleNode::with_options(&options, |config| {
         config.serf.retry_join = retry_join(&["seeds.example"], 30 * SECOND, 0);
         config.serf.user_event_bytes = 9_216;

@@ -25,9 +25,11 @@ impl Host {
             snapshot: Some(file.as_bytes().into()),
             ..Saved::default()
         };
-        let mut options = Options::default();
-        options.replay = true;
-        options.reports_handled = true;
+        let options = Options {
+            replay: true,
+            reports_handled: true,
+            ..Options::default()
+        };
         let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
         let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
         single.is_told(1, state(0, &[1, 0]));

@@ -40,8 +40,10 @@ fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> SingleN
         snapshot: snapshot.map(|text| text.as_bytes().into()),
         ..Saved::default()
     };
-    let mut options = Options::default();
-    options.replay = replay;
+    let options = Options {
+        replay,
+        ..Options::default()
+    };
     let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
     let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
     single.wait(MILLISECOND);

@@ -1,7 +1,5 @@
 //! The releases of members, and the age of their status.
 
-use std::assert_matches;
-
 use villein_core::{MemberDetails, Release};
 
 use crate::*;
@@ -73,9 +71,16 @@ fn a_restart_shows_in_the_age_and_voids_the_release() {
     assert!(settled(&mut cluster, 0, 1).status_age.unwrap() < 6 * SECOND);
 }
 
-#[test]
-fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
-    let mut single = SingleNode::with_peers(1, |_| ());
+/// Returns a member that does not announce the native encoding.
+fn hashicorp(number: usize) -> Alive {
+    Alive::new(name(number), addr(number))
+}
+
+/// Keeps asking a member that only acks. Returns its release, and the number of datagrams that it got.
+fn ask_without_answer(member: Alive) -> (Option<Release>, usize) {
+    let mut single = SingleNode::new(|config| config.wire = Wire::Auto);
+    single.hear_all([Message::Alive(member)]);
+    single.out.clear();
     let mut attempts = 0;
     for _ in 0..50 {
         let request = Request::AskReleases(vec![name(1)]);
@@ -90,18 +95,28 @@ fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
         }
         single.wait(5 * MILLISECOND);
     }
-    let release = single.node.details(&name(1)).unwrap().release;
-    assert_matches!(release, Some(Release::OlderVillein | Release::Serf));
-    assert_eq!(attempts, 4);
+    (single.node.details(&name(1)).unwrap().release, attempts)
+}
+
+#[test]
+fn a_member_that_only_acks_runs_serf_and_gets_few_datagrams() {
+    assert_eq!(ask_without_answer(hashicorp(1)), (Some(Release::Serf), 4));
+}
+
+#[test]
+fn a_villein_agent_whose_answers_are_lost_has_no_release() {
+    assert_eq!(ask_without_answer(alive(1, 1)), (None, 6));
 }
 
 #[test]
 fn one_request_finds_the_releases_of_many_members_at_a_limited_pace() {
     const MEMBERS: usize = 1_000;
     const SILENT: usize = 7;
-    let mut single = SingleNode::with_peers(MEMBERS, |config| {
+    let mut single = SingleNode::new(|config| {
+        config.wire = Wire::Auto;
         config.swim.probe_interval = 3_600 * SECOND;
     });
+    single.hear_all((1..=MEMBERS).map(|number| Message::Alive(hashicorp(number))));
     let request = Request::FindReleases(Vec::from_iter((1..=MEMBERS).map(name)));
     single.out = single.node.request(single.now, RequestId(9), request);
     let (began, mut pings) = (single.now, 0);

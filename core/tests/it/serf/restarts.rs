@@ -281,7 +281,6 @@ fn a_handler_without_a_record_keeps_the_slot_until_its_timeout() {
 fn an_agent_that_cannot_adopt_is_not_awaited_until_the_timeout() {
     let mut cluster = rebooting();
     stop(&mut cluster, Command::Leave);
-    // It then answers as 0.2.1 does.
     cluster.options.run_handlers = false;
     restart(&mut cluster, 2);
     cluster.run(10 * SECOND);

@@ -124,7 +124,6 @@ pub(crate) fn results(cluster: &Cluster) -> String {
         | RunUpdate::Restarting(..)
         | RunUpdate::Interrupted(_)
         | RunUpdate::Fetching(..) => None,
-        _ => panic!("an unknown update: {update:?}"),
     });
     Vec::from_iter(lines).join("; ")
 }

@@ -53,14 +53,15 @@ pub(super) fn settings(pick: &mut Pick<'_>) -> Vec<(Config, Options)> {
         serf.reconnect_timeout = Duration::from_secs(60);
         serf.tombstone_timeout = Duration::from_secs(40);
         config.swim.tombstone = Duration::from_secs(120);
-        let mut options = Options::default();
-        options.replay = pick.coin();
-        options.direct_send = !pick.one_in(4);
-        options.accept_runs = !pick.one_in(8);
-        options.run_handlers = !pick.one_in(4);
-        options.reports_handled = pick.coin();
-        options.events_await_join = pick.coin();
-        options.bind_port = pick.coin().then_some(7947);
+        let options = Options {
+            replay: pick.coin(),
+            direct_send: !pick.one_in(4),
+            accept_runs: !pick.one_in(8),
+            run_handlers: !pick.one_in(4),
+            reports_handled: pick.coin(),
+            events_await_join: pick.coin(),
+            bind_port: pick.coin().then_some(7947),
+        };
         (config, options)
     };
     (0..NODES).map(of_node).collect()

@@ -200,8 +200,7 @@ fn causes_in_gossip(error: &ConfigError) -> Vec<Cause> {
         | ConfigError::Keys { .. }
         | ConfigError::Tags(..)
         | ConfigError::UserEventBytes
-        | ConfigError::SimulatedSeedWithKeys
-        | _ => &[],
+        | ConfigError::SimulatedSeedWithKeys => &[],
     };
     let range = if let ConfigError::Range { min, max, .. } = error {
         format!(" to a number from {min} to {max}")

@@ -97,11 +97,12 @@ pub(super) fn node_config(config: &AgentConfig, plan: &StartPlan) -> Config {
 impl CheckedSettings {
     /// Returns the options of the core that settings decide.
     pub fn node_options(&self) -> villein_core::Options {
-        let mut options = villein_core::Options::default();
-        options.replay = self.replay_on_join;
-        options.direct_send = !self.disable_direct_send;
-        options.accept_runs = !self.disable_runs;
-        options
+        villein_core::Options {
+            replay: self.replay_on_join,
+            direct_send: !self.disable_direct_send,
+            accept_runs: !self.disable_runs,
+            ..villein_core::Options::default()
+        }
     }
 
     /// Returns the versions to announce. Only the last, that of Serf's protocol, can be configured.

@@ -246,7 +246,7 @@ commands! {
         0 b"Nodes" nodes: Vec<Vec<u8>> = Reader::list(text),
     } -> Pinged,
     /// Asks members for their release, and replies when their [`Details`](super::Details) have the results.
-    /// Only our agents support this command, from 0.2.7 on.
+    /// Only our agents support this command.
     "find-releases" => FindReleases {
         /// Their names.
         0 b"Nodes" nodes: Vec<Vec<u8>> = Reader::list(text),

@@ -79,7 +79,7 @@ impl From<&InheritedRun> for Inherited {
         let (state, reason) = match &run.handlers {
             InheritedHandlers::Running => ("running", ""),
             InheritedHandlers::Finished(result) => (result.status.as_str(), &*result.reason),
-            InheritedHandlers::Ended | _ => ("ended", ""),
+            InheritedHandlers::Ended => ("ended", ""),
         };
         Self {
             id: run.id.to_string().into(),
@@ -204,8 +204,7 @@ impl RunRecord {
             b"restarting" => Some(Self::Restarting(from, result())),
             b"fetching" => Some(Self::Fetching(from, result())),
             b"interrupted" => Some(Self::Interrupted(from)),
-            // 0.2.1 says `left`, and gives the member no further turn.
-            b"deferred" | b"left" => Some(Self::Deferred(from)),
+            b"deferred" => Some(Self::Deferred(from)),
             b"joined" => Some(Self::Latecomer(from)),
             b"self-next" => Some(Self::AskerIsNext),
             b"self-stop" => Some(Self::AskerStops),

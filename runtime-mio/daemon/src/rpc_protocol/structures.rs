@@ -85,13 +85,13 @@ structures! {
         /// The id of the run.
         0 b"ID" id: Vec<u8> = text,
         /// The runs that were started under earlier agent processes on its host
-        /// (`handlers/succession.rs`). `None` before 0.2.2.
-        4 b"Inherited" inherited: Option<Vec<Inherited>> = unless_nil(|runs| runs.list(Inherited::read)),
-        /// Members that match, but have left. An agent that runs 0.2.0 lists the named ones instead.
+        /// (`handlers/succession.rs`).
+        4 b"Inherited" inherited: Vec<Inherited> = Reader::list(Inherited::read),
+        /// Members that match, but have left.
         1 b"Left" left: Vec<Vec<u8>> = Reader::list(text),
         /// The selected members, in the order in which they start.
         2 b"Members" members: Vec<Vec<u8>> = Reader::list(text),
-        /// The id of the agent's process. It is empty in 0.2.0.
+        /// The id of the agent's process.
         3 b"Process" process: Vec<u8> = text,
     }
 
@@ -118,11 +118,10 @@ structures! {
         1 b"Pending" is_pending: bool = Reader::boolean,
         /// Why it has failed. Empty if it has not, or if that is unknown.
         2 b"Reason" reason: Vec<u8> = text,
-        /// Its Villein version, or `<0.2.2` for an older one, or `serf` for HashiCorp's Serf. Empty if
-        /// unknown.
+        /// Its Villein version, or `serf` for HashiCorp's Serf. Empty if unknown.
         3 b"Release" release: Vec<u8> = text,
         /// When that status began, in seconds since 1970. Unlike a time that a client computes from
-        /// `age`, it does not vary with the delay of the reply. `None` before 0.2.3.
+        /// `age`, it does not vary with the delay of the reply.
         4 b"Since" since: Option<u64> = present(Reader::uint) => omit_none,
         /// Set if it is alive, but has missed a probe.
         5 b"Suspected" is_suspected: bool = Reader::boolean,
@@ -225,7 +224,7 @@ pub struct Member {
     /// Time and reason of its last failure. Only sent if `encodings` was requested and the member
     /// has failed before.
     pub failure: Option<Vec<u8>>,
-    /// `None` if they were not requested, or if the agent is older than 0.2.2.
+    /// `None` if they were not requested, or if the agent is HashiCorp's.
     pub details: Option<Details>,
 }
 

@@ -3,7 +3,7 @@
 //!
 //! A reply has no error code, so a client can tell errors apart only by their words. The agent
 //! writes these constants, and clients read them through [`KnownError`]. Either side may be
-//! HashiCorp's or an older release, so the words must not change.
+//! HashiCorp's or the previous release, so the words must not change.
 
 use villein_core::{CommandError, RunError, Status};
 

@@ -18,41 +18,8 @@ struct Change {
     results: &'static [(&'static str, &'static str)],
 }
 
-const CHANGED: &[Change] = &[
-    Change {
-        since: "0.2.4",
-        reason: "At a start, new members make up for those that are left out",
-        results: &[("watch -once: leader, new leader", "exit Some(0): n2")],
-    },
-    Change {
-        since: "0.2.4",
-        reason: "A deleted tag drains its member, whatever else has changed",
-        results: &[
-            (
-                "watch: computed key, no port and a state",
-                "n2:80 n3:80 n4:80",
-            ),
-            ("watch: split, no port and a state", "n2:80 n3:80 n4:80"),
-            (
-                "watch: table, no port and a state",
-                "n2:http n3:http n4:http",
-            ),
-        ],
-    },
-    Change {
-        since: "0.2.4",
-        reason: "A hidden value of a tag that only selects deselects its member",
-        results: &[
-            ("watch: role, empty role", "n2:80 n3:80 n4:80"),
-            ("watch: role, two roles", "n2:80 n3:80 n4:80"),
-        ],
-    },
-    Change {
-        since: "0.2.4",
-        reason: "A rotation that was already finished only warns of failed members",
-        results: &[("rotate to the same key: MemberFailed", "exit Some(0)")],
-    },
-];
+/// The differences from the last release. Delete them when the next one is made.
+const CHANGED: &[Change] = &[];
 
 /// Observes both releases at the same time. Panics unless they differ exactly as [`CHANGED`] says.
 #[track_caller]

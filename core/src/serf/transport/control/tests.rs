@@ -164,7 +164,7 @@ fn control_messages_decode_as_they_were() {
 }
 
 #[test]
-fn a_page_of_an_older_release_has_no_ages() {
+fn a_page_may_end_before_its_ages() {
     let page: Page = postcard::from_bytes(&[0, 0, 2, 0, 1, 7]).expect("a page");
     assert_eq!((&*page.events, &*page.ages), (&[7][..], &[][..]));
 }

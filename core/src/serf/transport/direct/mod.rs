@@ -23,7 +23,7 @@
 //! - The lane never drops or reorders events. Instead, the caller waits for [`Direct::has_room`].
 //! - A message in a lane is gossiped only after its round, so that it cannot overtake older
 //!   messages. Those could otherwise be lost: all agents reject queries that are
-//!   [`limits::SEEN_TIMES`] behind the newest, and older agents do the same with events.
+//!   [`limits::SEEN_TIMES`] behind the newest, and HashiCorp's do the same with events.
 //! - A push/pull can still bring a member newer events before the lane has sent the older ones. So
 //!   at most [`limits::DIRECT_EVENTS_MAX`] events wait in the lane, far fewer than
 //!   [`limits::SEEN_TIMES`].

@@ -148,7 +148,7 @@ impl Clients {
                     members: names(&members),
                     left: names(&left),
                     process: format!("{process:016x}").into(),
-                    inherited: Some(inherited.iter().map(Into::into).collect()),
+                    inherited: inherited.iter().map(Into::into).collect(),
                 })));
             }
             RunUpdate::Started(name) => {
@@ -160,7 +160,7 @@ impl Clients {
                     let _ = client.flush();
                 }
             }
-            // Clients of 0.2.0 send no heartbeat, and may not expect these types of records.
+            // Only a client that sets `Heartbeat` expects these types of records.
             RunUpdate::Interrupted(_)
             | RunUpdate::Deferred(_)
             | RunUpdate::Latecomer(_)
@@ -176,10 +176,8 @@ impl Clients {
             RunUpdate::AskerIsNext => send(RunRecord::AskerIsNext),
             RunUpdate::Result(name, result) => send(RunRecord::Result(name, result)),
             RunUpdate::Done => send(RunRecord::Done),
-            // Not forwarded: on this record, `serf run` 0.2.1 would drop the member and exit with
-            // 0.
+            // The member's result follows, and says that it has left.
             RunUpdate::Left(_) => {}
-            _ => {}
         }
         self.rpc.limit_backlog(pending.client, context.logger);
     }
