@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use villein::internal::limits::CONFIG_FILE_BYTES_MAX;
 use villein::internal::os::bounded;
+use villein_core::internal::saved_text::decode;
 use villein_sim::measure::tune::{
     AgentSettings, NODES, Plan, json, measurements, read, text, tune,
 };
@@ -124,7 +125,7 @@ impl Tune {
             .map_err(|error| format!("cannot be read: {error}"));
         file.and_then(|file| {
             read(&path.display().to_string(), &file).map_err(|error| {
-                if super::is_scenario(path) && !file.trim_ascii().starts_with(b"{") {
+                if super::is_scenario(path) && !decode(&file).text.trim().starts_with('{') {
                     "expected an agent's JSON configuration; for a scenario, use `sim run`".into()
                 } else {
                     error

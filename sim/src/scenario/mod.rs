@@ -356,7 +356,7 @@ impl Scenario {
             let problem = "a character is not UTF-8: save the file as UTF-8";
             return Err(wrong(line, problem.to_owned()));
         }
-        Ok(text.into_owned())
+        Ok(text)
     }
 
     /// Parses a scenario. Errors and reports refer to it as `file`.

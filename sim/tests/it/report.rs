@@ -473,7 +473,10 @@ fn a_scenario_in_another_encoding_is_refused_with_its_line() {
         "as PowerShell writes it"
     );
     let (code, error) = run(&utf16);
-    assert!(code == Some(2) && error.contains("x.toml:1: "), "{error}");
+    assert!(
+        code == Some(2) && error.contains("x.toml:1: a character is not UTF-8"),
+        "{error}"
+    );
     let (code, error) = run(b"[run]\ntitle = \"K\xf6ln\"\nuntil = \"2s\"\n");
     assert_eq!(
         (code, error.contains("x.toml:2: a character is not UTF-8")),

@@ -231,9 +231,7 @@ fn read_source(path: &Path) -> Result<String, String> {
     let bytes = bounded::read(path, SOURCE_BYTES_MAX)
         .map_err(|error| format!("cannot read the template '{file}': {}", os_error(&error)))?;
     let SavedText { text, invalid_line } = decode(&bytes);
-    // Jinja would copy zero bytes to the output, and see no tags between them.
-    let zero_line = || Some(text.lines().position(|line| line.contains('\0'))? + 1);
-    if let Some(line) = invalid_line.or_else(zero_line) {
+    if let Some(line) = invalid_line {
         return Err(format!(
             "{file}:{line}: the text is not UTF-8: save it as UTF-8"
         ));

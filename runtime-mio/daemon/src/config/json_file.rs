@@ -3,7 +3,6 @@
 //! serde_json decides whether a file is valid. This module adds what it does not tell: the line of
 //! each entry, entries that have no effect, and the likely cause of a syntax error.
 
-use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +23,7 @@ pub struct JsonFile<'a> {
     /// The first line that is not UTF-8.
     invalid_line: Option<usize>,
     /// The content, with U+FFFD in place of invalid UTF-8.
-    pub text: Cow<'a, str>,
+    pub text: String,
     /// The offsets of the line breaks in `text`.
     breaks: OnceCell<Vec<usize>>,
 }
@@ -53,7 +52,7 @@ impl Entry<'_> {
 
 impl<'a> JsonFile<'a> {
     /// Takes the content of a file. `path` is for messages.
-    pub fn new(path: &'a str, bytes: &'a [u8]) -> Self {
+    pub fn new(path: &'a str, bytes: &[u8]) -> Self {
         let SavedText { text, invalid_line } = decode(bytes);
         Self {
             is_confidential: false,
@@ -235,7 +234,8 @@ impl<'a> JsonFile<'a> {
         }
         let mut lines = self.text.lines().map(str::trim_start);
         let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '/']))?;
-        if first.starts_with(['{', '[', '"']) {
+        // In another encoding, even JSON does not look like it.
+        if first.starts_with(['{', '[', '"']) || self.invalid_line == Some(1) {
             return None;
         }
         let begins = &sample[..1];
@@ -389,6 +389,14 @@ mod tests {
     fn a_syntax_error_is_explained_with_its_line_and_the_cure() {
         for (text, cause) in [
             (&b""[..], "a.json:1: the file is empty: write {} into it"),
+            (
+                b"{\0}\0",
+                "a.json:1: a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
+            ),
+            (
+                b"\0{\0}",
+                "a.json:1: a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
+            ),
             (
                 b"# web\nnode_name: web1\n",
                 "a.json:1: the file is not JSON, which begins with { here",

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use villein_core::internal::saved_text::decode;
+use villein_core::internal::saved_text::{decode, has_mark};
 
 use super::refusal::Refusal;
 
@@ -35,10 +35,14 @@ impl TokenFile {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(failed(format!("it has more than {TOKEN_BYTES_MAX} bytes")));
         }
-        // A token may also be random bytes, which decoding would make easier to guess.
         let saved = decode(&token);
-        if saved.invalid_line.is_none() {
-            token = saved.text.as_bytes().to_vec();
+        match saved.invalid_line {
+            None => token = saved.text.into_bytes(),
+            Some(_) if has_mark(&token) => {
+                return Err(failed("its text is damaged. Save it as UTF-8".into()));
+            }
+            // A token may also be random bytes.
+            Some(_) => {}
         }
         if token.ends_with(b"\n") {
             token.pop();
@@ -113,6 +117,14 @@ mod tests {
                 "Error reading RPC token '/': read /: is a directory"
             );
         }
+    }
+
+    #[test]
+    fn damaged_text_is_not_taken_for_random_bytes() {
+        assert_eq!(
+            read(b"\xff\xfea\0\n").unwrap_err(),
+            "Error reading RPC token 'FILE': its text is damaged. Save it as UTF-8"
+        );
     }
 
     #[test]

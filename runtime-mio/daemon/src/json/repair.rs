@@ -1,12 +1,10 @@
 //! Repairs JSON that Go accepts but serde_json rejects, so that serde_json can parse it.
 
-use std::borrow::Cow;
-
 /// Replaces escaped lone surrogates by U+FFFD, as Go does. Positions do not change, so those in
 /// errors stay correct.
-pub(crate) fn readable(mut text: Cow<'_, str>) -> Cow<'_, str> {
+pub(crate) fn readable(mut text: String) -> String {
     for at in lone_surrogates(text.as_bytes()) {
-        text.to_mut().replace_range(at..at + ESCAPE.len(), ESCAPE);
+        text.replace_range(at..at + ESCAPE.len(), ESCAPE);
     }
     text
 }

@@ -115,7 +115,7 @@ impl Exec {
     fn addresses(&self, warning: &mut Option<String>) -> Result<Vec<SocketAddr>, String> {
         let mut outputs = [Vec::new(), Vec::new()];
         let result = run(&self.runner, &self.line, &mut outputs);
-        let [text, errors] = outputs.map(|it| decode(&it).text.into_owned());
+        let [text, errors] = outputs.map(|it| decode(&it).text);
         let errors = || excerpt(&errors, &self.line);
         result.map_err(|error| format!("the command failed: {error}{}", errors()))?;
         let words = text.split_whitespace();
