@@ -464,3 +464,23 @@ pub fn may_exceed_packet(message: &Message, sender: &Name) -> bool {
     (1..=limits::QUERY_BYTES_MAX).contains(&response.payload.len())
         && (is_relayed || !can_retry(QueryKey { ltime, id }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serf::query::RETRY_BIT;
+    use crate::tests::wire::listing::Listing;
+
+    #[test]
+    fn the_marks_of_retries_have_these_bytes() {
+        let mut listing = Listing::default();
+        listing.bytes("bit in a query's id", &RETRY_BIT.to_be_bytes());
+        listing.bytes("ack of a member that answers polls", RETRY_MARK);
+        listing.bytes("ack that announces a response", READY_MARK);
+        insta::assert_snapshot!(listing.0, @r"
+        bit in a query's id: 80000000
+        ack of a member that answers polls: 01
+        ack that announces a response: 02
+        ");
+    }
+}

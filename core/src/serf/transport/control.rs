@@ -106,7 +106,11 @@ impl Control {
 
     /// Returns the carrier, whose payload is this node's name followed by this message.
     pub(in crate::serf) fn query(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
-        carrier(ctx, clock, NAME, &(&ctx.config.name, self))
+        carrier(ctx, clock, NAME, &self.payload(&ctx.config.name))
+    }
+
+    const fn payload<'a>(&'a self, from: &'a Name) -> (&'a Name, &'a Self) {
+        (from, self)
     }
 
     /// Returns the carrier for a stream, which always uses memberlist's encoding.
@@ -162,7 +166,6 @@ pub(crate) struct FetchRequest {
     pub(in crate::serf) ranges: Vec<RangeDigest>,
     /// The time since the requester's first contact, if that was a blank contact.
     pub(in crate::serf) contact_age: Option<Duration>,
-    #[serde(deserialize_with = "trailing")]
     pub(in crate::serf) candidates: Option<CandidatesRequest>,
 }
 
@@ -209,34 +212,24 @@ pub(crate) struct Page {
     #[serde(with = "fields::bytes")]
     pub(in crate::serf) events: Box<[u8]>,
     /// A lower bound for the age of each event in milliseconds, encoded in the same way.
-    #[serde(serialize_with = "fields::bytes::serialize")]
-    #[serde(deserialize_with = "trailing_bytes")]
+    #[serde(with = "fields::bytes")]
     pub(in crate::serf) ages: Box<[u8]>,
     /// The spread of each age (`wire/ages.rs`).
-    #[serde(serialize_with = "fields::bytes::serialize")]
-    #[serde(deserialize_with = "trailing_bytes")]
+    #[serde(with = "fields::bytes")]
     pub(in crate::serf) spreads: Box<[u8]>,
     /// The server's mark (`events/cutoff.rs`). It does not confirm the events below that.
-    #[serde(deserialize_with = "trailing")]
     pub(in crate::serf) mark: LamportTime,
     /// The digest of the server's candidates for the requester's doubts.
-    #[serde(deserialize_with = "trailing")]
     pub(in crate::serf) candidates: u64,
     /// For the candidates without an upper bound, their index and the address that the server got them from.
-    #[serde(deserialize_with = "trailing")]
     pub(in crate::serf) referrals: Vec<(usize, GossipAddr)>,
 }
 
-/// Reads one of the last fields, which a message may lack.
+/// Reads a last field that is left out while it has its default.
 fn trailing<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Ok(T::deserialize(deserializer).unwrap_or_default())
-}
-
-/// The same for bytes.
-fn trailing_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<[u8]>, D::Error> {
-    Ok(fields::bytes::deserialize(deserializer).unwrap_or_default())
 }
 
 /// A message about members.

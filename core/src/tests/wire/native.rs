@@ -341,6 +341,18 @@ fn marks_and_ages_have_these_bytes() {
 }
 
 #[test]
+fn states_and_hashes_have_these_bytes() {
+    let mut listing = Listing::default();
+    listing.variants::<SwimState>();
+    let event = crate::state::digest::of_event(LamportTime(3), b"a", b"b");
+    listing.value("digest of an event", &event);
+    let member = Checksum::of_member(&"a".into(), Incarnation(3));
+    listing.value("checksum of a member", &member);
+    listing.value("checksum of a clock", &Checksum::of_clock(LamportTime(259)));
+    insta::assert_snapshot!("states-and-hashes", listing.0);
+}
+
+#[test]
 fn ages_that_exceed_the_size_of_an_event_arrive_whole() {
     let StreamMessage::PushPull(mut state) = push_pull() else {
         unreachable!();

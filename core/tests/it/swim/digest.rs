@@ -103,6 +103,13 @@ fn answer(single: &mut SingleNode, id: StreamId, message: &StreamMessage) {
     single.stream(id, StreamEvent::Bytes(&frame(message, false)));
 }
 
+/// Agents of two releases compare their digests, so the hash must not change.
+#[test]
+fn the_digest_of_members_has_these_bytes() {
+    let members = digest(&mut knowing(&[alive(1, 3)])).members;
+    insta::assert_snapshot!("digest-of-members", format!("{members:016x}"));
+}
+
 #[test]
 fn whatever_a_push_pull_would_tell_changes_the_digest() {
     let members = [alive(1, 1), alive(2, 1), alive(3, 1)];

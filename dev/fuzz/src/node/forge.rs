@@ -110,7 +110,7 @@ pub(super) fn stream_message(pick: &mut Pick<'_>) -> StreamMessage {
                 alive: alive(pick),
                 state: pick.one_of(&states),
             }),
-            serf: SerfState {
+            serf: with_ages(SerfState {
                 ltime: ltime(pick),
                 event_ltime: ltime(pick),
                 query_ltime: ltime(pick),
@@ -120,9 +120,8 @@ pub(super) fn stream_message(pick: &mut Pick<'_>) -> StreamMessage {
                     ltime: ltime(pick),
                     events: pick.list(2, fired),
                 }),
-                // The native encoding reads the events of time 0 as ages.
                 ages: Vec::new(),
-            },
+            }),
             unreadable: 0,
         }),
     }
@@ -211,4 +210,12 @@ pub(super) fn filters(pick: &mut Pick<'_>) -> Vec<Filter> {
         _ => Filter::Unreadable,
     };
     pick.maybe(|pick| pick.list(2, filter)).unwrap_or_default()
+}
+
+/// Takes the payloads of the events of time 0 for the ages, so that both encodings get forged ones.
+fn with_ages(mut state: SerfState) -> SerfState {
+    let of_time_0 = state.events.iter().filter(|at| at.ltime.0 == 0);
+    let events = of_time_0.flat_map(|at| &at.events);
+    state.ages = events.flat_map(|it| it.payload.iter().copied()).collect();
+    state
 }

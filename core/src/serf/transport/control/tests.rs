@@ -141,6 +141,7 @@ fn departures() -> Vec<Departure> {
 fn control_messages_have_these_bytes() {
     let mut listing = Listing::default();
     listing.bytes("name of the carrier", NAME);
+    listing.value("a whole payload", &Control::Fetch(KEY).payload(&"a".into()));
     listing.samples(&controls());
     listing.samples(&[Earlier::Question(DOUBTS, 3), Earlier::Answer(3)]);
     listing.samples(&member_controls());
@@ -161,10 +162,4 @@ fn control_messages_decode_as_they_were() {
         let bytes = postcard::to_vec(&control).expect("encodes");
         assert_eq!(postcard::from_bytes(&bytes), Ok(control));
     }
-}
-
-#[test]
-fn a_page_may_end_before_its_ages() {
-    let page: Page = postcard::from_bytes(&[0, 0, 2, 0, 1, 7]).expect("a page");
-    assert_eq!((&*page.events, &*page.ages), (&[7][..], &[][..]));
 }
