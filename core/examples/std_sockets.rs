@@ -4,7 +4,8 @@
 //!     cargo run -p villein-core --example std_sockets -- NAME IP:PORT MEMBER
 //!
 //! Each line of standard input is a user event. The end of the input is a leave. [`Node`] lists
-//! what a driver must do; the numbers below refer to this list.
+//! what a driver must do; the numbers below refer to this list. A copy in your own package also
+//! needs the crate `getrandom`.
 
 #![expect(
     clippy::disallowed_methods,

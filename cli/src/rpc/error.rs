@@ -43,7 +43,7 @@ impl RpcError {
     /// Like [`Self::context`], for a request that not all agents have.
     pub(crate) fn context_of_newer_command(self, context: &str) -> ErrorMessage {
         if self.known() == Some(KnownError::UnsupportedCommand) {
-            let advice = "This agent is HashiCorp's or an older Villein: ask another member";
+            let advice = "This agent is HashiCorp's: ask another member";
             return format!("{context}: {self}. {advice}").into();
         }
         self.context(context)

@@ -85,6 +85,12 @@ impl fmt::Display for JoinError {
 
 impl std::error::Error for JoinError {}
 
+impl From<JoinError> for Error {
+    fn from(error: JoinError) -> Self {
+        Self::Join(error)
+    }
+}
+
 /// Makes one attempt. The result is the number of addresses that have answered.
 pub(super) fn join(controls: &Controls, command: Command) -> Pending<u32> {
     request(controls, command, move |reply| {
@@ -92,7 +98,7 @@ pub(super) fn join(controls: &Controls, command: Command) -> Pending<u32> {
             Reply::Joined {
                 contacted: 0,
                 errors,
-            } if !errors.is_empty() => Err(Error::Join(JoinError::new(&errors))),
+            } if !errors.is_empty() => Err(JoinError::new(&errors).into()),
             Reply::Joined { contacted, .. } => Ok(contacted),
             other => Err(refusal(other)),
         })
@@ -168,7 +174,7 @@ impl Waiter {
     /// A join also succeeds with the agent's own address, so the member list decides the result.
     fn on_last_attempt(self, reply: Reply) {
         let failure = match reply {
-            Reply::Joined { errors, .. } => Err(Error::Join(JoinError::new(&errors))),
+            Reply::Joined { errors, .. } => Err(JoinError::new(&errors).into()),
             other => Err(refusal(other)),
         };
         let controls = self.controls.clone();

@@ -92,8 +92,8 @@ impl<P: Parts> Driver<P> {
                 .error(format_args!("agent: Failed to sync the snapshot: {error}"));
         }
         if let Some(shortage) = self.files.shortage.take() {
-            // The core gets only the text of an error, and advises checking the disk. The cause stays,
-            // because older agents and clients know it.
+            // The core gets only the text of an error, and advises checking the disk. With the same
+            // cause, this text replaces that advice.
             let text = format!("the snapshot cannot be written: {shortage}.");
             self.request(
                 Asker::Nobody,

@@ -70,18 +70,10 @@ struct Prober<'s> {
     tries: BTreeMap<usize, Tries>,
     /// `true` if it acknowledges a query from here.
     acks: bool,
-    forwards: Forwards,
+    /// `true` if any of its relays has arrived.
+    has_forwarded: bool,
     /// `true` if any request to it was answered.
     is_heard: bool,
-}
-
-/// Whether a prober forwards queries.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Forwards {
-    Unknown,
-    Yes,
-    /// A ping has passed a link on which all relays were lost.
-    No,
 }
 
 /// The answer to a request.
@@ -279,7 +271,7 @@ impl<'s> Prober<'s> {
             targets: others.filter(is_listed).take(TARGETS_MAX).collect(),
             tries: BTreeMap::new(),
             acks: false,
-            forwards: Forwards::Unknown,
+            has_forwarded: false,
             is_heard: false,
         }
     }
@@ -287,7 +279,7 @@ impl<'s> Prober<'s> {
     fn next_request(&self, probers: &[Prober<'_>]) -> Option<Request> {
         let &to = self.targets.front()?;
         let relays = self.tries.get(&to).map_or(0, |tries| tries.relays);
-        let can_relay = self.acks && probers[to].acks && self.forwards != Forwards::No;
+        let can_relay = self.acks && probers[to].acks;
         Some(if can_relay && relays < RELAYS {
             Request::Relay(to)
         } else {
@@ -319,13 +311,7 @@ impl<'s> Prober<'s> {
             is_one_way,
             took: Some(took),
         });
-        if self.forwards == Forwards::Unknown {
-            if is_one_way {
-                self.forwards = Forwards::Yes;
-            } else if tries.relays == RELAYS {
-                self.forwards = Forwards::No;
-            }
-        }
+        self.has_forwarded |= is_one_way;
     }
 
     /// Adds its links to `links`, and the bad ones to `problems`.
@@ -340,7 +326,7 @@ impl<'s> Prober<'s> {
             let problem = if tries.has_nack {
                 // Lost relays prove a loss in this direction only if the prober is known to forward
                 // queries at all.
-                let is_one_way = tries.relays == RELAYS && self.forwards == Forwards::Yes;
+                let is_one_way = tries.relays == RELAYS && self.has_forwarded;
                 let took = None;
                 links.insert((from, to), Link { is_one_way, took });
                 if is_one_way {

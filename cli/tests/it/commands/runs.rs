@@ -361,7 +361,7 @@ fn hashicorps_agent_gets_one_plain_query() {
     wait_for_start(&folder, "n1\n");
     let (code, text) = run(&agents[1], &["-node=n1", "-wait-for-restart=1m", "deploy"]);
     assert!(
-        code == 3 && text.contains("too old for -wait-for-restart"),
+        code == 3 && text.contains("does not support -wait-for-restart"),
         "{text}"
     );
     let refused = agents[0].run(&["run", "hello"]);

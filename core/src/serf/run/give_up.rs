@@ -34,7 +34,8 @@ const NO_CONTACT: &str = "contact was lost";
 const CUT_OFF: &str = "the asking agent was cut off";
 const NO_PLAIN_ANSWER: &str = "no answer to a plain query (HashiCorp's Serf): it has no handler, or that failed, \
                                was slow, or printed nothing or too much";
-pub(super) const TOO_OLD: &str = "its agent (HashiCorp's Serf) is too old for -wait-for-restart";
+pub(super) const NO_RESTART_SUPPORT: &str =
+    "its agent (HashiCorp's Serf) does not support -wait-for-restart";
 
 /// The state of the wait for one member. Most fields are copies from its
 /// [`Target`](super::target::Target).

@@ -25,7 +25,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::env::{Env, Payload};
-use super::give_up::{Decision, NO_CONNECTION, NO_OUTPUT, NO_PAYLOAD, TOO_OLD, Wait};
+use super::give_up::{Decision, NO_CONNECTION, NO_OUTPUT, NO_PAYLOAD, NO_RESTART_SUPPORT, Wait};
 use super::message::{Message, Nonce, QueryIds, leaving};
 use super::patience;
 use super::restart::{self, ProcessAnswer, Restart};
@@ -463,7 +463,7 @@ impl Target {
             env.net.witness(env.ctx, response.ltime);
             // A legacy agent reports no process id, so its restart cannot be detected.
             if env.shared.run.wait_for_restart.is_some() {
-                return unreachable(TOO_OLD);
+                return unreachable(NO_RESTART_SUPPORT);
             }
             self.measure_first_answer(env);
             return self.enter(env, Phase::Legacy);

@@ -9,10 +9,8 @@ use crate::support::process::Program;
 /// What a user observes, by the name of the situation.
 pub(super) type Observations = BTreeMap<String, String>;
 
-/// A difference from an earlier release that the changelog announces.
+/// A difference from the last release that the changelog announces.
 struct Change {
-    /// The release that behaves otherwise.
-    since: &'static str,
     reason: &'static str,
     /// The name of each situation that differs, and what it gives now.
     results: &'static [(&'static str, &'static str)],
@@ -32,12 +30,11 @@ pub(super) fn compare_releases(
         [before.join().expect("the earlier release works"), now]
     });
     assert!(!now.is_empty() && before.keys().eq(now.keys()));
-    let version = earlier_release().client("", &["version"]).stdout;
     let mut problems = Vec::new();
     for (name, now) in &now {
         let before = &before[name];
         let difference = format!("{name}: {before:?} is now {now:?}");
-        match intended(&version, name) {
+        match intended(name) {
             None if before == now => {}
             None => problems.push(difference),
             Some((wanted, reason)) if now == wanted && before != now => {
@@ -58,11 +55,9 @@ pub(super) fn compare_releases(
     [before, now]
 }
 
-/// Returns the new result and the reason, if a situation has changed since the release that prints
-/// this `version`.
-fn intended(version: &str, name: &str) -> Option<(&'static str, &'static str)> {
-    let applies = |change: &&Change| version.contains(&format!("villein {})", change.since));
-    CHANGED.iter().filter(applies).find_map(|change| {
+/// Returns the new result and the reason, if a situation has changed.
+fn intended(name: &str) -> Option<(&'static str, &'static str)> {
+    CHANGED.iter().find_map(|change| {
         let (_, result) = change.results.iter().find(|(it, _)| *it == name)?;
         Some((*result, change.reason))
     })
