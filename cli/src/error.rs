@@ -70,7 +70,7 @@ impl fmt::Display for Hint {
             Self::CheckPort => "check that this is the agent's RPC port (7373 by default), not its gossip port",
             Self::RaiseEventLimit => "shorten the name and payload, or raise user_event_size_limit (at most 9216) in the agent's configuration and restart it",
             Self::RaiseQueryLimit => "shorten the payload and filters, or raise query_size_limit in the agent's configuration and restart it",
-            Self::PipeKey => "pass one key in base64, as printed by 'serf keygen', without the brackets of a keyring file",
+            Self::PipeKey => "pass one key in base64, as printed by 'serf keygen', in UTF-8 and without the brackets of a keyring file",
             Self::UnknownTag(key) => return write!(f, "no member has the tag '{key}'. 'serf members' lists the tags"),
         })
     }

@@ -145,10 +145,12 @@ impl<'a> JsonFile<'a> {
     /// Returns a message if the text is not UTF-8. The invalid bytes have been replaced by U+FFFD.
     fn invalid_letter(&self) -> Option<String> {
         let line = self.invalid_line?;
-        Some(self.note(
-            line,
-            "a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
-        ))
+        let problem = if self.text.lines().nth(line - 1)?.contains('\0') {
+            "this line has zero bytes: remove them, or save the file as UTF-8"
+        } else {
+            "a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8"
+        };
+        Some(self.note(line, problem))
     }
 
     /// Returns a message if anything but whitespace follows the byte offset `end`.
@@ -235,7 +237,7 @@ impl<'a> JsonFile<'a> {
         let mut lines = self.text.lines().map(str::trim_start);
         let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '/']))?;
         // In another encoding, even JSON does not look like it.
-        if first.starts_with(['{', '[', '"']) || self.invalid_line == Some(1) {
+        if first.starts_with(['{', '[', '"']) || first.starts_with('\0') {
             return None;
         }
         let begins = &sample[..1];
@@ -391,11 +393,11 @@ mod tests {
             (&b""[..], "a.json:1: the file is empty: write {} into it"),
             (
                 b"{\0}\0",
-                "a.json:1: a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
+                "a.json:1: this line has zero bytes: remove them, or save the file as UTF-8",
             ),
             (
                 b"\0{\0}",
-                "a.json:1: a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
+                "a.json:1: this line has zero bytes: remove them, or save the file as UTF-8",
             ),
             (
                 b"# web\nnode_name: web1\n",
