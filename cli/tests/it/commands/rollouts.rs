@@ -422,6 +422,7 @@ fn with_fake_agent(records: Vec<Packed>) -> crate::support::serf::Finished {
     let reply = Step::with("run", Answer::Reply { error: "", then });
     let agent = FakeAgent::start(vec![Step::ok("handshake"), reply]);
     let output = command(&["run", "-rpc-addr", &agent.address, "-batch=1", "x"]).output();
+    agent.bodies();
     crate::support::serf::Finished::of(&[], output.expect("it starts"))
 }
 

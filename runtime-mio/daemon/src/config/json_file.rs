@@ -236,8 +236,8 @@ impl<'a> JsonFile<'a> {
         }
         let mut lines = self.text.lines().map(str::trim_start);
         let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '/']))?;
-        // In another encoding, even JSON does not look like it.
-        if first.starts_with(['{', '[', '"']) || first.starts_with('\0') {
+        // JSON in UTF-16 without a mark can begin with a zero byte, which has its own message.
+        if first.starts_with(['{', '[', '"', '\0']) {
             return None;
         }
         let begins = &sample[..1];

@@ -44,6 +44,8 @@ fn escaped(text: &[u8], at: usize) -> Option<u16> {
 
 #[cfg(test)]
 mod tests {
+    use villein_core::internal::saved_text::decode;
+
     use super::*;
 
     #[test]
@@ -67,5 +69,7 @@ mod tests {
         for text in ["\"a\\", "\"\\ud8", "\\", "\"\\ud800\\u", "\"\\u+123\""] {
             assert_eq!(readable(text.into()).len(), text.len());
         }
+        let text = decode(b"\"\xff\\udfff\"").text;
+        assert_eq!(readable(text), "\"\u{fffd}\\ufffd\"");
     }
 }
