@@ -28,9 +28,8 @@
 //! # Fetches
 //!
 //! A fetch gets the missing events from one member, in pages, with one stream per page
-//! (`fetch.rs`). Older Villein releases close the stream without a page, and the fetch then falls back
-//! to a push/pull. During a large repair, a *hold* delays the delivery of newer events (`hold.rs`),
-//! and starts fetches without waiting for a round.
+//! (`fetch.rs`). During a large repair, a *hold* delays the delivery of newer events (`hold.rs`), and
+//! starts fetches without waiting for a round.
 //!
 //! # Invariants
 //!
@@ -40,7 +39,7 @@
 //! - There is at most one fetch per member, and at most [`limits::EVENT_FETCHES_MAX`] in total.
 //! - Each page of a fetch starts later than the previous page. Otherwise the fetch ends.
 //! - Rounds and summaries start no fetch while a running fetch is bringing new events.
-//! - No fetch starts until this process has decided which past events it handles (`history.rs`).
+//! - No fetch starts until this process has decided which past events it handles (`past.rs`).
 //!   Until then, the methods here get `None` for `transfers`, the queue of outgoing streams.
 
 use alloc::collections::VecDeque;
@@ -60,7 +59,7 @@ use crate::serf::events::fetch::Progress;
 use crate::serf::events::hold::{self, Awaited, Hold};
 use crate::serf::events::log::EventLog;
 use crate::serf::transport::control::{Control, Earlier, Page, Summary};
-use crate::serf::transport::transfers::{Job, Transfer, Transfers};
+use crate::serf::transport::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
@@ -102,8 +101,6 @@ pub(super) struct CatchUp {
     next_fetch: Time,
     /// The end of the current [`push_pull_pause`].
     next_push_pull: Time,
-    /// Until this time, fetches count as failing, because one has just timed out or not connected.
-    failing_until: Time,
     fetches: Vec<Fetch>,
     /// How far this node has fetched from the members that sent the latest pages, newest first. An
     /// entry is kept after its fetch has ended, because this node needs it to answer the member's
@@ -122,31 +119,10 @@ struct Fetch {
     asked_at: Time,
     /// The start of the following page, once the member has announced one.
     next: Option<LamportTime>,
-    /// Set if this node should start a push/pull with the member when the fetch ends. It is cleared
-    /// when a page arrives, because the member has then answered the fetch.
-    falls_back: bool,
     /// Set if one of its pages has left an event to a referral.
     has_open_referrals: bool,
     /// Set if the fetch has brought a new event in the current round.
     has_new_events: bool,
-}
-
-/// What follows if a member closes the stream of a fetch without an answer.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Fallback {
-    Nothing,
-    PushPull,
-}
-
-impl Fallback {
-    /// Returns `PushPull` if the member is known to run Villein, and `Nothing` otherwise.
-    fn for_member(member: &Member) -> Self {
-        if member.supports_native() {
-            Self::PushPull
-        } else {
-            Self::Nothing
-        }
-    }
 }
 
 /// The state that a member has returned from.
@@ -384,9 +360,7 @@ impl CatchUp {
             && !self.has_productive_fetch()
             && let Some(member) = ctx.table.find(slot)
         {
-            // Only Villein agents send digests. This one may be an older release that does not
-            // answer fetches, so fall back to a push/pull.
-            self.start_fetch(ctx.now, transfers, member.name(), Fallback::PushPull);
+            self.start_fetch(ctx.now, transfers, member.name());
         }
     }
 
@@ -407,29 +381,17 @@ impl CatchUp {
         }
     }
 
-    /// Fetches from a member that another one has referred to.
-    pub(super) fn fetch_from(&mut self, now: Time, transfers: &mut Transfers, member: &Name) {
-        self.start_fetch(now, transfers, member, Fallback::Nothing);
-    }
-
     fn fetch_from_any(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
         let wire = ctx.config.wire;
         let fits = |it: &Member| it.may_be_villein(wire) && !self.is_fetching_from(it.name());
         if let Some(slot) = draw_peer(ctx, fits)
             && let Some(member) = ctx.table.find(slot)
         {
-            let fallback = Fallback::for_member(member);
-            self.start_fetch(ctx.now, transfers, member.name(), fallback);
+            self.start_fetch(ctx.now, transfers, member.name());
         }
     }
 
-    fn start_fetch(
-        &mut self,
-        now: Time,
-        transfers: &mut Transfers,
-        member: &Name,
-        fallback: Fallback,
-    ) {
+    pub(super) fn start_fetch(&mut self, now: Time, transfers: &mut Transfers, member: &Name) {
         if self.fetches.len() >= limits::EVENT_FETCHES_MAX || self.is_fetching_from(member) {
             return;
         }
@@ -441,7 +403,6 @@ impl CatchUp {
             since: LamportTime(0),
             asked_at: now,
             next: None,
-            falls_back: fallback == Fallback::PushPull,
             has_open_referrals: false,
             has_new_events: false,
         });
@@ -490,7 +451,6 @@ impl CatchUp {
         // the requested page. Ignore a `next` that does not advance, or this node would request
         // that page in a busy loop.
         fetch.next = page.next.filter(|&next| next > fetch.since);
-        fetch.falls_back = false;
         fetch.has_new_events |= has_new_events;
 
         self.fetched.retain(|it| it.member != *member);
@@ -517,39 +477,20 @@ impl CatchUp {
     }
 
     /// Requests the next page or ends the fetch, after its stream has closed or failed.
-    pub(super) fn on_stream_end(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        streams: &mut Streams,
-        transfers: &mut Transfers,
-        transfer: &Transfer,
-    ) {
-        let member = &transfer.member;
+    pub(super) fn on_stream_end(&mut self, now: Time, transfers: &mut Transfers, member: &Name) {
         let Some(index) = self.fetches.iter().position(|it| it.member == *member) else {
             return;
         };
         let mut fetch = self.fetches.remove(index);
         // `next` is cleared, so that the fetch ends if the next stream brings no page.
         if let Some(next) = fetch.next.take() {
-            (fetch.since, fetch.asked_at) = (next, ctx.now);
+            (fetch.since, fetch.asked_at) = (next, now);
             transfers.add(Job::Repair, member.clone(), 0);
             self.fetches.push(fetch);
             return;
         }
         if let Some(hold) = &mut self.hold {
             hold.on_fetch_end(member);
-        }
-        if !fetch.falls_back {
-            return;
-        }
-        // An older release closes the stream at once. After a timeout the link is slow or broken, and a
-        // push/pull would only add all events in the window to its load.
-        let timeout = ctx.config.swim.stream_timeout;
-        let is_closed_by_peer = transfer.connected.is_some_and(|at| ctx.now < at + timeout);
-        if !is_closed_by_peer {
-            self.failing_until = ctx.now + push_pull_pause(&ctx.config.swim, 0);
-        } else if let Some(slot) = ctx.table.slot(member) {
-            self.push_pull(ctx, streams, slot);
         }
     }
 }
@@ -605,12 +546,7 @@ impl CatchUp {
         };
         for guess in hold.guesses.iter_mut().filter(|it| it.fetched.is_none()) {
             if let Some((_, member)) = ctx.table.at(guess.addr).find(|(_, it)| it.is_live()) {
-                self.start_fetch(
-                    ctx.now,
-                    transfers,
-                    member.name(),
-                    Fallback::for_member(member),
-                );
+                self.start_fetch(ctx.now, transfers, member.name());
                 guess.fetched = self
                     .is_fetching_from(member.name())
                     .then(|| member.name().clone());
@@ -623,27 +559,6 @@ impl CatchUp {
     pub(super) fn await_next(&mut self, now: Time, log: &EventLog, awaited: Awaited) {
         let new = || Hold::new(now, awaited, log.end()..log.end());
         self.hold.get_or_insert_with(new).await_next(now, awaited);
-    }
-
-    /// Tries to fetch the events that a push/pull has just brought without their coalesce flags or
-    /// ages. Returns `true` if the caller can discard the events of the push/pull.
-    pub(super) fn fetch_instead(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        log: &EventLog,
-        peer: Option<&Name>,
-    ) -> bool {
-        // If a fetch has just failed or fallen back to a push/pull, keep these events, because another
-        // fetch would fail too.
-        let has_fetch_failed = ctx.now < self.next_push_pull.max(self.failing_until);
-        let member = peer.and_then(|name| ctx.table.named(name));
-        if has_fetch_failed || !member.is_some_and(Member::supports_native) {
-            return false;
-        }
-        self.trigger(ctx, log);
-        // No hole is known, so pass an empty gap. The hold then only fetches from `peer`.
-        self.hold(ctx, log.end()..log.end(), peer);
-        self.hold.is_some()
     }
 
     /// Returns what the hold waits for, or `None` if there is no hold.
@@ -699,8 +614,7 @@ impl CatchUp {
             && let Some(source) = ctx.table.named(name)
             && source.is_live()
         {
-            let fallback = Fallback::for_member(source);
-            self.start_fetch(ctx.now, transfers, source.name(), fallback);
+            self.start_fetch(ctx.now, transfers, source.name());
         } else if self.fetches.is_empty() && self.hold.as_ref().is_some_and(Hold::has_evidence) {
             self.fetch_from_any(ctx, transfers);
         }

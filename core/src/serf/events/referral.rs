@@ -18,8 +18,7 @@
 //!   Hearing of them starts rounds, so they would otherwise keep each other running.
 //! - An event is not decided while its referrals are followed, and the rounds of repair go on meanwhile.
 //! - After [`limits::AGE_REFERRALS_MAX`] pages without a result, the open candidates of all pages are skipped.
-//!   The sender may be gone. That takes up to a minute, or two if many senders are out of reach. It also takes
-//!   about a minute if the event has come through Villein 0.2.6 or older, which gives no upper bound.
+//!   The sender may be gone. That takes up to a minute, or two if many senders are out of reach.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -123,7 +122,7 @@ impl Referrals {
         transfers: &mut Transfers,
     ) {
         if let Some(member) = self.next.take().and_then(|addr| live_member(ctx, addr)) {
-            catch_up.fetch_from(ctx.now, transfers, member.name());
+            catch_up.start_fetch(ctx.now, transfers, member.name());
         }
     }
 }
