@@ -1,5 +1,5 @@
 //! The ages of user events: an agent that skips the past handles no event from before its start, and every
-//! event from after its first contact (`core/src/serf/events/cutoff.rs`).
+//! event from after its first contact (`core/src/serf/events/past.rs`).
 
 use villein_sim::play::Outcome;
 use villein_testing::repetitions;

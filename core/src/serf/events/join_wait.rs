@@ -23,7 +23,7 @@ use crate::api::open::Contact;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::serf::contacts::Contacts;
-use crate::serf::events::history::History;
+use crate::serf::events::past::Past;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct JoinWait {
@@ -57,17 +57,17 @@ impl JoinWait {
     }
 
     /// Applies the table above. Called at the end of every input.
-    pub(super) fn update(&mut self, now: Time, contacts: &Contacts, history: &History) {
+    pub(super) fn update(&mut self, now: Time, contacts: &Contacts, past: &Past) {
         let until = if contacts.contact() == Contact::Alone {
             None
-        } else if !history.has_contact() {
+        } else if !past.has_contact() {
             Some(self.ends_at)
         } else if self.has_newer_clock {
             None
         } else if contacts.awaits_retry_join() {
             Some(self.ends_at)
         } else if contacts.has_join_command() || contacts.misses_members_of_snapshot() {
-            Some(history.late_at().min(self.ends_at))
+            Some(past.late_at().min(self.ends_at))
         } else {
             None
         };

@@ -7,7 +7,7 @@
 //! that it has settled, so that it does not fetch the same candidates again.
 //!
 //! Most members get an event in a datagram, which gives only a lower bound for its age (`base/age.rs`). The
-//! node needs the upper one (`cutoff.rs`), which the event's sender has, but events do not name their sender.
+//! node needs the upper one (`past.rs`), which the event's sender has, but events do not name their sender.
 //! So each member remembers from whom it got an event, and its page *refers* the node to that member. The
 //! referrals lead back to the sender, or to a member that has fetched the event from there. If only the delay of
 //! a page has left the doubt, the node asks the same member again.

@@ -102,7 +102,7 @@ impl Serf {
         // If this node learns of a member before its first push/pull, others are gossiping to it,
         // which means that they already list it. Fetch the full state from this member, unless a
         // push/pull is under way.
-        if !self.history.has_contact()
+        if !self.events.past().has_contact()
             && slot != ctx.table.me()
             && !swim.streams().has_running_exchange()
         {

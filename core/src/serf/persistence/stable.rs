@@ -31,11 +31,11 @@ pub(crate) fn save(serf: &Serf) -> StableSerf {
 /// Returns the options for events and runs, and whether this node has had its first push/pull.
 pub(crate) const fn save_delivery(serf: &Serf) -> StableDelivery {
     StableDelivery {
-        replay: serf.history.replays(),
+        replay: serf.events.past().replays(),
         direct_send: serf.direct.is_enabled(),
         accept_runs: serf.runs.offers.accepts_runs,
         run_handlers: serf.runs.offers.has_handlers,
-        has_contact: serf.history.has_contact(),
+        has_contact: serf.events.past().has_contact(),
     }
 }
 
@@ -96,7 +96,6 @@ pub(crate) fn load(
 /// Gives a layer that was loaded from `old` what the same process still needs after a move.
 pub(crate) fn take_over(serf: &mut Serf, table: &Table, old: &Serf, old_table: &Table) {
     let Serf {
-        history,
         refuted,
         declared,
         intents,
@@ -119,7 +118,6 @@ pub(crate) fn take_over(serf: &mut Serf, table: &Table, old: &Serf, old_table: &
         inheritance: _,
         releases: _,
     } = old;
-    serf.history.clone_from(history);
     serf.intents.clone_from(intents);
     serf.declared.clone_from(declared);
     serf.refuted = *refuted;
