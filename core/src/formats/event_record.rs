@@ -1,22 +1,24 @@
 //! The lines of the snapshot that say which user events a host has handled.
 //!
 //! Serf stores only the highest Lamport time that it has delivered, and rejects everything up to it
-//! after a restart. Senders share these times, so that loses events. Villein stores the floor of its
+//! after a restart. Senders share these times, so that loses events. Villein stores the mark of its
 //! log, and a digest of each handled event above it:
 //!
 //! ```text
 //! # handled: LTIME DIGEST [DIGEST OF THE NAME]
-//! # events: CLOCK FLOOR EXPECTED-FROM
+//! # attempt: LTIME DIGEST COUNT
+//! # events: CLOCK MARK EXPECTED-FROM
 //! event-clock: CLOCK
 //! ```
 //!
-//! Serf and older releases skip the first two as comments. The last `# events` line counts. It
-//! repeats the event clock, and the record is void if the file ends on another one, because an older
-//! program has then handled events that the record lacks.
+//! Serf skips the first three as comments. Only the last `# attempt` line counts (`serf/events/attempts.rs`),
+//! and the last `# events` line. That repeats the event clock, and the record is void if the file ends on
+//! another one, because Serf has then handled events that the record lacks.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::str::Split;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,16 +26,26 @@ use crate::base::lamport::{EventId, LamportTime};
 use crate::base::limits;
 
 pub(super) const HANDLED: &str = "# handled: ";
+pub(super) const ATTEMPT: &str = "# attempt: ";
 pub(super) const MARKS: &str = "# events: ";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EventRecord {
     marks: Marks,
-    /// The handled events at or above the floor. A coalescing one has the digest of its name, so
+    /// The handled events at or above the mark. A coalescing one has the digest of its name, so
     /// that an older event of that name is still skipped after a restart.
     handled: BTreeMap<EventId, Option<u64>>,
-    /// The floor stays at or above this time, because older digests were dropped for lack of room.
+    /// The mark stays at or above this time, because older digests were dropped for lack of room.
     overflow: LamportTime,
+    attempt: Option<Attempt>,
+}
+
+/// The missed event whose handlers were the last to be cleared for their start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    pub(crate) id: EventId,
+    /// How many processes in a row have tried it.
+    pub(crate) count: u8,
 }
 
 /// The Lamport times of an `# events` line. All are 0 if there is none.
@@ -41,8 +53,8 @@ pub(crate) struct EventRecord {
 pub(crate) struct Marks {
     /// The event clock, as Serf stores it.
     pub(crate) clock: LamportTime,
-    /// The next process rejects all events below this time.
-    pub(crate) floor: LamportTime,
+    /// The next process takes the events below this time for past ones (`serf/events/past.rs`).
+    pub(crate) mark: LamportTime,
     /// A missing event from this time on is a loss. It is 0 before the host's first contact.
     pub(crate) expected_from: LamportTime,
 }
@@ -50,6 +62,7 @@ pub(crate) struct Marks {
 /// One line of the record.
 pub(crate) enum RecordLine {
     Handled(EventId, Option<u64>),
+    Attempt(Attempt),
     Marks(Marks),
 }
 
@@ -61,7 +74,10 @@ impl RecordLine {
             Self::Handled(id, Some(name)) => {
                 format!("{HANDLED}{} {:x} {name:x}\n", id.ltime, id.digest)
             }
-            Self::Marks(it) => format!("{MARKS}{} {} {}\n", it.clock, it.floor, it.expected_from),
+            Self::Attempt(Attempt { id, count }) => {
+                format!("{ATTEMPT}{} {:x} {count}\n", id.ltime, id.digest)
+            }
+            Self::Marks(it) => format!("{MARKS}{} {} {}\n", it.clock, it.mark, it.expected_from),
         };
         out.extend_from_slice(line.as_bytes());
     }
@@ -71,18 +87,27 @@ impl RecordLine {
         let text = core::str::from_utf8(text).ok()?;
         let time = |word: Option<&str>| word?.parse().ok().map(LamportTime);
         let digest = |word: Option<&str>| u64::from_str_radix(word?, 16).ok();
-        if let Some(rest) = text.strip_prefix(HANDLED) {
-            let mut words = rest.split(' ');
-            let id = EventId {
+        let id = |words: &mut Split<'_, char>| {
+            Some(EventId {
                 ltime: time(words.next())?,
                 digest: digest(words.next())?,
-            };
-            return Some(Self::Handled(id, digest(words.next())));
+            })
+        };
+        if let Some(rest) = text.strip_prefix(HANDLED) {
+            let mut words = rest.split(' ');
+            return Some(Self::Handled(id(&mut words)?, digest(words.next())));
+        }
+        if let Some(rest) = text.strip_prefix(ATTEMPT) {
+            let mut words = rest.split(' ');
+            return Some(Self::Attempt(Attempt {
+                id: id(&mut words)?,
+                count: words.next()?.parse().ok()?,
+            }));
         }
         let mut words = text.strip_prefix(MARKS)?.split(' ');
         Some(Self::Marks(Marks {
             clock: time(words.next())?,
-            floor: time(words.next())?,
+            mark: time(words.next())?,
             expected_from: time(words.next())?,
         }))
     }
@@ -95,7 +120,7 @@ impl EventRecord {
         let next = if clock.0 == 0 { clock } else { clock.next() };
         let marks = Marks {
             clock,
-            floor: next,
+            mark: next,
             expected_from: next,
         };
         Self {
@@ -113,6 +138,11 @@ impl EventRecord {
         self.marks
     }
 
+    /// Returns the last attempt, unless its event has been handled since.
+    pub(crate) const fn attempt(&self) -> Option<Attempt> {
+        self.attempt
+    }
+
     /// Returns the handled events in Lamport order, each with the digest of its name if it has one.
     pub(crate) fn handled(&self) -> impl DoubleEndedIterator<Item = (EventId, Option<u64>)> {
         self.handled.iter().map(|(&id, &name)| (id, name))
@@ -120,19 +150,23 @@ impl EventRecord {
 
     pub(crate) fn apply(&mut self, line: &RecordLine) {
         match *line {
-            RecordLine::Handled(id, name) => _ = self.handled.insert(id, name),
+            RecordLine::Handled(id, name) => {
+                self.handled.insert(id, name);
+                self.attempt.take_if(|it| it.id == id);
+            }
+            RecordLine::Attempt(attempt) => self.attempt = Some(attempt).filter(|it| it.count > 0),
             RecordLine::Marks(marks) => self.marks = marks,
         }
-        // A digest goes only when the floor has passed it, or its event would be repeated.
+        // A digest goes only when the mark has passed it, or its event would be repeated.
         if self.handled.len() > limits::EVENTS_RECORDED_MAX
             && let Some((oldest, _)) = self.handled.pop_first()
         {
             self.overflow = oldest.ltime.next();
         }
-        self.marks.floor = self.marks.floor.max(self.overflow);
-        // The lines of a batch precede its marks, which may lower the floor. So wait for those.
+        self.marks.mark = self.marks.mark.max(self.overflow);
+        // The lines of a batch precede its `# events` line, which may lower the mark. So wait for that.
         if matches!(line, RecordLine::Marks(_)) {
-            self.handled = self.handled.split_off(&EventId::first_at(self.marks.floor));
+            self.handled = self.handled.split_off(&EventId::first_at(self.marks.mark));
         }
     }
 
@@ -149,6 +183,9 @@ impl EventRecord {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         for (id, name) in self.handled() {
             RecordLine::Handled(id, name).write(out);
+        }
+        if let Some(attempt) = self.attempt {
+            RecordLine::Attempt(attempt).write(out);
         }
         RecordLine::Marks(self.marks).write(out);
     }

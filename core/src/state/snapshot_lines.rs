@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::io::PersistId;
 use crate::base::lamport::{EventId, LamportTime};
-use crate::formats::event_record::{EventRecord, Marks, RecordLine};
+use crate::formats::event_record::{Attempt, EventRecord, Marks, RecordLine};
 use crate::formats::snapshot::{Line, Numbers};
 
 /// Lines that are not written yet, and the state that is needed to skip redundant lines.
@@ -21,12 +22,26 @@ pub(crate) struct SnapshotLines {
     handled: Vec<u8>,
     /// Set if the file must be rewritten, because appending cannot bring it up to date.
     pub(crate) needs_rewrite: bool,
+    /// Set from a write error until the file is being rewritten. New lines are discarded meanwhile.
+    pub(crate) is_failing: bool,
+    /// How far the line of the last [`Self::add_attempt`] has got.
+    pub(crate) attempt_line: Progress,
     /// Set after a leave. Member changes are then no longer recorded.
     has_left: bool,
     /// The Lamport time of the last user event that this process has sent.
     pub(crate) own_event: LamportTime,
     /// The same for queries.
     pub(crate) own_query: LamportTime,
+}
+
+/// How far a line has got on its way to the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Progress {
+    Added,
+    /// It is part of this write.
+    Writing(PersistId),
+    #[default]
+    Durable,
 }
 
 impl SnapshotLines {
@@ -73,23 +88,31 @@ impl SnapshotLines {
         line.write(&mut self.handled);
     }
 
-    pub(crate) const fn event_floor(&self) -> LamportTime {
-        self.events.marks().floor
+    /// Records an attempt at a missed event.
+    pub(crate) fn add_attempt(&mut self, attempt: Attempt) {
+        let line = RecordLine::Attempt(attempt);
+        self.events.apply(&line);
+        line.write(&mut self.bytes);
+        self.attempt_line = Progress::Added;
+    }
+
+    pub(crate) const fn event_mark(&self) -> LamportTime {
+        self.events.marks().mark
     }
 
     /// Returns `true` if [`Self::commit_events`] has anything to write.
-    pub(crate) fn has_event_news(&self, floor: LamportTime, expected_from: LamportTime) -> bool {
+    pub(crate) fn has_event_news(&self, mark: LamportTime, expected_from: LamportTime) -> bool {
         let marks = self.events.marks();
-        !self.handled.is_empty() || floor > marks.floor || expected_from != marks.expected_from
+        !self.handled.is_empty() || mark > marks.mark || expected_from != marks.expected_from
     }
 
     /// Adds the lines about the events that were handled since the last call, and their marks.
-    pub(crate) fn commit_events(&mut self, floor: LamportTime, expected_from: LamportTime) {
+    pub(crate) fn commit_events(&mut self, mark: LamportTime, expected_from: LamportTime) {
         let newest = self.events.handled().next_back().map(|(id, _)| id.ltime);
-        let clock = newest.unwrap_or_default().max(floor.previous());
+        let clock = newest.unwrap_or_default().max(mark.previous());
         self.events.apply(&RecordLine::Marks(Marks {
             clock: clock.max(self.numbers.event_clock),
-            floor,
+            mark,
             expected_from,
         }));
         self.bytes.extend(core::mem::take(&mut self.handled));
@@ -114,7 +137,7 @@ impl SnapshotLines {
             (Some(RecordLine::Handled(id, _)), _) => id.ltime > acted_on.max(self.own_event),
             (Some(RecordLine::Marks(_)), _) | (None, Ok(Some(Line::EventClock(_)))) => true,
             (None, Ok(Some(Line::QueryClock(ltime)))) => ltime > self.own_query,
-            (None, _) => false,
+            (Some(RecordLine::Attempt(_)) | None, _) => false,
         })
     }
 

@@ -34,7 +34,9 @@ pub(super) struct Stream {
     pub(super) has_same_events: bool,
     /// Set while the answer to the peer's push/pull waits for its turn (`turns.rs`).
     pub(super) waiting_answer: Option<PendingAnswer>,
-    pub(super) opened_at: Time,
+    opened_at: Time,
+    /// When this node last sent a message, to which the peer's next one is the answer.
+    pub(super) sent_at: Time,
     /// The bytes that the stream has moved since `advanced_at`.
     moved: usize,
     /// When the stream last completed [`limits::STREAM_PROGRESS_BYTES`].
@@ -93,6 +95,7 @@ impl Stream {
             has_same_events: false,
             waiting_answer: None,
             opened_at: now,
+            sent_at: now,
             moved: 0,
             advanced_at: None,
             is_passed_over: false,

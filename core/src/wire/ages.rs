@@ -2,7 +2,7 @@
 //!
 //! | Message | Where the ages are |
 //! |---|---|
-//! | A datagram | In a nack behind its last event, which has a lower bound for all of its events |
+//! | A datagram | In nacks. Each has the lower bound of the run of events in front of it |
 //! | A native push/pull | In the payloads of events of Lamport time 0, which no real event has (`native/push_pull.rs`) |
 //! | A push/pull in memberlist's encoding | In the field `Ages`, because HashiCorp's agents accept that time |
 //! | The page of a fetch | In fields of their own (`serf/events/fetch.rs`) |
@@ -10,12 +10,15 @@
 //! Each age is written as its lower bound and its *spread*, the distance to its upper bound. Rounding only
 //! widens the bounds.
 //!
+//! The events of a datagram are in the order of their ages, oldest first, because Villein 0.2.7 applies a nack at
+//! the end of a datagram to all of its events.
+//!
 //! Serf's push/pull lacks the coalesce flag of an event, so here that flag travels with the age.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Message, Received, SerfMessage, native};
+use super::{Encoding, Message, Received, SerfMessage, native};
 use crate::base::age::Age;
 use crate::base::types::SeqNo;
 
@@ -61,26 +64,44 @@ pub(crate) fn join(millis: u32, spread: u32) -> Age {
     Age::between(min, count.map(|it| min.saturating_add(steps(it))))
 }
 
-/// Returns the nack which tells that a datagram's events are at least this old, unless it would tell nothing.
-pub(crate) fn for_datagram(min: Duration) -> Option<Message> {
-    let count = min.as_millis().checked_div(STEP_MILLIS.into())?;
-    let count = u32::try_from(count).unwrap_or(u32::MAX);
-    (count > 0).then_some(Message::Nack(SeqNo(count)))
+/// The lower bound of an age as a datagram tells it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Steps(u32);
+
+impl Steps {
+    pub(crate) fn of(age: Age) -> Self {
+        let count = age.min().as_millis().checked_div(STEP_MILLIS.into());
+        Self(u32::try_from(count.unwrap_or(0)).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the nack that goes behind a run of events with this age, unless it would tell nothing.
+    pub(crate) fn nack(self) -> Option<Message> {
+        (self.0 > 0).then_some(Message::Nack(SeqNo(self.0)))
+    }
+
+    pub(crate) fn encoded_nack(self, encoding: Encoding) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        encoding.encode(&self.nack()?, &mut bytes);
+        Some(bytes)
+    }
 }
 
-/// Takes the result of [`for_datagram`] out of a datagram's messages. A real nack is never behind an event,
-/// because every agent sends it as the first message.
-pub(super) fn take_from_datagram(messages: &mut Vec<Received>) -> Option<Age> {
-    let [.., before, last] = &messages[..] else {
-        return None;
+/// Gives a datagram's events their ages, and removes the nacks that have told them. A real nack is never
+/// behind an event, because every agent sends it as the first message.
+pub(super) fn take_from_datagram(messages: &mut Vec<Received>) {
+    let is_event = |it: &Received| matches!(it.message, Message::Serf(SerfMessage::Event(_)));
+    let Some(first_event) = messages.iter().position(is_event) else {
+        return;
     };
-    let (Message::Serf(SerfMessage::Event(_)), &Message::Nack(SeqNo(number))) =
-        (&before.message, &last.message)
-    else {
-        return None;
-    };
-    messages.pop();
-    Some(Age::at_least(steps(number)))
+    let mut age = Age::UNKNOWN;
+    for received in messages.iter_mut().skip(first_event).rev() {
+        if let Message::Nack(SeqNo(count)) = received.message {
+            age = Age::at_least(steps(count));
+        }
+        received.age = age;
+    }
+    let is_nack = |it: &mut Received| matches!(it.message, Message::Nack(_));
+    messages.extract_if(first_event.., is_nack).for_each(drop);
 }
 
 /// Encodes the `details` of a push/pull's events, one for each in their order.
@@ -131,9 +152,8 @@ mod tests {
     fn rounding_only_widens_the_bounds() {
         let (min, spread) = split(millis(150, Some(260)));
         assert_eq!(join(min, spread), millis(150, Some(350)));
-        assert_eq!(for_datagram(Duration::from_millis(99)), None);
-        let nack = Message::Nack(SeqNo(1));
-        assert_eq!(for_datagram(Duration::from_millis(199)), Some(nack));
+        assert_eq!(Steps::of(millis(99, None)), Steps(0));
+        assert_eq!(Steps::of(millis(199, None)), Steps(1));
     }
 
     #[test]

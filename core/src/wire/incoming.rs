@@ -16,8 +16,6 @@ pub struct Incoming {
     pub messages: Vec<Received>,
     /// The packet's mark, which is not among the messages.
     pub mark: Option<Mark>,
-    /// The age of the packet's user events, if it tells one. That is not among the messages either.
-    pub(crate) age: Option<Age>,
     /// The original bytes of the messages that may be forwarded, concatenated.
     originals: Vec<u8>,
     /// Buffer for the decrypted packet.
@@ -31,6 +29,8 @@ pub struct Received {
     pub message: Message,
     /// Its encoded length in bytes.
     pub len: u32,
+    /// The age of a user event, if the packet tells one.
+    pub(crate) age: Age,
     /// Start of its bytes in `originals`, if it may be forwarded.
     original: Option<u32>,
 }
@@ -58,6 +58,7 @@ impl Incoming {
                     self.messages.push(Received {
                         message,
                         len: count(len),
+                        age: Age::UNKNOWN,
                         original: None,
                     });
                 })
@@ -71,7 +72,7 @@ impl Incoming {
                 read
             }
         };
-        self.age = ages::take_from_datagram(&mut self.messages);
+        ages::take_from_datagram(&mut self.messages);
         self.mark = Mark::take(&mut self.messages);
         read
     }
@@ -89,7 +90,6 @@ impl Incoming {
         self.plain.clear();
         self.originals.clear();
         self.mark = None;
-        self.age = None;
         self.messages.clear();
     }
 
@@ -109,6 +109,7 @@ impl Incoming {
         self.messages.push(Received {
             message,
             len: count(bytes.len()),
+            age: Age::UNKNOWN,
             original,
         });
         Ok(())

@@ -650,7 +650,7 @@ fn a_program_gets_the_events_that_members_remember_and_learns_of_the_rest() {
             .expect("is sent");
     }
     let folder = Folder::new();
-    let snapshot = folder.write("snapshot", "event-clock: 1\n");
+    let snapshot = folder.write("snapshot", "alive: b 127.0.0.1:1\nevent-clock: 1\n");
     let b = agent("b")
         .snapshot(snapshot)
         .replay()

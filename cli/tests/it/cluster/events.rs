@@ -28,7 +28,7 @@ fn a_restarted_agent_that_the_cluster_finds_runs_no_old_events() {
 }
 
 #[test]
-fn a_snapshot_and_a_join_run_missed_events_only_with_replay() {
+fn a_snapshot_and_a_join_run_missed_events_with_or_without_replay() {
     let (net, folder) = (net!(), Folder::new());
     let one = Agent::start(net, 11, "n1", &[]);
     let handler = deploy_handler(&folder);
@@ -40,14 +40,14 @@ fn a_snapshot_and_a_join_run_missed_events_only_with_replay() {
         &folder.path("snapshot"),
     ];
     let mut two = Agent::start(net, 12, "n2", &words);
-    for (replay, wanted) in [("-replay=false", "new\n"), ("-replay", "missed\nnew\n")] {
+    for replay in ["-replay=false", "-replay"] {
         two.process.end_by(Signal::TERM, 1);
         folder.write("seen", "");
         send(&one, "deploy", "missed");
         two = Agent::start(net, 12, "n2", &[&words[..], &[replay]].concat());
         wait_for_members([&one, &two], "n1 alive, n2 alive");
         send(&one, "deploy", "new");
-        assert_eq!(seen_until(&two, &folder, "new"), wanted);
+        assert_eq!(seen_until(&two, &folder, "new"), "missed\nnew\n");
     }
 }
 
@@ -92,6 +92,13 @@ fn a_stop_sends_the_large_events_that_wait_for_their_batch() {
     assert_eq!(seen_until(&two, &folder, &payloads[2]).lines().count(), 3);
 }
 
+/// Writes the snapshot of an agent called `own` that has joined `member` before the cluster's first event.
+fn own_snapshot(folder: &Folder, own: &str, member: &Agent) -> String {
+    let (name, ip) = (&member.name, &member.ip);
+    let lines = format!("alive: {own} {ip}:1\nalive: {name} {ip}:7946\n# events: 0 0 1\n");
+    folder.write("snapshot", &lines)
+}
+
 #[test]
 fn a_repair_of_many_events_reaches_the_handlers_in_order() {
     // Both counts exceed what a push/pull carries, and each event starts a shell.
@@ -100,7 +107,7 @@ fn a_repair_of_many_events_reaches_the_handlers_in_order() {
     let one = Agent::start(net, 11, "n1", &[]);
     let mut client = one.client();
     (1..=count).for_each(|number| client.event("deploy", &number.to_string()));
-    let snapshot = folder.write("snapshot", &format!("alive: n1 {}:7946\n", one.ip));
+    let snapshot = own_snapshot(&folder, "n2", &one);
     let two = Agent::start(
         net,
         12,
@@ -158,17 +165,8 @@ fn health_warns_of_missed_events_unless_told_not_to() {
     let mut client = one.client();
     // These are more than the members remember.
     (0..600).for_each(|_| client.event("e", &"x".repeat(8_900)));
-    let snapshot = format!("alive: n1 {}:7946\nevent-clock: 1\n", one.ip);
-    let two = Agent::start(
-        net,
-        12,
-        "n2",
-        &[
-            "-profile=lan",
-            "-snapshot",
-            &folder.write("snapshot", &snapshot),
-        ],
-    );
+    let snapshot = own_snapshot(&folder, "n2", &one);
+    let two = Agent::start(net, 12, "n2", &["-profile=lan", "-snapshot", &snapshot]);
     two.process.output.wait_for("Missed user events");
     assert!(
         two.run(&["health"])
@@ -279,19 +277,18 @@ fn a_terminal_gets_no_escape_sequences_of_an_answer() {
 }
 
 #[test]
-fn a_failed_start_up_join_leaves_missed_events_to_the_next_start() {
+fn a_failed_start_up_join_neither_loses_nor_repeats_missed_events() {
     let (net, folder) = (net!(), Folder::new());
     let n2 = Agent::start(net, 12, "n2", &[]);
     for version in ["v1", "v2"] {
         n2.ask(&["event", "-coalesce=false", "deploy", version]);
     }
-    let snapshot = folder.write("snapshot", &format!("alive: n2 {}:7946\n", n2.ip));
+    let snapshot = own_snapshot(&folder, "n1", &n2);
     let handler = format!("-event-handler=user=cat >>{}", folder.write("handled", ""));
     // This target never answers, so the rejoin through the snapshot is faster.
     let _silent = std::net::TcpListener::bind((net.ip(13), 7946)).expect("a free port");
     let flags = ["-snapshot", &snapshot, &handler, "-join", &net.ip(13)];
     assert_eq!(Agent::refused(net, 11, "n1", &flags).0, Some(1));
-    assert_eq!(folder.read("handled"), "");
     let _n1 = Agent::start(net, 11, "n1", &flags[..3]);
     villein_testing::wait_until(|| folder.read("handled") == "v1\nv2\n");
 }

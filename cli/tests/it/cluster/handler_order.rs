@@ -60,7 +60,7 @@ fn handlers_run_in_the_order_of_arrival_as_in_hashicorps_agent() {
 
 #[test]
 fn a_leave_goes_first_and_user_events_wait_for_the_next_agent_if_it_catches_up() {
-    side_by_side([true, false], |replay| {
+    side_by_side([true, false], |rejoins| {
         let (net, folder) = (net!(), Folder::new());
         let ops = Agent::start(net, 11, "ops", &[]);
         let flags = [
@@ -68,8 +68,7 @@ fn a_leave_goes_first_and_user_events_wait_for_the_next_agent_if_it_catches_up()
             recording_handler(&folder),
             format!("-snapshot={}", folder.path("snapshot")),
             format!("-join={}", ops.ip),
-            format!("-replay={replay}"),
-            "-rejoin".to_owned(),
+            format!("-rejoin={rejoins}"),
         ];
         let start = || Agent::start(net, 12, "web", &flags.each_ref().map(String::as_str));
         let web = start();
@@ -80,7 +79,7 @@ fn a_leave_goes_first_and_user_events_wait_for_the_next_agent_if_it_catches_up()
         unblock(&folder);
         web.process.end();
         let all = "member-leave web\nuser 1\n";
-        if replay {
+        if rejoins {
             assert_eq!(folder.read("seen"), "member-leave web\n");
             seen_until(&start(), &folder, "user 1");
         }

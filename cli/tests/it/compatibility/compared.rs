@@ -213,14 +213,10 @@ fn commands(agents: &Program, client: &Program, net: Net) -> Vec<(String, String
 }
 
 #[test]
-fn missed_events_are_handled_unless_a_seed_answers() {
-    let rows = [(200, "v1 v2 v3"), (11, "v1 v2 v3"), (12, "v1 v3")];
-    side_by_side(rows, |(seed, wanted)| {
-        assert_eq!(
-            missed_events(&Program::Ours, net!(), seed),
-            wanted,
-            "{seed}"
-        );
+fn missed_events_are_handled_whether_or_not_a_seed_answers() {
+    side_by_side([200, 11, 12], |seed| {
+        let handled = missed_events(&Program::Ours, net!(), seed);
+        assert_eq!(handled, "v1 v2 v3", "{seed}");
     });
 }
 

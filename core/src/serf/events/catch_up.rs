@@ -99,7 +99,7 @@ pub(super) struct CatchUp {
     mentions_until: Time,
     /// The end of the current [`FETCH_PAUSE`].
     next_fetch: Time,
-    /// The end of the current [`push_pull_pause`].
+    /// No push/pull takes the place of a fetch before this time.
     next_push_pull: Time,
     fetches: Vec<Fetch>,
     /// How far this node has fetched from the members that sent the latest pages, newest first. An
@@ -374,9 +374,7 @@ impl CatchUp {
             && let Some(to) = ctx.to_slot(slot)
             && !streams.is_busy_for(to.addr)
         {
-            let [.., previous, current] = self.round_clocks;
-            let times_per_round = current.0.saturating_sub(previous.0);
-            self.next_push_pull = ctx.now + push_pull_pause(&ctx.config.swim, times_per_round);
+            self.next_push_pull = ctx.now + ctx.config.swim.probe_interval.saturating_mul(2);
             streams.contact(ctx, ExchangeKind::Reconnect, to.addr);
         }
     }
@@ -412,9 +410,10 @@ impl CatchUp {
         self.fetches.iter().any(|it| it.member == *member)
     }
 
-    /// Returns the start of the page that is being fetched from `member`.
-    pub(super) fn page_start(&self, member: &Name) -> Option<LamportTime> {
-        let fetch = self.fetches.iter().find(|it| it.member == *member)?;
+    /// Records that the request of the fetch from `member` is being sent. Returns the start of its page.
+    pub(super) fn on_request(&mut self, now: Time, member: &Name) -> Option<LamportTime> {
+        let fetch = self.fetches.iter_mut().find(|it| it.member == *member)?;
+        fetch.asked_at = now;
         Some(fetch.since)
     }
 
@@ -429,7 +428,7 @@ impl CatchUp {
             })
     }
 
-    /// Returns when this node asked for that page.
+    /// Returns when this node asked `member` for the current page.
     pub(super) fn page_asked_at(&self, member: &Name) -> Option<Time> {
         let fetch = self.fetches.iter().find(|it| it.member == *member)?;
         Some(fetch.asked_at)
@@ -477,14 +476,14 @@ impl CatchUp {
     }
 
     /// Requests the next page or ends the fetch, after its stream has closed or failed.
-    pub(super) fn on_stream_end(&mut self, now: Time, transfers: &mut Transfers, member: &Name) {
+    pub(super) fn on_stream_end(&mut self, transfers: &mut Transfers, member: &Name) {
         let Some(index) = self.fetches.iter().position(|it| it.member == *member) else {
             return;
         };
         let mut fetch = self.fetches.remove(index);
         // `next` is cleared, so that the fetch ends if the next stream brings no page.
         if let Some(next) = fetch.next.take() {
-            (fetch.since, fetch.asked_at) = (next, now);
+            fetch.since = next;
             transfers.add(Job::Repair, member.clone(), 0);
             self.fetches.push(fetch);
             return;
@@ -631,18 +630,6 @@ pub(super) fn compare(log: &EventLog, theirs: Summary) -> Comparison {
     }
 }
 
-/// Returns the minimum time between two push/pulls that replace fetches. `times_per_round` is how
-/// far the event clock has advanced in the previous round.
-fn push_pull_pause(config: &SwimConfig, times_per_round: u64) -> Duration {
-    if times_per_round >= limits::SEEN_TIMES / 4 {
-        // At this rate a missed event soon drops out of the peer's window, so allow a push/pull in
-        // every round.
-        config.probe_interval / 2
-    } else {
-        config.probe_interval.saturating_mul(2)
-    }
-}
-
 /// Returns `false` during a leave after which no process would get the events that still wait.
 fn may_hold(ctx: &Ctx<'_>) -> bool {
     ctx.is_member() || ctx.config.serf.rejoins_after_leave()
@@ -661,7 +648,7 @@ fn may_have_villein_peer(config: &Config, table: &Table) -> bool {
 
 /// Draws another alive member that `fits`. Unproven members may be forged, so they are left out
 /// while this node distrusts them.
-fn draw_peer(ctx: &mut Ctx<'_>, fits: impl Fn(&Member) -> bool) -> Option<Slot> {
+pub(super) fn draw_peer(ctx: &mut Ctx<'_>, fits: impl Fn(&Member) -> bool) -> Option<Slot> {
     let trusts_all = !ctx.table.proofs.distrusts_unproven();
     let fits = |it: &Member| it.is_alive() && (trusts_all || it.is_proven) && fits(it);
     ctx.draw_others(Purpose::PushPullPeer, 1, fits).pop()

@@ -22,7 +22,9 @@
 //! requests, and gossip to unreachable members.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -37,8 +39,9 @@ use crate::base::rng::Purpose;
 use crate::base::scale::retransmit_limit;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::queues::{Content, transcode};
+use crate::wire::ages::Steps;
 use crate::wire::memberlist::PacketForm;
-use crate::wire::{Encoding, Envelope, Message, ages};
+use crate::wire::{Encoding, Envelope, Message};
 
 /// How a message travels.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -98,6 +101,19 @@ impl To {
             encoding,
             crc: false,
         }
+    }
+}
+
+/// A packet with the picked broadcasts.
+struct Sealed {
+    bytes: Box<[u8]>,
+    /// The number of user events at the end of the picks that have had to make room for the ages of the others.
+    left_out: usize,
+}
+
+impl Sealed {
+    const fn whole(bytes: Box<[u8]>) -> Self {
+        Self { bytes, left_out: 0 }
     }
 }
 
@@ -233,8 +249,8 @@ impl Ctx<'_> {
             .fit(limits::PARTS_MAX.saturating_sub(direct.len()));
         let nonce = self.nonce();
         let direct = direct.iter().copied();
-        let bytes = if self.queues.scratch.picked.is_empty() {
-            self.seal(to, nonce, direct)
+        let sealed = if self.queues.scratch.picked.is_empty() {
+            Sealed::whole(self.seal(to, nonce, direct))
         } else {
             let parts = direct.chain(self.queues.picked());
             self.seal_picked(to, nonce, parts, self.config.swim.packet_bytes)
@@ -243,7 +259,7 @@ impl Ctx<'_> {
             Piggyback::Counted => Transmission::Counted,
             Piggyback::None | Piggyback::Uncounted => Transmission::Uncounted,
         };
-        self.transmit(activity, to.addr, bytes, transmission);
+        self.transmit(activity, to.addr, sealed, transmission);
         self.wipe(&mut encoded);
         self.queues.scratch.encoded = encoded;
     }
@@ -291,7 +307,7 @@ impl Ctx<'_> {
         }
         self.queues.scratch.picked.fit(limits::PARTS_MAX);
         let nonce = self.nonce();
-        let bytes = if to.encoding == self.queues.encoding {
+        let sealed = if to.encoding == self.queues.encoding {
             self.seal_picked(to, nonce, self.queues.picked(), packet_bytes)
         } else {
             // A member that is gone gets the fallback encoding, which can differ from that of the
@@ -307,7 +323,7 @@ impl Ctx<'_> {
             self.queues.scratch.picked.truncate(parts.len());
             self.seal_picked(to, nonce, parts.iter().map(|part| &**part), packet_bytes)
         };
-        self.transmit(Activity::Gossip, to.addr, bytes, transmission);
+        self.transmit(Activity::Gossip, to.addr, sealed, transmission);
         true
     }
 
@@ -356,34 +372,57 @@ impl Ctx<'_> {
         nonce
     }
 
-    /// Seals a packet that ends with the picked broadcasts. If it has room for that, it tells the age of
-    /// the user events among them.
+    /// Seals a packet that ends with the picked broadcasts, and tells the age of each user event among them.
+    /// Events wait for another packet if their ages do not fit.
     fn seal_picked<'p>(
         &self,
         to: To,
         nonce: [u8; 12],
         parts: impl Iterator<Item = &'p [u8]> + Clone,
         packet_bytes: usize,
-    ) -> Box<[u8]> {
-        let minima = self.queues.picked_ages().map(|it| self.age_now(it).min());
-        let Some(nack) = minima.min().and_then(ages::for_datagram) else {
-            return self.seal(to, nonce, parts);
+    ) -> Sealed {
+        let ages = || {
+            self.queues
+                .picked_ages()
+                .map(|it| Steps::of(self.age_now(it)))
         };
-        let mut age = Vec::new();
-        to.encoding.encode(&nack, &mut age);
-        let mut with_age: Vec<&[u8]> = parts.clone().collect();
-        with_age.push(&age);
-        let add = |sum: usize, part: &[u8]| {
-            sum.saturating_add(part.len())
-                .saturating_add(to.encoding.part_overhead())
-        };
+        if ages().all(|it| it == Steps::default()) {
+            return Sealed::whole(self.seal(to, nonce, parts));
+        }
+        let mut others = Vec::from_iter(parts.clone());
+        let picked = ages().count();
+        let events = others.split_off(others.len().saturating_sub(picked));
+        let events = Vec::from_iter(events.into_iter().zip(ages()));
+        let mut nacks = BTreeMap::new();
+        let size = |part: &[u8]| part.len().saturating_add(to.encoding.part_overhead());
         let overhead = to.encoding.packet_overhead(self.envelope());
-        let fits = with_age.iter().copied().fold(overhead, add) <= packet_bytes
-            && with_age.len() <= limits::PARTS_MAX;
-        if fits {
-            self.seal(to, nonce, with_age.iter().copied())
-        } else {
-            self.seal(to, nonce, parts)
+        let mut used = others.iter().map(|it| size(it)).sum::<usize>() + overhead;
+        let mut kept = Vec::new();
+        for (event, age) in events {
+            let nack = nacks
+                .entry(age)
+                .or_insert_with(|| age.encoded_nack(to.encoding));
+            let is_new_age = kept.iter().all(|&(_, other)| other != age);
+            used += size(event) + nack.as_deref().filter(|_| is_new_age).map_or(0, size);
+            if used > packet_bytes || others.len() + kept.len() + nacks.len() >= limits::PARTS_MAX {
+                break;
+            }
+            kept.push((event, age));
+        }
+        if others.is_empty() && kept.is_empty() {
+            // No packet has room for both this event and its age.
+            let bytes = self.seal(to, nonce, parts.take(1));
+            let left_out = picked.saturating_sub(1);
+            return Sealed { bytes, left_out };
+        }
+        kept.sort_by_key(|&(_, age)| Reverse(age));
+        for run in kept.chunk_by(|a, b| a.1 == b.1) {
+            others.extend(run.iter().map(|&(event, _)| event));
+            others.extend(run.first().and_then(|(_, age)| nacks.get(age)?.as_deref()));
+        }
+        Sealed {
+            bytes: self.seal(to, nonce, others.iter().copied()),
+            left_out: picked.saturating_sub(kept.len()),
         }
     }
 
@@ -406,9 +445,10 @@ impl Ctx<'_> {
         &mut self,
         activity: Activity,
         to: SocketAddr,
-        bytes: Box<[u8]>,
+        Sealed { bytes, left_out }: Sealed,
         transmission: Transmission,
     ) {
+        self.queues.scratch.picked.drop_last_events(left_out);
         self.out.push(Output::Datagram {
             activity,
             to,

@@ -577,7 +577,7 @@ fn the_record_of_events_is_bounded_and_repeats_nothing() {
     let file = lines.collect::<String>() + &format!("# events: {} 1 1\n", most + 10);
     let record = parse(file.as_bytes(), true).book.events();
     let kept = record.handled().count() as u64;
-    assert_eq!((kept, record.marks().floor), (most, LamportTime(11)));
+    assert_eq!((kept, record.marks().mark), (most, LamportTime(11)));
 }
 
 #[test]

@@ -314,7 +314,9 @@ fn marks_and_ages_have_these_bytes() {
     let checksum = Mark::Checksum(Checksum::new(3));
     listing.bytes("direct mark", &encoded(&Mark::Direct.encoded()));
     listing.bytes("checksum mark", &encoded(&checksum.encoded()));
-    let age = ages::for_datagram(Duration::from_secs(3)).expect("an age");
+    let age = ages::Steps::of(Age::at_least(Duration::from_secs(3)))
+        .nack()
+        .expect("an age");
     listing.bytes("age of a datagram", &encoded(&age));
 
     let envelope = Envelope {

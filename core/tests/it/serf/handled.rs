@@ -1,9 +1,9 @@
 //! The snapshot's record of handled user events, and the events that a restart repeats or keeps.
 
-use villein_core::EventId;
 use villein_core::internal::snapshot::parse;
+use villein_core::{EventId, Loss};
 
-use super::history::{handled, state};
+use super::history::{handled, state, write_all};
 use crate::*;
 
 /// A process with the snapshot file that it writes.
@@ -188,4 +188,90 @@ fn a_plain_event_lets_the_waiting_one_of_its_name_go_first() {
         after_restart("", &[plain(2, "deploy"), coalescing(1, "deploy")]),
         [2]
     );
+}
+
+/// Starts a process that has missed two events. It gets them from a member, but has written nothing yet.
+fn catching_up(file: &str) -> Host {
+    let mut host = Host::start(file);
+    host.single.is_told(1, state(2, &[1, 0]));
+    host
+}
+
+/// Returns the snapshot of a host that has been a member, and has seen no event.
+fn member_snapshot() -> String {
+    snapshot_after(&[], &[])
+}
+
+impl Host {
+    /// Completes all writes, and returns the events that have been delivered.
+    fn write(&mut self) -> Vec<u64> {
+        write_all(&mut self.single, &mut self.file);
+        handled(&mut self.single)
+    }
+
+    fn losses(&self) -> Vec<(Loss, u64)> {
+        let loss = |note: &Note| match note {
+            Note::Missed(missed) => Some((missed.loss, missed.count)),
+            _ => None,
+        };
+        self.single.node.notes().iter().filter_map(loss).collect()
+    }
+}
+
+#[test]
+fn a_missed_event_waits_for_its_record_and_for_the_start_of_the_one_before() {
+    let mut host = catching_up(&member_snapshot());
+    assert_eq!(handled(&mut host.single), [0; 0]);
+    assert_eq!(host.write(), [1]);
+    host.start_handlers(&[plain(1, "deploy")]);
+    assert_eq!(handled(&mut host.single), [0; 0]);
+    assert_eq!(host.write(), [2]);
+}
+
+#[test]
+fn a_missed_event_is_tried_by_two_processes_and_then_reported() {
+    let mut file = member_snapshot();
+    for _ in 0..2 {
+        let mut host = catching_up(&file);
+        assert_eq!(host.write(), [1]);
+        let compacted = parse(host.file.as_bytes(), true).book.compact();
+        file = String::from_utf8_lossy(&compacted).into_owned();
+    }
+    let mut host = catching_up(&file);
+    assert_eq!(host.losses(), [(Loss::Crashed, 1)]);
+    assert_eq!(host.write(), [2]);
+}
+
+#[test]
+fn an_orderly_stop_takes_the_attempt_back() {
+    let mut file = member_snapshot();
+    for _ in 0..4 {
+        let mut host = catching_up(&file);
+        assert_eq!(host.write(), [1]);
+        let (started, waiting) = (LamportTime(0), Vec::new());
+        let request = Request::RecordUnhandled { started, waiting };
+        let single = &mut host.single;
+        let outputs = single.node.request(single.now, RequestId(2), request);
+        single.out.extend(outputs);
+        host.write();
+        file = host.file;
+    }
+}
+
+#[test]
+fn missed_events_are_skipped_and_reported_if_the_disk_is_full_or_hangs() {
+    let mut host = catching_up(&member_snapshot());
+    while let Some((id, _)) = host.single.persists().pop() {
+        host.single.persisted(id, Err(PersistError("full".into())));
+    }
+    assert_eq!(host.losses(), [(Loss::Unrecorded, 2)]);
+    host.hear(&[plain(3, "live")]);
+    assert_eq!(handled(&mut host.single), [3]);
+
+    let mut host = catching_up(&member_snapshot());
+    host.hear(&[plain(3, "live")]);
+    host.single.live(14 * SECOND, |_| true);
+    assert_eq!(handled(&mut host.single), [0; 0]);
+    host.single.live(2 * SECOND, |_| true);
+    assert_eq!(handled(&mut host.single), [3]);
 }

@@ -1,12 +1,11 @@
-//! The past events that a process handles: the table in docs/reference/events.md.
+//! The past events that a process handles: the tables in `serf/events/past.rs`.
 
 use villein_core::internal::wire::{EventsAt, Fired, native};
 
-use crate::node::upgrade;
 use crate::*;
 
-/// A snapshot whose process has seen the first event.
-const SNAPSHOT: &str = "alive: n1 10.0.0.1:7946\nevent-clock: 1\n";
+/// The snapshot of an earlier process of this node, which has seen the first event.
+const SNAPSHOT: &str = "alive: n0 10.0.0.0:7946\nalive: n1 10.0.0.1:7946\nevent-clock: 1\n";
 
 /// Returns the push/pull of node 1, which has `count` events and lists these members.
 pub(super) fn state(count: u64, members: &[usize]) -> PushPull {
@@ -93,32 +92,38 @@ pub(super) fn handled(single: &mut SingleNode) -> Vec<u64> {
     single.events().iter().filter_map(ltime).collect()
 }
 
-/// Runs a process that started with [`SNAPSHOT`] for four seconds, and returns its snapshot file.
-fn written_snapshot(single: &mut SingleNode) -> String {
-    let mut file = String::from(SNAPSHOT);
-    for _ in 0..4 {
-        single.live(SECOND, |_| true);
-        for (id, record) in single.persists() {
+/// Adds the node's writes to `file` until it has no more.
+pub(super) fn write_all(single: &mut SingleNode, file: &mut String) {
+    while let records @ [_, ..] = &single.persists()[..] {
+        for (id, record) in records {
             if let Persist::Snapshot { lines, replace } = record {
                 file.retain(|_| !replace);
-                file += &String::from_utf8_lossy(&lines);
+                *file += &String::from_utf8_lossy(lines);
             }
-            single.persisted(id, Ok(()));
+            single.persisted(*id, Ok(()));
         }
     }
-    file
+}
+
+/// The same as [`handled`], once the missed events have stopped waiting for the disk.
+fn caught_up(single: &mut SingleNode) -> Vec<u64> {
+    write_all(single, &mut String::new());
+    handled(single)
 }
 
 #[test]
 fn the_table_holds_whichever_side_makes_contact() {
     let cleared = "alive: n1 10.0.0.1:7946\nevent-clock: 1\nleave\nevent-clock: 2\n";
-    let rows: [(_, _, _, &[u64]); 10] = [
+    let of_another_host = SNAPSHOT.replace("n0", "n5");
+    let rows: [(_, _, _, &[u64]); 12] = [
         (None, false, false, &[]),
         (None, true, false, &[]),
         (None, false, true, &[1, 2, 3]),
         (None, true, true, &[1, 2, 3]),
         (Some(SNAPSHOT), false, false, &[2, 3]),
-        (Some(SNAPSHOT), true, false, &[]),
+        (Some(SNAPSHOT), true, false, &[2, 3]),
+        (Some(&of_another_host), false, false, &[]),
+        (Some(&of_another_host), true, false, &[]),
         (Some(SNAPSHOT), true, true, &[2, 3]),
         (Some(""), false, false, &[]),
         (Some(cleared), false, false, &[]),
@@ -135,7 +140,7 @@ fn the_table_holds_whichever_side_makes_contact() {
             single.is_told(1, state(3, &[1, 0]));
             answer(&mut single, &state(3, &[1, 0]));
             single.hear(1, &[event(4, "deploy")]);
-            let mut times = handled(&mut single);
+            let mut times = caught_up(&mut single);
             times.sort_unstable();
             let row = (snapshot, joins, replay, is_found_first);
             assert_eq!(times, [wanted, &[4]].concat(), "{row:?}");
@@ -144,120 +149,38 @@ fn the_table_holds_whichever_side_makes_contact() {
 }
 
 #[test]
-fn missed_events_are_handled_if_no_join_target_is_another_member() {
-    type End = fn(&mut SingleNode, StreamId);
-    let ends: [(_, End); 3] = [
-        ("10.0.0.9", |single, id| single.refuse(id)),
-        ("10.0.0.9", |single, _| single.live(11 * SECOND, |_| true)),
-        ("10.0.0.0", |single, id| {
-            answer_one(single, id, &state(1, &[0]))
-        }),
-    ];
-    for (row, (target, end_join)) in ends.into_iter().enumerate() {
-        for (is_retried, ends_first) in [(true, true), (true, false), (false, true), (false, false)]
-        {
-            let (mut single, member, join) = restart(&[target], is_retried);
-            if ends_first {
-                end_join(&mut single, join);
-                single.is_told(1, state(3, &[1, 0]));
-            } else {
-                answer_one(&mut single, member, &state(3, &[1, 0]));
-            }
-            single.hear(1, &[event(4, "deploy")]);
-            if !ends_first {
-                assert_eq!(handled(&mut single), [0; 0]);
-                end_join(&mut single, join);
-            }
-            let case = (row, is_retried, ends_first);
-            assert_eq!(handled(&mut single), [2, 3, 4], "{case:?}");
-        }
+fn missed_events_are_handled_whichever_join_answers_first() {
+    for (is_retried, is_target_first) in
+        [(true, true), (true, false), (false, true), (false, false)]
+    {
+        let (mut single, member, target) = restart(&["10.0.0.9"], is_retried);
+        let [first, second] = if is_target_first {
+            [target, member]
+        } else {
+            [member, target]
+        };
+        answer_one(&mut single, first, &state(3, &[1, 0]));
+        // The events have no ages, so they wait briefly for a fetch.
+        single.wait(SECOND);
+        assert_eq!(caught_up(&mut single), [2, 3]);
+        answer_one(&mut single, second, &state(5, &[1, 0]));
+        assert_eq!(caught_up(&mut single), [4, 5]);
     }
 }
 
 #[test]
-fn missed_events_are_handled_if_the_join_target_does_not_resolve() {
-    let mut single = start_with(Some(SNAPSHOT), &["seed"], false);
-    answer(&mut single, &state(3, &[1, 0]));
-    assert_eq!(handled(&mut single), [0; 0]);
-    let (id, result) = (ResolveId(1), Ok([].into()));
-    single.give(Stimulus::Resolved { id, result });
-    assert_eq!(handled(&mut single), [2, 3]);
-}
-
-#[test]
-fn a_slow_join_skips_only_the_events_before_the_first_contact() {
-    for is_retried in [true, false] {
-        let (mut single, member, dead) = restart(&["10.0.0.8", "10.0.0.9"], is_retried);
-        answer_one(&mut single, member, &state(3, &[1, 0]));
-        let failed_members = single.dials()[0].id;
-        single.refuse(failed_members);
-        single.hear(1, &[event(4, "deploy")]);
-        single.refuse(dead);
-        assert_eq!(handled(&mut single), [0; 0]);
-        assert_eq!(answer(&mut single, &state(5, &[1, 0])), 1);
-        assert_eq!(handled(&mut single), [4, 5]);
+fn a_later_join_skips_only_the_events_of_a_stranger() {
+    for (peer, wanted) in [(1, &[3, 4][..]), (2, &[])] {
+        let mut single = start(None, false, false);
+        single.is_told(1, state(2, &[1, 0]));
+        single.out.clear();
+        single.command(Command::Join {
+            targets: [format!("10.0.0.{peer}").as_str().into()].into(),
+            replay: false,
+        });
+        assert_eq!(answer(&mut single, &state(4, &[peer, 0])), 1);
+        assert_eq!(handled(&mut single), wanted, "n{peer}");
     }
-}
-
-#[test]
-fn only_the_first_attempt_of_a_retry_join_skips_missed_events() {
-    let (mut single, member, join) = restart(&["10.0.0.9"], true);
-    single.refuse(member);
-    single.refuse(join);
-    single.wait(SECOND);
-    assert_eq!(answer(&mut single, &state(3, &[1, 0])), 1);
-    assert_eq!(handled(&mut single), [2, 3]);
-}
-
-#[test]
-fn new_events_do_not_wait_for_the_join_if_none_was_missed() {
-    let (mut single, member, _) = restart(&["10.0.0.9"], true);
-    answer_one(&mut single, member, &state(1, &[1, 0]));
-    single.hear(1, &[event(2, "deploy")]);
-    assert_eq!(handled(&mut single), [2]);
-}
-
-#[test]
-fn deferred_events_survive_a_leave_an_upgrade_and_a_flood() {
-    let deferring = || {
-        let (mut single, member, _) = restart(&["10.0.0.9"], true);
-        answer_one(&mut single, member, &state(3, &[1, 0]));
-        single
-    };
-    let mut single = deferring();
-    single.command(Command::Leave);
-    assert_eq!(handled(&mut single), [2, 3]);
-
-    let before = deferring();
-    let mut single = SingleNode::running(upgrade::upgraded(&before.node), before.now);
-    single.is_told(1, state(3, &[1, 0]));
-    assert_eq!(handled(&mut single), [2, 3]);
-
-    let (mut single, last) = (deferring(), limits::DEFERRED_EVENTS_MAX as u64 + 1);
-    single.hear_all((4..last).map(|ltime| event(ltime, "deploy")));
-    assert_eq!(handled(&mut single), [0; 0]);
-    single.hear(1, &[event(last, "deploy")]);
-    single.wait(20 * MILLISECOND);
-    assert_eq!(handled(&mut single), Vec::from_iter(2..=last));
-}
-
-#[test]
-fn deferred_events_still_count_as_missed_after_a_stop() {
-    let (mut single, member, join) = restart(&["10.0.0.9"], true);
-    single.stream(join, StreamEvent::Connected);
-    answer_one(&mut single, member, &state(3, &[1, 0]));
-    single.hear(1, &[event(4, "deploy")]);
-    // Only the handler of the oldest event could start now, and the host would end on that one.
-    single.command(Command::Stop);
-    assert_eq!(handled(&mut single), [0; 0]);
-    let (started, waiting) = (LamportTime(0), Vec::new());
-    let request = Request::RecordUnhandled { started, waiting };
-    single.node.request(single.now, RequestId(2), request);
-    assert_eq!(single.node.notes(), [Note::Undecided(3)]);
-    let file = written_snapshot(&mut single);
-    let mut next = start(Some(&file), false, false);
-    answer(&mut next, &state(4, &[1, 0]));
-    assert_eq!(handled(&mut next), [2, 3, 4], "{file}");
 }
 
 #[test]
@@ -276,10 +199,6 @@ fn a_repeated_retry_join_skips_nothing() {
         is_joining
     });
     assert!(rejoined);
-    // It asks for the event's age. This peer answers no fetch, so a second push/pull follows.
-    for _ in 0..2 {
-        assert_eq!(answer(&mut single, &state(3, &[1, 0])), 1);
-    }
     assert_eq!(handled(&mut single), [3]);
 }
 
@@ -310,16 +229,18 @@ fn unhandled_events_are_delivered_to_the_next_process() {
     for (started, wanted) in [(2, &[3][..]), (4, &[])] {
         let mut single = start(Some(SNAPSHOT), false, false);
         answer(&mut single, &state(4, &[1, 0]));
+        let mut file = String::from(SNAPSHOT);
+        write_all(&mut single, &mut file);
         let request = Request::RecordUnhandled {
             started: LamportTime(started),
             waiting: vec![LamportTime(3)],
         };
         let outputs = single.node.request(single.now, RequestId(2), request);
         single.out.extend(outputs);
-        let file = written_snapshot(&mut single);
+        write_all(&mut single, &mut file);
         let mut next = start(Some(&file), false, false);
         answer(&mut next, &state(4, &[1, 0]));
-        assert_eq!(handled(&mut next), wanted, "{file}");
+        assert_eq!(caught_up(&mut next), wanted, "{file}");
     }
 }
 
@@ -448,6 +369,55 @@ fn a_lone_node_notices_a_jump_of_its_clock_once_it_has_an_event() {
         let pause = single.node.longest_pause(SECOND);
         assert_eq!(pause >= Some(89 * SECOND), has_event, "{peers}: {pause:?}");
     }
+}
+
+#[test]
+fn each_event_of_a_datagram_has_its_own_age() {
+    let mut single = start(None, true, false);
+    answer(&mut single, &state(0, &[1]));
+    single.live(10 * SECOND, |_| true);
+    single.out.clear();
+    let seconds = |count: u32| Message::Nack(SeqNo(count * 10));
+    let messages = [
+        event(1, "old"),
+        event(2, "old"),
+        seconds(20),
+        event(3, "recent"),
+        seconds(5),
+        event(4, "fresh"),
+    ];
+    single.hear(1, &messages);
+    assert_eq!(handled(&mut single), [3, 4]);
+}
+
+#[test]
+fn gossip_puts_the_oldest_event_first_and_its_age_behind_it() {
+    let mut single = SingleNode::with_peers(1, |_| ());
+    single.is_told(1, state(0, &[1, 0]));
+    single.hear(1, &[event(1, "young"), Message::Nack(SeqNo(20))]);
+    single.hear(1, &[event(2, "old"), Message::Nack(SeqNo(50))]);
+    single.out.clear();
+    single.wait(300 * MILLISECOND);
+    let packets = single.out.iter().filter_map(|output| match output {
+        Output::Datagram { bytes, .. } => Some(bytes),
+        _ => None,
+    });
+    let position = |bytes: &[u8], name: &[u8]| bytes.windows(name.len()).position(|it| it == name);
+    let both = packets.filter_map(|it| {
+        position(it, b"old")
+            .zip(position(it, b"young"))
+            .map(|at| (it, at))
+    });
+    let (packet, (old, young)) = both.take(1).last().expect("both are gossiped");
+    assert!(old < young);
+
+    let mut newcomer = start(None, true, false);
+    answer(&mut newcomer, &state(0, &[1]));
+    newcomer.live(4 * SECOND, |_| true);
+    newcomer.out.clear();
+    let (from, bytes) = (addr(1), &packet[..]);
+    newcomer.give(Stimulus::Datagram { from, bytes });
+    assert_eq!(handled(&mut newcomer), [1]);
 }
 
 #[test]

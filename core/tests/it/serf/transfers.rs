@@ -79,7 +79,6 @@ fn fetching(timeout: Duration) -> (SingleNode, Query, StreamId) {
 
 /// The numbers of the variants `Control::Ready` and `Control::Summary` on the wire.
 const READY: u8 = 4;
-const SUMMARY: u8 = 6;
 
 /// Sends a query, for which these members announce responses of this size.
 fn announced(single: &mut SingleNode, timeout: Duration, members: &[usize], bytes: usize) -> Query {
@@ -126,32 +125,6 @@ fn each_try_of_a_fetch_gets_twice_as_long_to_connect() {
         single.out.clear();
         announce(&mut single, &asked, 1, 5_000);
     }
-}
-
-#[test]
-fn only_a_fetch_that_the_peer_has_closed_falls_back_to_a_push_pull() {
-    let dials_after = |end: fn(&mut SingleNode, StreamId)| {
-        let mut single = SingleNode::with_peers(1, |config| {
-            config.swim.probe_interval = 600 * SECOND;
-            config.swim.push_pull_interval = 6_000 * SECOND;
-        });
-        // A summary of the times 1 to 9, with a digest that differs and without a reply.
-        let summary = (name(1), SUMMARY, 1_u64, 9_u64, [7_u8; 8], true);
-        hear_control(&mut single, 1, postcard::to_vec(&summary).expect("encodes"));
-        let stream = single.dials()[0].id;
-        end(&mut single, stream);
-        single.dials().len()
-    };
-    let never_connects = |single: &mut SingleNode, _| single.wait(2 * SECOND);
-    let stalls = |single: &mut SingleNode, stream| {
-        single.stream(stream, StreamEvent::Connected);
-        single.wait(11 * SECOND);
-    };
-    let closes = |single: &mut SingleNode, stream| {
-        single.stream(stream, StreamEvent::Connected);
-        single.stream(stream, StreamEvent::Closed);
-    };
-    assert_eq!([never_connects, stalls, closes].map(dials_after), [0, 0, 1]);
 }
 
 #[test]

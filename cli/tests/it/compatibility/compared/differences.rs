@@ -17,7 +17,10 @@ struct Change {
 }
 
 /// The differences from the last release. Delete them when the next one is made.
-const CHANGED: &[Change] = &[];
+const CHANGED: &[Change] = &[Change {
+    reason: "An agent with its own snapshot handles the events that it has missed",
+    results: &[("missed events, seed alive", "v1 v2 v3")],
+}];
 
 /// Observes both releases at the same time. Panics unless they differ exactly as [`CHANGED`] says.
 #[track_caller]

@@ -17,7 +17,8 @@ use crate::serf::transport::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::query_queue::{default_timeout, lifetime};
 use crate::state::queues::transcode;
-use crate::wire::{Encoding, Mark, Message, SerfMessage, ages, memberlist};
+use crate::wire::ages::Steps;
+use crate::wire::{Encoding, Mark, Message, SerfMessage, memberlist};
 
 /// The overhead that [`Round::bytes`] adds to the size of the messages.
 const ROUND_BYTES: usize = 64;
@@ -45,8 +46,8 @@ pub(super) struct Round {
     is_for_all: bool,
     /// Set if the round's packets begin with [`Mark::Direct`].
     pub(super) is_marked: bool,
-    /// If the messages are user events, an age that holds for all of them.
-    dated: Option<Dated>,
+    /// If the messages are user events, the age of each.
+    ages: Vec<Dated>,
     /// The members that have yet to get the batch, in reverse order of sending. In a round for all
     /// members, this is `None` until the round begins.
     targets: Option<Vec<Slot>>,
@@ -138,7 +139,7 @@ impl Round {
             queued_at: now,
             is_for_all: targets.is_none(),
             is_marked: false,
-            dated: None,
+            ages: Vec::new(),
             targets,
         }
     }
@@ -167,8 +168,7 @@ impl Round {
         }
         // The encoding can change during a round, so each step packs the batch again.
         let encoding = ctx.active_encoding();
-        let age = ages::for_datagram(self.age(ctx).min());
-        let packets = self.pack(encoding, ctx.packet_room(encoding), age);
+        let packets = self.pack(ctx, encoding);
         let audience = if self.is_for_all {
             Audience::All
         } else {
@@ -191,18 +191,19 @@ impl Round {
         targets.is_empty()
     }
 
-    /// Records the age of an event that has been added. It is the youngest, so the others are at least as old.
-    pub(super) fn set_age(&mut self, now: Time, age: Age) {
-        self.dated = Some(Age::at_least(age.min()).at(now));
+    /// Records the age of an event that has been added.
+    pub(super) fn add_age(&mut self, now: Time, age: Age) {
+        self.ages.push(age.at(now));
     }
 
-    pub(super) fn age(&self, ctx: &Ctx<'_>) -> Age {
-        self.dated.map_or(Age::UNKNOWN, |dated| ctx.age_now(dated))
+    /// Returns the present age of the message with this index.
+    pub(super) fn age(&self, ctx: &Ctx<'_>, index: usize) -> Age {
+        let dated = self.ages.get(index);
+        dated.map_or(Age::UNKNOWN, |&dated| ctx.age_now(dated))
     }
 
-    /// Encodes the messages, and groups them into packets with `packet_room` bytes for messages. Each ends with
-    /// the nack that tells their `age`, if there is one.
-    fn pack(&self, encoding: Encoding, packet_room: usize, age: Option<Message>) -> Vec<Packet> {
+    /// Encodes the messages, and groups them into packets with the ages of their events (`wire/ages.rs`).
+    fn pack(&self, ctx: &Ctx<'_>, encoding: Encoding) -> Vec<Packet> {
         let convert = |message: &Vec<u8>| match encoding {
             Encoding::Memberlist => Some(message.clone()),
             Encoding::Native => transcode(message, Encoding::Memberlist, encoding).map(Vec::from),
@@ -213,34 +214,40 @@ impl Round {
         } else {
             None
         };
-        let age = age.and_then(|nack| convert(&encode(&nack)));
         let mut packets: Vec<Packet> = Vec::new();
         // The length of the longest message that still fits into the last packet.
-        let mut room = 0;
-        let mut has_age = false;
-        for part in self.messages.iter().filter_map(convert) {
-            let is_full = |parts: &Packet| part.len() > room || parts.len() == limits::PARTS_MAX;
-            if packets.last().is_none_or(is_full) {
-                room = packet_room;
-                let mut packet = Packet::new();
-                // Leave out what does not fit beside the message. Without the mark, receivers merely
-                // gossip more.
-                let mut add_if_room = |extra: &Option<Vec<u8>>| {
-                    let fits = |it: &&Vec<u8>| size(it).saturating_add(part.len()) <= room;
-                    let extra = extra.as_ref().filter(fits);
-                    room = room.saturating_sub(extra.map_or(0, size));
-                    packet.extend(extra.cloned());
-                    extra.is_some()
-                };
-                add_if_room(&mark);
-                has_age = add_if_room(&age);
-                packets.push(packet);
+        let mut room = 0_usize;
+        let mut last_age = Steps::default();
+        for (index, message) in self.messages.iter().enumerate() {
+            let Some(part) = convert(message) else {
+                continue;
+            };
+            let age = Steps::of(self.age(ctx, index));
+            let nack = age.encoded_nack(encoding);
+            let with_nack = part.len().saturating_add(nack.as_ref().map_or(0, size));
+            let is_full = |parts: &Packet| with_nack > room || parts.len() + 2 > limits::PARTS_MAX;
+            let is_new_packet = age > last_age || packets.last().is_none_or(is_full);
+            if is_new_packet {
+                room = ctx.packet_room(encoding);
+                // Without the mark, receivers merely gossip more.
+                let mark = mark.clone().filter(|it| size(it) + with_nack <= room);
+                room = room.saturating_sub(mark.as_ref().map_or(0, size));
+                packets.push(Vec::from_iter(mark));
             }
-            room = room.saturating_sub(size(&part));
-            if let Some(packet) = packets.last_mut() {
-                // The age stays last.
-                packet.insert(packet.len().saturating_sub(has_age.into()), part);
+            let Some(packet) = packets.last_mut() else {
+                continue;
+            };
+            // Events of the same age share the nack behind the last of them.
+            if !is_new_packet && age == last_age && packet.last() == nack.as_ref() {
+                room = room.saturating_add(packet.pop().as_ref().map_or(0, size));
             }
+            // An event that fills a packet by itself leaves no room for its age.
+            let nack = nack.filter(|_| with_nack <= room);
+            for part in [part].into_iter().chain(nack) {
+                room = room.saturating_sub(size(&part));
+                packet.push(part);
+            }
+            last_age = age;
         }
         packets
     }

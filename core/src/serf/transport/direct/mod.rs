@@ -187,7 +187,7 @@ impl Direct {
             self.events.push(ctx.now, event, None);
         }
         if let Some(round) = self.events.rounds.back_mut() {
-            round.set_age(ctx.now, age);
+            round.add_age(ctx.now, age);
         }
     }
 
@@ -341,7 +341,7 @@ impl Direct {
                     return Some(at);
                 }
                 if !fits_datagram(ctx, first.len()) {
-                    let (event, age) = (decode_event(first), round.age(ctx));
+                    let (event, age) = (decode_event(first), round.age(ctx, 0));
                     self.events.pop();
                     let event = event?;
                     self.begin_large(ctx, swim, &event);
@@ -362,8 +362,8 @@ impl Direct {
                 return Some(self.events.pace.until);
             }
             let round = self.events.pop()?;
-            for message in &round.messages {
-                gossip_if_idle(ctx, decode_event(message)?, round.age(ctx), &[]);
+            for (index, message) in round.messages.iter().enumerate() {
+                gossip_if_idle(ctx, decode_event(message)?, round.age(ctx, index), &[]);
             }
         }
     }
