@@ -168,6 +168,7 @@ pub(crate) enum WrongReport {
     NotMissed,
     SentBeforeJoin,
     StillRemembered,
+    NotToSkip,
 }
 
 impl Mismatch {
@@ -391,6 +392,7 @@ impl fmt::Display for WrongReport {
         f.write_str(match self {
             Self::NotMissed => "although it has handled some of them, or nobody has sent them",
             Self::SentBeforeJoin => "although some of them were sent before it joined",
+            Self::NotToSkip => "although it had no reason to skip some of them",
             Self::StillRemembered => "although the members must still remember some of them",
         })
     }

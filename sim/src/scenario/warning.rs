@@ -53,6 +53,13 @@ pub enum Warning {
         /// What it lacks.
         reason: Vacuity,
     },
+    /// Two accepted user events with this name were equal, and have counted as one.
+    EqualEvents {
+        /// Line of the expectation `delivered` in the scenario file.
+        line: usize,
+        /// The name of the events.
+        name: String,
+    },
     /// The first setting needs the second, and no node has both.
     Needs(&'static str, &'static str),
     /// An agent that has to choose its address has started on this host while it was unplugged.
@@ -305,6 +312,11 @@ impl Warning {
                  Give them in the scenario: add a [[node]] with name = \"*\" and tags = { role = \"web\" }",
             ),
             Self::Vacuous { line, reason } => write!(f, "line {line}: {reason}"),
+            Self::EqualEvents { line, name } => write!(
+                f,
+                "line {line}: two events {name:?} had the same payload and Lamport time, so the hosts have handled them as one; \
+                 put the sender's name or a version into the payload"
+            ),
             Self::Needs(setting, other) => write!(f, "{setting} has no effect without {other}"),
             Self::StartWithoutAddress(host) => write!(
                 f,

@@ -174,32 +174,6 @@ fn a_new_member_at_a_further_target_does_not_cost_the_events_of_a_partition() {
 }
 
 #[test]
-fn a_slow_name_replays_no_events_after_a_restart_from_a_snapshot() {
-    // The agent's own group has had an event, or none.
-    for (like, sender) in [("villein", "far"), ("villein", "near"), ("serf-0.9", "far")] {
-        let text = two_groups(like, &["near", "far.example"])
-            + "[[node]]\nname = 'new'\nsnapshot = true\n"
-            + &steps(&[
-                ("1s", "event = { nodes = 'far', name = 'old', count = 9 }"),
-                (
-                    "25s",
-                    &format!("event = {{ nodes = '{sender}', name = 'other' }}"),
-                ),
-                ("40s", "crash = 'new'"),
-                (
-                    "40s",
-                    "dns = { 'far.example' = { answer = ['far'], after = '2s' } }",
-                ),
-                ("41s", "restart = 'new'"),
-                ("42s", "event = { nodes = 'near', name = 'new' }"),
-                ("45s", "event = { nodes = 'far', name = 'new' }"),
-            ])
-            + &expects(&["converged = true", &handles("old", 0), &handles("new", 2)]);
-        met(&play(&text));
-    }
-}
-
-#[test]
 fn why_reports_an_agent_that_has_reached_only_itself_while_a_name_hangs() {
     let text = two_groups("villein", &["new", "far.example"])
         + &steps(&[

@@ -293,7 +293,7 @@ fn members_that_log_an_event_below_their_mark_do_not_confirm_it() {
 }
 
 #[test]
-fn an_agent_with_a_snapshot_skips_the_past_of_a_further_group_that_its_first_attempt_finds() {
+fn an_agent_with_a_snapshot_handles_the_recent_events_of_a_further_group() {
     for (lookup, wire) in [("4s", "auto"), ("15s", "auto"), ("4s", "memberlist")] {
         let text = format!(
             "[run]\nedition = 2\nuntil = '130s'\n\
@@ -309,14 +309,14 @@ fn an_agent_with_a_snapshot_skips_the_past_of_a_further_group_that_its_first_att
             ("49s", "restart = 'b'"),
             ("49.1s", "event = { nodes = 'd', name = 'deploy' }"),
         ];
-        let old = "at = 'b'\nevents = { kind = 'user', name = 'old', count = 0 }";
+        let old = "at = 'b'\nevents = { kind = 'user', name = 'old', count = 1 }";
         let wanted = [old, &deploys("b", 1), "delivered = true"];
         met(&play(&(text + &steps(&script) + &expects(&wanted))));
     }
 }
 
 #[test]
-fn it_does_so_too_if_another_restarted_agent_has_contacted_it_first() {
+fn it_handles_a_missed_event_if_another_restarted_agent_has_contacted_it_first() {
     let text = "[run]\nedition = 2\nuntil = '90s'\n\
         [cluster]\nnodes = ['a', 'b', 'c', 'old']\nstart = 'joined'\nsnapshot = true\n\
         retry_join = { targets = ['a', 'c', 'old'] }\n[link]\ndelay = '5ms..40ms'\n";
@@ -328,7 +328,7 @@ fn it_does_so_too_if_another_restarted_agent_has_contacted_it_first() {
         ("20.5s", "heal = 'all'"),
     ];
     met(&play(
-        &(text.to_owned() + &steps(&script) + &expects(&[&deploys("a", 0)])),
+        &(text.to_owned() + &steps(&script) + &expects(&[&deploys("a", 1)])),
     ));
 }
 
@@ -441,7 +441,7 @@ fn a_rolling_restart_ends_the_life_of_an_event() {
 }
 
 #[test]
-fn a_newcomer_skips_a_coalescing_event_that_the_others_take_for_outdated() {
+fn all_hosts_handle_the_last_coalescing_event_although_its_lamport_time_is_lower() {
     let script = [
         (
             "9s",
@@ -455,7 +455,7 @@ fn a_newcomer_skips_a_coalescing_event_that_the_others_take_for_outdated() {
         HEAL,
     ];
     let script = [&SPLIT[..], &script].concat();
-    let wanted = [&*deploys("a1", 1), &deploys("new", 0)];
+    let wanted = [&*deploys("a1", 2), &deploys("new", 1), &deploys("b1", 1)];
     met(&play_sites(
         0,
         "config = { coalesce = true }",
@@ -528,7 +528,7 @@ fn agents_that_meet_each_other_first_do_not_coalesce_their_replay() {
 }
 
 #[test]
-fn a_young_agent_handles_each_missed_event_if_either_side_looks_like_serf() {
+fn the_events_of_a_partition_coalesce_even_if_either_side_looks_like_serf() {
     for like_serf in ["'n3'", "['n1', 'n2']"] {
         let text = format!(
             "[run]\nedition = 2\nplays = 1\nuntil = '120s'\n[cluster]\ncount = 3\nstart = 'joined'\n\
@@ -537,6 +537,6 @@ fn a_young_agent_handles_each_missed_event_if_either_side_looks_like_serf() {
             event = {{ nodes = 'n1', name = 'deploy', payload = 'v{{}}', coalesce = true }}\n"
         );
         let script = steps(&[("5s", "cut = [['n3'], '*']"), ("55s", "heal = 'all'")]);
-        met(&play(&(text + &script + &expects(&[&deploys("n3", 3)]))));
+        met(&play(&(text + &script + &expects(&[&deploys("n3", 1)]))));
     }
 }

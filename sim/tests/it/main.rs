@@ -27,6 +27,7 @@ mod limits;
 mod lost_output;
 mod manual;
 mod merge;
+mod missed_events;
 mod mistakes;
 mod moves;
 mod operations;

@@ -65,14 +65,10 @@ fn one_missed_event_of_many_changes_the_snapshot() {
         ("10s", "stop = 'c'"),
         ("12s", "restart = 'c'"),
     ]);
-    let scenario = joined(
-        "a b c",
-        "1m",
-        &format!("snapshot = true\nreplay = true\n{steps}"),
-    );
+    let scenario = joined("a b c", "1m", &format!("snapshot = true\n{steps}"));
     assert!(snapshot(&scenario, "").contains("    c: event tick (7 times)\n"));
     assert_eq!(
-        added_by(&scenario, "replay=false"),
+        added_by(&scenario, "snapshot=false"),
         ["a,b,c: event tick (6 times)"]
     );
 }

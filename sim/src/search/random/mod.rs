@@ -1,6 +1,7 @@
 //! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`), load
 //! (`load.rs`, `restarts.rs`), rollouts (`rollout.rs`), joins (`discovery.rs`), short outages
-//! (`outages.rs`), key rotations (`rotations.rs`), slow links (`slow_links.rs`) or crowds (`crowds.rs`).
+//! (`outages.rs`), key rotations (`rotations.rs`), slow links (`slow_links.rs`), past events
+//! (`past_events.rs`) or crowds (`crowds.rs`).
 //! Each of the others has a phase of faults and then a calm phase, in which every fault has ended and
 //! the cluster must converge. Without an attacker, no node may exceed a limit (`drops.rs`).
 //!
@@ -24,6 +25,7 @@ mod load;
 mod moves;
 mod operations;
 mod outages;
+mod past_events;
 mod restarts;
 mod rollout;
 mod rotations;
@@ -191,8 +193,8 @@ pub fn scenario(seed: u64) -> String {
     drops::forbid(ordinary_scenario(seed))
 }
 
-/// Odd seeds draw an incident, load, a rollout, a join, short outages, key rotations, slow links or an
-/// untimely message, even ones any combination of faults.
+/// Odd seeds draw an incident, load, a rollout, a join, short outages, key rotations, slow links, past
+/// events or an untimely message, even ones any combination of faults.
 fn ordinary_scenario(seed: u64) -> String {
     if seed % 16 == 11 {
         return discovery::scenario(seed);
@@ -214,6 +216,9 @@ fn ordinary_scenario(seed: u64) -> String {
     }
     if seed % 64 == 25 {
         return untimely::scenario(seed);
+    }
+    if seed % 32 == 5 {
+        return past_events::scenario(seed);
     }
     if seed % 16 == 13 {
         return rollout::scenario(seed);

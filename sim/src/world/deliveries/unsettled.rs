@@ -4,7 +4,7 @@
 //! its length. Instead, it reads an event only until the event is *settled*, which means that for
 //! each host one of these holds:
 //!
-//! - The host has handled it, has reported it as forgotten, or may coalesce it with a newer one.
+//! - The host has handled it, has reported it as forgotten or skipped, or may coalesce it with a newer one.
 //!   Only a stop before its handlers undoes that, and unsettles the event again.
 //! - The host may skip it, and it is below the host's *floor*, the Lamport time from which the host owes
 //!   all events. A host that is not a member owes none. If a floor falls, as at a restart, the events above it that the
@@ -101,9 +101,9 @@ impl Deliveries {
         let at_host = |(host, delivery)| match delivery {
             Delivery::Missed => State::Missed,
             Delivery::Handled
-            | Delivery::Excused(Exemption::Coalesced | Exemption::ForgottenReported) => {
-                State::Settled
-            }
+            | Delivery::Excused(
+                Exemption::Coalesced | Exemption::SkippedReported | Exemption::ForgottenReported,
+            ) => State::Settled,
             _ if self.unsettled.floors[&host] == OWES_NOTHING => State::Settled,
             Delivery::Excused(
                 Exemption::Past | Exemption::JoinedMeanwhile | Exemption::BelowWindow,

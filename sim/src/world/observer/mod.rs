@@ -400,6 +400,10 @@ impl<'a> Observer<'a> {
         }
         if matches!(self.scenario.expects[expect].what, Expectation::Delivered) {
             self.owed = self.deliveries.audit(world).owed;
+            let line = self.scenario.expects[expect].line;
+            let equal = self.deliveries.equal_events();
+            let warning = equal.map(|name| Warning::EqualEvents { line, name });
+            self.judge.warnings.extend(warning);
         }
         match ExpectCheck::new(world, &self.judge, &self.deliveries, expect).unmet() {
             None => {
