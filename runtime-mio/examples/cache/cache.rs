@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ pub(crate) trait Store: Send + Sync {
 pub(crate) struct Cache {
     pub(crate) agent: Agent,
     shard: Arc<Mutex<Shard>>,
+    writes: AtomicU64,
 }
 
 struct Shard {
@@ -40,7 +42,12 @@ impl Cache {
         }));
         tokio::spawn(follow_members(agent.watch_members(), Arc::clone(&shard)));
         tokio::spawn(follow_events(agent.events(), Arc::clone(&shard)));
-        Self { agent, shard }
+        let writes = AtomicU64::new(0);
+        Self {
+            agent,
+            shard,
+            writes,
+        }
     }
 
     /// Picks the owner by rendezvous hashing, which moves few keys when the members change.
@@ -69,7 +76,10 @@ impl Cache {
 
     pub(crate) async fn put(&self, key: &str, value: &str) -> Result<(), Box<dyn Error>> {
         lock(&self.shard).put(key, value)?;
-        Ok(self.agent.event("invalidate", key).await?)
+        // Equal events of members that cannot hear each other may count as one, so each has its own version.
+        let number = self.writes.fetch_add(1, Ordering::Relaxed);
+        let payload = format!("{}.{number}\n{key}", self.agent.name());
+        Ok(self.agent.event("invalidate", payload).await?)
     }
 }
 
@@ -99,7 +109,9 @@ async fn follow_events(mut events: Feed<Event>, shard: Arc<Mutex<Shard>>) {
         let mut shard = lock(&shard);
         match event {
             Event::User(event) if event.name == "invalidate" => {
-                shard.entries.remove(&*event.text());
+                if let Some((_version, key)) = event.text().split_once('\n') {
+                    shard.entries.remove(key);
+                }
             }
             // Without an answer, the asker reads the store and gets the error itself.
             Event::Query(query) if query.name == "get" => {

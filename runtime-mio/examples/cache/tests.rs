@@ -101,6 +101,20 @@ async fn caches_recover_after_a_partition() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn both_sides_of_a_short_partition_can_write_one_key() {
+    let (site, caches, key) = Site::new(7).await;
+    let [a, b, c] = &caches;
+    site.cluster.cut(&["a", "b"], &["c"]);
+    b.put(&key, "first").await.unwrap();
+    sleep(1).await;
+    assert_eq!(a.get(&key).await.unwrap(), "first");
+    c.put(&key, "second").await.unwrap();
+    site.cluster.heal();
+    sleep(60).await;
+    assert_all_get(&caches, &key, "second").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_write_survives_the_crash_and_restart_of_its_writer() {
     let (site, mut caches, key) = Site::new(7).await;
     site.cluster.cut(&["a", "b"], &["c"]);

@@ -208,15 +208,17 @@ impl Builder {
 
     /// Sets a file in which the agent remembers the members, so that it finds them again after a
     /// restart without [`Builder::join`]. This also works after it has left.
+    ///
+    /// A restarted agent then gets the user events that it has missed. With [`Builder::join`] and without
+    /// [`Builder::replay`], it gets [`Event::Missed`](crate::Event::Missed) in place of those that are over
+    /// 10 minutes old.
     pub fn snapshot(mut self, path: impl Into<PathBuf>) -> Self {
         self.snapshot = Some(path.into());
         self
     }
 
     /// Also receives the user events that were sent before the agent joined, as far as the cluster
-    /// remembers them. With a [snapshot](Builder::snapshot), these are only the ones that it missed.
-    /// An agent with a snapshot gets those even without this call, unless its first attempt to
-    /// [join](Builder::join) reaches another member.
+    /// remembers them. With a [snapshot](Builder::snapshot), these are all that it has missed.
     ///
     /// They wait for the first call of [`Agent::events`], so you can await [`Agent::joined`] first.
     pub const fn replay(mut self) -> Self {

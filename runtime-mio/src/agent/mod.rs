@@ -211,6 +211,9 @@ impl Agent {
     /// Sends an event to all members, also to this one. The result arrives when the event is on its
     /// way. Name and payload can have about 480 bytes together, unless [`Builder::setting`] raises
     /// the limit.
+    ///
+    /// Events with the same name and payload may count as one if they are sent at the same moment, or
+    /// by members that cannot hear each other. If each of them matters, put a version into the payload.
     pub fn event(&self, name: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Pending<()> {
         let command = Command::UserEvent {
             name: name.as_ref().into(),
