@@ -164,7 +164,7 @@ impl EventRecord {
             self.overflow = oldest.ltime.next();
         }
         self.marks.mark = self.marks.mark.max(self.overflow);
-        // The lines of a batch precede its `# events` line, which may lower the mark. So wait for that.
+        // The lines of a batch precede its `# events` line, which has their mark. So wait for that.
         if matches!(line, RecordLine::Marks(_)) {
             self.handled = self.handled.split_off(&EventId::first_at(self.marks.mark));
         }

@@ -3,6 +3,7 @@
 //! | Message | Where the ages are |
 //! |---|---|
 //! | A datagram | In nacks. Each has the lower bound of the run of events in front of it |
+//! | An event on a stream | The lower bound follows the event, where decoders ignore it |
 //! | A native push/pull | In the payloads of events of Lamport time 0, which no real event has (`native/push_pull.rs`) |
 //! | A push/pull in memberlist's encoding | In the field `Ages`, because HashiCorp's agents accept that time |
 //! | The page of a fetch | In fields of their own (`serf/events/fetch.rs`) |
@@ -11,14 +12,15 @@
 //! widens the bounds.
 //!
 //! The events of a datagram are in the order of their ages, oldest first, because Villein 0.2.7 applies a nack at
-//! the end of a datagram to all of its events.
+//! the end of a datagram to all of its events. Like HashiCorp's agent, it takes the other nacks for real ones,
+//! which count only if their number is that of a running probe.
 //!
 //! Serf's push/pull lacks the coalesce flag of an event, so here that flag travels with the age.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Encoding, Message, Received, SerfMessage, native};
+use super::{Encoding, Message, Received, SerfMessage, UserEvent, memberlist, native};
 use crate::base::age::Age;
 use crate::base::types::SeqNo;
 
@@ -102,6 +104,20 @@ pub(super) fn take_from_datagram(messages: &mut Vec<Received>) {
     }
     let is_nack = |it: &mut Received| matches!(it.message, Message::Nack(_));
     messages.extract_if(first_event.., is_nack).for_each(drop);
+}
+
+/// Encodes an event that is too large for a datagram, with its age.
+pub(crate) fn for_stream(event: &UserEvent, age: Age) -> Vec<u8> {
+    let mut bytes = memberlist::event(event);
+    native::push(&Steps::of(age).0, &mut bytes);
+    bytes
+}
+
+/// Returns the age in the result of [`for_stream`], from which `event` has been decoded.
+pub(crate) fn of_stream(bytes: &[u8], event: &UserEvent) -> Age {
+    let behind = bytes.strip_prefix(&*memberlist::event(event));
+    let count = behind.and_then(|it| postcard::from_bytes(it).ok());
+    Age::at_least(steps(count.unwrap_or(0)))
 }
 
 /// Encodes the `details` of a push/pull's events, one for each in their order.

@@ -16,7 +16,7 @@ use villein_core::{
 };
 
 use crate::scenario::HostId;
-use crate::world::hosts::{Inbound, Job};
+use crate::world::hosts::{Inbound, Job, Waiting};
 use crate::world::schedule::ProcessEvent;
 use crate::world::{Invocation, World};
 
@@ -70,12 +70,41 @@ impl World<'_> {
         while let Some(queue) = self.hosts[host].handlers_mut()
             && let Some(next) = queue.pop()
         {
-            match next.job {
-                Job::Event(event @ Event::User(_)) if queue.leaves_user_events => {
-                    self.observer.on_dropped(host, &event);
+            if let Job::Event(event @ Event::User(user)) = &next.job {
+                if queue.leaves_user_events {
+                    self.observer.on_dropped(host, event);
+                    continue;
                 }
-                job => self.start_handler(host, job, self.now().since(next.since)),
+                let id = EventId::of(user);
+                if self.hosts[host]
+                    .core()
+                    .is_some_and(|it| it.needs_attempt(id))
+                {
+                    return self.await_attempt(host, id, next);
+                }
             }
+            self.start_handler(host, next.job, self.now().since(next.since));
+        }
+    }
+
+    /// Keeps a missed event at the head of the queue until the core has recorded its attempt.
+    fn await_attempt(&mut self, host: HostId, id: EventId, next: Waiting) {
+        if let Some(queue) = self.hosts[host].handlers_mut() {
+            queue.put_back(next);
+            if queue.ready.replace(id) != Some(id) {
+                self.request_next(host, Request::EventReady(id));
+            }
+        }
+    }
+
+    /// Takes the core's answer about a missed event, and drops that event unless it `may_start`.
+    pub(super) fn on_attempt(&mut self, host: HostId, id: EventId, may_start: bool) {
+        if let Some(queue) = self.hosts[host].handlers_mut() {
+            queue.ready = None;
+            if !may_start && let Some(Job::Event(event)) = queue.withdraw(id) {
+                self.observer.on_dropped(host, &event);
+            }
+            self.start_handlers(host);
         }
     }
 

@@ -574,6 +574,8 @@ impl<'a> World<'a> {
             Note::Contact(Contact::CutOff) => return self.on_cut_off(host),
             Note::RunOffered(offer) => return self.on_run_offered(host, &offer),
             Note::RunConfirmed(_) if self.hosts[host].is_stopping() => return,
+            Note::EventConfirmed(id) => return self.on_attempt(host, id, true),
+            Note::EventWithdrawn(id) => return self.on_attempt(host, id, false),
             Note::RunWithdrawn(offer) => return self.end_run(host, offer.id),
             _ => {}
         }

@@ -41,7 +41,8 @@ fn a_restarted_host_runs_each_missed_event_unless_a_later_one_has_come_live() {
     let script = [
         ("5s", "stop = 'c'"),
         ("10s", register),
-        ("39s", "disk_slow = { nodes = 'c', by = '2s' }"),
+        ("39s", "link = { to = 'c', block = 'tcp' }"),
+        ("41.5s", "link = { to = 'c', block = 'none' }"),
         ("40s", "restart = 'c'"),
         (
             "41s",
@@ -134,27 +135,78 @@ fn agents_without_snapshots_repeat_nothing_if_two_members_find_them_at_once() {
 }
 
 #[test]
-fn the_last_event_survives_a_partition_in_which_the_other_side_has_sent_more_than_a_window() {
-    let deploy = |host| {
+fn a_host_that_restarts_during_a_partition_handles_the_later_event_of_the_other_side() {
+    let deploy = |host, payload| {
         format!(
-            "event = {{ nodes = '{host}', name = 'deploy', payload = '{host}', coalesce = true }}"
+            "event = {{ nodes = '{host}', name = 'deploy', payload = '{payload}', coalesce = true }}"
         )
     };
-    let (old, new) = (deploy("a"), deploy("e"));
+    let [v1, v2, v3] = [deploy("a", "v1"), deploy("a", "v2"), deploy("c", "v3")];
     let script = [
-        ("5s", "cut = [['d', 'e'], '*']"),
-        (
-            "10s",
-            "event = { nodes = 'a', name = 'bulk', payload = '{}', count = 700 }",
-        ),
-        ("700s", &old),
-        ("720s", &new),
-        ("730s", "heal = 'all'"),
+        ("5s", "cut = [['a', 'b'], '*']"),
+        ("10s", &v1),
+        ("15s", &v2),
+        ("50s", &v3),
+        ("60s", "stop = ['a', 'b']"),
+        ("65s", "restart = ['a', 'b']"),
+        ("80s", "heal = 'all'"),
     ];
-    let wanted = "at = ['d', 'e']\nevents = { kind = 'user', payload = 'a', count = 0 }";
-    for seed in repetitions(2, 0..10) {
-        met(&run(seed, "13m", "start = 'joined'", &script, &[wanted]));
+    let wanted = "events = { kind = 'user', payload = 'v3', count = 1 }";
+    met(&run(0, "3m", PRODUCTION, &script, &[wanted]));
+}
+
+#[test]
+fn a_slow_disk_delays_the_handlers_of_missed_events_and_a_full_one_skips_them() {
+    let reports =
+        |count| format!("at = 'c'\nlogs = {{ contains = 'run at every start', count = {count} }}");
+    for (fault, handled) in [
+        ("disk_slow = { nodes = 'c', by = '2s' }", 1),
+        ("disk_full = 'c'", 0),
+    ] {
+        let script = [
+            ("5s", "stop = 'c'"),
+            ("6s", fault),
+            ("10s", "event = { nodes = 'a', name = 'missed' }"),
+            ("20s", "restart = 'c'"),
+            ("21s", "event = { nodes = 'a', name = 'live' }"),
+        ];
+        let early = "by = '21.9s'\n".to_owned() + &handles("c", "missed", 0);
+        let (missed, live) = (handles("c", "missed", handled), handles("c", "live", 1));
+        let wanted = [
+            &*early,
+            &missed,
+            &live,
+            &reports(1 - handled),
+            "delivered = true",
+        ];
+        met(&run(0, "1m", PRODUCTION, &script, &wanted));
     }
+}
+
+#[test]
+fn a_replay_on_a_renamed_host_does_not_make_its_next_process_repeat_events() {
+    let settings = "start = 'joined'\nsnapshot = true\ndisk_follows = 'host'\n[[node]]\nname = 'd'\ndown = true";
+    let script = [
+        (
+            "2s",
+            "event = { nodes = 'a', name = 'before', payload = '{}', count = 3 }",
+        ),
+        ("5s", "stop = 'c'"),
+        ("10s", "restart = { nodes = 'c', as = 'd', join = [] }"),
+        (
+            "15s",
+            "join = { nodes = 'c', targets = 'a', replay = true }",
+        ),
+        ("20s", "stop = 'c'"),
+        ("25s", "restart = { nodes = 'c', as = 'd', join = [] }"),
+    ];
+    met(&run(
+        0,
+        "40s",
+        settings,
+        &script,
+        &[&handles("c", "before", 3)],
+    ));
 }
 
 #[test]

@@ -100,6 +100,27 @@ fn own_snapshot(folder: &Folder, own: &str, member: &Agent) -> String {
 }
 
 #[test]
+fn a_missed_event_is_recorded_before_its_handler_starts_and_holds_up_no_subscriber() {
+    let (net, folder) = (net!(), Folder::new());
+    let one = Agent::start(net, 11, "n1", &[]);
+    for name in ["first", "second", "third"] {
+        send(&one, name, "");
+    }
+    let snapshot = own_snapshot(&folder, "n2", &one);
+    let (copy, go) = (folder.path("copy"), folder.path("go"));
+    let script = format!("cp {snapshot} {copy}; until [ -e {go} ]; do sleep 0.05; done");
+    let handler = format!("-event-handler=user:first,user:second={script}");
+    let two = Agent::start(net, 12, "n2", &[&handler, "-snapshot", &snapshot]);
+    // An event without a handler is logged when the node delivers it.
+    two.process.output.wait_for("user-event: third");
+    villein_testing::wait_until(|| {
+        std::fs::read_to_string(&copy).is_ok_and(|it| it.contains("# attempt: 1 "))
+    });
+    folder.write("go", "");
+    two.process.output.wait_for("user-event: second");
+}
+
+#[test]
 fn a_repair_of_many_events_reaches_the_handlers_in_order() {
     // Both counts exceed what a push/pull carries, and each event starts a shell.
     let count = if is_thorough() { 1_300 } else { 520 };

@@ -13,8 +13,8 @@ pub(crate) struct Peer {
     pub(crate) is_member: bool,
     /// Whether the peer may be this node, although that is not certain.
     pub(crate) may_be_self: bool,
-    /// Whether this node lists the peer already, or its snapshot does.
-    pub(crate) is_listed: bool,
+    /// Whether this node or its snapshot already lists the peer, or another of the peer's live members.
+    pub(crate) shares_member: bool,
     /// Whether the peer's member list has this node's name.
     pub(crate) lists_us: bool,
 }

@@ -42,6 +42,7 @@ impl Serf {
             Request::PauseEvents => self.events.pause(ctx.now),
             Request::ResumeEvents => self.events.resume(),
             Request::EventsHandled(ids) => self.events.on_handled(ctx, &ids),
+            Request::EventReady(id) => self.events.on_ready(id),
             Request::EventDropped(ltime, loss) => self.events.on_dropped(ltime, loss),
             Request::DrainEvents => {
                 self.direct.is_draining = true;

@@ -318,6 +318,16 @@ fn marks_and_ages_have_these_bytes() {
         .nack()
         .expect("an age");
     listing.bytes("age of a datagram", &encoded(&age));
+    let event = UserEvent {
+        ltime: LamportTime(3),
+        name: [4].into(),
+        payload: [5].into(),
+        coalesce: false,
+    };
+    let age = Age::at_least(Duration::from_secs(3));
+    let on_stream = ages::for_stream(&event, age);
+    assert_eq!(ages::of_stream(&on_stream, &event), age);
+    listing.bytes("event on a stream", &on_stream);
 
     let envelope = Envelope {
         keyring: &Keyring::default(),

@@ -190,10 +190,11 @@ fn a_plain_event_lets_the_waiting_one_of_its_name_go_first() {
     );
 }
 
-/// Starts a process that has missed two events. It gets them from a member, but has written nothing yet.
+/// Starts a process that has missed two events, and gets them from a member.
 fn catching_up(file: &str) -> Host {
     let mut host = Host::start(file);
     host.single.is_told(1, state(2, &[1, 0]));
+    assert_eq!(handled(&mut host.single), [1, 2]);
     host
 }
 
@@ -202,44 +203,56 @@ fn member_snapshot() -> String {
     snapshot_after(&[], &[])
 }
 
+fn missed(ltime: u64) -> EventId {
+    EventId::of(&plain(ltime, "deploy"))
+}
+
 impl Host {
-    /// Completes all writes, and returns the events that have been delivered.
-    fn write(&mut self) -> Vec<u64> {
-        write_all(&mut self.single, &mut self.file);
-        handled(&mut self.single)
+    fn request(&mut self, request: Request) {
+        let single = &mut self.single;
+        let outputs = single.node.request(single.now, RequestId(2), request);
+        single.out.extend(outputs);
     }
 
-    fn losses(&self) -> Vec<(Loss, u64)> {
-        let loss = |note: &Note| match note {
-            Note::Missed(missed) => Some((missed.loss, missed.count)),
+    /// Completes all writes. Returns `true` if the handlers of this missed event may then start.
+    fn may_start(&mut self, ltime: u64) -> bool {
+        write_all(&mut self.single, &mut self.file);
+        !self.single.node.needs_attempt(missed(ltime))
+    }
+
+    /// Returns the loss for which the last input has withdrawn the first missed event.
+    fn withdrawal(&self) -> Option<Loss> {
+        match self.single.node.notes() {
+            [Note::EventWithdrawn(id), Note::Missed(it)] if *id == missed(1) => Some(it.loss),
             _ => None,
-        };
-        self.single.node.notes().iter().filter_map(loss).collect()
+        }
     }
 }
 
 #[test]
 fn a_missed_event_waits_for_its_record_and_for_the_start_of_the_one_before() {
     let mut host = catching_up(&member_snapshot());
-    assert_eq!(handled(&mut host.single), [0; 0]);
-    assert_eq!(host.write(), [1]);
+    assert!(!host.may_start(1));
+    host.request(Request::EventReady(missed(1)));
+    assert!(host.single.node.needs_attempt(missed(1)));
+    assert!(host.may_start(1));
+    host.request(Request::EventReady(missed(2)));
+    assert!(!host.may_start(2));
     host.start_handlers(&[plain(1, "deploy")]);
-    assert_eq!(handled(&mut host.single), [0; 0]);
-    assert_eq!(host.write(), [2]);
+    assert!(host.may_start(2));
 }
 
 #[test]
 fn a_missed_event_is_tried_by_two_processes_and_then_reported() {
     let mut file = member_snapshot();
-    for _ in 0..2 {
+    for wanted in [None, None, Some(Loss::Crashed)] {
         let mut host = catching_up(&file);
-        assert_eq!(host.write(), [1]);
+        host.request(Request::EventReady(missed(1)));
+        assert_eq!(host.withdrawal(), wanted);
+        write_all(&mut host.single, &mut host.file);
         let compacted = parse(host.file.as_bytes(), true).book.compact();
         file = String::from_utf8_lossy(&compacted).into_owned();
     }
-    let mut host = catching_up(&file);
-    assert_eq!(host.losses(), [(Loss::Crashed, 1)]);
-    assert_eq!(host.write(), [2]);
 }
 
 #[test]
@@ -247,31 +260,29 @@ fn an_orderly_stop_takes_the_attempt_back() {
     let mut file = member_snapshot();
     for _ in 0..4 {
         let mut host = catching_up(&file);
-        assert_eq!(host.write(), [1]);
+        host.request(Request::EventReady(missed(1)));
+        assert_eq!(host.withdrawal(), None);
+        assert!(host.may_start(1));
         let (started, waiting) = (LamportTime(0), Vec::new());
-        let request = Request::RecordUnhandled { started, waiting };
-        let single = &mut host.single;
-        let outputs = single.node.request(single.now, RequestId(2), request);
-        single.out.extend(outputs);
-        host.write();
+        host.request(Request::RecordUnhandled { started, waiting });
+        write_all(&mut host.single, &mut host.file);
         file = host.file;
     }
 }
 
 #[test]
-fn missed_events_are_skipped_and_reported_if_the_disk_is_full_or_hangs() {
+fn a_missed_event_is_withdrawn_if_the_disk_is_full_or_hangs() {
     let mut host = catching_up(&member_snapshot());
+    host.request(Request::EventReady(missed(1)));
     while let Some((id, _)) = host.single.persists().pop() {
         host.single.persisted(id, Err(PersistError("full".into())));
     }
-    assert_eq!(host.losses(), [(Loss::Unrecorded, 2)]);
-    host.hear(&[plain(3, "live")]);
-    assert_eq!(handled(&mut host.single), [3]);
+    assert_eq!(host.withdrawal(), Some(Loss::Unrecorded));
 
     let mut host = catching_up(&member_snapshot());
-    host.hear(&[plain(3, "live")]);
-    host.single.live(14 * SECOND, |_| true);
-    assert_eq!(handled(&mut host.single), [0; 0]);
+    host.request(Request::EventReady(missed(1)));
+    host.single.live(59 * SECOND, |_| true);
+    assert!(host.single.node.needs_attempt(missed(1)));
     host.single.live(2 * SECOND, |_| true);
-    assert_eq!(handled(&mut host.single), [3]);
+    assert!(!host.single.node.needs_attempt(missed(1)));
 }

@@ -105,12 +105,6 @@ pub(super) fn write_all(single: &mut SingleNode, file: &mut String) {
     }
 }
 
-/// The same as [`handled`], once the missed events have stopped waiting for the disk.
-fn caught_up(single: &mut SingleNode) -> Vec<u64> {
-    write_all(single, &mut String::new());
-    handled(single)
-}
-
 #[test]
 fn the_table_holds_whichever_side_makes_contact() {
     let cleared = "alive: n1 10.0.0.1:7946\nevent-clock: 1\nleave\nevent-clock: 2\n";
@@ -140,7 +134,7 @@ fn the_table_holds_whichever_side_makes_contact() {
             single.is_told(1, state(3, &[1, 0]));
             answer(&mut single, &state(3, &[1, 0]));
             single.hear(1, &[event(4, "deploy")]);
-            let mut times = caught_up(&mut single);
+            let mut times = handled(&mut single);
             times.sort_unstable();
             let row = (snapshot, joins, replay, is_found_first);
             assert_eq!(times, [wanted, &[4]].concat(), "{row:?}");
@@ -162,24 +156,25 @@ fn missed_events_are_handled_whichever_join_answers_first() {
         answer_one(&mut single, first, &state(3, &[1, 0]));
         // The events have no ages, so they wait briefly for a fetch.
         single.wait(SECOND);
-        assert_eq!(caught_up(&mut single), [2, 3]);
+        assert_eq!(handled(&mut single), [2, 3]);
         answer_one(&mut single, second, &state(5, &[1, 0]));
-        assert_eq!(caught_up(&mut single), [4, 5]);
+        assert_eq!(handled(&mut single), [4, 5]);
     }
 }
 
 #[test]
-fn a_later_join_skips_only_the_events_of_a_stranger() {
-    for (peer, wanted) in [(1, &[3, 4][..]), (2, &[])] {
+fn a_later_join_skips_only_the_events_of_another_cluster() {
+    for (members, wanted) in [([1, 0], &[3, 4][..]), ([2, 1], &[3, 4]), ([2, 0], &[])] {
         let mut single = start(None, false, false);
         single.is_told(1, state(2, &[1, 0]));
         single.out.clear();
+        let peer = members[0];
         single.command(Command::Join {
             targets: [format!("10.0.0.{peer}").as_str().into()].into(),
             replay: false,
         });
-        assert_eq!(answer(&mut single, &state(4, &[peer, 0])), 1);
-        assert_eq!(handled(&mut single), wanted, "n{peer}");
+        assert_eq!(answer(&mut single, &state(4, &members)), 1);
+        assert_eq!(handled(&mut single), wanted, "{members:?}");
     }
 }
 
@@ -240,7 +235,7 @@ fn unhandled_events_are_delivered_to_the_next_process() {
         write_all(&mut single, &mut file);
         let mut next = start(Some(&file), false, false);
         answer(&mut next, &state(4, &[1, 0]));
-        assert_eq!(caught_up(&mut next), wanted, "{file}");
+        assert_eq!(handled(&mut next), wanted, "{file}");
     }
 }
 

@@ -80,7 +80,7 @@ impl Dispatcher {
         self.start_scripts(context, settings);
     }
 
-    /// Queues, starts or removes a run.
+    /// Queues, starts or removes a run, or starts or removes a missed event.
     pub(super) fn on_note(
         &mut self,
         context: &mut Context<'_>,
@@ -100,6 +100,8 @@ impl Dispatcher {
             }
             Note::RunConfirmed(run) => self.handlers.confirm(run),
             Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
+            Note::EventConfirmed(id) => self.handlers.on_attempt(*id, true),
+            Note::EventWithdrawn(id) => self.handlers.on_attempt(*id, false),
             _ => return,
         }
         self.start_scripts(context, settings);
@@ -118,6 +120,7 @@ impl Dispatcher {
         while let Some(next) = self.handlers.next_script(
             &settings.event_handlers,
             NonZeroUsize::new(settings.event_handler_concurrency).unwrap_or(NonZeroUsize::MIN),
+            |id| context.node.needs_attempt(id),
             context.logger,
         ) {
             let config = context.node.config();

@@ -94,6 +94,8 @@ pub(crate) struct Handlers {
     late: Vec<HandlerEvent>,
     /// Set once the waiting user events are left to the next agent.
     holds_user_events: bool,
+    /// The missed user event at the head of the queue, while the core records its attempt.
+    ready: Option<EventId>,
 
     counts: Counts,
     /// Events dropped since the last log line about dropped events.
@@ -108,7 +110,7 @@ pub(crate) struct Handlers {
     dropped_times: Vec<LamportTime>,
     /// Queries whose scripts have all ended, or that have none.
     finished_queries: Vec<QueryKey>,
-    /// Requests that tell the core about the progress of runs.
+    /// Requests that tell the core about the progress of runs and missed events.
     requests: Vec<Request>,
     /// The handler that keeps runs waiting, as the core was last told.
     blocker: Option<String>,
@@ -160,6 +162,7 @@ impl Handlers {
             handled: Vec::new(),
             late: Vec::new(),
             holds_user_events: false,
+            ready: None,
             finished_queries: Vec::new(),
             requests: Vec::new(),
             dropped_times: Vec::new(),
@@ -208,7 +211,11 @@ impl Handlers {
     }
 
     /// Takes the next run or event that may be handled now.
-    fn pop(&mut self, event_concurrency: NonZeroUsize) -> Option<HandlerEvent> {
+    fn pop(
+        &mut self,
+        event_concurrency: NonZeroUsize,
+        needs_attempt: impl Fn(EventId) -> bool,
+    ) -> Option<HandlerEvent> {
         if let Some(run_concurrency) = self.run_concurrency
             && !self.runs.is_empty()
             && self.has_room(Lane::Runs, run_concurrency)
@@ -218,7 +225,24 @@ impl Handlers {
         if !self.has_room(Lane::Events, event_concurrency) {
             return None;
         }
-        self.waiting.remove(self.next_waiting()?)
+        let at = self.next_waiting()?;
+        let id = self.waiting.iter().nth(at)?.id;
+        if let Some(id) = id.filter(|&id| needs_attempt(id)) {
+            if self.ready.replace(id) != Some(id) {
+                self.requests.push(Request::EventReady(id));
+            }
+            return None;
+        }
+        self.waiting.remove(at)
+    }
+
+    /// Takes the core's answer about a missed user event, and removes that event unless it `may_start`.
+    pub(crate) fn on_attempt(&mut self, id: EventId, may_start: bool) {
+        self.ready = None;
+        let at = self.waiting.iter().position(|it| it.id == Some(id));
+        if let Some(at) = at.filter(|_| !may_start) {
+            self.waiting.remove(at);
+        }
     }
 
     /// Returns the position of the first waiting event that this agent will handle.
@@ -391,11 +415,12 @@ impl Handlers {
         &mut self,
         scripts: &[EventScript],
         event_concurrency: NonZeroUsize,
+        needs_attempt: impl Fn(EventId) -> bool,
         logger: &mut Logger,
     ) -> Option<NextScript> {
         loop {
             let Some(index) = self.active.iter().position(ActiveEvent::is_idle) else {
-                let next = self.pop(event_concurrency)?;
+                let next = self.pop(event_concurrency, &needs_attempt)?;
                 self.activate(next, scripts, logger);
                 continue;
             };

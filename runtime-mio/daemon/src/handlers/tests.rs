@@ -115,7 +115,7 @@ fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
         (USER_EVENTS_WAITING_MAX, 1)
     );
     assert_eq!(
-        handlers.next_script(&scripts, NonZeroUsize::MIN, &mut logger),
+        handlers.next_script(&scripts, NonZeroUsize::MIN, |_| false, &mut logger),
         Some(next(0, "x"))
     );
     assert_eq!(lines(&logger, "agent: 3 events were dropped"), 1);
@@ -147,14 +147,14 @@ fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
     };
     for at in [0, 1] {
         assert_eq!(
-            handlers.next_script(&scripts, two, &mut logger),
+            handlers.next_script(&scripts, two, |_| false, &mut logger),
             Some(next(at, "x"))
         );
         start(&mut handlers, at);
     }
     assert_eq!(
         (
-            handlers.next_script(&scripts, two, &mut logger),
+            handlers.next_script(&scripts, two, |_| false, &mut logger),
             handlers.waiting.len()
         ),
         (None, 1)
@@ -163,15 +163,18 @@ fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
     // event.
     handlers.active[1].script = None;
     assert_eq!(
-        handlers.next_script(&scripts, two, &mut logger),
+        handlers.next_script(&scripts, two, |_| false, &mut logger),
         Some(next(1, "y"))
     );
     start(&mut handlers, 1);
-    assert_eq!(handlers.next_script(&scripts, two, &mut logger), None);
+    assert_eq!(
+        handlers.next_script(&scripts, two, |_| false, &mut logger),
+        None
+    );
     handlers.active[0].script = None;
     handlers.active[0].lines.clear();
     assert_eq!(
-        handlers.next_script(&scripts, two, &mut logger),
+        handlers.next_script(&scripts, two, |_| false, &mut logger),
         Some(next(1, "x"))
     );
     assert_eq!((handlers.active.len(), handlers.waiting.len()), (2, 0));
@@ -189,7 +192,8 @@ fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
     for _ in 0..=HANDLER_CONCURRENCY_MAX {
         handlers.add(&user("a", 0), &scripts, &mut logger);
     }
-    while let Some(line) = handlers.next_script(&scripts, NonZeroUsize::MAX, &mut logger) {
+    while let Some(line) = handlers.next_script(&scripts, NonZeroUsize::MAX, |_| false, &mut logger)
+    {
         start_script(&mut handlers, &line, &poll);
         // A script holds three more files until its thread has tried to start the process.
         villein_testing::wait_for_events(&mut ended, &mut mio::Events::with_capacity(1));

@@ -19,13 +19,15 @@ const SETTLES: u64 = 90_000;
 const PRODUCTION: &str = "start = \"joined\"\nsnapshot = { rejoin_after_leave = true }\n\
     retry_join = { targets = [\"a\", \"b\"] }";
 
+const CRASHES: &str = "crashes during a catch-up";
+
 /// Adds steps and expectations. Returns the time of the last step.
 type Situation = fn(&mut Draw, &mut ScenarioWriter) -> u64;
 
 /// The title, the settings of the cluster, and the steps.
 const SITUATIONS: [(&str, &str, Situation); 5] = [
     ("a host catches up", PRODUCTION, catch_up),
-    ("crashes during a catch-up", PRODUCTION, crashes),
+    (CRASHES, PRODUCTION, crashes),
     ("a cut-off host sends last", PRODUCTION, cut_off_sender),
     (
         "an old event under a stream",
@@ -49,6 +51,10 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut writer = ScenarioWriter::default();
     let last = situation(&mut draw, &mut writer);
     writer.expect("delivered = true");
+    // Only a process with a queue of handlers records attempts.
+    if title == CRASHES && super::edition(seed).number > 1 {
+        writer.expect("events = { kind = \"user\", name = \"kill\", max = 2 }");
+    }
     let run = super::run_section(seed, title, last + SETTLES);
     format!("{run}{head}{writer}")
 }
@@ -109,7 +115,6 @@ fn crashes(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
         at += 1_000 + draw.below(3_000);
     }
     writer.on(at, "restart", ["z"]);
-    writer.expect("at = [\"z\"]\nevents = { kind = \"user\", name = \"kill\", max = 2 }");
     at
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct HandlerQueue {
     pub(crate) handled: Vec<EventId>,
     /// Set during a leave after which the next process catches up on user events.
     pub(crate) leaves_user_events: bool,
+    /// The missed user event at the head of the queue, while the core records its attempt.
+    pub(crate) ready: Option<EventId>,
 }
 
 impl HandlerQueue {
@@ -45,6 +47,7 @@ impl HandlerQueue {
             active_runs: BTreeSet::new(),
             handled: Vec::new(),
             leaves_user_events: false,
+            ready: None,
         }
     }
 
@@ -64,6 +67,19 @@ impl HandlerQueue {
         }
         let taken = self.active_queries + if self.limits.runs == 0 { runs } else { 0 };
         self.waiting.pop_front_if(|_| taken < self.limits.events)
+    }
+
+    /// Undoes [`Self::pop`] for an event.
+    pub(crate) fn put_back(&mut self, next: Waiting) {
+        self.waiting.push_front(next);
+    }
+
+    /// Removes a waiting user event.
+    pub(crate) fn withdraw(&mut self, id: EventId) -> Option<Job> {
+        let is_it =
+            |it: &Waiting| matches!(&it.job, Job::Event(Event::User(it)) if EventId::of(it) == id);
+        let at = self.waiting.iter().position(is_it)?;
+        Some(self.waiting.remove(at)?.job)
     }
 
     pub(crate) const fn begin_query(&mut self) {

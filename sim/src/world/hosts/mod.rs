@@ -43,7 +43,7 @@ use crate::world::schedule::Schedule;
 pub(crate) use self::address::AddressWatch;
 pub(crate) use self::agent::Agent;
 pub(crate) use self::backlog::{Gate, Inbound, LaterInputs};
-pub(crate) use self::handler_queue::{HandlerQueue, Job};
+pub(crate) use self::handler_queue::{HandlerQueue, Job, Waiting};
 pub(crate) use self::process::Stage;
 
 /// The way in which a host is down.

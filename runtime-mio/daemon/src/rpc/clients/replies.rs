@@ -207,16 +207,12 @@ impl Clients {
     /// Tells the streams whose filter includes `missed` about user events that this agent never
     /// received.
     pub(crate) fn publish_missed(&mut self, context: &mut Context<'_>, missed: &Missed) {
-        let is_for_streams = match missed.loss {
-            Loss::Forgotten
-            | Loss::Unavailable
-            | Loss::TooOld
-            | Loss::Unrecorded
-            | Loss::Crashed => true,
-            // These concern only the handlers, or a slow stream, whose session reports that gap itself.
-            Loss::HandlerQueue | Loss::HandlerStart | Loss::RpcStream => false,
-        };
-        if is_for_streams {
+        // The other losses concern only the handlers, or a slow stream, whose session reports that
+        // gap itself.
+        if matches!(
+            missed.loss,
+            Loss::Forgotten | Loss::Unavailable | Loss::TooOld
+        ) {
             let gap = rpc::StreamEvent::Missed {
                 count: missed.count,
                 reason: rpc::GapReason::NotReceived,
