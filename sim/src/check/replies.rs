@@ -111,6 +111,14 @@ impl Checkers {
         })
     }
 
+    /// Records that a node has withdrawn a user event, which a join with replay then brings again.
+    pub fn withdrawn(&mut self, host: HostId, event: &UserEvent) {
+        let received = &mut self.processes[host.index()].user_events;
+        if let Some(same_time) = received.get_mut(&event.ltime) {
+            same_time.retain(|it| it != event);
+        }
+    }
+
     /// Checks that a process receives each query only once.
     pub fn asked(&mut self, host: HostId, query: QueryKey) -> Result<(), Broken> {
         let process = &mut self.processes[host.index()];

@@ -76,9 +76,12 @@ impl World<'_> {
                     continue;
                 }
                 let id = EventId::of(user);
-                if self.hosts[host]
-                    .core()
-                    .is_some_and(|it| it.needs_attempt(id))
+                // The core's answer is a note, which the outputs of the same input overtake.
+                let is_asked = queue.ready == Some(id);
+                if is_asked
+                    || self.hosts[host]
+                        .core()
+                        .is_some_and(|it| it.needs_attempt(id))
                 {
                     return self.await_attempt(host, id, next);
                 }
@@ -102,7 +105,7 @@ impl World<'_> {
         if let Some(queue) = self.hosts[host].handlers_mut() {
             queue.ready = None;
             if !may_start && let Some(Job::Event(event)) = queue.withdraw(id) {
-                self.observer.on_dropped(host, &event);
+                self.observer.on_withdrawn(host, &event);
             }
             self.start_handlers(host);
         }

@@ -210,6 +210,24 @@ fn a_replay_on_a_renamed_host_does_not_make_its_next_process_repeat_events() {
 }
 
 #[test]
+fn a_join_with_replay_runs_the_events_that_a_full_disk_has_kept_from_their_handlers() {
+    let script = [
+        ("5s", "stop = 'c'"),
+        ("6s", "disk_full = 'c'"),
+        ("10s", "event = { nodes = 'a', name = 'missed' }"),
+        ("20s", "restart = 'c'"),
+        ("25s", "disk_freed = 'c'"),
+        (
+            "60s",
+            "join = { nodes = 'c', targets = 'a', replay = true }",
+        ),
+    ];
+    let early = "by = '59s'\n".to_owned() + &handles("c", "missed", 0);
+    let wanted = [&*early, &handles("c", "missed", 1), "delivered = true"];
+    met(&run(0, "70s", PRODUCTION, &script, &wanted));
+}
+
+#[test]
 fn delivered_warns_if_two_events_have_become_one() {
     for (payload, warnings) in [("k", 1), ("other", 0)] {
         let second = format!("event = {{ nodes = 'b', name = 'flush', payload = '{payload}' }}");

@@ -80,7 +80,7 @@ impl Dispatcher {
         self.start_scripts(context, settings);
     }
 
-    /// Queues, starts or removes a run, or starts or removes a missed event.
+    /// Queues, starts or removes a run, and passes on the answer about a missed event.
     pub(super) fn on_note(
         &mut self,
         context: &mut Context<'_>,
@@ -100,8 +100,8 @@ impl Dispatcher {
             }
             Note::RunConfirmed(run) => self.handlers.confirm(run),
             Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
-            Note::EventConfirmed(id) => self.handlers.on_attempt(*id, true),
-            Note::EventWithdrawn(id) => self.handlers.on_attempt(*id, false),
+            Note::EventConfirmed(id) => return self.handlers.on_attempt(*id, true),
+            Note::EventWithdrawn(id) => return self.handlers.on_attempt(*id, false),
             _ => return,
         }
         self.start_scripts(context, settings);
@@ -208,7 +208,8 @@ impl Dispatcher {
         }
         let has_adopted_ended = self.handlers.poll_adopted(context.now, context.logger);
         let is_retry_due = self.handlers.poll_retries(context.now);
-        let has_room = has_adopted_ended || is_retry_due || !finished.is_empty();
+        let is_answered = self.handlers.take_answered();
+        let has_room = has_adopted_ended || is_retry_due || is_answered || !finished.is_empty();
         for Finished { invocation, ended } in finished {
             let line = &invocation.line;
             metrics.on_script(line, ended.took, context.clock.now());

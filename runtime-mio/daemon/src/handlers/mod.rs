@@ -96,6 +96,8 @@ pub(crate) struct Handlers {
     holds_user_events: bool,
     /// The missed user event at the head of the queue, while the core records its attempt.
     ready: Option<EventId>,
+    /// Set from the core's answer about that event until the next turn.
+    is_answered: bool,
 
     counts: Counts,
     /// Events dropped since the last log line about dropped events.
@@ -163,6 +165,7 @@ impl Handlers {
             late: Vec::new(),
             holds_user_events: false,
             ready: None,
+            is_answered: false,
             finished_queries: Vec::new(),
             requests: Vec::new(),
             dropped_times: Vec::new(),
@@ -227,7 +230,8 @@ impl Handlers {
         }
         let at = self.next_waiting()?;
         let id = self.waiting.iter().nth(at)?.id;
-        if let Some(id) = id.filter(|&id| needs_attempt(id)) {
+        // The core's answer is a note, which the outputs of the same input overtake.
+        if let Some(id) = id.filter(|&id| self.ready == Some(id) || needs_attempt(id)) {
             if self.ready.replace(id) != Some(id) {
                 self.requests.push(Request::EventReady(id));
             }
@@ -243,6 +247,14 @@ impl Handlers {
         if let Some(at) = at.filter(|_| !may_start) {
             self.waiting.remove(at);
         }
+        // The core can answer for the next event at once, so going on from here would recurse.
+        self.is_answered = true;
+        _ = self.waker.wake();
+    }
+
+    /// Returns `true` once after [`Self::on_attempt`].
+    pub(crate) const fn take_answered(&mut self) -> bool {
+        mem::replace(&mut self.is_answered, false)
     }
 
     /// Returns the position of the first waiting event that this agent will handle.

@@ -316,3 +316,30 @@ fn a_hurried_event_overtakes_all_but_those_about_its_members() {
     let inputs = Vec::from_iter(queue.iter().map(|it| String::from_utf8_lossy(&it.input)));
     assert_eq!(inputs, ["web\t\n", "me\t\nweb\t\n", "me\t\n", "db\t\n"]);
 }
+
+#[test]
+fn a_missed_event_waits_for_the_answer_of_the_core() {
+    for may_start in [true, false] {
+        let (mut handlers, mut logger, scripts) = make();
+        handlers.add(&user("a", 0), &scripts, &mut logger);
+        let one = NonZeroUsize::MIN;
+        assert_eq!(
+            handlers.next_script(&scripts, one, |_| true, &mut logger),
+            None
+        );
+        let [Request::EventReady(id)] = handlers.take_requests()[..] else {
+            panic!("the core is asked once");
+        };
+        // The core has decided, but its note has not arrived.
+        assert_eq!(
+            handlers.next_script(&scripts, one, |_| false, &mut logger),
+            None
+        );
+        handlers.on_attempt(id, may_start);
+        assert!(handlers.take_answered());
+        assert_eq!(
+            handlers.next_script(&scripts, one, |_| false, &mut logger),
+            may_start.then(|| next(0, "x"))
+        );
+    }
+}

@@ -99,6 +99,14 @@ impl Observer<'_> {
         }
     }
 
+    /// Records a user event that the node has taken back before its handlers started.
+    pub(crate) fn on_withdrawn(&mut self, host: HostId, event: &Event) {
+        if let Event::User(user) = event {
+            self.checkers.withdrawn(host, user);
+        }
+        self.on_dropped(host, event);
+    }
+
     /// Records an event whose handlers start, after it has `waited` for others.
     pub(crate) fn on_handled(
         &mut self,
