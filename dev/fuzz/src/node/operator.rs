@@ -173,6 +173,7 @@ pub(super) fn request(host: &Host, pick: &mut Pick<'_>) -> Request {
         ),
         23 => Request::FindReleases(pick.list(3, member)),
         24 => Request::Suspended(pick.one_of(&[Duration::from_secs(60), Duration::MAX])),
+        25 if !host.events.is_empty() => Request::EventReady(pick.one_of(&host.events)),
         _ => Request::Run(run(pick).into()),
     }
 }
