@@ -221,7 +221,7 @@ impl NoKeyring {
 }
 
 /// The start of the error for a file of this kind that could not be written. In the response to a
-/// key query, only these words tell a change in memory from a refusal.
+/// key query, these words tell that HashiCorp's agent or 0.2.7 has made the change in memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Unwritten<'a>(pub &'a str);
 
@@ -258,6 +258,36 @@ impl fmt::Display for TruncatedKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { shown, total } = self;
         write!(f, "{}, showing first {shown} of {total} keys", Self::PREFIX)
+    }
+}
+
+/// The end of a member's message about its keys, if they are lost when it restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WithoutKeyringFile {
+    /// A `serf agent` that has its key from a flag or a configuration file.
+    Agent,
+    /// A program that uses the library.
+    Embedded,
+}
+
+impl WithoutKeyringFile {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Agent => "no keyring file",
+            Self::Embedded => "embedded agent",
+        }
+    }
+
+    /// Reads a member's message.
+    pub fn read(message: &[u8]) -> Option<Self> {
+        let mut kinds = [Self::Agent, Self::Embedded].into_iter();
+        kinds.find(|it| message.ends_with(it.as_str().as_bytes()))
+    }
+}
+
+impl fmt::Display for WithoutKeyringFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
     }
 }
 

@@ -75,7 +75,7 @@ pub(crate) enum Purpose {
     SnapshotOrder = 9,
     /// Chooses a direction between two equal coordinates.
     CoordinateDirection = 10,
-    /// Nonces of encrypted packets and of runs, and the ids of runs.
+    /// The hash keys for the nonces of encrypted packets, and the nonces and ids of runs.
     Nonce = 11,
     /// Key of the maps' hash.
     HashKey = 12,

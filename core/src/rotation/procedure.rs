@@ -3,7 +3,8 @@
 //! A member cannot read packets under a key that it lacks, so a wrong order splits the cluster:
 //!
 //! 1. Install the new key, until every member has saved it. If a keyring is full, first remove a key
-//!    that no member uses.
+//!    that no member uses. Stop if an agent has no keyring file, because it would restart with the old key.
+//!    Also stop if no join target leads to a live member, because the cluster may be split.
 //! 2. Stop if a member is failed, because it would return without the key. Wait for members that have
 //!    just left without it, and then go back to 1.
 //! 3. Make it the primary key, until every member encrypts with it.
@@ -16,7 +17,7 @@
 //! Nothing is stored. Each step asks the members for their keys ([`KeyStatus`]) and does only what is
 //! missing, so a rotation that was interrupted continues when it is started again.
 //!
-//! A status shows only the keys in memory, where a change applies even if it cannot be saved. But
+//! A status shows only the keys in memory, where a member can have a key that it could not save. But
 //! each change writes the whole keyring file, and is confirmed only if that succeeds. So a step ends
 //! only if all members have confirmed the last change, and the installation is never skipped.
 //!
@@ -47,6 +48,7 @@ use super::roster::{Presence, Roster};
 use super::status::{KeyReply, KeyStatus, KeyText};
 use crate::api::event::Status;
 use crate::api::open::Contact;
+use crate::api::phrases::WithoutKeyringFile;
 use crate::base::limits::{KEYS_LISTED_MAX, RESTART_WAIT_MAX};
 use crate::base::time::Time;
 use crate::base::types::Name;
@@ -195,6 +197,9 @@ pub struct Rotation {
     most_removed: usize,
     /// The absent hosts that a notice has named.
     named: BTreeSet<Name>,
+    /// The embedded agents that a notice has named.
+    named_embedded: BTreeSet<Name>,
+    has_no_live_target: bool,
     notices: Vec<Notice>,
 }
 
@@ -213,10 +218,7 @@ impl Rotation {
         if let Some(contact @ (Contact::CutOff | Contact::Joining)) = contact {
             return Err(Failure::NoContact(contact));
         }
-        let mut notices = Vec::from_iter(has_no_live_target.then_some(Notice::NoLiveTarget));
-        notices.push(Notice::Started {
-            fingerprint: key.fingerprint(),
-        });
+        let fingerprint = key.fingerprint();
         Ok(Self {
             key: key.to_base64().into_bytes(),
             timing,
@@ -234,7 +236,9 @@ impl Rotation {
             old_keys: BTreeSet::new(),
             most_removed: 0,
             named: BTreeSet::new(),
-            notices,
+            named_embedded: BTreeSet::new(),
+            has_no_live_target,
+            notices: [Notice::Started { fingerprint }].into(),
         })
     }
 
@@ -354,6 +358,9 @@ impl Rotation {
         if self.status.is_unencrypted() {
             return Err(Failure::Unencrypted);
         }
+        if step == Step::Install {
+            self.check_lockouts()?;
+        }
         if self.behind(step).is_empty() && self.status.error().is_none() && self.is_saved() {
             self.history.on_confirmed(step, &self.status, &self.key);
             return match step {
@@ -380,6 +387,24 @@ impl Rotation {
             });
         }
         Ok(self.attempt(attempts))
+    }
+
+    /// Refuses to go on if hosts that are running well would be locked out. A command that has nothing left to
+    /// change passes, because configuration management repeats it.
+    fn check_lockouts(&mut self) -> Result<(), Failure> {
+        if self.has_no_live_target && !self.status.others(&self.key).is_empty() {
+            return Err(Failure::NoLiveTarget);
+        }
+        let agents = self.status.unsaved(WithoutKeyringFile::Agent, &self.key);
+        if !agents.is_empty() {
+            return Err(Failure::NoKeyringFile(agents));
+        }
+        let mut embedded = self.status.unsaved(WithoutKeyringFile::Embedded, &self.key);
+        embedded.retain(|name| self.named_embedded.insert(name.clone()));
+        if !embedded.is_empty() {
+            self.notices.push(Notice::Embedded(embedded));
+        }
+        Ok(())
     }
 
     /// Returns a key to remove if a keyring is full. Each rotation that a rival stops leaves one behind.

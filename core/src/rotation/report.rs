@@ -47,8 +47,6 @@ impl Step {
 /// A line about a rotation in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The agent may be on the far side of a partition.
-    NoLiveTarget,
     /// The first line.
     Started {
         /// That of the new key.
@@ -88,6 +86,8 @@ pub enum Notice {
     NotRunning(Vec<Name>),
     /// The agent knows of these hosts, but has not seen them since its start.
     Unseen(Vec<Name>),
+    /// These members are programs that keep their keys only in memory.
+    Embedded(Vec<Name>),
     /// A problem that does not fail a rotation which had nothing left to do.
     Tolerated(Failure),
 }
@@ -98,7 +98,7 @@ impl Notice {
         match self {
             Self::NotRunning(hosts) | Self::Unseen(hosts) | Self::MissedRemoval(hosts) => hosts,
             Self::Tolerated(failure) => failure.absent(),
-            Self::NoLiveTarget
+            Self::Embedded(_)
             | Self::Started { .. }
             | Self::CheckingSaved
             | Self::Changing { .. }
@@ -115,9 +115,10 @@ impl Notice {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoLiveTarget => f.write_str(
-                "no other live member is at any of the agent's join targets. If the cluster \
-                 is split, the other part misses the new key",
+            Self::Embedded(members) => write!(
+                f,
+                "Embedded agents don't save keys: {}. Give those programs the new key before they restart",
+                list(members)
             ),
             Self::Started { fingerprint } => write!(
                 f,
@@ -247,6 +248,10 @@ pub enum Sign {
 pub enum Failure {
     /// The agent is cut off or joining.
     NoContact(Contact),
+    /// No live member is at any of the agent's join targets, so it may be on the far side of a partition.
+    NoLiveTarget,
+    /// These agents would lose the new key at their next restart.
+    NoKeyringFile(Vec<Name>),
     /// The members have no keyring.
     Unencrypted,
     /// The agent has refused a request, for this reason.
@@ -295,6 +300,8 @@ impl Failure {
                 ..
             } => members,
             Self::NoContact(_)
+            | Self::NoLiveTarget
+            | Self::NoKeyringFile(_)
             | Self::Unencrypted
             | Self::Refused(_)
             | Self::Incomplete { .. }
@@ -319,6 +326,19 @@ impl fmt::Display for Failure {
                 } else {
                     "still joining"
                 }
+            ),
+            Self::NoLiveTarget => f.write_str(
+                "no other live member is at any of the agent's join targets, so the cluster may be split, and a \
+                 new key would lock the other part out. Reconnect the parts with 'serf join', and repeat the \
+                 command. If the targets are retired, correct retry_join and restart the agent. If it has no \
+                 retry_join, run 'serf join' with the address of a live member",
+            ),
+            Self::NoKeyringFile(members) => write!(
+                f,
+                "these agents have no keyring file, so their next restart would lock them out: {}. Restart them \
+                 with the current key in a -keyring-file instead of -encrypt, and repeat the command. Or change \
+                 the key with -install, -use and -remove, and update their configuration",
+                list(members)
             ),
             Self::Unencrypted => f.write_str(
                 "gossip is not encrypted, so there is no key to replace. To enable encryption, \

@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::api::phrases::{NoKeyring, TruncatedKeys};
+use crate::api::phrases::{NoKeyring, TruncatedKeys, WithoutKeyringFile};
 use crate::base::types::Name;
 use crate::wire::keyring::Key;
 
@@ -33,6 +33,7 @@ pub struct KeyReply {
 #[derive(Clone, Default)]
 pub struct KeyStatus {
     members: BTreeMap<Name, Answer>,
+    without_file: BTreeMap<Name, WithoutKeyringFile>,
     asked: u64,
     error: Option<String>,
 }
@@ -84,7 +85,9 @@ impl KeyStatus {
         for (node, keys) in rings {
             members.insert(node, keys.map_or(Answer::Nothing, Answer::Keys));
         }
+        let mut without_file = BTreeMap::new();
         for (node, message) in &reply.messages {
+            without_file.extend(WithoutKeyringFile::read(message).map(|it| (node.clone(), it)));
             let answer = members.entry(node.clone()).or_insert(Answer::Nothing);
             *answer = match core::mem::replace(answer, Answer::Nothing) {
                 Answer::Keys(keys) if TruncatedKeys::is_in(message) => Answer::Truncated {
@@ -97,6 +100,7 @@ impl KeyStatus {
         }
         Self {
             members,
+            without_file,
             asked: reply.asked,
             error: reply.error,
         }
@@ -128,6 +132,14 @@ impl KeyStatus {
             let may_hide_it = is_confirmed && matches!(answer, Answer::Truncated { .. });
             !answer.has(key) && !may_hide_it
         })
+    }
+
+    /// Returns the members of this kind that would restart with other keys than `key`, for all that is known.
+    pub(super) fn unsaved(&self, kind: WithoutKeyringFile, key: &[u8]) -> Vec<Name> {
+        let names = self.leftovers(key).into_iter().map(|(name, _)| name);
+        names
+            .filter(|name| self.without_file.get(name) == Some(&kind))
+            .collect()
     }
 
     /// Returns the members that are not known to use `key` as primary key.

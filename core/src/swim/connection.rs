@@ -63,6 +63,8 @@ pub(super) enum Role {
     Ping(Ping),
     /// A push/pull that this node started.
     Exchange(Exchange),
+    /// A stream ping with a member's name, whose ack starts this push/pull.
+    NameCheck(Ping, Exchange),
     /// A stream that this node opened for a diagnosis.
     Check(Check),
     /// A stream that this node opened for a large message. Once it is connected, its timeout starts
@@ -118,7 +120,7 @@ impl Stream {
                 let latest = self.opened_at + timeout.saturating_mul(limits::STREAM_TIMEOUTS_MAX);
                 Some(latest.min(self.advanced_at? + timeout))
             }
-            Role::Ping(_) | Role::Check(_) | Role::Transfer => None,
+            Role::Ping(_) | Role::NameCheck(..) | Role::Check(_) | Role::Transfer => None,
         }
     }
 
@@ -179,7 +181,7 @@ impl Role {
         match self {
             Self::Inbound => Activity::Stream,
             Self::Ping(_) => Activity::Probe,
-            Self::Check(_) | Self::Transfer => Activity::Serf,
+            Self::NameCheck(..) | Self::Check(_) | Self::Transfer => Activity::Serf,
             Self::Exchange(exchange) => match exchange.kind {
                 ExchangeKind::Periodic | ExchangeKind::Repair => Activity::PushPull,
                 ExchangeKind::Join

@@ -31,6 +31,7 @@ use crate::state::ctx::{Channel, Ctx, To};
 use crate::state::timer::Timer;
 use crate::swim::awareness::Awareness;
 use crate::swim::budgets::Budgets;
+use crate::swim::exchange::ExchangeKind;
 use crate::swim::pings::{Outcome, PingPurpose, Pings, RollCall, ping, reply_to};
 use crate::swim::relays::RelayCache;
 use crate::swim::repair::Repair;
@@ -242,6 +243,18 @@ impl Shared {
         } else {
             self.ping_at(ctx, &name, To::new(to, ctx.fallback_encoding()), purpose);
         }
+    }
+
+    /// Starts a push/pull with the agent at `to`, if it answers to `name`. An outcome follows in any case.
+    pub(crate) fn contact_by_name(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        kind: ExchangeKind,
+        name: &Name,
+        to: SocketAddr,
+    ) {
+        let ping = ping(ctx.config, self.pings.new_seq(ctx.rng), name);
+        self.streams.contact_after_ping(ctx, kind, to, ping);
     }
 
     /// Asks whether any agent is at an address of a retry-join. No peer has chosen that address, and

@@ -19,9 +19,9 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use crate::base::limits;
+pub use crate::wire::nonce::NONCE_BYTES;
+use crate::wire::nonce::NonceSource;
 
-/// Bytes of the nonce of each encrypted message.
-pub const NONCE_BYTES: usize = 12;
 /// Maximum messages that all members together may encrypt with one key and random nonces. Above
 /// that, two messages share a nonce with a probability of more than 2^-32, which would reveal the
 /// authentication key (NIST SP 800-38D, 8.3).
@@ -74,7 +74,7 @@ impl Key {
     /// Returns eight hexadecimal digits that identify the key without revealing it. They are part
     /// of the authentication tag of an empty message.
     pub fn fingerprint(&self) -> String {
-        let [a, b, c, d, ..] = Cipher::new(self).seal(b"fingerprint.", &[], &mut []);
+        let (_, [a, b, c, d, ..]) = Cipher::new(self).seal(*b"fingerprint.", &[], &mut []);
         alloc::format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 
@@ -400,20 +400,31 @@ impl Keyring {
         }
     }
 
+    /// Replaces the keys by those of `other`. A key that stays keeps its usage count.
+    pub(crate) fn adopt(&mut self, mut other: Self) {
+        for entry in &mut other.0 {
+            if let Some(own) = self.0.iter().find(|it| it.ready.key == entry.ready.key) {
+                entry.wear = own.wear;
+            }
+        }
+        *self = other;
+    }
+
     /// Returns the primary key's cipher, or `None` without keys.
     pub(crate) fn sealer(&self) -> Option<&Cipher> {
         self.0.first().map(|entry| &entry.ready.cipher)
     }
 
-    /// Encrypts `buffer` in place with the primary key and returns the tag. Without keys it returns
-    /// `None` and `buffer` is unchanged.
+    /// Encrypts `buffer` in place with the primary key and a given nonce, and returns the tag. Without keys
+    /// it returns `None` and `buffer` is unchanged.
     pub fn seal(
         &self,
         nonce: &[u8; NONCE_BYTES],
         aad: &[u8],
         buffer: &mut [u8],
     ) -> Option<[u8; TAG_BYTES]> {
-        self.sealer().map(|cipher| cipher.seal(nonce, aad, buffer))
+        let (_, tag) = self.sealer()?.seal(*nonce, aad, buffer);
+        Some(tag)
     }
 
     /// Decrypts `buffer` in place with the first key that works. Returns `false` if none does.
@@ -489,23 +500,31 @@ impl Cipher {
         Self(cipher.expect("a key has 16, 24 or 32 bytes"))
     }
 
-    /// Encrypts `buffer` in place and returns the tag.
+    /// Encrypts `buffer` in place, and returns the nonce and the tag.
     ///
     /// # Panics
     /// Panics if `buffer` is longer than 64 GiB, the limit of AES-GCM.
     pub fn seal(
         &self,
-        nonce: &[u8; NONCE_BYTES],
+        source: impl NonceSource,
         aad: &[u8],
         buffer: &mut [u8],
-    ) -> [u8; TAG_BYTES] {
+    ) -> ([u8; NONCE_BYTES], [u8; TAG_BYTES]) {
+        // The hash leaves traces too, of a plaintext that may contain a key.
+        without_traces(|| {
+            let nonce = source.nonce(aad, buffer);
+            (nonce, self.encrypt(&nonce, aad, buffer))
+        })
+    }
+
+    fn encrypt(&self, nonce: &[u8; NONCE_BYTES], aad: &[u8], buffer: &mut [u8]) -> [u8; TAG_BYTES] {
         let nonce = nonce.into();
         let buffer = buffer.into();
-        let tag = without_traces(|| match &self.0 {
+        let tag = match &self.0 {
             Algorithm::Aes128(cipher) => cipher.encrypt_inout_detached(nonce, aad, buffer),
             Algorithm::Aes192(cipher) => cipher.encrypt_inout_detached(nonce, aad, buffer),
             Algorithm::Aes256(cipher) => cipher.encrypt_inout_detached(nonce, aad, buffer),
-        });
+        };
         tag.expect("a message is shorter than 64 GiB").into()
     }
 

@@ -24,6 +24,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::keyring::Keyring;
+use crate::wire::nonce::NonceSource;
 use memberlist::{PacketForm, Progress};
 
 pub(crate) mod ages;
@@ -42,6 +43,7 @@ mod marks;
 pub mod memberlist;
 pub mod message;
 pub mod native;
+pub mod nonce;
 mod parts;
 mod pieces;
 pub mod tags;
@@ -123,7 +125,7 @@ impl Encoding {
         self,
         parts: impl Iterator<Item = &'a [u8]> + Clone,
         envelope: Envelope<'_>,
-        nonce: [u8; 12],
+        nonce: impl NonceSource,
         form: PacketForm,
     ) -> Box<[u8]> {
         match self {
@@ -149,7 +151,7 @@ pub fn seal_stream(
     encoding: Encoding,
     message: &StreamMessage,
     envelope: Envelope<'_>,
-    nonce: [u8; 12],
+    nonce: impl NonceSource,
     dialler: bool,
     compress: bool,
 ) -> Box<[u8]> {

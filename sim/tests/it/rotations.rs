@@ -39,6 +39,17 @@ fn a_healthy_cluster_is_rotated_after_the_grace_period() {
 }
 
 #[test]
+fn nothing_is_changed_if_an_agent_has_no_keyring_file() {
+    let more = format!(
+        "encrypt = true\nkeyring_file = true\n[[node]]\nname = 'b'\nkeyring_file = false\n{}{}",
+        steps(&[("1s", ROTATE)]),
+        expects(&[&ends(1, 5, "failed"), "at = '*'\nkeys = ['first']"])
+    );
+    let texts = ["would lock them out: b."];
+    assert_output(&run(&joined("a b c", "20s", &more), ""), 0, &texts);
+}
+
+#[test]
 fn a_rebooting_host_is_waited_for_whenever_it_leaves() {
     for tenths in (85..110).step_by(2) {
         let leaves = format!("{tenths}00ms");
@@ -361,7 +372,12 @@ fn a_rotation_ends_if_its_agent_crashes_or_stays_frozen() {
 fn can_decrypt_names_a_node_that_lacks_a_key() {
     let more = format!(
         "encrypt = true\n{}{}",
-        steps(&[("1s", ROTATE), ("20s", "restart = 'b'")]),
+        steps(&[
+            ("1s", "key = { nodes = 'a', install = 'second' }"),
+            ("5s", "key = { nodes = 'a', use = 'second' }"),
+            ("10s", "key = { nodes = 'a', remove = 'first' }"),
+            ("20s", "restart = 'b'")
+        ]),
         expects(&["can_decrypt = true"])
     );
     assert_output(

@@ -7,7 +7,7 @@
 //!
 //! [`Node::restore_exact`] continues exactly like the original, which the simulator tests at random
 //! points of every run. Programs use [`Node::restore`], which takes fresh entropy, because an exact
-//! copy would use AES-GCM nonces twice.
+//! copy would draw the same nonces for runs as the original.
 
 mod format31;
 mod moved;
@@ -24,7 +24,7 @@ use crate::node::Node;
 use crate::state::stable::StableState;
 
 /// Version of the encoding of [`Node`].
-pub const CHECKPOINT_VERSION: u16 = 68;
+pub const CHECKPOINT_VERSION: u16 = 69;
 
 /// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
 const CHECKPOINT_BYTES: usize = 4096;
@@ -63,7 +63,7 @@ impl Node {
     /// its inputs continue from those before the checkpoint.
     ///
     /// `entropy` must be fresh bytes from the operating system. With only the random state of the
-    /// checkpoint, the node would reuse nonces for new packets, which breaks AES-GCM.
+    /// checkpoint, the node would draw the same nonces for runs as the original.
     /// Runs in progress are dropped, so that two copies cannot both start a handler.
     ///
     /// From a checkpoint of another release, the node keeps its configuration, keys, incarnation,
@@ -99,7 +99,7 @@ impl Node {
     }
 
     /// Restores a node that continues exactly like the one that made the checkpoint. It is only for
-    /// replays and simulations that send no packets, because it reuses nonces. In all other cases
+    /// replays and simulations that send no packets, because it repeats the original's runs. In all other cases
     /// use [`Node::restore`].
     ///
     /// # Errors

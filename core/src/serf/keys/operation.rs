@@ -99,9 +99,10 @@ impl KeyOperation {
         let KeyRequest::Use(key) = &self.request else {
             return false;
         };
-        let has_refused = self.outcome.messages.contains_key(&ctx.config.name);
+        let own = &ctx.config.name;
+        let has_switched = !self.missing.contains(own) && !self.outcome.messages.contains_key(own);
         let primary = ctx.keyring.keys().next();
-        !has_refused && primary.is_some_and(|it| it.as_bytes() != &**key)
+        has_switched && primary.is_some_and(|it| it.as_bytes() != &**key)
     }
 
     /// Adds a member's response to the outcome.

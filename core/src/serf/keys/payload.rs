@@ -39,7 +39,7 @@ pub(super) struct KeyAnswer {
     pub(super) primary: String,
 }
 
-/// Encodes the payload of a key query. A list query has an empty key.
+/// Encodes the payload of a key query. A list query has no real key.
 pub(in crate::serf) fn write_request(key: &[u8]) -> Box<[u8]> {
     let mut writer = Writer::append_to(Dialect::Gossip, [REQUEST].into());
     writer.structure().field(b"Key", key);

@@ -3,8 +3,10 @@
 //!
 //! Invariants:
 //! - A refused query leaves the keyring unchanged.
-//! - With a keyring file, success is reported only after the file is written. The change takes
-//!   effect in memory at once, and stays in effect if the write fails.
+//! - With a keyring file, success is reported only after the file is written. A switch or a removal
+//!   takes effect only then, because a restart would undo it.
+//! - A new key is accepted at once, even if it cannot be saved. That does no harm, and keeps this node in
+//!   a cluster whose operator goes on after the error.
 //!
 //! Unlike in Serf, a node can be configured to refuse all key queries (U-92), and it ignores
 //! changes from other agents until it has joined a cluster.
@@ -13,6 +15,7 @@ use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::payload::{KeyAnswer, read_request, write_answer};
@@ -20,7 +23,7 @@ use crate::api::command::CommandError;
 use crate::api::io::{Persist, PersistError, PersistId};
 use crate::api::log::Log;
 use crate::api::open::{KeyChange, Note};
-use crate::api::phrases::{NoKeyring, TruncatedKeys};
+use crate::api::phrases::{NoKeyring, TruncatedKeys, WithoutKeyringFile};
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
 use crate::state::ctx::Ctx;
@@ -31,9 +34,12 @@ use crate::wire::keyring::{Key, KeyError, Keyring};
 const BYTES_PER_LISTED_KEY: usize = 25;
 /// The error message of a node whose configuration refuses key queries.
 const KEY_QUERIES_DISABLED: &str = "key queries are disabled on this node (disable_key_queries)";
+/// Takes the place of the key in a list query whose asker also wants to know who has no keyring file. Other
+/// askers get Serf's response, and HashiCorp's agents ignore the payload.
+pub(in crate::serf) const ASK_FOR_STATUS: &[u8] = b"status";
 
 /// What a key query asks a member to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::serf) enum KeyTask {
     Install,
     Use,
@@ -93,12 +99,44 @@ pub(in crate::serf) enum Handled {
     /// With the first of [`lists`] that fits into a response.
     List,
     /// With the result of [`on_saved`], once this write has ended.
-    Saving(PersistId),
+    Saving(PersistId, Change),
 }
 
-/// Checks a key query, and carries it out if it is allowed. `unsaved` counts the changes that still
-/// wait for the keyring file.
-pub(in crate::serf) fn handle(ctx: &mut Ctx<'_>, query: &KeyQuery<'_>, unsaved: usize) -> Handled {
+/// A change of the keyring.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::serf) struct Change {
+    task: KeyTask,
+    /// `None` for the removal of something that is no key.
+    key: Option<Key>,
+    asker: Name,
+    /// The keyring after this change and all earlier ones.
+    result: Keyring,
+}
+
+impl Change {
+    fn installed_key(&self) -> Option<Key> {
+        self.key.clone().filter(|_| self.task == KeyTask::Install)
+    }
+
+    /// Gives the node these keys, and reports this change unless they are the same as before.
+    fn take_effect(&self, ctx: &mut Ctx<'_>, keys: Keyring) {
+        if keys != *ctx.keyring
+            && let (Some(change), Some(key)) = (self.task.change(), &self.key)
+        {
+            let note = Note::KeyChanged(change, key.fingerprint(), self.asker.clone());
+            ctx.notes.push(note);
+        }
+        ctx.keyring.adopt(keys);
+    }
+}
+
+/// Checks a key query, and carries it out if it is allowed. `unsaved` has the changes that still
+/// wait for the keyring file, oldest first.
+pub(in crate::serf) fn handle(
+    ctx: &mut Ctx<'_>,
+    query: &KeyQuery<'_>,
+    unsaved: &[&Change],
+) -> Handled {
     let task = query.task;
     if !ctx.config.serf.key_queries {
         ctx.log(Log::KeyQueryRefused(task.name(), query.from.clone()));
@@ -145,41 +183,64 @@ pub(in crate::serf) fn handle(ctx: &mut Ctx<'_>, query: &KeyQuery<'_>, unsaved: 
     }
 }
 
-/// Changes the keyring, and begins to write its file if there is one.
-fn apply_change(ctx: &mut Ctx<'_>, query: &KeyQuery<'_>, key: &[u8], unsaved: usize) -> Handled {
-    let (task, has_file) = (query.task, ctx.config.serf.keyring_file);
-    let before = Vec::from_iter(ctx.keyring.keys().map(Key::fingerprint));
-    // Check the limit first, because a refused change must not take effect.
-    let result = if has_file && unsaved >= limits::PERSISTS_MAX {
+/// Changes the keyring, or begins to write its file if there is one.
+fn apply_change(
+    ctx: &mut Ctx<'_>,
+    query: &KeyQuery<'_>,
+    key: &[u8],
+    unsaved: &[&Change],
+) -> Handled {
+    let task = query.task;
+    let mut result = unsaved
+        .last()
+        .map_or(&*ctx.keyring, |it| &it.result)
+        .clone();
+    let checked = if unsaved.len() >= limits::PERSISTS_MAX {
         Err(CommandError::Busy.to_string())
     } else {
-        change_ring(ctx.keyring, task, key).map_err(|error| error.to_string())
+        change_ring(&mut result, task, key).map_err(|error| error.to_string())
     };
-    if let Err(message) = &result {
+    if let Err(message) = checked {
         ctx.log(Log::TaskFailed(task.log_text(), message.clone()));
+        return Handled::Respond(answer(Err(message)));
     }
-    // A query that is repeated changes nothing.
-    if ctx.keyring.keys().map(Key::fingerprint).ne(before)
-        && let (Some(change), Ok(key)) = (task.change(), Key::new(key))
-    {
-        let note = Note::KeyChanged(change, key.fingerprint(), query.from.clone());
-        ctx.notes.push(note);
+    let change = Change {
+        task,
+        key: Key::new(key).ok(),
+        asker: query.from.clone(),
+        result,
+    };
+    if !ctx.config.serf.keyring_file {
+        change.take_effect(ctx, change.result.clone());
+        return Handled::Respond(answer(Ok(())));
     }
-    if result.is_ok() && has_file {
-        let id = ctx.persist(Persist::Keyring(ctx.keyring.keys().cloned().collect()));
-        Handled::Saving(id)
-    } else {
-        Handled::Respond(answer(result))
-    }
+    change.take_effect(ctx, with_installed(ctx.keyring, &[&change]));
+    let id = ctx.persist(Persist::Keyring(change.result.keys().cloned().collect()));
+    Handled::Saving(id, change)
 }
 
-/// Returns the response to a change, given the result of writing the keyring file.
-pub(in crate::serf) fn on_saved(ctx: &mut Ctx<'_>, result: &Result<(), PersistError>) -> Box<[u8]> {
-    let result = result.as_ref().map_err(ToString::to_string).copied();
-    if let Err(error) = &result {
-        ctx.log(Log::TaskFailed("write keyring file", error.clone()));
+/// Returns a keyring with the new keys of these changes, as far as it has room before their turn.
+fn with_installed(keyring: &Keyring, changes: &[&Change]) -> Keyring {
+    let mut keyring = keyring.clone();
+    for key in changes.iter().filter_map(|it| it.installed_key()) {
+        _ = keyring.add(key);
     }
-    answer(result)
+    keyring
+}
+
+/// Completes a change whose write has ended, and returns the response. `later` has the changes that
+/// still wait.
+pub(in crate::serf) fn on_saved(
+    ctx: &mut Ctx<'_>,
+    change: &Change,
+    later: &[&Change],
+    result: &Result<(), PersistError>,
+) -> Box<[u8]> {
+    match result {
+        Ok(()) => change.take_effect(ctx, with_installed(&change.result, later)),
+        Err(error) => ctx.log(Log::TaskFailed("write keyring file", error.to_string())),
+    }
+    answer(result.as_ref().map_err(ToString::to_string).copied())
 }
 
 fn answer(result: Result<(), String>) -> Box<[u8]> {
@@ -190,18 +251,35 @@ fn answer(result: Result<(), String>) -> Box<[u8]> {
     })
 }
 
+/// Returns what a response to the list query with this `payload` says about the keyring file.
+pub(in crate::serf) fn storage_remark(
+    ctx: &Ctx<'_>,
+    payload: &[u8],
+    is_embedded: bool,
+) -> Option<WithoutKeyringFile> {
+    let is_asked = read_request(payload).is_some_and(|key| *key == ASK_FOR_STATUS);
+    (is_asked && !ctx.config.serf.keyring_file).then_some(if is_embedded {
+        WithoutKeyringFile::Embedded
+    } else {
+        WithoutKeyringFile::Agent
+    })
+}
+
 /// Returns responses with fewer and fewer of this node's keys. Each warns if it leaves some out.
-pub(in crate::serf) fn lists(ctx: &Ctx<'_>) -> impl Iterator<Item = Box<[u8]>> + use<> {
+pub(in crate::serf) fn lists(
+    ctx: &Ctx<'_>,
+    storage: Option<WithoutKeyringFile>,
+) -> impl Iterator<Item = Box<[u8]>> + use<> {
     let keys: Vec<String> = ctx.keyring.keys().map(Key::to_base64).collect();
     let primary = keys.first().cloned().unwrap_or_default();
     let most = ctx.config.serf.query_response_bytes / BYTES_PER_LISTED_KEY;
     let total = keys.len();
     (0..=total.min(most)).rev().map(move |shown| {
-        let message = if shown < total {
-            TruncatedKeys { shown, total }.to_string()
-        } else {
-            String::new()
-        };
+        let truncation = (shown < total).then(|| TruncatedKeys { shown, total }.to_string());
+        let remarks = truncation
+            .into_iter()
+            .chain(storage.map(|it| it.to_string()));
+        let message = Vec::from_iter(remarks).join("; ");
         let listed = keys.iter().take(shown).cloned().collect();
         let answer = KeyAnswer {
             result: true,

@@ -20,7 +20,7 @@ use crate::base::limits;
 use crate::base::types::Name;
 use crate::serf::keys::operation::KeyOperation;
 use crate::serf::keys::payload::write_request;
-use crate::serf::keys::responder::{self, Handled, KeyQuery, KeyTask};
+use crate::serf::keys::responder::{self, Change, Handled, KeyQuery, KeyTask};
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
 use crate::state::query_queue::default_timeout;
@@ -82,7 +82,8 @@ impl Queries {
             KeyRequest::Install(key) => (internal::INSTALL_KEY, key),
             KeyRequest::Use(key) => (internal::USE_KEY, key),
             KeyRequest::Remove(key) => (internal::REMOVE_KEY, key),
-            KeyRequest::List | KeyRequest::Status => (internal::LIST_KEYS, &[]),
+            KeyRequest::List => (internal::LIST_KEYS, &[]),
+            KeyRequest::Status => (internal::LIST_KEYS, responder::ASK_FOR_STATUS),
         };
         let question = internal::question(name, write_request(key), filters);
         // Count the query first, because it can end before `start_internal` returns.
@@ -175,14 +176,18 @@ impl Queries {
             task,
             payload,
         };
-        match responder::handle(ctx, &query, self.unsaved.len()) {
+        match responder::handle(ctx, &query, &self.unsaved_changes()) {
             Handled::Ignored => (),
             Handled::Respond(answer) => self.answer_key(ctx, &origin, answer),
-            Handled::List => self.list_keys(ctx, &origin),
-            Handled::Saving(id) => {
-                self.unsaved.insert(id, origin);
+            Handled::List => self.list_keys(ctx, &origin, payload),
+            Handled::Saving(id, change) => {
+                self.unsaved.insert(id, (origin, change));
             }
         }
+    }
+
+    fn unsaved_changes(&self) -> Vec<&Change> {
+        self.unsaved.values().map(|(_, change)| change).collect()
     }
 
     /// Responds to a key query with the result of writing the keyring file. Returns `false` if no
@@ -193,10 +198,10 @@ impl Queries {
         id: PersistId,
         result: &Result<(), PersistError>,
     ) -> bool {
-        let Some(origin) = self.unsaved.remove(&id) else {
+        let Some((origin, change)) = self.unsaved.remove(&id) else {
             return false;
         };
-        let answer = responder::on_saved(ctx, result);
+        let answer = responder::on_saved(ctx, &change, &self.unsaved_changes(), result);
         self.answer_key(ctx, &origin, answer);
         true
     }
@@ -208,8 +213,9 @@ impl Queries {
     }
 
     /// Responds with as many of this node's keys as fit.
-    fn list_keys(&mut self, ctx: &mut Ctx<'_>, origin: &Origin) {
-        for answer in responder::lists(ctx) {
+    fn list_keys(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, payload: &[u8]) {
+        let storage = responder::storage_remark(ctx, payload, self.is_embedded);
+        for answer in responder::lists(ctx, storage) {
             match self.send_response(ctx, origin, answer) {
                 // Try again with one key fewer.
                 Err(CommandError::ResponseTooLong { .. }) => (),

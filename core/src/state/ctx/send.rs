@@ -41,6 +41,7 @@ use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::queues::{Content, transcode};
 use crate::wire::ages::Steps;
 use crate::wire::memberlist::PacketForm;
+use crate::wire::nonce::NonceKey;
 use crate::wire::{Encoding, Envelope, Message};
 
 /// How a message travels.
@@ -247,7 +248,7 @@ impl Ctx<'_> {
             .scratch
             .picked
             .fit(limits::PARTS_MAX.saturating_sub(direct.len()));
-        let nonce = self.nonce();
+        let nonce = self.nonce_key();
         let direct = direct.iter().copied();
         let sealed = if self.queues.scratch.picked.is_empty() {
             Sealed::whole(self.seal(to, nonce, direct))
@@ -266,7 +267,7 @@ impl Ctx<'_> {
 
     /// Sends messages that are already in the encoding of `to` as one packet.
     pub(crate) fn send_parts(&mut self, activity: Activity, to: To, parts: &[Vec<u8>]) {
-        let nonce = self.nonce();
+        let nonce = self.nonce_key();
         let bytes = self.seal(to, nonce, parts.iter().map(Vec::as_slice));
         let to = to.addr;
         self.out.push(Output::Datagram {
@@ -306,7 +307,7 @@ impl Ctx<'_> {
             return false;
         }
         self.queues.scratch.picked.fit(limits::PARTS_MAX);
-        let nonce = self.nonce();
+        let nonce = self.nonce_key();
         let sealed = if to.encoding == self.queues.encoding {
             self.seal_picked(to, nonce, self.queues.picked(), packet_bytes)
         } else {
@@ -354,12 +355,12 @@ impl Ctx<'_> {
         }
     }
 
-    /// Returns a nonce for the next packet or frame, and counts the use of the key. Without
-    /// encryption the nonce is all zeros.
-    pub(crate) fn nonce(&mut self) -> [u8; 12] {
-        let mut nonce = [0; 12];
+    /// Returns the hash key for the nonce of the next packet or frame, and counts the use of the
+    /// encryption key.
+    pub(crate) fn nonce_key(&mut self) -> NonceKey {
+        let mut nonce = NonceKey::default();
         if !self.keyring.is_empty() {
-            self.rng.fill(Purpose::Nonce, &mut nonce);
+            self.rng.fill(Purpose::Nonce, &mut nonce.0);
             self.keyring.count_sealed();
             // The more messages a key encrypts, the likelier it is that a random nonce repeats.
             // Warn the operator about a heavily used key (U-95).
@@ -377,7 +378,7 @@ impl Ctx<'_> {
     fn seal_picked<'p>(
         &self,
         to: To,
-        nonce: [u8; 12],
+        nonce: NonceKey,
         parts: impl Iterator<Item = &'p [u8]> + Clone,
         packet_bytes: usize,
     ) -> Sealed {
@@ -430,7 +431,7 @@ impl Ctx<'_> {
     fn seal<'p>(
         &self,
         to: To,
-        nonce: [u8; 12],
+        nonce: NonceKey,
         parts: impl Iterator<Item = &'p [u8]> + Clone,
     ) -> Box<[u8]> {
         let form = PacketForm {

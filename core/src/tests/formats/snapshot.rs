@@ -558,6 +558,40 @@ fn what_a_power_cut_leaves_is_no_foreign_file() {
 }
 
 #[test]
+fn a_snapshot_with_a_hole_or_a_few_strange_lines_is_no_foreign_file() {
+    for start in 0..CAPTURED.len() {
+        for end in start..=CAPTURED.len() {
+            let mut file = CAPTURED.to_vec();
+            file[start..end].fill(0);
+            assert!(!is_foreign(&file), "{}", file.escape_ascii());
+        }
+    }
+    assert!(!is_foreign(&[b"# restored by hand\n", CAPTURED].concat()));
+    assert!(!is_foreign(&[CAPTURED, &b"\x01\x02\n".repeat(99)].concat()));
+}
+
+#[test]
+fn a_binary_file_is_foreign_even_if_it_contains_records() {
+    let tar = [
+        &b"snapshot"[..],
+        &[0; 92],
+        b"0000644\0",
+        &CAPTURED.repeat(9),
+    ]
+    .concat();
+    for file in [
+        &tar[..],
+        b"\x1f\x8b\x08\0\0\0\0\0\0\x03\xed",
+        b"\0\0\0\x18ftypmp42\0\0\0\0mp42",
+        b"SQLite format 3\0\x10\0",
+        b"\xff\xfe{\0}\0",
+        b"arrive\nstay\nleave\n",
+    ] {
+        assert!(is_foreign(file), "{}", file.escape_ascii());
+    }
+}
+
+#[test]
 fn a_file_without_a_record_is_foreign() {
     for file in [
         "[\n  \"a2V5\"\n]",

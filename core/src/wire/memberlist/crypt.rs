@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use crate::wire::keyring::{NONCE_BYTES, TAG_BYTES};
+use crate::wire::nonce::NonceSource;
 use crate::wire::{Budget, Envelope, WireError};
 
 /// Version 0: the plaintext is padded to whole blocks.
@@ -24,19 +25,21 @@ pub(super) fn seal(
     head_at: usize,
     envelope: Envelope<'_>,
     aad: &[u8],
-    nonce: [u8; NONCE_BYTES],
+    nonce: impl NonceSource,
 ) {
     let plain_at = head_at.saturating_add(HEAD_BYTES);
     let Some((head, plain)) = out.split_at_mut_checked(plain_at) else {
         return;
     };
+    let Some(cipher) = envelope.keyring.sealer() else {
+        return;
+    };
+    let (nonce, tag) = cipher.seal(nonce, aad, plain);
     if let Some((version, place)) = head.get_mut(head_at..).and_then(<[u8]>::split_first_mut) {
         *version = VERSION;
         place.copy_from_slice(&nonce);
     }
-    if let Some(tag) = envelope.keyring.seal(&nonce, aad, plain) {
-        out.extend_from_slice(&tag);
-    }
+    out.extend_from_slice(&tag);
 }
 
 /// Decrypts `bytes` into `out` with the first key that works.

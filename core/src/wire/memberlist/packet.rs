@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::{crypt, decode, kind, lzw};
 use crate::base::limits;
 use crate::wire::label::{label_overhead, push_label};
+use crate::wire::nonce::NonceSource;
 use crate::wire::parts::{self, PART_OVERHEAD};
 use crate::wire::{Budget, Envelope, Incoming, WireError};
 
@@ -47,7 +48,7 @@ pub const fn packet_overhead(envelope: Envelope<'_>) -> usize {
 pub fn seal_parts<'a>(
     parts: impl Iterator<Item = &'a [u8]> + Clone,
     envelope: Envelope<'_>,
-    nonce: [u8; 12],
+    nonce: impl NonceSource,
     form: PacketForm,
 ) -> Box<[u8]> {
     let (count, body) = parts::measure(parts.clone());

@@ -13,6 +13,7 @@ use crate::base::limits;
 use crate::base::text::prefix;
 use crate::formats::msgpack::{Limits, ReadError, Reader, Scan, Writer};
 use crate::wire::label::{Aad, push_label};
+use crate::wire::nonce::NonceSource;
 use crate::wire::{Budget, Envelope, Pieces, StreamMessage, WireError};
 
 /// Bytes of type and length in front of an encrypted message.
@@ -138,7 +139,7 @@ fn read_user_head(value: &[u8]) -> Result<usize, WireError> {
 pub fn seal_stream(
     message: &StreamMessage,
     envelope: Envelope<'_>,
-    nonce: [u8; 12],
+    nonce: impl NonceSource,
     dialler: bool,
     compress: bool,
 ) -> Box<[u8]> {

@@ -16,12 +16,14 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
+use core::ops::Range;
 
 use super::{decode_stream, decode_within, encode_stream};
 use crate::base::limits;
 use crate::wire::keyring::{NONCE_BYTES, TAG_BYTES};
 use crate::wire::label::{Aad, check_label, label_overhead, push_label, split_label};
 use crate::wire::message::VERSION;
+use crate::wire::nonce::NonceSource;
 use crate::wire::parts::{self, PART_OVERHEAD};
 use crate::wire::{Budget, Envelope, Message, Received, StreamMessage, WireError};
 
@@ -55,7 +57,7 @@ pub const fn packet_overhead(envelope: Envelope<'_>) -> usize {
 /// Panics if there are more than [`limits::PARTS_MAX`] parts, or if a part is empty or longer than
 /// a datagram. Also panics if the label is longer than [`limits::LABEL_BYTES_MAX`]. The sender
 /// respects these limits when it selects messages.
-pub fn seal_packet(parts: &[&[u8]], envelope: Envelope<'_>, nonce: [u8; 12]) -> Box<[u8]> {
+pub fn seal_packet(parts: &[&[u8]], envelope: Envelope<'_>, nonce: impl NonceSource) -> Box<[u8]> {
     seal_parts(parts.iter().copied(), envelope, nonce)
 }
 
@@ -66,7 +68,7 @@ pub fn seal_packet(parts: &[&[u8]], envelope: Envelope<'_>, nonce: [u8; 12]) -> 
 pub fn seal_parts<'a>(
     parts: impl Iterator<Item = &'a [u8]> + Clone,
     envelope: Envelope<'_>,
-    nonce: [u8; 12],
+    nonce: impl NonceSource,
 ) -> Box<[u8]> {
     let (_, body) = parts::measure(parts.clone());
     let mut out = Vec::with_capacity(packet_overhead(envelope).saturating_add(body));
@@ -76,7 +78,7 @@ pub fn seal_parts<'a>(
     out.extend_from_slice(&header);
     let check_at = out.len();
     match sealer {
-        Some(_) => out.extend_from_slice(&nonce),
+        Some(_) => out.extend_from_slice(&[0; NONCE_BYTES]),
         None => out.extend_from_slice(&[0; CRC_BYTES]),
     }
     let body_at = out.len();
@@ -87,15 +89,21 @@ pub fn seal_parts<'a>(
     });
     let body = out.get_mut(body_at..).unwrap_or_default();
     if let Some(cipher) = sealer {
-        let tag = cipher.seal(&nonce, Aad::new(&header, envelope.label).as_bytes(), body);
+        let (nonce, tag) = cipher.seal(nonce, Aad::new(&header, envelope.label).as_bytes(), body);
+        fill_in(&mut out, check_at..body_at, &nonce);
         out.extend_from_slice(&tag);
     } else {
         let crc = checksum(envelope.label, body).to_be_bytes();
-        if let Some(place) = out.get_mut(check_at..body_at) {
-            place.copy_from_slice(&crc);
-        }
+        fill_in(&mut out, check_at..body_at, &crc);
     }
     out.into_boxed_slice()
+}
+
+/// Writes a field whose value depends on the bytes after it.
+fn fill_in(out: &mut [u8], place: Range<usize>, value: &[u8]) {
+    if let Some(place) = out.get_mut(place) {
+        place.copy_from_slice(value);
+    }
 }
 
 /// Returns the header of a packet. That of a stream frame begins with the same bytes.
@@ -144,7 +152,7 @@ pub(crate) fn read_packet(
 pub fn seal_stream(
     message: &StreamMessage,
     envelope: Envelope<'_>,
-    nonce: [u8; 12],
+    nonce: impl NonceSource,
     dialler: bool,
 ) -> Box<[u8]> {
     let mut out = Vec::new();
@@ -158,7 +166,7 @@ pub fn seal_stream(
     out.extend_from_slice(&0_u32.to_be_bytes());
     let body_at = out.len();
     if sealer.is_some() {
-        out.extend_from_slice(&nonce);
+        out.extend_from_slice(&[0; NONCE_BYTES]);
     }
     let message_at = out.len();
     encode_stream(message, &mut out);
@@ -166,13 +174,12 @@ pub fn seal_stream(
     let len = out.len().saturating_sub(body_at).saturating_add(tag_bytes);
     // A longer message exceeds the limit anyway, so the receiver rejects it.
     let len = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
-    if let Some(place) = out.get_mut(body_at.saturating_sub(len.len())..body_at) {
-        place.copy_from_slice(&len);
-    }
+    fill_in(&mut out, body_at.saturating_sub(len.len())..body_at, &len);
     if let Some(cipher) = sealer {
         let (head, body) = out.split_at_mut_checked(message_at).unwrap_or_default();
         let header = head.get(header_at..body_at).unwrap_or_default();
-        let tag = cipher.seal(&nonce, Aad::new(header, envelope.label).as_bytes(), body);
+        let (nonce, tag) = cipher.seal(nonce, Aad::new(header, envelope.label).as_bytes(), body);
+        fill_in(&mut out, body_at..message_at, &nonce);
         out.extend_from_slice(&tag);
     }
     out.into_boxed_slice()

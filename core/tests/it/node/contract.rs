@@ -76,6 +76,35 @@ fn two_nodes_from_one_checkpoint_use_no_nonce_twice() {
     );
 }
 
+/// A virtual machine that is cloned has the same memory, and gets no entropy.
+#[test]
+fn exact_copies_of_a_node_use_different_nonces_for_different_messages() {
+    for wire in [Wire::Native, Wire::Memberlist] {
+        let original = SingleNode::new(|config| {
+            config.keys.push(key(&[7; 16]));
+            config.wire = wire;
+        });
+        let checkpoint = original.node.checkpoint();
+        let first_frame = |event: &str| {
+            let node = Node::restore_exact(&checkpoint).expect("a checkpoint");
+            let mut copy = SingleNode::running(node, original.now);
+            copy.command(Command::UserEvent {
+                name: event.as_bytes().into(),
+                payload: [].into(),
+                coalesce: false,
+            });
+            copy.command(join_through("10.0.0.1"));
+            let id = copy.dials()[0].id;
+            copy.stream(id, StreamEvent::Connected);
+            copy.written().expect("a push/pull")
+        };
+        // In both encodings, these bytes of a frame are part of the nonce.
+        let nonce = |event| first_frame(event)[7..18].to_vec();
+        assert_eq!(first_frame("a"), first_frame("a"));
+        assert_ne!(nonce("a"), nonce("b"), "{wire:?}");
+    }
+}
+
 /// If this fails because a type of the node has changed, raise `CHECKPOINT_VERSION`: an old
 /// checkpoint would be misread. It needs no migration.
 #[test]

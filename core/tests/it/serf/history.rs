@@ -46,6 +46,9 @@ fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> SingleN
     let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
     let mut single = SingleNode::running(node.expect("a valid configuration"), Time::ZERO);
     single.wait(MILLISECOND);
+    if snapshot.is_some() {
+        super::snapshots_seeds::answer_name_check(&mut single, 1);
+    }
     single
 }
 
@@ -80,7 +83,9 @@ fn restart(targets: &[&str], is_retried: bool) -> (SingleNode, StreamId, StreamI
         });
     }
     super::join_pings::answer_pings(&mut single, &[8, 9]);
-    let [Dial { id: member, .. }, Dial { id: target, .. }] = single.dials()[..] else {
+    let mut dials = single.dials();
+    dials.sort_by_key(|dial| dial.to != addr(1));
+    let [Dial { id: member, .. }, Dial { id: target, .. }] = dials[..] else {
         panic!("the snapshot and the join each open a stream");
     };
     (single, member, target)

@@ -298,6 +298,56 @@ fn a_key_change_is_answered_once_it_is_in_the_file() {
 }
 
 #[test]
+fn a_switch_and_a_removal_take_effect_only_once_they_are_saved() {
+    let mut single = SingleNode::new(|config| {
+        config.keys = vec![key(&OLD)];
+        config.serf.keyring_file = true;
+    });
+    let keys = |single: &SingleNode| Vec::from_iter(single.node.keys().cloned());
+    let [old, new] = [key(&OLD), key(&NEW)];
+    let both = vec![old.clone(), new.clone()];
+    let switched = vec![new.clone(), old];
+    for (request, unsaved, saved) in [
+        (KeyRequest::Install(NEW.into()), &both, &both),
+        (KeyRequest::Use(NEW.into()), &both, &switched),
+        (KeyRequest::Remove(OLD.into()), &switched, &vec![new]),
+    ] {
+        for (result, wanted) in [(Err(PersistError("full".into())), unsaved), (Ok(()), saved)] {
+            single.command(Command::Key(request.clone()));
+            assert_eq!(&keys(&single), unsaved);
+            let (id, record) = single.persists().remove(0);
+            assert_eq!(record, Persist::Keyring(saved.clone().into()));
+            single.persisted(id, result);
+            assert_eq!(&keys(&single), wanted);
+        }
+    }
+}
+
+#[test]
+fn only_a_status_tells_who_has_no_keyring_file() {
+    for (has_file, is_embedded, request, wanted) in [
+        (false, false, KeyRequest::Status, Some("no keyring file")),
+        (false, true, KeyRequest::Status, Some("embedded agent")),
+        (true, false, KeyRequest::Status, None),
+        (false, false, KeyRequest::List, None),
+    ] {
+        let options = Options {
+            is_embedded,
+            ..Options::default()
+        };
+        let mut single = SingleNode::with_options(&options, |config| {
+            config.keys = vec![key(&OLD)];
+            config.serf.keyring_file = has_file;
+        });
+        single.command(Command::Key(request));
+        let [Reply::Keys(outcome)] = &single.replies()[..] else {
+            panic!("no outcome")
+        };
+        assert_eq!(outcome.messages.get(&name(0)).map(String::as_str), wanted);
+    }
+}
+
+#[test]
 fn a_list_that_is_too_long_is_cut_and_says_so() {
     let mut single =
         SingleNode::new(|config| config.keys = (0..40).map(|number| key(&[number; 32])).collect());

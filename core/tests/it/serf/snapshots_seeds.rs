@@ -1,7 +1,40 @@
 //! Restarts with a snapshot file, and retries of join targets (protocol.md 2.13, U-46, U-49,
 //! U-106).
 
+use villein_core::internal::wire::native;
+
 use crate::*;
+
+/// Connects the node's stream to a member of its snapshot, if there is one, and answers the ping on it.
+pub(super) fn answer_name_check(single: &mut SingleNode, member: usize) {
+    let dial = |output: &Output| match output {
+        Output::Stream {
+            id,
+            action: StreamAction::Connect(to),
+            ..
+        } if *to == addr(member) => Some(*id),
+        _ => None,
+    };
+    let Some(id) = single.out.iter().find_map(dial) else {
+        return;
+    };
+    let StreamMessage::Ping(ping) = first_message(single, id) else {
+        panic!("no ping");
+    };
+    assert_eq!(ping.node, name(member));
+    let frame = native::seal_stream(&StreamMessage::Ack(ping.seq), OPEN, [0; 12], false);
+    single.stream(id, StreamEvent::Bytes(&frame));
+}
+
+fn first_message(single: &mut SingleNode, id: StreamId) -> StreamMessage {
+    single.stream(id, StreamEvent::Connected);
+    let mut frame = single.written().expect("a message");
+    single
+        .out
+        .retain(|output| !matches!(output, Output::Stream { id: of, .. } if *of == id));
+    let message = native::open_stream(&mut frame, OPEN, true);
+    message.expect("a frame").expect("a whole one")
+}
 
 /// Returns a node that has started with this snapshot file, with the outputs of its start.
 fn started(file: &str, rejoin_after_leave: bool) -> SingleNode {
@@ -127,6 +160,24 @@ fn peers_are_contacted_one_by_one_until_one_answers_then_again_with_growing_gaps
         rounds[1] >= 60 * SECOND && rounds[2] >= 120 * SECOND,
         "{rounds:?}"
     );
+}
+
+#[test]
+fn without_a_key_or_label_only_an_agent_with_the_members_name_gets_a_push_pull() {
+    let text = "alive: n1 10.0.0.1:7946\n";
+    let mut single = started(text, false);
+    answer_name_check(&mut single, 1);
+    let id = single.dials()[0].id;
+    let message = first_message(&mut single, id);
+    assert!(matches!(message, StreamMessage::PushPull(_)));
+
+    let mut single = started(text, false);
+    let id = single.dials()[0].id;
+    single.stream(id, StreamEvent::Connected);
+    single.stream(id, StreamEvent::Closed);
+    assert!(single.dials().is_empty());
+    let has_failed = |log: &Log| matches!(log, Log::SnapshotRejoinFailed(Some(_)));
+    assert!(single.logs().iter().any(has_failed));
 }
 
 #[test]

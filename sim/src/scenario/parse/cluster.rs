@@ -431,6 +431,7 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.options.events_await_join =
         table.flag("events_await_join", node.options.events_await_join)?;
     node.options.run_handlers = true;
+    node.options.is_embedded = false;
     node.options.reports_handled = node.concurrency.is_some();
     node.options.bind_port = Some(PORT);
     if let Some(label) = table.text("label")? {

@@ -23,10 +23,11 @@ const NEWCOMER: &str = "z";
 
 type Situation = fn(&mut Rehearsal);
 
-const SITUATIONS: [(&str, Situation); 7] = [
+const SITUATIONS: [(&str, Situation); 8] = [
     ("a rotation after a reboot", Rehearsal::own_reboot),
     ("a rotation during reboots", Rehearsal::reboots),
     ("a rotation after a power loss", Rehearsal::power_loss),
+    ("a rotation without a keyring file", Rehearsal::without_file),
     ("rival rotations", Rehearsal::rivals),
     ("rotations with one key", Rehearsal::same_key),
     ("rotations during any faults", Rehearsal::any_faults),
@@ -44,6 +45,7 @@ struct Rehearsal {
     /// The hosts on which a command has run.
     askers: Vec<String>,
     is_interrupted: bool,
+    newcomer_has_file: bool,
     /// The time of the last fault or command.
     end: u64,
 }
@@ -55,7 +57,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let head = format!(
         "[cluster]\nnodes = [\"n1..n{}\", {NEWCOMER:?}]\nstart = \"join\"\nwire = {:?}\nencrypt = true\n\
         keyring_file = true\nsnapshot = true\nretry_join = {{ targets = [\"n1\", \"n2\"], interval = \"2s\" }}\n\n\
-        [[node]]\nname = {NEWCOMER:?}\ndown = true\n\n[link]\ndelay = {:?}\nloss = {:?}\n",
+        [link]\ndelay = {:?}\nloss = {:?}\n",
         names.len(),
         draw.one_of(&["native", "auto", "memberlist"]),
         draw.one_of(&["0.2ms", "1ms..5ms", "5ms..50ms"]),
@@ -70,11 +72,16 @@ pub(super) fn scenario(seed: u64) -> String {
         down: Vec::new(),
         askers: Vec::new(),
         is_interrupted: false,
+        newcomer_has_file: true,
         end: BEGIN,
     };
     situation(&mut rehearsal);
     let run = super::run_section(seed, title, rehearsal.calm());
-    format!("{run}{head}{}", rehearsal.writer)
+    let newcomer = format!(
+        "\n[[node]]\nname = {NEWCOMER:?}\ndown = true\nkeyring_file = {}\n",
+        rehearsal.newcomer_has_file
+    );
+    format!("{run}{head}{newcomer}{}", rehearsal.writer)
 }
 
 impl Rehearsal {
@@ -146,6 +153,20 @@ impl Rehearsal {
         self.rotate(BEGIN, OPERATOR[0], "second", "");
     }
 
+    /// The rotation must fail, so that the agent without a file can still rejoin after a restart.
+    fn without_file(&mut self) {
+        self.newcomer_has_file = false;
+        self.writer.on(10_000, "restart", NEWCOMER);
+        let host = self.draw.one_of(&self.names);
+        self.rotate(BEGIN, &host, "second", "");
+        self.writer.expect(&format!(
+            "at = {host:?}\nreplies = \"keys rotate second: failed\""
+        ));
+        self.writer.on(BEGIN + 30_000, "restart", NEWCOMER);
+        self.writer.expect_by(BEGIN + 50_000, "can_decrypt = true");
+        self.writer.on(BEGIN + 60_000, "leave", NEWCOMER);
+    }
+
     /// After ten rounds, the leftover keys no longer fit into a response, or even into a keyring.
     fn rivals(&mut self) {
         let options = self
@@ -201,7 +222,7 @@ impl Rehearsal {
 
     fn fault(&mut self, at: u64, until: u64) {
         let some = some_of(&self.names, &mut self.draw);
-        match self.draw.below(7) {
+        match self.draw.below(8) {
             0 => {
                 self.writer
                     .on(at, "cut", [&some, &others(&self.names, &some)]);
@@ -219,6 +240,11 @@ impl Rehearsal {
             3 => {
                 self.provision_newcomer(at);
                 self.writer.on(at, "restart", NEWCOMER);
+            }
+            4 => {
+                self.writer
+                    .with(at, "disk_slow", &some, "by = \"10ms..3s\"");
+                self.writer.on(until, "disk_freed", &some);
             }
             _ => self.end_process(at, until),
         }
