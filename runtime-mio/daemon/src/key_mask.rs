@@ -3,10 +3,13 @@
 //! A key that lands in the wrong place, as in `-encrypt= KEY`, is an invalid value there, and errors quote
 //! invalid values. No single check can know that, so the finished message is searched for words that decode
 //! as a key. Any 32 letters and digits do, a machine ID for example, so two kinds of words are never hidden:
-//! the names of nodes, and paths that exist.
+//! the names of nodes, and paths that exist or that look like ordinary ones.
 //!
-//! These functions can block, because they look paths up.
+//! These functions can block, because they look paths up. They take linear time, because a message can quote
+//! a whole file.
 
+use std::cell::LazyCell;
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::ops::Range;
 use std::path::Path;
@@ -58,23 +61,16 @@ impl KeyMask {
 
     /// Returns the text with [`HIDDEN`] in the place of each key.
     pub fn apply(&self, text: &str) -> String {
-        let keys = Vec::from_iter(self.keys(text));
-        let (mut masked, mut copied) = (String::new(), 0);
-        for key in &keys {
-            masked += &text[copied..key.start];
-            masked += HIDDEN;
-            copied = key.end;
-        }
-        masked += &text[copied..];
+        let keys = self.keys(text);
         // A key that is taken for a path has a directory, which a message can name separately.
-        for key in keys {
-            if let Some((directory, _)) = text[key].rsplit_once('/')
-                && directory.len() >= TELLING_DIGITS
-            {
-                masked = masked.replace(directory, HIDDEN);
-            }
-        }
-        masked
+        let directories = keys
+            .iter()
+            .filter_map(|key| text[key.clone()].rsplit_once('/'));
+        let directories = HashSet::from_iter(directories.map(|(directory, _)| directory));
+        let masked = hide(text, keys);
+        let named =
+            runs_of_digits(&masked).filter_map(|run| directory_in(&masked, run, &directories));
+        hide(&masked, named)
     }
 
     /// Applies the mask to each of the messages.
@@ -86,21 +82,71 @@ impl KeyMask {
 
     /// Returns `true` if [`Self::apply`] would hide a part of the text.
     pub fn finds_key(&self, text: &str) -> bool {
-        self.keys(text).next().is_some()
+        !self.keys(text).is_empty()
     }
 
-    fn keys(&self, text: &str) -> impl Iterator<Item = Range<usize>> {
-        let shaped = runs_of_digits(text).filter_map(|run| key_in(text, run));
-        shaped.filter(|key| self.is_secret(&text[key.clone()]) && !is_path(text, key.clone()))
-    }
-
-    fn is_secret(&self, word: &str) -> bool {
-        let digits = word.trim_end_matches('=');
+    fn keys(&self, text: &str) -> Vec<Range<usize>> {
         // After an unset variable, `-node $NAME -encrypt=KEY` has made a flag the name.
-        let is_name = |name: &String| !name.starts_with('-') && name.contains(digits);
-        let is_typed = |line: &String| line.contains(&digits.to_ascii_lowercase());
-        !self.names.iter().any(is_name) && self.command_line.as_ref().is_none_or(is_typed)
+        let names = self.names.iter().filter(|name| !name.starts_with('-'));
+        let in_names = LazyCell::new(|| parts_like_keys(names));
+        let typed = LazyCell::new(|| parts_like_keys(&self.command_line));
+        let is_secret = |word: &str| {
+            let digits = word.trim_end_matches('=');
+            let is_typed = || typed.contains(&*digits.to_ascii_lowercase());
+            !in_names.contains(digits) && (self.command_line.is_none() || is_typed())
+        };
+        let (mut keys, mut start) = (Vec::new(), 0);
+        for part in text.split_inclusive(ends_path) {
+            let is_path = LazyCell::new(|| exists(part.trim_end_matches(ends_path)));
+            for key in runs_of_digits(part).filter_map(|run| key_in(part, run)) {
+                let word = &part[key.clone()];
+                if is_secret(word) && !*is_path && !exists(word) {
+                    keys.push(start + key.start..start + key.end);
+                }
+            }
+            start += part.len();
+        }
+        keys
     }
+}
+
+/// Replaces the parts of a text, which must be in order.
+fn hide(text: &str, parts: impl IntoIterator<Item = Range<usize>>) -> String {
+    let (mut masked, mut copied) = (String::new(), 0);
+    for part in parts {
+        masked += &text[copied..part.start];
+        masked += HIDDEN;
+        copied = part.end;
+    }
+    masked + &text[copied..]
+}
+
+/// Returns the place of one of the `directories` at the end of a sequence of digits.
+fn directory_in(
+    text: &str,
+    run: Range<usize>,
+    directories: &HashSet<&str>,
+) -> Option<Range<usize>> {
+    let end = run.end - usize::from(text[run.clone()].ends_with('/'));
+    let longest = DIGITS_OF_32.min(end - run.start);
+    let mut places = (TELLING_DIGITS..=longest)
+        .rev()
+        .map(|length| end - length..end);
+    places.find(|place| directories.contains(&text[place.clone()]))
+}
+
+/// Returns every sequence of digits in the texts that has the length of a key, also inside a longer one.
+fn parts_like_keys<'a>(texts: impl IntoIterator<Item = &'a String>) -> HashSet<&'a str> {
+    let mut parts = HashSet::new();
+    for digits in texts
+        .into_iter()
+        .flat_map(|text| text.split(|it| !is_digit(it)))
+    {
+        for length in [DIGITS_OF_16, DIGITS_OF_24, DIGITS_OF_32] {
+            parts.extend((length..=digits.len()).map(|end| &digits[end - length..end]));
+        }
+    }
+    parts
 }
 
 const fn is_digit(char: char) -> bool {
@@ -134,8 +180,7 @@ fn key_in(text: &str, run: Range<usize>) -> Option<Range<usize>> {
         return Some(run.end - length..run.end + padding);
     }
     let is_key = match digits.len() {
-        // Many paths have this length, but only one key in millions has no capital.
-        DIGITS_OF_24 => !digits.contains('/') || digits.contains(char::is_uppercase),
+        DIGITS_OF_24 => true,
         // A message has cut the padding off, as that of an unknown flag does. The last digit has unused bits.
         DIGITS_OF_16 => has_both_cases(digits) && digits.ends_with(|it| "AQgw".contains(it)),
         DIGITS_OF_32 => {
@@ -145,7 +190,17 @@ fn key_in(text: &str, run: Range<usize>) -> Option<Range<usize>> {
     };
     let is_part_of_word =
         continues_word(text[..run.start].chars().rev()) || continues_word(after.chars());
-    (is_key && !is_part_of_word).then_some(run)
+    (is_key && !is_part_of_word && !looks_like_path(digits)).then_some(run)
+}
+
+/// Many paths have the length of a key without its padding. But they have few capitals, where two in five
+/// digits of a key are, or they start at the root and have several levels. One key in a thousand does either.
+fn looks_like_path(digits: &str) -> bool {
+    let slashes = digits.matches('/').count();
+    let capitals = digits.matches(char::is_uppercase).count();
+    let has_few_capitals = capitals * 8 <= digits.len();
+    let is_deep = digits.starts_with('/') && slashes >= 3;
+    slashes > 0 && (capitals == 0 || !digits.contains('+') && (has_few_capitals || is_deep))
 }
 
 fn has_both_cases(word: &str) -> bool {
@@ -157,15 +212,14 @@ fn continues_word(mut beside: impl Iterator<Item = char>) -> bool {
     matches!(beside.next(), Some('.' | '-' | '_')) && beside.next().is_some_and(is_digit)
 }
 
-/// Returns `true` if a word is a path that exists, or a part of one.
+/// Returns `true` for the characters that messages put around a path.
+fn ends_path(char: char) -> bool {
+    char.is_whitespace() || "'\"():".contains(char)
+}
+
 #[expect(clippy::disallowed_methods, reason = "never runs in the poll loop")]
-fn is_path(text: &str, word: Range<usize>) -> bool {
-    let is_in_path = |char: char| !char.is_whitespace() && !"'\"():".contains(char);
-    let start = text[..word.start].trim_end_matches(is_in_path).len();
-    let end = text.len() - text[word.end..].trim_start_matches(is_in_path).len();
-    [&text[word], &text[start..end]]
-        .iter()
-        .any(|path| Path::new(path).symlink_metadata().is_ok())
+fn exists(path: &str) -> bool {
+    Path::new(path).symlink_metadata().is_ok()
 }
 
 #[cfg(test)]
@@ -227,6 +281,9 @@ mod tests {
             "open /var/lib/serf/keyring1: no such file or directory",
             "open /var/lib/serf/somedirectory/keyr.json",
             "open /etc/serf/clusters/production/eu: permission denied",
+            "open /Users/alice/projects/serf/confd: no such file or directory",
+            "open /Volumes/DATA/SERF/PROD/EU1/conf and /Users/alice/my/config",
+            "open Documents/Projects/serf/configs1",
             "write -tag=role=web, or -encrypt= and a key",
             &format!("web-{MACHINE_ID} and /var/lib/{MACHINE_ID}/snapshot"),
         ] {
@@ -245,6 +302,16 @@ mod tests {
         assert!(KeyMask::default().finds_key(&text));
         std::fs::write(&path, "").unwrap();
         assert!(cfg!(windows) || !KeyMask::default().finds_key(&text));
+    }
+
+    /// This takes minutes if each key made the mask read the whole text again.
+    #[test]
+    fn many_keys_in_one_word_are_all_hidden() {
+        let mut random = villein_testing::Random::new(1);
+        let keys = (0..20_000).map(|_| Key::new(&random.bytes(32)).unwrap().to_base64());
+        let text = Vec::from_iter(keys).join(",");
+        let masked = KeyMask::of_command(&[text.clone().into()], Vec::new()).apply(&text);
+        assert_eq!(masked, [HIDDEN; 20_000].join(","));
     }
 
     #[test]

@@ -87,6 +87,9 @@ impl<P: Parts> Driver<P> {
             self.parts.on_write_end(id, result.is_ok());
             self.feed(now, Stimulus::Persisted { id, result });
         }
+        for warning in self.files.warnings.drain(..) {
+            self.logger.warn(format_args!("agent: {warning}"));
+        }
         if let Some(PersistError(error)) = self.files.sync_error.take() {
             self.logger
                 .error(format_args!("agent: Failed to sync the snapshot: {error}"));

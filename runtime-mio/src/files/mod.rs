@@ -10,9 +10,10 @@
 //! written at once, so only a power cut can lose it. Any later sync of the snapshot covers it.
 //!
 //! `worker.rs` is the thread. `writer.rs` turns a record into a write. `durable/` replaces or appends so that a power cut leaves
-//! the old or the new content. `recorder/` has a thread of its own.
+//! the old or the new content. `edited.rs` saves what somebody else has written. `recorder/` has a thread of its own.
 
 pub mod durable;
+mod edited;
 #[cfg(feature = "record")]
 pub mod recorder;
 mod worker;
@@ -30,7 +31,8 @@ use mio::Waker;
 use villein_core::internal::{limits, snapshot};
 use villein_core::{Key, Persist, PersistError, PersistId, Tags, Time};
 
-use self::worker::{Done, Task, Worker};
+use self::edited::EditGuard;
+use self::worker::{Done, Store, Task, Worker};
 use self::writer::{Job, Writer};
 use crate::files::durable::{DurableError, Operation, RealDisk};
 use crate::limits::{SMALL_FILE_BYTES_MAX, SYNC_DELAY_MAX};
@@ -113,7 +115,7 @@ pub(crate) type Persisted = (PersistId, Result<(), PersistError>);
 /// Writes records in a thread that exists only while there is something to write.
 pub(crate) struct Files {
     options: FileOptions,
-    writer: Arc<Mutex<Writer<RealDisk>>>,
+    store: Arc<Mutex<Store>>,
     waker: Arc<Waker>,
     worker: Option<Worker>,
     /// Set while the snapshot has lines for which no sync is queued.
@@ -124,6 +126,8 @@ pub(crate) struct Files {
     pub(crate) sync_error: Option<PersistError>,
     /// Set if the last record of the snapshot has failed for this reason, until the core is told.
     pub(crate) shortage: Option<Shortage>,
+    /// Warnings about edited files, until they are logged.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Files {
@@ -146,15 +150,17 @@ impl Files {
             None => None,
         };
         let writer = Writer::open(RealDisk, options.snapshot.as_deref()).map_err(SnapshotError)?;
+        let guard = EditGuard::new(&options);
         let files = Self {
             options,
-            writer: Arc::new(Mutex::new(writer)),
+            store: Arc::new(Mutex::new(Store { writer, guard })),
             waker,
             worker: None,
             sync_by: None,
             is_urgent: false,
             sync_error: None,
             shortage: None,
+            warnings: Vec::new(),
         };
         Ok((files, found))
     }
@@ -212,7 +218,7 @@ impl Files {
     fn queue(&mut self, task: Task) -> Result<(), PersistError> {
         let worker = match &mut self.worker {
             Some(worker) => worker,
-            none => match Worker::start(Arc::clone(&self.writer), &self.waker) {
+            none => match Worker::start(Arc::clone(&self.store), &self.waker) {
                 Ok(worker) => none.insert(worker),
                 Err(error) => {
                     if task.job.is_for_snapshot() {
@@ -238,7 +244,9 @@ impl Files {
                 id,
                 result,
                 shortage,
+                warnings,
             } = self.worker.as_mut()?.try_take()?;
+            self.warnings.extend(warnings);
             self.worker.take_if(|worker| worker.is_idle());
             self.shortage = shortage.or_else(|| self.shortage.take());
             match id {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use mio::Waker;
 use villein_core::{PersistError, PersistId};
 
+use super::edited::EditGuard;
 use super::writer::{Job, Writer};
 use crate::files::durable::RealDisk;
 use crate::limits::{APPENDED_BYTES_MAX, RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX};
@@ -20,6 +21,12 @@ use crate::os::threads;
 
 /// Stack size of the writing thread.
 const STACK_BYTES: usize = 128 << 10;
+
+/// What outlives each thread.
+pub(super) struct Store {
+    pub(super) writer: Writer<RealDisk>,
+    pub(super) guard: EditGuard,
+}
 
 /// A job for the thread.
 pub(super) struct Task {
@@ -59,6 +66,8 @@ pub(super) struct Done {
     pub(super) result: Result<(), PersistError>,
     /// The cause, if the snapshot could not be written for lack of something else than a disk.
     pub(super) shortage: Option<Shortage>,
+    /// Lines for the log.
+    pub(super) warnings: Vec<String>,
 }
 
 /// The loop's end of the writing thread. Dropping it ends the thread.
@@ -71,15 +80,12 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn start(
-        writer: Arc<Mutex<Writer<RealDisk>>>,
-        waker: &Arc<Waker>,
-    ) -> io::Result<Self> {
+    pub(super) fn start(store: Arc<Mutex<Store>>, waker: &Arc<Waker>) -> io::Result<Self> {
         let (tasks, queued) = sync_channel(RECORDS_WAITING_MAX);
         let (answers, results) = sync_channel(RECORDS_WAITING_MAX);
         let waker = Arc::clone(waker);
         threads::spawn("files", STACK_BYTES, move || {
-            perform_tasks(&writer, &queued, &answers, &waker)
+            perform_tasks(&store, &queued, &answers, &waker)
         })?;
         Ok(Self {
             tasks,
@@ -134,7 +140,7 @@ impl Worker {
 /// Performs the queued tasks until the [`Worker`] is dropped.
 #[expect(clippy::disallowed_methods, reason = "runs in the thread that writes")]
 fn perform_tasks(
-    writer: &Mutex<Writer<RealDisk>>,
+    store: &Mutex<Store>,
     queued: &Receiver<Task>,
     answers: &SyncSender<Done>,
     waker: &Waker,
@@ -143,13 +149,20 @@ fn perform_tasks(
     while let Some(mut task) = next.take() {
         let mut ids = vec![task.id];
         next = merge_appends(queued, &mut ids, &mut task);
-        let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut store = store.lock().unwrap_or_else(PoisonError::into_inner);
+        let Store { writer, guard } = &mut *store;
+        let mut warnings = Vec::new();
         let result = match &task.job {
             Job::Append(lines) if !task.is_synced => writer.append_unsynced(lines),
+            job @ Job::Replace(purpose, path, content) => {
+                guard.overwrite((*purpose, path, content), &mut warnings, || {
+                    writer.write(job)
+                })
+            }
             job => writer.write(job),
         };
         let shortage = writer.shortage().filter(|_| task.job.is_for_snapshot());
-        drop(writer);
+        drop(store);
         for id in ids {
             let (result, shortage) = (result.clone(), shortage.clone());
             if answers
@@ -157,6 +170,7 @@ fn perform_tasks(
                     id,
                     result,
                     shortage,
+                    warnings: std::mem::take(&mut warnings),
                 })
                 .is_err()
             {

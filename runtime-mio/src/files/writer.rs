@@ -3,12 +3,15 @@
 //! The loop converts each record of the core into a [`Job`], and the writing thread performs it with a
 //! [`Writer`]. The disk is a type parameter, so that tests can cut its power after any operation.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use villein_core::internal::phrases::Unwritten;
 use villein_core::{Persist, PersistError};
 
-use crate::files::durable::{AppendFile, Disk, DurableError, PRIVATE, SHARED, replace};
+use crate::files::durable::{
+    AppendFile, Disk, DurableError, PRIVATE, SHARED, replace, replace_secret,
+};
 use crate::files::{FileOptions, KeptFile};
 use crate::os::shortage::Shortage;
 
@@ -19,7 +22,28 @@ pub(super) enum Job {
     /// Replace the whole snapshot.
     Compact(Box<[u8]>),
     /// Replace a small file: its purpose, path and content.
-    Replace(&'static str, PathBuf, Vec<u8>),
+    Replace(Purpose, PathBuf, Vec<u8>),
+}
+
+/// What a small file is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Keyring,
+    Tags,
+}
+
+impl Purpose {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Keyring => "keyring",
+            Self::Tags => "tags",
+        }
+    }
+
+    /// Words the reason why the file could not be written, for logs and responses.
+    pub(super) fn error(self, reason: impl fmt::Display) -> PersistError {
+        PersistError(format!("{}: {reason}", Unwritten(self.name())))
+    }
 }
 
 impl Job {
@@ -51,15 +75,19 @@ impl Job {
                 .keyring
                 .as_ref()
                 .ok_or_else(no_file)?
-                .job("keyring", &keys),
-            Persist::Tags(tags) => files.tags.as_ref().ok_or_else(no_file)?.job("tags", &tags),
+                .job(Purpose::Keyring, &keys),
+            Persist::Tags(tags) => files
+                .tags
+                .as_ref()
+                .ok_or_else(no_file)?
+                .job(Purpose::Tags, &tags),
         }
     }
 }
 
 impl<T: ?Sized> KeptFile<T> {
     /// Returns the job that replaces the content of this file. Errors name the file by `purpose`.
-    fn job(&self, purpose: &'static str, content: &T) -> Result<Job, PersistError> {
+    fn job(&self, purpose: Purpose, content: &T) -> Result<Job, PersistError> {
         let bytes = (self.encode)(content).map_err(PersistError)?;
         Ok(Job::Replace(purpose, self.path.clone(), bytes))
     }
@@ -100,9 +128,12 @@ impl<D: Disk + Clone> Writer<D> {
             }
             (Job::Compact(lines), Some(snapshot)) => snapshot.compact(&mut self.disk, lines),
             (Job::Append(_) | Job::Compact(_), None) => Ok(()),
-            (Job::Replace(what, path, content), _) => {
-                replace(&mut self.disk, path, content, PRIVATE)
-                    .map_err(|error| PersistError(format!("{}: {error}", Unwritten(what))))
+            (Job::Replace(purpose, path, content), _) => {
+                let replaced = match purpose {
+                    Purpose::Keyring => replace_secret(&mut self.disk, path, content),
+                    Purpose::Tags => replace(&mut self.disk, path, content, PRIVATE),
+                };
+                replaced.map_err(|error| purpose.error(error))
             }
         }
     }

@@ -6,15 +6,10 @@ use std::path::PathBuf;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use villein_core::internal::go::number::{parse_bool, parse_int};
-use villein_daemon::config::{
-    CommandLine, Flags, HIDDEN, IgnoredArguments, IgnoredPart, KeyMask, Mark, Setting, Settings,
-    Slot, nearest,
-};
+use villein_daemon::config::{CommandLine, Flags, Setting, Settings, Slot, nearest};
 
-use crate::args::{self, Flag, FlagError, flag_named, names};
-use crate::mistakes::meant_flag;
-
-const ENCRYPTING_FLAGS: [&str; 2] = ["encrypt", "keyring-file"];
+use super::ignored;
+use crate::args::{self, FlagError, names};
 
 const ABOUT: &str = "\
 Starts a Serf agent and runs until it receives SIGINT or SIGTERM. An agent is one node of a cluster. It gossips with \
@@ -98,101 +93,23 @@ pub(super) fn parse(words: &[OsString]) -> Result<Arguments, FlagError> {
     let (matches, operands) = args::matches(command(), words)?;
     let command = command();
     let flags = args::split(&command, words).flags;
-    let mut arguments = Arguments {
+    // Somebody who asks for a check must not get a running agent, even if that flag is ignored.
+    let ignored_check = || {
+        let mut ignored = args::flags_in(&command, &operands).into_iter();
+        ignored.find_map(|flag| Check::asked(&args::matches(command.clone(), &[flag]).ok()?.0))
+    };
+    Ok(Arguments {
         command_line: CommandLine {
             flags: given(&matches),
-            notes: [swallowed(&command, &matches), replaced_keys(&flags)].concat(),
-            ignored: None,
+            notes: [
+                ignored::swallowed(&command, &flags),
+                ignored::replaced_keys(&flags),
+            ]
+            .concat(),
+            ignored: ignored::arguments(&command, &flags, &operands),
         },
-        check: Check::asked(&matches),
-    };
-    arguments.add_ignored(&operands, detached_flag(&command, &flags));
-    Ok(arguments)
-}
-
-impl Arguments {
-    /// Adds the arguments behind the flags, which the daemon ignores with a warning. The first may have been
-    /// meant as the value of the flag `detached`.
-    fn add_ignored(&mut self, operands: &[OsString], detached: Option<&str>) {
-        let Some(first) = operands.first() else {
-            return;
-        };
-        let first = match detached {
-            Some(flag) if is_secret(flag) => HIDDEN.to_owned(),
-            _ => without_secret(&first.to_string_lossy()),
-        };
-        let has_key = detached.is_some_and(enables_encryption)
-            || operands
-                .iter()
-                .any(|word| mentions_key(&word.to_string_lossy()));
-        let mut ignored = IgnoredArguments {
-            first,
-            has_key,
-            names: Vec::new(),
-            flags: Vec::new(),
-        };
-        // The first operand can look like a flag only if `--` came before it, so name that as the
-        // cause.
-        if ignored.first.len() > 1 && ignored.first.starts_with('-') {
-            ignored.first = "--".to_owned();
-        }
-        for flag in args::flags_in(&command(), operands) {
-            let text = flag.to_string_lossy();
-            let name = text.split(['=', ' ']).next().unwrap_or_default();
-            let name = format!("-{}", name.trim_start_matches('-'));
-            if !ignored.names.contains(&name) {
-                ignored.names.push(name);
-            }
-            if let Ok((matches, _)) = args::matches(command(), &[flag]) {
-                // Somebody who asks for a check must not get a running agent.
-                self.check = self.check.or_else(|| Check::asked(&matches));
-                ignored.flags.push(given(&matches));
-            }
-        }
-        self.command_line.ignored = Some(ignored);
-    }
-}
-
-/// Returns the name of the flag whose value the first operand may be, as in `-encrypt= KEY`, and in
-/// `-tag $UNSET -encrypt KEY`.
-fn detached_flag<'a>(command: &'a Command, flags: &'a [Flag<'_>]) -> Option<&'a str> {
-    let last = flags.last()?;
-    match last.value.to_str()? {
-        "" => Some(&last.name),
-        value if value.contains('=') => None,
-        value => flag_named(command, value),
-    }
-}
-
-fn is_secret(flag: &str) -> bool {
-    Setting::all().any(|it| it.is(Mark::Secret) && it.flag_name() == flag)
-}
-
-fn enables_encryption(flag: &str) -> bool {
-    ENCRYPTING_FLAGS.contains(&flag)
-}
-
-/// Returns `true` if a word has a key, or spells a flag that would have encrypted gossip. What could be a
-/// host name is more likely a machine ID.
-fn mentions_key(word: &str) -> bool {
-    let value = word
-        .trim_end_matches('=')
-        .rsplit('=')
-        .next()
-        .unwrap_or(word);
-    meant_flag(&command(), word).is_some_and(enables_encryption)
-        || KeyMask::default().finds_key(word) && !KeyMask::may_name_host(value)
-}
-
-/// Hides the value in a word that spells the flag of a secret. A token has no form by which `KeyMask` could
-/// find it.
-fn without_secret(word: &str) -> String {
-    match word.split_once('=') {
-        Some((flag, _)) if meant_flag(&command(), word).is_some_and(is_secret) => {
-            format!("{flag}={HIDDEN}")
-        }
-        _ => word.to_owned(),
-    }
+        check: Check::asked(&matches).or_else(ignored_check),
+    })
 }
 
 /// Returns the flags that are on the command line, without clap's defaults.
@@ -257,52 +174,6 @@ pub(crate) fn hint(wrong: &str) -> String {
     meant
         .map(|flag| format!("Did you mean -{flag}?"))
         .unwrap_or_default()
-}
-
-/// Returns a warning for each flag that would have encrypted gossip, if a later and empty one did not replace it.
-fn replaced_keys(flags: &[Flag<'_>]) -> Vec<IgnoredPart> {
-    let mut notes = Vec::new();
-    for name in ENCRYPTING_FLAGS {
-        let mut values = flags
-            .iter()
-            .filter(|it| it.name == name)
-            .map(|it| &it.value);
-        if values.next_back().is_some_and(|it| it.is_empty()) && values.any(|it| !it.is_empty()) {
-            notes.push(IgnoredPart {
-                text: format!("Only the last -{name} counts"),
-                has_key: true,
-            });
-        }
-    }
-    notes
-}
-
-/// Returns a warning for each value that is probably the next flag. That happens with an unset
-/// shell variable: `-node $NAME -bind=10.0.0.1` names the node `-bind=10.0.0.1`.
-fn swallowed(command: &Command, matches: &ArgMatches) -> Vec<IgnoredPart> {
-    let is_flag = |value: &str| flag_named(command, value).is_some();
-    let mut notes = Vec::new();
-    for setting in Setting::all().filter(|setting| !setting.flag.is_empty()) {
-        let is_path = matches!(Settings::default().slot(&setting), Slot::File(_));
-        for value in matches
-            .get_raw(setting.key)
-            .into_iter()
-            .flatten()
-            .map(|value| value.to_string_lossy())
-        {
-            if is_flag(&value) || (is_path && value.starts_with('-')) {
-                let flag = setting.flag_name();
-                let shown = without_secret(&value);
-                notes.push(IgnoredPart {
-                    text: format!(
-                        "-{flag} has the value '{shown}': a variable before it may be unset"
-                    ),
-                    has_key: mentions_key(&value),
-                });
-            }
-        }
-    }
-    notes
 }
 
 #[cfg(test)]
@@ -392,7 +263,7 @@ mod tests {
         ] {
             let refusal = load(&[&["-rejoin", "true"][..], &hidden].concat()).unwrap_err();
             assert!(
-                refusal.starts_with("Unexpected argument 'true': flags after it would be ignored"),
+                refusal.starts_with("Refusing to start") && refusal.contains("the argument 'true'"),
                 "{refusal}"
             );
             assert!(

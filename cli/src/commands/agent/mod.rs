@@ -2,6 +2,7 @@
 //! and prints what comes of that.
 
 mod flags;
+mod ignored;
 mod listing;
 mod messages;
 #[cfg(test)]

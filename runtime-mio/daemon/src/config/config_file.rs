@@ -13,7 +13,7 @@ use villein_core::internal::go;
 use super::json_file::JsonFile;
 use super::refusal::Refusal;
 use super::values::{Settings, Slot, duration, replace};
-use super::{HIDDEN, Mark, OBJECTS, Setting, hints};
+use super::{HIDDEN, IgnoredPart, Mark, OBJECTS, Secrets, Setting, hints};
 use crate::sys::files;
 
 /// The kinds of files that may be read.
@@ -33,6 +33,22 @@ pub(super) struct Found {
     pub(super) files: Vec<PathBuf>,
     /// A warning about files that were skipped because their names do not end in `.json`.
     pub(super) warning: Option<String>,
+    /// The skipped files that may have been meant as configuration.
+    skipped: Vec<PathBuf>,
+}
+
+impl Found {
+    /// Returns the skipped files that have a key or a token.
+    pub(super) fn skipped_secrets(&self) -> impl Iterator<Item = IgnoredPart> {
+        let parts = self.skipped.iter().map(|path| IgnoredPart {
+            text: format!(
+                "'{}' is not read, because only names that end in .json count. Rename it, or move it out of the directory",
+                path.display()
+            ),
+            secrets: Secrets::in_file(path),
+        });
+        parts.filter(|part| part.secrets != Secrets::NONE)
+    }
 }
 
 /// Finds the files behind a path.
@@ -42,6 +58,7 @@ pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
         return Ok(Found {
             files: vec![path.to_owned()],
             warning: None,
+            skipped: Vec::new(),
         });
     }
     let mut files = Vec::new();
@@ -53,14 +70,43 @@ pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
         }
         if entry.file_name().as_encoded_bytes().ends_with(b".json") {
             files.push(path.join(entry.file_name()));
-        } else if !files::is_executable(&entry.path()) {
-            // Executables get no warning, because event handlers are often kept in this directory.
-            others.push(entry.file_name().to_string_lossy().into_owned());
+            continue;
+        }
+        // Executables get no warning, because event handlers are often kept in this directory. But on
+        // some volumes, all files are executable.
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if is_json_in_any_case(&name) || !files::is_executable(&entry.path()) {
+            others.push(name);
         }
     }
     files.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
-    let warning = unread(path, files.is_empty(), others);
-    Ok(Found { files, warning })
+    others.sort();
+    let skipped = others
+        .iter()
+        .filter(|name| !is_document(name) && !is_copy(name));
+    Ok(Found {
+        skipped: skipped.map(|name| path.join(name)).collect(),
+        warning: unread(path, files.is_empty(), others),
+        files,
+    })
+}
+
+fn is_json_in_any_case(name: &str) -> bool {
+    name.to_ascii_lowercase().ends_with(".json")
+}
+
+fn is_document(name: &str) -> bool {
+    name.starts_with('.')
+        || name.starts_with("README")
+        || name.ends_with(".example")
+        || name.ends_with(".md")
+}
+
+/// Returns `true` for names such as `keys.json.bak` and `keys.json~`, which take a file out of use on
+/// purpose. Notepad appends `.txt` without being asked.
+fn is_copy(name: &str) -> bool {
+    let suffix = name.rsplit_once(".json").map(|(_, suffix)| suffix);
+    suffix.is_some_and(|it| it.starts_with(['.', '~', '-', '_']) && it != ".txt")
 }
 
 /// Returns the files that an agent would read for a path. An unreadable path has none.
@@ -71,16 +117,7 @@ pub fn files_of(path: &Path) -> Vec<PathBuf> {
 /// Returns a warning about skipped files that were probably meant as configuration: `a.JSON`, or
 /// any file except documentation and hidden files if the directory has no `.json` file at all.
 fn unread(directory: &Path, is_nothing_read: bool, mut others: Vec<String>) -> Option<String> {
-    let is_document = |name: &str| {
-        name.starts_with('.')
-            || name.starts_with("README")
-            || name.ends_with(".example")
-            || name.ends_with(".md")
-    };
-    others.retain(|name| {
-        name.to_ascii_lowercase().ends_with(".json") || (is_nothing_read && !is_document(name))
-    });
-    others.sort();
+    others.retain(|name| is_json_in_any_case(name) || (is_nothing_read && !is_document(name)));
     let first = others.first()?;
     let more = if others.len() > 1 {
         format!(" and {} more", others.len() - 1)
@@ -664,6 +701,7 @@ mod tests {
         let Found {
             files: found,
             warning: unread,
+            ..
         } = find(directory.path()).unwrap();
         for file in found {
             merge(

@@ -12,7 +12,7 @@ use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use villein_core::internal::saved_text::{SavedText, decode};
 
-use super::IgnoredPart;
+use super::{IgnoredPart, Secrets};
 use crate::json::repair::readable;
 
 /// The text of a JSON file.
@@ -39,11 +39,6 @@ pub struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    fn turns_encryption_on(&self) -> bool {
-        let key = self.key.to_ascii_lowercase();
-        matches!(&*key, "encrypt_key" | "keyring_file") && !self.is_null() && self.value != "\"\""
-    }
-
     /// Returns `true` if the value is `null`, which sets nothing.
     pub fn is_null(&self) -> bool {
         self.value == "null"
@@ -105,11 +100,11 @@ impl<'a> JsonFile<'a> {
         Vec::from_iter(self.ignored_parts().into_iter().map(|it| it.text))
     }
 
-    /// Returns the [`Self::losses`] of a configuration file, and tells which of them are keys.
+    /// Returns the [`Self::losses`] of a configuration file, and tells which of them have secrets.
     pub(super) fn ignored_parts(&self) -> Vec<IgnoredPart> {
         let mut losses = Vec::from_iter(self.invalid_letter().map(|text| IgnoredPart {
             text,
-            has_key: false,
+            secrets: Secrets::NONE,
         }));
         let root = self.entries(&self.text);
         for object in root.iter().filter(|entry| entry.value.starts_with('{')) {
@@ -135,7 +130,7 @@ impl<'a> JsonFile<'a> {
                 );
                 notes.push(IgnoredPart {
                     text: self.note(entry.line, message),
-                    has_key: replaced.turns_encryption_on(),
+                    secrets: Secrets::in_text(&format!("{key}: {}", replaced.value)),
                 });
             }
         }
@@ -173,7 +168,7 @@ impl<'a> JsonFile<'a> {
         );
         Some(IgnoredPart {
             text: self.note(line, message),
-            has_key: entries.iter().any(Entry::turns_encryption_on),
+            secrets: Secrets::in_text(rest),
         })
     }
 
@@ -318,7 +313,7 @@ impl<'a> JsonFile<'a> {
 }
 
 /// How Jinja, Go, ERB and Terraform begin a placeholder.
-const TEMPLATE_MARKS: [&str; 5] = ["{{", "{%", "{#", "<%", "%{"];
+pub(super) const TEMPLATE_MARKS: [&str; 5] = ["{{", "{%", "{#", "<%", "%{"];
 
 /// Returns the remedy for a constant in the form of Python, YAML or Go.
 fn foreign_constant(word: &str) -> Option<&'static str> {

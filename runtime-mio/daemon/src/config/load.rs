@@ -7,7 +7,6 @@ use super::checked::{CheckedSettings, Invalid, is_reloaded};
 use super::command_line::{CommandLine, Flags};
 use super::config_file::{self, Sources};
 use super::elsewhere;
-use super::ignored::with_ignored_key;
 use super::interfaces::interface_exists;
 use super::json_file::JsonFile;
 use super::merge::{Merged, Origin, Origins, Source};
@@ -121,7 +120,7 @@ impl AgentConfig {
             ));
         }
         for note in &command_line.notes {
-            notes.push(with_ignored_key(note.text.clone(), note.has_key, &settings));
+            notes.push(note.warning(&settings)?);
         }
         notes.extend(remedies::join_targets(&settings, &origins));
         notes.extend(replaced_role(&settings).map(str::to_owned));
@@ -149,7 +148,7 @@ impl AgentConfig {
             .check_all(|key| is_reloaded(key) && key != "log_level")
             .map_err(explain)?;
         if let Some(ignored) = &command_line.ignored {
-            notes.push(ignored.warning(&settings)?);
+            notes.push(ignored.part(&settings).warning(&settings)?);
         }
         KeyMask::of(&settings).apply_to_all(&mut notes);
         Ok(Self {
@@ -189,6 +188,7 @@ fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
     let mut merged = Merged::new(Settings::defaults()?);
     for path in &flags.config_paths {
         let found = config_file::find(path)?;
+        merged.ignored.extend(found.skipped_secrets());
         merged.notes.extend(found.warning);
         for file in found.files {
             merge_file(&mut merged, &file, sources)?;
@@ -196,8 +196,8 @@ fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
         }
     }
     merged.add(flags)?;
-    for &at in &merged.notes_with_key {
-        merged.notes[at] = with_ignored_key(merged.notes[at].clone(), true, &merged.settings);
+    for part in &merged.ignored {
+        merged.notes.push(part.warning(&merged.settings)?);
     }
     Ok(merged.finish())
 }
@@ -212,12 +212,7 @@ fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), 
         file: &file,
         lines: hints::lines(&file),
     })?;
-    for part in file.ignored_parts() {
-        if part.has_key {
-            merged.notes_with_key.push(merged.notes.len());
-        }
-        merged.notes.push(part.text);
-    }
+    merged.ignored.extend(file.ignored_parts());
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::config::{Setting, Settings};
+use crate::config::{IgnoredPart, Setting, Settings};
 
 /// The file or flag that sets a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +55,8 @@ pub(crate) struct Merged {
     pub(crate) handler_origins: Vec<Option<Origin>>,
     /// Warnings about values without effect.
     pub(crate) notes: Vec<String>,
-    /// The positions of those that are about a key.
-    pub(crate) notes_with_key: Vec<usize>,
+    /// The parts of the files that have no effect.
+    pub(crate) ignored: Vec<IgnoredPart>,
     /// The files that were read.
     pub(crate) files: Vec<std::path::PathBuf>,
     provisional: Vec<Provisional>,

@@ -3,7 +3,8 @@
 //! | Step | File |
 //! |---|---|
 //! | The table of all keys and flags, and a field for each | `table.rs`, `values.rs` |
-//! | The flags that `serf` has parsed | `command_line.rs`, `ignored.rs` |
+//! | The flags that `serf` has parsed | `command_line.rs` |
+//! | What has no effect, and whether it has a key or a token | `ignored.rs`, `secrets.rs` |
 //! | Reading a file, with hints about mistakes | `config_file.rs`, `json_file.rs`, `hints.rs` |
 //! | Merging all sources into [`Settings`] | `load.rs`, `merge.rs` |
 //! | Parsing each value into [`CheckedSettings`] | `parse.rs`, `checked.rs` |
@@ -49,6 +50,7 @@ mod plan;
 mod refusal;
 mod reloader;
 mod remedies;
+mod secrets;
 mod start;
 mod start_log;
 pub mod state_files;
@@ -72,6 +74,7 @@ pub use plan::{StartPlan, check_reload, check_serf, plan};
 pub use refusal::{Refusal, port_in_use};
 pub use reloader::without_secrets;
 pub use remedies::target_problem;
+pub use secrets::Secrets;
 pub use start::start_options;
 pub use start_log::StartLog;
 pub use state_files::StateFiles;

@@ -35,6 +35,7 @@ pub fn start_options(
     options.run_handlers = true;
     options.reports_handled = true;
     options.events_await_join = true;
+    options.is_embedded = false;
     let driver = DriverOptions {
         node: options,
         advertise: plan.advertise,

@@ -131,6 +131,11 @@ impl RpcServer {
         self.listener.addr
     }
 
+    /// Returns `true` if a client must have sent the token before any request.
+    pub(crate) const fn has_token(&self) -> bool {
+        !self.auth.is_empty()
+    }
+
     /// Records that clients are waiting to be accepted.
     pub(crate) const fn listener_ready(&mut self) {
         self.listener.socket.set_ready();

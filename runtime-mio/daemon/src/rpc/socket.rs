@@ -11,8 +11,8 @@ use mio::event::Source;
 use mio::net::TcpListener;
 
 use crate::source;
-use crate::sys::LocalPeer;
 use crate::sys::socket_file::{self, SocketFile, listen_at};
+use crate::sys::{LocalPeer, TcpClient, tcp_client};
 use villein::internal::os::errors::os_error;
 use villein::internal::os::listener::{Listener, accept_tcp};
 use villein::internal::os::sockets;
@@ -35,8 +35,8 @@ pub(crate) struct RpcListener {
 /// The remote end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Peer {
-    /// A TCP address.
-    Addr(SocketAddr),
+    /// A TCP client, and the address of this agent that it has connected to.
+    Tcp { from: SocketAddr, to: SocketAddr },
     /// A process on this host.
     Process(LocalPeer),
 }
@@ -44,7 +44,7 @@ pub(crate) enum Peer {
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Addr(addr) => addr.fmt(f),
+            Self::Tcp { from, .. } => from.fmt(f),
             Self::Process(LocalPeer { uid, pid, .. }) => match pid {
                 Some(pid) => write!(f, "process {pid} of user {uid}"),
                 None => write!(f, "a process of user {uid}"),
@@ -58,10 +58,29 @@ impl Peer {
     /// root or the agent's user.
     pub(crate) const fn is_admitted(self) -> bool {
         match self {
-            Self::Addr(_) => true,
+            Self::Tcp { .. } => true,
             Self::Process(peer) => peer.is_trusted,
         }
     }
+
+    /// Returns `true` if the peer is on this host, and runs as root or the agent's user. If the system
+    /// cannot tell the user, being on this host is enough.
+    pub(crate) fn is_privileged(self) -> io::Result<bool> {
+        match self {
+            Self::Process(peer) => Ok(peer.is_trusted),
+            Self::Tcp { from, to } => Ok(match tcp_client(from, to)? {
+                TcpClient::Trusted => true,
+                TcpClient::Other => false,
+                TcpClient::Unknown => is_local(from, to),
+            }),
+        }
+    }
+}
+
+/// A host that connects to one of its own addresses uses that address as the source, or a loopback address.
+fn is_local(from: SocketAddr, to: SocketAddr) -> bool {
+    let from = from.ip().to_canonical();
+    from.is_loopback() || from == to.ip().to_canonical()
 }
 
 /// A connection to a client.
@@ -74,7 +93,8 @@ fn accept_by_tcp(socket: &TcpListener) -> io::Result<(Box<dyn Connection>, Peer)
     // Disables Nagle's algorithm, so that each write is sent at once. If this fails, replies are
     // only slower.
     let _ = client.set_nodelay(true);
-    Ok((Box::new(client), Peer::Addr(from)))
+    let to = client.local_addr()?;
+    Ok((Box::new(client), Peer::Tcp { from, to }))
 }
 
 impl RpcListener {
@@ -123,6 +143,14 @@ mod tests {
     use super::*;
     use mio::Poll;
     use villein_core::Time;
+
+    #[test]
+    fn a_client_is_local_if_it_comes_from_loopback_or_from_the_address_that_it_reaches() {
+        let is_local = |from: &str, to: &str| is_local(from.parse().unwrap(), to.parse().unwrap());
+        assert!(is_local("127.0.0.1:9", "127.0.1.1:7373"));
+        assert!(is_local("10.0.0.1:9", "[::ffff:10.0.0.1]:7373"));
+        assert!(!is_local("10.0.0.2:9", "10.0.0.1:7373"));
+    }
 
     #[test]
     fn where_it_is_off_nothing_listens() {

@@ -32,6 +32,9 @@ pub const NO_PENDING_QUERY: &str = "No pending queries matching ID";
 pub const AUTH_REQUIRED: &str = "Authentication required";
 /// A wrong token.
 pub const INVALID_TOKEN: &str = "Invalid authentication token";
+/// A key command without a token, from another host or from an unprivileged user.
+pub const KEYS_NEED_AUTHORITY: &str = "Permission denied: run key commands on the agent's host as root \
+    (sudo) or as the agent's user, or set rpc_auth_file on the agent and pass its token";
 
 /// An error of a reply that a client treats differently from the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -72,6 +72,18 @@ pub struct LocalPeer {
     pub is_trusted: bool,
 }
 
+/// Who is at the other end of a TCP connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(any(not(target_os = "linux"), feature = "posix"), allow(dead_code))]
+pub(crate) enum TcpClient {
+    /// A process on this host that runs as root or as the user of this process.
+    Trusted,
+    /// Another user, or another host.
+    Other,
+    /// The system cannot tell.
+    Unknown,
+}
+
 /// Returns the wildcard address with the IP version and port of `addr`.
 #[cfg_attr(target_os = "linux", allow(dead_code))]
 fn wildcard(addr: SocketAddr) -> SocketAddr {

@@ -210,7 +210,38 @@ pub(crate) fn replace<D: Disk>(
     content: &[u8],
     mode: u32,
 ) -> Result<(), DurableError> {
-    replace_through(disk, path, content, mode, beside)
+    replace_through(disk, path, content, Modes::keeping(mode), beside)
+}
+
+/// Same as [`replace`], but afterwards only the file's owner and group have access.
+///
+/// # Errors
+/// Also fails, before it writes, if the file has to be overwritten in place and cannot get that mode.
+pub(crate) fn replace_secret<D: Disk>(
+    disk: &mut D,
+    path: &Path,
+    content: &[u8],
+) -> Result<(), DurableError> {
+    let modes = Modes {
+        new: PRIVATE,
+        cleared: OTHERS,
+    };
+    replace_through(disk, path, content, modes, beside)
+}
+
+/// The mode that a replacement gets.
+#[derive(Clone, Copy)]
+struct Modes {
+    /// That of a file which did not exist.
+    new: u32,
+    /// The bits that it does not take over from an existing file.
+    cleared: u32,
+}
+
+impl Modes {
+    const fn keeping(new: u32) -> Self {
+        Self { new, cleared: 0 }
+    }
 }
 
 /// Same as `replace`, for a file that other programs read. Its temporary file is hidden, because
@@ -224,7 +255,8 @@ pub fn replace_shared(path: &Path, content: &[u8]) -> Result<(), String> {
         name.push(path.file_name().unwrap_or_default());
         beside(&path.with_file_name(name))
     };
-    replace_through(&mut RealDisk, path, content, SHARED, hidden).map_err(|error| error.to_string())
+    replace_through(&mut RealDisk, path, content, Modes::keeping(SHARED), hidden)
+        .map_err(|error| error.to_string())
 }
 
 /// Same as [`replace`]. `temporary` returns the path of the temporary file for that of the target.
@@ -232,7 +264,7 @@ fn replace_through<D: Disk>(
     disk: &mut D,
     path: &Path,
     content: &[u8],
-    mode: u32,
+    modes: Modes,
     temporary: fn(&Path) -> PathBuf,
 ) -> Result<(), DurableError> {
     let path = &follow(disk, path)?;
@@ -242,8 +274,12 @@ fn replace_through<D: Disk>(
         return Operation::Write.on(path, write_all(disk, &mut device, content));
     }
     let beside = &temporary(path);
-    let like = old.map(|old| (old, path.as_path()));
-    let written = write_beside(disk, beside, content, like, mode)
+    let wanted = old.map(|old| Attributes {
+        mode: old.mode & !modes.cleared,
+        ..old
+    });
+    let like = wanted.map(|wanted| (wanted, path.as_path()));
+    let written = write_beside(disk, beside, content, like, modes.new)
         .and_then(|()| Operation::Rename.on(path, disk.rename(beside, path)));
     if let Err(error) = written {
         if error.operation != Operation::Open && error.operation != Operation::Remove {
@@ -251,10 +287,13 @@ fn replace_through<D: Disk>(
             // attempt.
             let _ = disk.remove(beside);
         }
-        if old.is_some()
+        if let Some(wanted) = wanted
             && cannot_be_replaced(disk, path, &error)
             && let Ok(mut file) = disk.open(path)
         {
+            if old != Some(wanted) {
+                Operation::Chmod.on(path, disk.set_attributes(&mut file, wanted, path))?;
+            }
             return overwrite(disk, &mut file, path, content);
         }
         return Err(error);
@@ -473,6 +512,8 @@ pub fn beside(path: &Path) -> PathBuf {
 
 /// Mode of files with secrets, and of a temporary file until it gets the mode of the old one.
 pub const PRIVATE: u32 = 0o600;
+/// The permissions of users who are neither the owner nor in the group.
+const OTHERS: u32 = 0o007;
 /// Mode of files that all users may read: the snapshot (cli.md 3.9), and the output of `serf watch`.
 pub(crate) const SHARED: u32 = 0o644;
 /// The longest chain of symbolic links that is followed, as on Linux.

@@ -13,7 +13,7 @@ use villein_testing::{Random, is_thorough};
 
 use crate::files::durable::tests::simulated::{DIRECTORY, Loss, SimulatedDisk, Trouble};
 use crate::files::durable::{Disk, PRIVATE, replace};
-use crate::files::writer::{Job, Writer};
+use crate::files::writer::{Job, Purpose, Writer};
 
 const PATH: &str = "/d/file";
 const BESIDE: &str = "/d/file.new";
@@ -123,7 +123,7 @@ fn goes_on<K: Kind>(found: &SimulatedDisk) -> Result<(), String> {
     let job = if K::SNAPSHOT {
         Job::Compact(content.clone().into())
     } else {
-        Job::Replace("next", PATH.into(), content.clone())
+        Job::Replace(Purpose::Tags, PATH.into(), content.clone())
     };
     writer
         .write(&job)
@@ -168,7 +168,11 @@ impl<const KEYS: bool> Kind for Replaced<KEYS> {
                     text.replacen("tag0", &format!("tag0-{number}"), 1)
                 };
                 Job::Replace(
-                    if KEYS { "keyring" } else { "tags" },
+                    if KEYS {
+                        Purpose::Keyring
+                    } else {
+                        Purpose::Tags
+                    },
                     PATH.into(),
                     text.into_bytes(),
                 )

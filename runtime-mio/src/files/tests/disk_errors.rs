@@ -23,7 +23,7 @@ use villein_core::{
 use villein_testing::{is_thorough, repetitions};
 
 use crate::files::durable::tests::simulated::{Loss, SimulatedDisk, Trouble};
-use crate::files::writer::{Job, Writer};
+use crate::files::writer::{Job, Purpose, Writer};
 use crate::files::{FileOptions, KeptFile};
 use crate::os::errors::os_error;
 
@@ -103,8 +103,8 @@ impl Agent {
         let mut files_found =
             Writer::open(disk.clone(), Some(Path::new(SNAPSHOT))).expect("no trouble yet");
         for job in [
-            Job::Replace("keyring", KEYRING.into(), encode_keys(&config.keys)),
-            Job::Replace("tags", TAGS.into(), vec![]),
+            Job::Replace(Purpose::Keyring, KEYRING.into(), encode_keys(&config.keys)),
+            Job::Replace(Purpose::Tags, TAGS.into(), vec![]),
         ] {
             files_found.write(&job).expect("no trouble yet");
         }
@@ -260,14 +260,19 @@ impl Agent {
     /// members are simulated and never respond.
     fn change_keys(&mut self, request: fn(Box<[u8]>) -> KeyRequest, number: u8) -> Option<String> {
         let request = request(key(number).as_bytes().into());
+        let mut keys = Vec::from_iter(self.node.keys().cloned());
+        match &request {
+            KeyRequest::Use(_) => keys.sort_by_key(|it| *it != key(number)),
+            KeyRequest::Remove(_) => keys.retain(|it| *it != key(number)),
+            _ => keys.push(key(number)),
+        }
         let Reply::Keys(outcome) = self.ask(Command::Key(request)) else {
             panic!("no outcome")
         };
         assert_eq!(outcome.responses, 1, "{outcome:?}");
-        let keys = self.node.keys().cloned().collect();
         if outcome.errors == 0 {
-            // The whole keyring is written, including changes that were refused before.
-            self.keys = keys;
+            // The whole keyring is written, including a key whose installation has failed before.
+            self.keys = self.node.keys().cloned().collect();
             self.refused_keys.clear();
             return None;
         }
@@ -348,7 +353,9 @@ fn day(agent: &mut Agent) -> Vec<String> {
     agent.ask(event(2));
     refused.extend(agent.set("role", "db"));
     refused.extend(agent.change_keys(KeyRequest::Use, 0));
-    refused.extend(agent.change_keys(KeyRequest::Remove, 1));
+    if agent.node.keys().next() == Some(&key(0)) {
+        refused.extend(agent.change_keys(KeyRequest::Remove, 1));
+    }
     for number in 1..5 {
         agent.hear(number, 1);
         agent.ask(event(number));

@@ -16,7 +16,7 @@ impl Files {
     pub(crate) fn hang(&self) -> SyncSender<()> {
         let (end, ended) = sync_channel(0);
         let (stopped, stops) = sync_channel(0);
-        let writer = Arc::clone(&self.writer);
+        let writer = Arc::clone(&self.store);
         thread::spawn(move || {
             let _disk = writer.lock().expect("no panic");
             stopped.send(()).expect("somebody waits");
@@ -112,6 +112,48 @@ fn a_snapshot_is_appended_to_and_replaced_in_the_order_asked_for() {
     assert_eq!(found.as_deref(), Some(&b"leave\nd\ne\n"[..]));
 }
 
+/// Stores one tag, whose key becomes the content of a [`tags_file`].
+fn write_tag(one: &mut Loop, key: &str) -> Result<(), PersistError> {
+    let tags = Tags::from([(key.into(), Vec::new())]);
+    one.files.keep(PersistId(0), Persist::Tags(tags))?;
+    one.next().1
+}
+
+#[test]
+fn each_edit_is_copied_once_before_it_is_overwritten() {
+    let folder = villein_testing::Folder::new();
+    let path = folder.write("tags", "start");
+    let mut one = open(tags_file(Path::new(&path))).expect("opens").0;
+    let files = || std::fs::read_dir(folder.path("")).expect("exists").count();
+    for own in ["one", "two"] {
+        write_tag(&mut one, own).expect("written");
+    }
+    assert_eq!((files(), one.files.warnings.len()), (1, 0));
+
+    for edit in ["edit", "other edit", "edit", "three"] {
+        folder.write("tags", edit);
+        write_tag(&mut one, "three").expect("written");
+    }
+    let contents = ["tags", "tags.edited-1", "tags.edited-2"].map(|name| folder.read(name));
+    assert_eq!(contents, ["three", "edit", "other edit"]);
+    assert_eq!((files(), one.files.warnings.len()), (3, 3));
+    assert!(one.files.warnings[2].ends_with("tags.edited-1"));
+}
+
+#[test]
+fn an_edit_that_cannot_be_copied_is_not_overwritten() {
+    let folder = villein_testing::Folder::new();
+    let path = folder.write("tags", "start");
+    let mut one = open(tags_file(Path::new(&path))).expect("opens").0;
+    folder.write("tags", "edit");
+    std::fs::create_dir(folder.path("tags.edited-1.new")).expect("created");
+    for _ in 0..2 {
+        let PersistError(error) = write_tag(&mut one, "one").expect_err("no copy");
+        assert!(error.contains("has been edited"), "{error}");
+    }
+    assert_eq!(folder.read("tags"), "edit");
+}
+
 #[test]
 fn a_snapshot_that_cannot_be_opened_is_named() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -175,7 +217,7 @@ fn records_that_wait_for_the_disk_are_bounded() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("snapshot");
     let mut one = with_snapshot(&path);
-    let writer = Arc::clone(&one.files.writer);
+    let writer = Arc::clone(&one.files.store);
     // Holding the lock blocks the disk.
     let disk = writer.lock().expect("no panic");
     for id in 0..RECORDS_WAITING_MAX as u64 {
@@ -204,7 +246,7 @@ fn records_that_wait_for_the_disk_are_bounded_in_bytes_too() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("snapshot");
     let mut one = with_snapshot(&path);
-    let writer = Arc::clone(&one.files.writer);
+    let writer = Arc::clone(&one.files.store);
     let disk = writer.lock().expect("no panic");
     let mut keep = |bytes| {
         let record = Persist::Snapshot {

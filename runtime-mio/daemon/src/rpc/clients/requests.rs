@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use villein::internal::driver::context::Asker;
 use villein::internal::log::Logger;
+use villein::internal::os::errors::os_error;
 use villein_core::internal::go::quoted::GoQuoted;
 use villein_core::internal::keyring::decode_base64;
 use villein_core::internal::limits;
@@ -36,9 +37,18 @@ impl Clients {
     ) {
         let must_wait = matches!(request, Request::MembersFiltered { .. })
             && (self.rpc.budget.is_spent() || self.rpc.has_most_searches());
+        let has_token = self.rpc.has_token();
         let Some(client) = self.rpc.client(id) else {
             return;
         };
+        // This is the only request that reaches a keyring, because the core refuses queries and runs
+        // with the names of key queries.
+        if matches!(request, Request::Key { .. })
+            && !has_token
+            && let Err(problem) = check_authority(client, context.logger)
+        {
+            return client.session.reply(&rpc::Reply::error(&request, problem));
+        }
         if must_wait {
             client.postponed = Some(Work::Request(request));
             return;
@@ -152,6 +162,20 @@ impl Clients {
             client.close(context.now);
         }
     }
+}
+
+/// Checks that a client without a token may read and change the keys. The error is the text for the client.
+fn check_authority(client: &Client, logger: &mut Logger) -> Result<(), String> {
+    let peer = client.peer;
+    let problem = match peer.is_privileged() {
+        Ok(true) => return Ok(()),
+        Ok(false) => rpc::texts::KEYS_NEED_AUTHORITY.to_owned(),
+        Err(error) => format!("Cannot find the client's user: {}", os_error(&error)),
+    };
+    logger.warn(format_args!(
+        "agent.ipc: Refused a key command from {peer}: {problem}"
+    ));
+    Err(problem)
 }
 
 fn reply_with_members(

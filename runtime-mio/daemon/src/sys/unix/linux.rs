@@ -7,6 +7,8 @@ use std::os::unix::net;
 
 use socket2::Socket;
 
+pub(crate) use super::sock_diag::tcp_client;
+
 /// Whether services usually run under systemd.
 pub const HAS_SYSTEMD: bool = true;
 

@@ -1,7 +1,8 @@
 //! The implementation of `sys/` for Linux, macOS and FreeBSD.
 //!
-//! Besides the files that `../mod.rs` lists, `descriptors.rs` raises the limit of open files, and
-//! `first_process.rs` takes over the duties of process 1 in a container.
+//! Besides the files that `../mod.rs` lists, `descriptors.rs` raises the limit of open files,
+//! `first_process.rs` takes over the duties of process 1 in a container, and `sock_diag.rs` finds the user
+//! of a TCP client on Linux.
 
 pub mod files;
 pub mod first_process;
@@ -13,6 +14,8 @@ mod descriptors;
 #[cfg_attr(all(target_os = "linux", not(feature = "posix")), path = "linux.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "posix"), path = "posix.rs")]
 mod kernel;
+#[cfg(all(target_os = "linux", not(feature = "posix")))]
+mod sock_diag;
 
 use std::ffi::OsString;
 use std::io;
@@ -22,7 +25,7 @@ use std::os::unix::ffi::OsStringExt as _;
 pub(crate) use descriptors::descriptor_limit;
 pub use descriptors::raise_descriptor_limit;
 pub use kernel::HAS_SYSTEMD;
-pub(crate) use kernel::bind_multicast;
+pub(crate) use kernel::{bind_multicast, tcp_client};
 pub use process::{detach, shell_assignment, shell_variable};
 use rustix::process::geteuid;
 pub use signals::{
@@ -36,6 +39,11 @@ pub const UNSUPPORTED: &[(super::Feature, &str)] = &[];
 /// Converts bytes to an argument, a path or a variable.
 pub fn os_string(bytes: Vec<u8>) -> OsString {
     OsString::from_vec(bytes)
+}
+
+/// Returns `true` for root and for the user of this process.
+fn is_trusted_user(uid: u32) -> bool {
+    uid == 0 || uid == geteuid().as_raw()
 }
 
 /// Returns `true` if file permissions restrict this process, which is not root.

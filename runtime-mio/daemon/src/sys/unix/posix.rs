@@ -6,7 +6,7 @@ use std::os::unix::net;
 
 use socket2::Socket;
 
-use crate::sys::wildcard;
+use crate::sys::{TcpClient, wildcard};
 
 /// Whether services usually run under systemd.
 pub const HAS_SYSTEMD: bool = false;
@@ -17,6 +17,11 @@ pub(crate) fn bind_multicast(socket: &Socket, group: SocketAddr) -> io::Result<(
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(true)?;
     socket.bind(&wildcard(group).into())
+}
+
+/// Returns [`TcpClient::Unknown`], because there is no portable way to find the user of a TCP socket.
+pub(crate) const fn tcp_client(_client: SocketAddr, _server: SocketAddr) -> io::Result<TcpClient> {
+    Ok(TcpClient::Unknown)
 }
 
 /// Returns `None`, because there is no abstract namespace.

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use mio::net::{UnixListener, UnixStream};
 use rustix::io::Errno;
-use rustix::process::geteuid;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::sys::{LocalPeer, is_queue_full};
@@ -113,7 +112,7 @@ pub fn peer(socket: &impl AsFd) -> io::Result<LocalPeer> {
         .map(|peer| (peer.uid.as_raw(), Some(peer.pid.as_raw_pid())))?;
     #[cfg(not(target_os = "linux"))]
     let (uid, pid) = (nix::unistd::getpeereid(socket)?.0.as_raw(), None);
-    let is_trusted = uid == 0 || uid == geteuid().as_raw();
+    let is_trusted = super::is_trusted_user(uid);
     Ok(LocalPeer {
         uid,
         pid,
@@ -177,7 +176,10 @@ mod tests {
         );
         let _client = connect(&path, CONNECT_TIMEOUT).expect("connects");
         let (_, peer) = accept(&listener.0).expect("it waits");
-        assert_eq!((peer.uid, peer.is_trusted), (geteuid().as_raw(), true));
+        assert_eq!(
+            (peer.uid, peer.is_trusted),
+            (rustix::process::geteuid().as_raw(), true)
+        );
         let pid = cfg!(target_os = "linux").then(|| std::process::id().cast_signed());
         assert_eq!(peer.pid, pid);
         drop(listener);

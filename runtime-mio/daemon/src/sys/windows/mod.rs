@@ -16,6 +16,8 @@ pub use signals::{
 };
 use socket2::Socket;
 
+use super::TcpClient;
+
 /// Whether services usually run under systemd.
 pub const HAS_SYSTEMD: bool = false;
 
@@ -29,6 +31,11 @@ pub const UNSUPPORTED: &[(super::Feature, &str)] = &[
 ];
 const NO_UNIX_SOCKETS: &str =
     "Unix sockets are not supported on Windows. Use HOST:PORT and a token";
+
+/// Returns [`TcpClient::Unknown`], because the owner of a socket is not looked up.
+pub(crate) const fn tcp_client(_client: SocketAddr, _server: SocketAddr) -> io::Result<TcpClient> {
+    Ok(TcpClient::Unknown)
+}
 
 /// The first process of a container.
 pub mod first_process {
