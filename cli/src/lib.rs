@@ -109,13 +109,18 @@ fn run() -> ExitCode {
     entry.run(&words[at + 1..])
 }
 
-/// `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. But a run, a
+/// `-v` and `--version` count anywhere, as in Serf, except as a name or payload after `--`. And a run, a
 /// watcher or a checker must not exit with 0 without having run.
 fn asks_for_version(words: &[OsString]) -> bool {
-    let is_exempt = words
-        .first()
-        .is_some_and(|word| word == "run" || word == "watch" || word == "check");
-    !is_exempt && words.iter().any(|word| word == "-v" || word == "--version")
+    let is_version = |word: &OsString| word == "-v" || word == "--version";
+    match words.first().and_then(|word| word.to_str()) {
+        Some("run" | "watch" | "check") => false,
+        Some("event" | "query" | "leave" | "force-leave") => words
+            .iter()
+            .take_while(|word| *word != "--")
+            .any(is_version),
+        _ => words.iter().any(is_version),
+    }
 }
 
 const MISPLACED_FLAGS: &str = "Invalid flags before the subcommand. If these flags are for

@@ -148,8 +148,16 @@ for its output fails. A running agent or watcher, `health` and the commands that
 do not. A closed pipe ends any command with SIGPIPE.
 
 Put flags before all other arguments, and give a boolean flag its value with an equals sign:
-`-coalesce=false`. Likely mistakes get a warning on standard error. To send a name or payload that
-looks like a flag or a boolean, put `--` before the name.
+`-coalesce=false`. Likely mistakes get a warning on standard error. `event`, `query`, `tags`, `keys`,
+`leave` and `force-leave` fail and do nothing if their line has one of these slips:
+
+- An argument that the command would ignore. `leave` accepts the name of its own agent.
+- One of the command's flags after an argument, or as the value of another flag.
+- A boolean that is separated from its flag, as in `-coalesce false`.
+- An empty `-node` or `-tag` pattern. Write `-tag 'role=.*'` to match any value.
+- `-delete KEY=VALUE`.
+
+To send a name or payload that looks like a flag or a boolean, put `--` before the name.
 
 An agent exits with 0 after a leave, and with 1 if it cannot start, stops without a leave, or loses
 a vote about its name.

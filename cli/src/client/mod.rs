@@ -21,7 +21,7 @@ use villein_daemon::config::tag_pair;
 use villein_daemon::sys::{self, Signal};
 
 use crate::error::ErrorMessage;
-use crate::mistakes::{Operands, point_out, print_warnings};
+use crate::mistakes::{Operands, point_out, print_warnings, refuse_slips};
 use crate::rpc::ConnectError;
 use crate::{args, ui};
 
@@ -29,6 +29,8 @@ use crate::{args, ui};
 pub(crate) trait ClientCommand: Parser {
     /// What the command does with the words after its flags.
     const OPERANDS: Operands = Operands::Names;
+    /// Whether the command can change something, and so fails on a slip (`mistakes/`).
+    const CHANGES: bool = false;
 
     /// Runs the command and prints its result.
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure>;
@@ -69,7 +71,11 @@ impl From<ConnectError> for Failure {
 
 /// Parses the flags of a command and runs it.
 pub(crate) fn run_client<T: ClientCommand>(words: &[OsString]) -> ExitCode {
-    point_out(T::command, T::OPERANDS, words, parse_and_run::<T>)
+    if T::CHANGES {
+        refuse_slips(T::command, T::OPERANDS, words, parse_and_run::<T>)
+    } else {
+        point_out(T::command, T::OPERANDS, words, parse_and_run::<T>)
+    }
 }
 
 fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {

@@ -28,6 +28,7 @@ pub(crate) struct Event {
 
 impl ClientCommand for Event {
     const OPERANDS: Operands = Operands::Payload;
+    const CHANGES: bool = true;
 
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         ui::tolerate_lost_output();

@@ -27,6 +27,8 @@ pub(crate) struct ForceLeave {
 }
 
 impl ClientCommand for ForceLeave {
+    const CHANGES: bool = true;
+
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         let [name] = &operands[..] else {
             return Err(Failure::BadOperands(

@@ -8,7 +8,8 @@ use villein_daemon::rpc_protocol::Request;
 
 use crate::client::{ClientCommand, Failure, tag_map};
 use crate::mistakes::Operands;
-use crate::rpc::{Client, RpcArgs};
+use crate::output::shown;
+use crate::rpc::{Client, RpcArgs, statistic};
 use crate::ui;
 
 /// Changes the agent's tags. Tags are deleted first, and then set.
@@ -29,7 +30,8 @@ pub(crate) struct Tags {
 
 impl ClientCommand for Tags {
     const OPERANDS: Operands =
-        Operands::Ignored("Write -set KEY=VALUE or -delete KEY for each tag");
+        Operands::Unexpected("Write -set KEY=VALUE or -delete KEY for each tag");
+    const CHANGES: bool = true;
 
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         ui::tolerate_lost_output();
@@ -41,13 +43,12 @@ impl ClientCommand for Tags {
         if self
             .delete
             .iter()
-            .any(|key| key.to_string_lossy().contains(['=', ',']))
+            .any(|key| key.to_string_lossy().contains(','))
         {
-            ui::warn(
-                "-delete takes only the key of one tag, without =VALUE. Repeat it for several",
-            );
+            ui::warn("-delete takes the key of one tag. Repeat it for several");
         }
         let mut client = Client::connect(&self.rpc)?;
+        check_deletions(&mut client, &self.delete)?;
         let tags = tag_map(self.set)?;
         if let Some(value) = tags.get(forget_after::TAG)
             && forget_after::parse(value).is_none()
@@ -64,4 +65,21 @@ impl ClientCommand for Tags {
         ui::print("Successfully updated agent tags");
         Ok(())
     }
+}
+
+/// Refuses `-delete KEY=VALUE`, which would succeed and delete nothing. A tags file or another client can set a key
+/// with an equals sign, so such a key is deleted if it exists.
+fn check_deletions(client: &mut Client, keys: &[OsString]) -> Result<(), Failure> {
+    for key in keys.iter().map(|key| key.to_string_lossy()) {
+        if let Some((start, _)) = key.split_once('=')
+            && statistic(&client.stats()?, "tags", &key).is_none()
+        {
+            let start = shown(start.as_bytes());
+            ui::complain(ui::masked(&format!(
+                "Error: -delete takes only the key of a tag, without =VALUE. Write -delete {start}"
+            )));
+            return Err(Failure::Printed);
+        }
+    }
+    Ok(())
 }

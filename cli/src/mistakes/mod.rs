@@ -1,8 +1,11 @@
-//! Points out mistakes on a command line. Scripts rely on Serf's output and exit codes, so this only
-//! adds lines to standard error.
+//! Points out mistakes on a command line, on standard error.
 //!
 //! `warnings.rs` looks at a line before the command runs, and finds what is valid but probably not
-//! meant. `hints.rs` looks at it again after the command has failed, and says what to type instead.
+//! meant. A *slip* is such a finding that shows a word to be lost or misread. A command that changes
+//! something fails on a slip, and does nothing. Otherwise findings are warnings, because scripts rely on
+//! Serf's output and exit codes.
+//!
+//! `hints.rs` looks at the line again after the command has failed, and says what to type instead.
 //! Both know a command only by its clap definition and its [`Operands`]. `keys.rs` keeps a misplaced key
 //! out of their messages, and out of all errors.
 
@@ -14,10 +17,12 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Command;
+use villein::internal::os::console::escape_line;
 
 pub(crate) use self::hints::for_command;
 pub(crate) use self::keys::key_mask;
-pub(crate) use self::warnings::meant_flag;
+use self::warnings::Finding;
+pub(crate) use self::warnings::{DASHES, meant_flag};
 use crate::{args, ui};
 
 /// What a command does with the words after its flags.
@@ -25,6 +30,8 @@ use crate::{args, ui};
 pub(crate) enum Operands {
     /// It ignores them. The text, which may be empty, says what to write instead.
     Ignored(&'static str),
+    /// Like `Ignored`, for a command that fails on a slip.
+    Unexpected(&'static str),
     /// They are names or addresses.
     Names,
     /// They are a name and a payload, which may be any text.
@@ -53,10 +60,31 @@ pub(crate) fn point_out(
     code
 }
 
+/// Like [`point_out`], for a command that changes something. It does not run if its line has a slip.
+pub(crate) fn refuse_slips(
+    command: fn() -> Command,
+    operands: Operands,
+    words: &[OsString],
+    run: impl FnOnce(&[OsString]) -> ExitCode,
+) -> ExitCode {
+    let findings = warnings::find(&command(), operands, words);
+    let slips = Vec::from_iter(findings.iter().filter(|it| matches!(it, Finding::Slip(_))));
+    if slips.is_empty() {
+        return point_out(command, operands, words, run);
+    }
+    for slip in slips {
+        ui::complain(escape_line(
+            format!("Error: {}", ui::masked(slip.text())).as_bytes(),
+        ));
+    }
+    print_hints(&command(), operands, words);
+    ExitCode::FAILURE
+}
+
 /// Warns of what is valid on a command line, but probably not meant.
 pub(crate) fn print_warnings(command: &Command, operands: Operands, words: &[OsString]) {
-    for warning in warnings::find(command, operands, words) {
-        ui::warn(warning);
+    for finding in warnings::find(command, operands, words) {
+        ui::warn(finding.text());
     }
 }
 

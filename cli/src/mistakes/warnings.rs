@@ -2,7 +2,7 @@
 //!
 //! Flags end at the first operand, a boolean flag never takes the next word, and any other flag
 //! always does. So `event -coalesce false deploy` sends an event named `false`, without an error.
-//! After `--`, operands are taken as they are, which is how a script avoids most warnings.
+//! After `--`, operands are taken as they are, which is how a script avoids most findings.
 
 use std::borrow::Cow;
 use std::ffi::OsString;
@@ -14,10 +14,25 @@ use super::{Operands, meant_boolean};
 use crate::args::{self, Flag, flag_named, is_boolean};
 
 /// Word processors and web pages replace hyphens by these.
-const DASHES: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
+pub(crate) const DASHES: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
 
-/// Returns the warnings about the arguments of a command.
-pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec<String> {
+/// Something on a command line that is probably not meant, with the advice about it.
+pub(super) enum Finding {
+    /// A word is ignored, or read as something else than what it spells.
+    Slip(String),
+    /// The line is unusual, but may be right.
+    Doubt(String),
+}
+
+impl Finding {
+    pub(super) fn text(&self) -> &str {
+        let (Self::Slip(text) | Self::Doubt(text)) = self;
+        text
+    }
+}
+
+/// Returns the findings about the arguments of a command.
+pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec<Finding> {
     let line = args::split(command, words);
     let operands = match line.operands {
         Ok(operands) => operands,
@@ -32,40 +47,56 @@ pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec
     let unescaped = if is_literal { &[] } else { &operands[..] };
     let last_flag = line.flags.last();
 
-    let mut warnings = Vec::new();
+    let mut findings = Vec::new();
     if let Some(flag) = last_flag
         && let Some(word) = unescaped.first()
     {
-        warnings.extend(detached_boolean(flag, word));
+        findings.extend(detached_boolean(flag, word).map(Finding::Slip));
     }
-    let is_first_operand_explained = !warnings.is_empty();
-    warnings.extend(doubtful_tags(&line.flags, kind));
-    warnings.extend(repeated_filter(&line.flags));
+    let is_first_operand_explained = !findings.is_empty();
+    findings.extend(doubtful_tags(&line.flags, kind));
+    findings.extend(repeated_filter(&line.flags).map(Finding::Doubt));
     if kind == Operands::Logged {
-        return warnings;
+        return findings;
     }
-    if let Operands::Ignored(advice) = kind
+    findings.extend(repeated_key(&line.flags).map(Finding::Slip));
+    if let Operands::Ignored(advice) | Operands::Unexpected(advice) = kind
         && let Some(word) = operands.first()
         && !is_first_operand_explained
     {
-        warnings.push(match last_flag {
+        findings.push(Finding::Slip(match last_flag {
             Some(flag) if flag.has_equals_sign && flag.value.is_empty() => format!(
                 "-{}= is empty, and what follows it is ignored. Remove the space after the equals sign",
                 flag.name
             ),
-            Some(_) | None => ignored(command, word, operands.len() > 1, advice),
-        });
+            Some(_) | None => {
+                let (what, advice) = stray_word(command, word, advice);
+                match (kind, operands.len()) {
+                    (Operands::Unexpected(_), _) => format!("did not expect {what}. {advice}"),
+                    (_, 1) => format!("ignoring {what}. {advice}"),
+                    _ => format!("ignoring {what} and everything after it. {advice}"),
+                }
+            }
+        }));
     }
     for flag in &line.flags {
-        warnings.extend(swallowed(command, flag));
+        findings.extend(swallowed(command, flag).map(Finding::Slip));
+    }
+    if kind == Operands::Payload {
+        findings.extend(
+            line.flags
+                .iter()
+                .filter_map(empty_filter)
+                .map(Finding::Slip),
+        );
     }
     if matches!(kind, Operands::Payload | Operands::CheckedPayload) {
-        warnings.extend(doubtful_message(kind, unescaped));
+        findings.extend(doubtful_message(kind, unescaped).map(Finding::Doubt));
     }
     for word in unescaped.iter().take_while(|word| *word != "--") {
-        warnings.extend(unread_flag(command, kind, word));
+        findings.extend(unread_flag(command, kind, word));
     }
-    warnings
+    findings
 }
 
 /// Finds a boolean flag whose value follows as a word of its own.
@@ -99,29 +130,67 @@ impl<'a> Tag<'a> {
     }
 }
 
-/// Finds a list of tags in one flag, and a key that is given twice. Both are valid.
-fn doubtful_tags(flags: &[Flag<'_>], kind: Operands) -> Option<String> {
+/// Finds a key that is given twice, and a list of tags in one flag. Both are valid.
+fn doubtful_tags(flags: &[Flag<'_>], kind: Operands) -> Vec<Finding> {
     // `serf run`, `serf status` and `serf watch` apply all their filters.
     let applies_all = matches!(kind, Operands::CheckedPayload | Operands::Command);
     let tags = Vec::from_iter(flags.iter().filter_map(Tag::of));
-    for (index, &Tag { name, key, value }) in tags.iter().enumerate() {
-        let mut further_items = value.split([',', ' ']).skip(1);
-        if further_items.any(|item| item.contains('=')) {
-            return Some(format!(
-                "everything after '{key}=' is read as one value. For several tags, repeat -{name}"
-            ));
+    let replaced = tags.iter().enumerate().find(|(index, tag)| {
+        let replaces_it = |later: &Tag<'_>| later.key == tag.key && later.value != tag.value;
+        !applies_all && tags[*index..].iter().any(replaces_it)
+    });
+    let replaced = replaced.map(|(_, Tag { name, key, .. })| {
+        let text = format!("only the last -{name} for '{key}' counts");
+        if kind == Operands::Payload {
+            Finding::Slip(format!(
+                "{text}. To match several values, write -{name} '{key}=a|b'"
+            ))
+        } else {
+            // A script may set a default first, and override it.
+            Finding::Doubt(text)
         }
-        if key.ends_with(' ') || value.starts_with([' ', '=']) {
-            return Some(format!(
-                "-{name} takes KEY=VALUE. A space or a second '=' becomes part of the key or value"
-            ));
-        }
-        let replaces_it = |later: &Tag<'_>| later.key == key && later.value != value;
-        if !applies_all && tags[index..].iter().any(replaces_it) {
-            return Some(format!("only the last -{name} for '{key}' counts"));
-        }
+    });
+    let odd = tags.iter().find_map(odd_tag).map(Finding::Doubt);
+    odd.into_iter().chain(replaced).collect()
+}
+
+fn odd_tag(&Tag { name, key, value }: &Tag<'_>) -> Option<String> {
+    let mut further_items = value.split([',', ' ']).skip(1);
+    if further_items.any(|item| item.contains('=')) {
+        return Some(format!(
+            "everything after '{key}=' is read as one value. For several tags, repeat -{name}"
+        ));
     }
-    None
+    (key.ends_with(' ') || value.starts_with([' ', '='])).then(|| {
+        format!("-{name} takes KEY=VALUE. A space or a second '=' becomes part of the key or value")
+    })
+}
+
+/// Finds a filter of a query that an unset shell variable has left empty.
+fn empty_filter(flag: &Flag<'_>) -> Option<String> {
+    if flag.name == "node" && flag.value.is_empty() {
+        return Some("-node is empty, perhaps because a variable is unset".to_owned());
+    }
+    let key = Tag::of(flag).filter(|tag| tag.value.is_empty())?.key;
+    Some(format!(
+        "the pattern of -tag {key}= is empty, and would select all members. If that is intended, write -tag '{key}=.*'"
+    ))
+}
+
+/// Finds a key that a later one replaces.
+fn repeated_key(flags: &[Flag<'_>]) -> Option<String> {
+    let name = ["install", "use", "remove", "rotate"]
+        .into_iter()
+        .find(|name| {
+            let mut keys = flags
+                .iter()
+                .filter(|it| it.name == *name)
+                .map(|it| &it.value);
+            keys.next().is_some_and(|first| keys.any(|it| it != first))
+        })?;
+    Some(format!(
+        "-{name} takes one key. Run the command once for each"
+    ))
 }
 
 /// Finds a filter that is repeated as if it took a list.
@@ -159,8 +228,8 @@ pub(crate) fn meant_flag<'a>(command: &'a Command, word: &str) -> Option<&'a str
     flag_named(command, &word.to_lowercase().replace(DASHES, "-"))
 }
 
-/// Returns the warning about operands that the command ignores. `word` is the first of them.
-fn ignored(command: &Command, word: &str, has_more: bool, advice: &str) -> String {
+/// Describes the first operand of a command that takes none, and says what to write instead.
+fn stray_word(command: &Command, word: &str, advice: &str) -> (String, String) {
     // Do not repeat a key or a flag's value, because stderr often ends up in a log.
     let what = match Key::from_base64(word) {
         Ok(_) => "a key without a flag".to_owned(),
@@ -169,18 +238,13 @@ fn ignored(command: &Command, word: &str, has_more: bool, advice: &str) -> Strin
         }
         Err(_) => format!("'{word}'"),
     };
-    let more = if has_more {
-        " and everything after it"
-    } else {
-        ""
-    };
     let flag = flag_named(command, &format!("-{word}")).filter(|_| !word.starts_with('-'));
     let advice = match flag {
         Some(name) => &format!("Did you mean -{name}?"),
         None if advice.is_empty() => "See -help for the usage",
         None => advice,
     };
-    format!("ignoring {what}{more}. {advice}")
+    (what, advice.to_owned())
 }
 
 /// Finds a flag that has taken the next flag as its value, as after an unset shell variable.
@@ -196,7 +260,7 @@ fn swallowed(command: &Command, flag: &Flag<'_>) -> Option<String> {
 }
 
 /// Finds a flag among the operands. Its value is not shown, because it may be a secret.
-fn unread_flag(command: &Command, kind: Operands, word: &str) -> Option<String> {
+fn unread_flag(command: &Command, kind: Operands, word: &str) -> Option<Finding> {
     let Some(name) = meant_flag(command, word) else {
         return misspelled_flag(command, kind, word);
     };
@@ -208,17 +272,19 @@ fn unread_flag(command: &Command, kind: Operands, word: &str) -> Option<String> 
         }
         _ => "Put flags before all other arguments",
     };
-    Some(format!("-{name} is not read as a flag here. {advice}"))
+    Some(Finding::Slip(format!(
+        "-{name} is not read as a flag here. {advice}"
+    )))
 }
 
 /// Finds an operand that is none of the command's flags, but was probably meant as one.
-fn misspelled_flag(command: &Command, kind: Operands, word: &str) -> Option<String> {
+fn misspelled_flag(command: &Command, kind: Operands, word: &str) -> Option<Finding> {
     // `serf event` looks like `serf query`, but has no filters.
     let is_filter = word.starts_with("-node=") || word.starts_with("-tag=");
     let warning = "events go to all members, and the filter is sent as the payload. To select \
                        members, use 'serf query' or 'serf run'";
     if kind == Operands::Payload && is_filter {
-        return Some(warning.to_owned());
+        return Some(Finding::Doubt(warning.to_owned()));
     }
     let typed = word
         .strip_prefix('-')?
@@ -231,7 +297,11 @@ fn misspelled_flag(command: &Command, kind: Operands, word: &str) -> Option<Stri
         .get_arguments()
         .flat_map(args::names)
         .find(|it| stem(it) == stem(typed))?;
-    Some(format!(
-        "-{typed} is not read as a flag. If you meant -{name}, put it before all other arguments"
-    ))
+    let escape = match kind {
+        Operands::Payload => ". If this is the payload, put -- before the name",
+        _ => "",
+    };
+    Some(Finding::Slip(format!(
+        "-{typed} is not read as a flag. If you meant -{name}, put it before all other arguments{escape}"
+    )))
 }

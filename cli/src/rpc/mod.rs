@@ -299,6 +299,10 @@ impl Client {
                 error: None,
                 report,
             }),
+            // No member was asked, so the agent itself has refused.
+            Body::Keys(report) if report.nodes == 0 && operation == KeyOperation::Status => {
+                Err(RpcError::Refused(error))
+            }
             Body::Keys(report) => Ok(KeyReply {
                 error: Some(lossy(&error)),
                 report,

@@ -16,6 +16,8 @@ fn shown(text: &str) -> String {
     let text = text.replace(OLD, "OLD").replace(NEW, "NEW");
     text.replace(&format!("  {}  ", fingerprint(OLD)), "  OLD  ")
         .replace(&format!("  {}  ", fingerprint(NEW)), "  NEW  ")
+        .replace(&format!("{:?}", fingerprint(OLD)), "\"fingerprint of OLD\"")
+        .replace(&format!("{:?}", fingerprint(NEW)), "\"fingerprint of NEW\"")
 }
 
 /// Runs a command that may fail. Returns its exit code and output.
@@ -40,6 +42,14 @@ fn keyed(net: Net) -> ([Agent; 3], Folder) {
     let agents = [start(11, "n1"), start(12, "n2"), start(13, "n3")];
     wait_for_members(&agents, "n1 alive, n2 alive, n3 alive");
     (agents, folder)
+}
+
+/// Writes a keyring file with the old key, and returns the flag for it.
+fn old_keyring(folder: &Folder, name: &str) -> String {
+    format!(
+        "-keyring-file={}",
+        folder.write(name, &format!("[\"{OLD}\"]"))
+    )
 }
 
 /// Puts a directory in the place of a file, so that not even root can write it.
@@ -178,9 +188,9 @@ fn members_of_the_original_rotate_too() {
     let Some(original) = original() else { return };
     let net = net!();
     let key = serf(&["keygen"]).stdout;
-    let words = ["-encrypt", OLD];
-    let ours = Agent::start(net, 11, "n1", &words);
-    let joining = [&words[..], &["-join", &ours.ip]].concat();
+    let folder = Folder::new();
+    let ours = Agent::start(net, 11, "n1", &[&old_keyring(&folder, "n1")]);
+    let joining = ["-encrypt", OLD, "-join", &ours.ip];
     let theirs = Agent::start_program(original, net, 12, "n2", &joining);
     wait_for_members([&ours, &theirs], "n1 alive, n2 alive");
     let (code, text) = run(&theirs, &["keys", "-status"]);
@@ -283,7 +293,7 @@ fn a_rotation_does_not_switch_while_a_member_cannot_save_the_key() {
     with_each_program(|program| {
         let (net, folder) = (net!(), Folder::new());
         let path = folder.write("n2", &format!("[\"{OLD}\"]"));
-        let one = Agent::start(net, 11, "n1", &["-encrypt", OLD]);
+        let one = Agent::start(net, 11, "n1", &[&old_keyring(&folder, "n1")]);
         let flags = ["-keyring-file", &path, "-join", &one.ip];
         let two = Agent::start_program(program, net, 12, "n2", &flags);
         wait_for_members([&one, &two], "n1 alive, n2 alive");
@@ -301,6 +311,25 @@ fn a_rotation_does_not_switch_while_a_member_cannot_save_the_key() {
         one.ask(&["keys", "-rotate", NEW, "-grace=0s"]);
         assert_eq!(keyring(&folder, "n2"), [NEW]);
     });
+}
+
+#[test]
+fn an_agent_without_a_keyring_file_stops_a_rotation_but_not_its_steps() {
+    let (net, folder) = (net!(), Folder::new());
+    let one = Agent::start(net, 11, "n1", &[&old_keyring(&folder, "n1")]);
+    let two = Agent::start(net, 12, "n2", &["-encrypt", OLD, "-join", &one.ip]);
+    wait_for_members([&one, &two], "n1 alive, n2 alive");
+    let (code, text) = run(&one, &["keys", "-rotate", NEW]);
+    assert!(
+        code == Some(1) && text.contains("lock them out: n2."),
+        "{text}"
+    );
+    assert_eq!(keyring(&folder, "n1"), [OLD]);
+    for (flag, key) in [("-install", NEW), ("-use", NEW), ("-remove", OLD)] {
+        one.ask(&["keys", flag, key]);
+    }
+    // Nothing is left to change.
+    one.ask(&["keys", "-rotate", NEW]);
 }
 
 #[test]
@@ -374,9 +403,10 @@ fn a_rotation_waits_for_a_member_that_has_just_left_and_then_names_it() {
 #[test]
 fn a_rotation_names_the_hosts_that_only_the_snapshot_has() {
     let (net, folder) = (net!(), Folder::new());
-    let two = Agent::start(net, 12, "n2", &["-encrypt", OLD]);
+    let two = Agent::start(net, 12, "n2", &[&old_keyring(&folder, "n2")]);
     let snapshot = folder.write("snapshot", &format!("alive: n3 {}:7946\n", net.ip(13)));
-    let flags = ["-encrypt", OLD, "-snapshot", &snapshot, "-join", &two.ip];
+    let keyring = old_keyring(&folder, "n1");
+    let flags = [&keyring, "-snapshot", &snapshot, "-join", &two.ip];
     let one = Agent::start(net, 11, "n1", &flags);
     wait_for_members([&one, &two], "n1 alive, n2 alive");
     let text = one.ask(&["keys", "-rotate", NEW, "-grace=0s"]);

@@ -137,7 +137,7 @@ fn the_old_key_is_kept_for_a_member_that_has_missed_the_switch() {
 }
 
 #[test]
-fn a_rotation_needs_contact_and_warns_without_a_live_join_target() {
+fn a_rotation_needs_contact_and_a_live_join_target() {
     let stats = |key, value: &str| {
         vec![Step::body(
             "stats",
@@ -148,18 +148,43 @@ fn a_rotation_needs_contact_and_warns_without_a_live_join_target() {
         let shown = failure(rotate(stats("contact", contact)));
         assert!(shown.contains("force-leave -prune"), "{shown}");
     }
-    for (key, value, warns) in [
-        ("contact", "alone", false),
-        ("join_targets", "absent", true),
-    ] {
-        let mut steps = stats(key, value);
-        steps.extend(with_lists(only_removal(), &[]));
-        let run = rotate(steps);
-        assert_eq!(
-            (run.code, run.stderr.contains("join targets")),
-            (Some(0), warns)
-        );
-    }
+    let rotate_with = |key, value, steps| {
+        rotate(Vec::from_iter(
+            stats(key, value).into_iter().chain(with_lists(steps, &[])),
+        ))
+    };
+    success(rotate_with("contact", "alone", only_removal()));
+    let shown = failure(rotate_with(
+        "join_targets",
+        "absent",
+        vec![status(&[OLD], &[OLD])],
+    ));
+    assert!(shown.contains("join targets"), "{shown}");
+    let finished = || status(&[NEW], &[NEW]);
+    let steps = vec![finished(), keys("install-key", Value::Nil), finished()];
+    success(rotate_with("join_targets", "absent", steps));
+}
+
+#[test]
+fn an_embedded_agent_is_named_once_and_does_not_stop_the_rotation() {
+    let with_message = |ring: &[&str]| {
+        let ring = || Value::Array(ring.iter().map(text).collect());
+        let body = map([
+            ("Messages", map([("n3", text("embedded agent"))])),
+            ("NumNodes", Value::Uint(3)),
+            ("NumResp", Value::Uint(3)),
+            (
+                "Rings",
+                map([("n1", ring()), ("n2", ring()), ("n3", ring())]),
+            ),
+        ]);
+        Step::body("key-status", body)
+    };
+    let mut steps = only_removal();
+    steps[0] = with_message(&[NEW, OLD]);
+    steps[2] = with_message(&[NEW, OLD]);
+    let shown = success(rotate(with_lists(steps, &[])));
+    assert_eq!(shown.matches("don't save keys: n3.").count(), 1, "{shown}");
 }
 
 #[test]

@@ -62,7 +62,13 @@ const SILENT: [&str; 2] = ["check", "force-leave"];
 
 /// Runs a command against an agent of its own.
 fn run_into(net: Net, host: u8, line: &str, stdout: Stdio) -> Output {
-    let words = ["-encrypt", KEY, "-event-handler=query:load=echo 1"];
+    let folder = villein_testing::Folder::new();
+    let keyring = folder.write("keyring", &format!("[{KEY:?}]"));
+    let words = [
+        "-keyring-file",
+        &keyring,
+        "-event-handler=query:load=echo 1",
+    ];
     let agent = Agent::start(net, host, "n1", &words);
     let start_witness =
         || Agent::start(net, host + 10, "n2", &["-encrypt", KEY, "-join", &agent.ip]);

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use villein_testing::{Folder, KEY};
+use villein_testing::{Folder, KEY, OTHER_KEY};
 
 use crate::support::process::{Agent, three};
 use crate::support::serf::{Finished, command, serf};
@@ -16,13 +16,10 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
     let agent = Agent::start(net!(), 1, "n1", &["-event-handler=query:deploy=echo ok"]);
     #[rustfmt::skip]
     let rows = [
-        ("query deploy -node=n1", 0, "-node is not read as a flag here. Put flags before the name"),
-        ("query deploy --Node", 0, "-node is not read as a flag"),
         ("run deploy -Dry-Run", 1, "before the name"),
         ("run deploy \u{2013}dry-run", 1, "typographic dash"),
         ("members -tag role=web -tag role=db", 0, "only the last -tag for 'role'"),
         ("tags -set a=1,b=2", 0, "repeat -set"),
-        ("tags -set a=1,b=2 c=3", 0, "ignoring 'c=3'"),
         ("tags -delete a,b", 0, "Repeat it"),
         ("members -status=alive -status=failed", 0, "only the last -status"),
         ("members -tag role==web", 0, "a second '='"),
@@ -33,8 +30,6 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("event deploy -", 0, "the payload is '-' itself"),
         ("event user:deploy", 0, "part of the name"),
         ("event -tag role=web deploy", 1, "events go to all members"),
-        ("event \u{2013}coalesce=false x", 0, "typographic dash"),
-        ("event -coalesce false deploy", 0, "write -coalesce=false"),
         ("run -dry-run no deploy", 0, "write -dry-run=false"),
         ("members -detailed 1", 0, "write -detailed=true"),
         ("members -name -detailed", 0, "-detailed is read as the value of -name"),
@@ -44,12 +39,9 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("health n2", 0, "ignoring 'n2'"),
         ("keygen -size=16", 0, "ignoring '-size'."),
         ("members -rpc-auth= secret", 0, "-rpc-auth= is empty"),
-        ("query deploy -nodes=n1", 0, "If you meant -node,"),
         ("query -timeout=1h30 x", 1, "takes a duration"),
         ("members -rpc-addr=127.0.0.2", 1, "such as 127.0.0.2:7373"),
         ("leave now -rpc-addr=127.0.0.1:1", 1, "Put flags before"),
-        ("tags -set a=1 b=2", 0, "ignoring 'b=2'"),
-        ("tags -delete a=1", 0, "only the key"),
         ("tags role=web", 1, "-set KEY=VALUE"),
         ("event deploy -node=n1", 0, "events go to all members"),
         ("join 7946", 1, "write HOST:7946"),
@@ -58,7 +50,7 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("keys -install=7", 1, "'serf keygen'"),
         ("keys -remove=b3c3e559", 1, "a whole key"),
         ("keys list", 1, "Did you mean -list?"),
-        (&format!("keys {KEY}"), 1, "ignoring a key without a flag"),
+        (&format!("keys {KEY}"), 1, "did not expect a key without a flag"),
         ("force-leave n2 -prune", 1, "Put flags before"),
         ("members -Status=alive", 1, "did you mean -status?"),
         ("members -json", 1, "-format=json"),
@@ -94,6 +86,56 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         let run = run(&agent, line);
         assert!(run.code == Some(code) && run.stderr.contains(hint), "{run}");
     }
+}
+
+#[test]
+fn a_command_that_changes_something_fails_on_a_slip_and_does_nothing() {
+    let folder = Folder::new();
+    let tags = folder.write("tags", r#"{"role": "web", "a=b": "c"}"#);
+    let agent = Agent::start(net!(), 1, "n1", &["-tags-file", &tags, "-encrypt", KEY]);
+    let state = || {
+        let clocks = ["event_time", "query_time", "member_time"].map(|it| agent.stat(it));
+        (clocks, agent.ask(&["members"]))
+    };
+    let before = state();
+    #[rustfmt::skip]
+    let rows = [
+        ("query deploy -node=n1", "-node is not read as a flag here. Put flags before the name"),
+        ("query deploy --Node", "-node is not read as a flag"),
+        ("query deploy -nodes=n1", "If you meant -node,"),
+        ("query -tag role= deploy", "write -tag 'role=.*'"),
+        ("query -node= deploy", "-node is empty"),
+        ("query -tag role=web -tag role=db deploy", "only the last -tag"),
+        ("query -rpc-auth -node=n1 deploy", "-node is read as the value of -rpc-auth"),
+        ("query -no-ack true deploy", "write -no-ack=true"),
+        ("event \u{2013}coalesce=false x", "typographic dash"),
+        ("event -coalesce false deploy", "write -coalesce=false"),
+        ("event deploy -coalesce=false", "put -- before the name"),
+        ("tags -set a=1 b=2", "did not expect 'b=2'"),
+        ("tags -set a=1 -- b=2", "did not expect 'b=2'"),
+        ("tags -set a=1 -delete role=web", "Write -delete role"),
+        (&format!("keys -install={OTHER_KEY} now"), "did not expect 'now'"),
+        (&format!("keys -install={KEY} -install={OTHER_KEY}"), "takes one key"),
+        ("force-leave -prune true", "write -prune=true"),
+        ("leave n1 -rpc-addr=127.0.0.1:1", "Put flags before"),
+    ];
+    for (line, error) in rows {
+        let run = run(&agent, line);
+        assert!(run.code == Some(1) && run.stderr.contains(error), "{run}");
+        assert!(
+            !run.stderr.contains("Warning") && !run.stderr.contains(KEY),
+            "{run}"
+        );
+    }
+    assert_eq!(state(), before);
+
+    assert!(
+        agent
+            .ask(&["event", "--", "deploy", "-v"])
+            .contains("dispatched")
+    );
+    agent.ask(&["tags", "-delete", "a=b"]);
+    assert!(!agent.ask(&["members"]).contains("a=b"));
 }
 
 #[test]
@@ -229,9 +271,9 @@ fn a_second_agent_is_told_which_address_to_change() {
 }
 
 #[test]
-fn leave_refuses_the_name_of_another_member() {
+fn leave_accepts_only_the_name_of_its_agent() {
     let [one, two, _three] = three(net!(), &[]);
-    for other in ["n2", "N2", "n2.example.com", &two.ip] {
+    for other in ["n2", "web7", "n1.example.com", "", &two.ip] {
         let run = one.run(&["leave", other]);
         assert!(
             run.code == Some(1) && run.stderr.contains("'serf force-leave'"),
@@ -240,11 +282,6 @@ fn leave_refuses_the_name_of_another_member() {
     }
     one.wait_for_members("n1 alive, n2 alive, n3 alive");
     one.ask(&["leave", "n1"]);
-    let run = two.run(&["leave", "n2.elsewhere"]);
-    assert!(
-        run.code == Some(0) && run.stderr.contains("which is n2"),
-        "{run}"
-    );
 }
 
 #[test]

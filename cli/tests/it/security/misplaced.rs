@@ -34,11 +34,14 @@ fn assert_hidden(said: &str) {
 }
 
 #[test]
-fn an_ignored_key_is_hidden_and_its_warning_says_that_gossip_is_not_encrypted() {
+fn an_ignored_key_prevents_the_start_and_is_not_shown() {
     let folder = Folder::new();
     let second = folder.write("a.json", &format!("{{}}\n{{\"encrypt_key\": \"{KEY}\"}}"));
     let twice = format!(r#"{{"encrypt_key": "{KEY}", "encrypt_key": ""}}"#);
     let twice = folder.write("b.json", &twice);
+    let valid = folder.write("c.json", &format!(r#"{{"encrypt_key": "{KEY}"}}"#));
+    let empty = folder.write("d.json", "{}");
+    let keyring = folder.write("keyring", &format!("[{KEY:?}]"));
     let (flag, dashed) = (format!("-encrypt={KEY}"), format!("\u{2013}encrypt={KEY}"));
     for words in [
         &["-encrypt=", KEY][..],
@@ -50,17 +53,63 @@ fn an_ignored_key_is_hidden_and_its_warning_says_that_gossip_is_not_encrypted() 
         &["-keyring-file=", "keys.json"],
         &["-config-file", &second],
         &["-config-file", &twice],
+        &["-role", &format!("-config-file={valid}")],
+        &["-config-file", &empty, &valid],
+        &[&format!("-node=web1 {flag}")],
+        &[&keyring],
     ] {
         let said = checked(words);
         assert_hidden(&said);
-        assert!(
-            said.contains("so gossip is not encrypted"),
-            "{words:?}: {said}"
-        );
+        assert!(said.contains("a key would be ignored"), "{words:?}: {said}");
+        let supplied = checked(&[&["-config-file", &valid], words].concat());
+        assert!(!supplied.contains("Refusing"), "{words:?}: {supplied}");
     }
-    assert!(!checked(&[&flag, KEY]).contains("not encrypted"));
     let id = format!("id={MACHINE_ID}");
-    assert!(!checked(&["stray", "-tag", &id]).contains("not encrypted"));
+    for words in [
+        &["stray", "-tag", &id][..],
+        &[MACHINE_ID],
+        &["-encrypt="],
+        &["-encrypt=", "stray"],
+        &["-role", "-encrypt="],
+        &["stray", "-encrypt", "", "-config-file", &empty],
+        &["-event-handler", "user=true -encrypt=aes"],
+    ] {
+        assert!(checked(words).contains("OK: "), "{words:?}");
+    }
+}
+
+#[test]
+fn a_secret_in_a_file_that_is_not_read_prevents_the_start_unless_that_is_a_copy() {
+    for (text, error) in [
+        (
+            format!(r#"{{"encrypt_key": "{KEY}"}}"#),
+            "a key would be ignored",
+        ),
+        (
+            r#"{"rpc_auth": "hunter2"}"#.into(),
+            "a token would be ignored",
+        ),
+    ] {
+        for (name, is_refused) in [
+            ("keys.JSON", true),
+            ("keys.conf", true),
+            ("keys.json.txt", true),
+            ("keys.json.bak", false),
+            ("keys.example", false),
+        ] {
+            let folder = Folder::new();
+            folder.write("agent.json", "{}");
+            let path = folder.write(name, &text);
+            let said = checked(&["-config-dir", &folder.path("")]);
+            assert_hidden(&said);
+            assert_eq!(
+                said.contains(error) && said.contains(name),
+                is_refused,
+                "{said}"
+            );
+            assert!(checked(&["-replay", "true", "-config-file", &path]).contains(error));
+        }
+    }
 }
 
 #[test]

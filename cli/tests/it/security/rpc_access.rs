@@ -103,6 +103,63 @@ fn an_agent_without_rpc_runs_and_leaves_on_a_signal() {
 
 const TOKEN: &str = "rosebud-7f3a";
 
+#[cfg(target_os = "linux")]
+#[test]
+fn key_commands_need_the_token_or_a_privileged_user() {
+    use villein_testing::{Client, map, text};
+    if !rustix::process::geteuid().is_root() {
+        villein_testing::skip("only root can connect as another user");
+        return;
+    }
+    let as_nobody = |agent: &Agent| {
+        let addr = agent.rpc_addr.clone();
+        let connect = move || {
+            let nobody = rustix::process::Uid::from_raw(65534);
+            rustix::thread::set_thread_res_uid(None, nobody, None).expect("root may");
+            Client::new(addr)
+        };
+        std::thread::spawn(connect).join().expect("connects")
+    };
+    let (net, folder) = (net!(), Folder::new());
+    let open = Agent::start(net, 11, "n1", &["-encrypt", KEY]);
+    let with_key = || Some(map([("Key", text(KEY))]));
+    for (command, body) in [
+        ("list-keys", None),
+        ("key-status", None),
+        ("install-key", with_key()),
+        ("use-key", with_key()),
+        ("remove-key", with_key()),
+    ] {
+        let mut client = as_nobody(&open);
+        let error = client.call(command, body);
+        assert!(error.contains("sudo"), "{command}: {error}");
+        assert!(!format!("{:?}", client.receive()).contains(KEY));
+        assert!(client.members().contains("n1"), "other commands work");
+    }
+    assert!(open.ask(&["keys", "-list"]).contains(KEY));
+
+    let config = folder.write("agent.json", r#"{"rpc_auth": "token"}"#);
+    let flags = ["-encrypt", KEY, "-config-file", &config];
+    let guarded = Agent::start(net, 12, "n2", &flags);
+    let mut client = as_nobody(&guarded);
+    assert_eq!(
+        client.call("auth", Some(map([("AuthKey", text("token"))]))),
+        ""
+    );
+    assert_eq!(client.call("list-keys", None), "");
+}
+
+#[test]
+fn a_written_keyring_is_closed_to_other_users() {
+    let folder = Folder::new();
+    let path = folder.write("keyring", &format!("[{KEY:?}]"));
+    set_mode(&path, 0o644);
+    let agent = Agent::start(net!(), 11, "n1", &["-keyring-file", &path]);
+    agent.ask(&["keys", "-install", villein_testing::OTHER_KEY]);
+    let mode = fs::metadata(&path).expect("exists").permissions().mode();
+    assert_eq!(mode & 0o777, 0o640);
+}
+
 fn set_mode(path: &str, mode: u32) {
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("our file");
 }
