@@ -148,14 +148,17 @@ for its output fails. A running agent or watcher, `health` and the commands that
 do not. A closed pipe ends any command with SIGPIPE.
 
 Put flags before all other arguments, and give a boolean flag its value with an equals sign:
-`-coalesce=false`. Likely mistakes get a warning on standard error. `event`, `query`, `tags`, `keys`,
-`leave` and `force-leave` fail and do nothing if their line has one of these slips:
+`-coalesce=false`. Likely mistakes get a warning on standard error. `event`, `query`, `tags`,
+`leave`, `force-leave` and changes with `keys` fail and do nothing if their line has one of these
+slips:
 
-- An argument that the command would ignore. `leave` accepts the name of its own agent.
-- One of the command's flags after an argument, or as the value of another flag.
+- An argument that the command would ignore, such as the first of two `-tag` filters for one key.
+  `leave` accepts the name of its own agent.
+- One of the command's flags after an argument, even slightly misspelled, or as the value of another
+  flag.
 - A boolean that is separated from its flag, as in `-coalesce false`.
 - An empty `-node` or `-tag` pattern. Write `-tag 'role=.*'` to match any value.
-- `-delete KEY=VALUE`.
+- `-delete` with `KEY=VALUE`, a list or an empty key.
 
 To send a name or payload that looks like a flag or a boolean, put `--` before the name.
 

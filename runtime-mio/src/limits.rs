@@ -60,6 +60,8 @@ pub(crate) const NAMES_WAITING_MAX: usize = villein_core::internal::limits::JOIN
 
 /// Time for which a line of the snapshot may wait for its sync. With the sync itself, that is a minute.
 pub(crate) const SYNC_DELAY_MAX: Duration = Duration::from_secs(59);
+/// Maximum time to wait for other agents that write the same keyring or tags file.
+pub(crate) const SHARED_FILE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Records waiting for the disk.
 pub(crate) const RECORDS_WAITING_MAX: usize = 2 * PERSISTS_MAX;
 /// Bytes of records waiting for the disk. The last record may exceed the limit, because a whole

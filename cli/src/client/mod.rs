@@ -29,8 +29,11 @@ use crate::{args, ui};
 pub(crate) trait ClientCommand: Parser {
     /// What the command does with the words after its flags.
     const OPERANDS: Operands = Operands::Names;
-    /// Whether the command can change something, and so fails on a slip (`mistakes/`).
-    const CHANGES: bool = false;
+
+    /// Returns `true` if this line is meant to change something, and so fails on a slip (`mistakes/`).
+    fn changes(_words: &[OsString]) -> bool {
+        false
+    }
 
     /// Runs the command and prints its result.
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure>;
@@ -71,7 +74,7 @@ impl From<ConnectError> for Failure {
 
 /// Parses the flags of a command and runs it.
 pub(crate) fn run_client<T: ClientCommand>(words: &[OsString]) -> ExitCode {
-    if T::CHANGES {
+    if T::changes(words) {
         refuse_slips(T::command, T::OPERANDS, words, parse_and_run::<T>)
     } else {
         point_out(T::command, T::OPERANDS, words, parse_and_run::<T>)

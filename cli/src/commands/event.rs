@@ -28,7 +28,10 @@ pub(crate) struct Event {
 
 impl ClientCommand for Event {
     const OPERANDS: Operands = Operands::Payload;
-    const CHANGES: bool = true;
+
+    fn changes(_words: &[OsString]) -> bool {
+        true
+    }
 
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         ui::tolerate_lost_output();

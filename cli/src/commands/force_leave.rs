@@ -27,7 +27,9 @@ pub(crate) struct ForceLeave {
 }
 
 impl ClientCommand for ForceLeave {
-    const CHANGES: bool = true;
+    fn changes(_words: &[OsString]) -> bool {
+        true
+    }
 
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         let [name] = &operands[..] else {

@@ -31,7 +31,9 @@ pub(crate) struct Leave {
 }
 
 impl ClientCommand for Leave {
-    const CHANGES: bool = true;
+    fn changes(_words: &[OsString]) -> bool {
+        true
+    }
 
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         ui::tolerate_lost_output();
@@ -53,12 +55,18 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
     let Some(other) = words.find(|word| *word != own) else {
         return Ok(());
     };
-    let (own, other) = (shown(own), shown(other));
+    let own = shown(own);
+    let other = if other.is_empty() {
+        "''".to_owned()
+    } else {
+        shown(other)
+    };
     ui::print(ui::masked(&format!(
         "Error leaving: this command would stop {own}, not {other}"
     )));
-    ui::hint(format!(
-        "run 'serf leave' without arguments on {other}, or remove it with 'serf force-leave' if it has failed"
-    ));
+    ui::hint(
+        "run 'serf leave' without arguments on the host that should leave, or pass its -rpc-addr. If it \
+         has failed, remove it with 'serf force-leave'",
+    );
     Err(Failure::Printed)
 }

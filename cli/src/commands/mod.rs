@@ -8,7 +8,7 @@
 //! 2. An implementation of [`ClientCommand`]. It gets the parsed flags and the operands, calls the
 //!    agent through an `rpc::Client`, and prints the result, usually with `output::show`. A
 //!    `Failure` decides what else is printed, and the exit code. `tags.rs` is a short example.
-//!    A command that changes the cluster sets `CHANGES`, and calls `ui::tolerate_lost_output`.
+//!    A command that changes the cluster says so in `changes`, and calls `ui::tolerate_lost_output`.
 //! 3. A row in [`ENTRIES`], and its name in a group of `help.rs`.
 //!
 //! A `ClientCommand` prints its errors on stdout, as Serf does. Commands with other rules for errors

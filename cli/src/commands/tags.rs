@@ -8,7 +8,6 @@ use villein_daemon::rpc_protocol::Request;
 
 use crate::client::{ClientCommand, Failure, tag_map};
 use crate::mistakes::Operands;
-use crate::output::shown;
 use crate::rpc::{Client, RpcArgs, statistic};
 use crate::ui;
 
@@ -30,8 +29,11 @@ pub(crate) struct Tags {
 
 impl ClientCommand for Tags {
     const OPERANDS: Operands =
-        Operands::Unexpected("Write -set KEY=VALUE or -delete KEY for each tag");
-    const CHANGES: bool = true;
+        Operands::Ignored("Write -set KEY=VALUE or -delete KEY for each tag");
+
+    fn changes(_words: &[OsString]) -> bool {
+        true
+    }
 
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         ui::tolerate_lost_output();
@@ -39,13 +41,6 @@ impl ClientCommand for Tags {
             return Err(Failure::Usage(
                 "nothing to change: use -set or -delete".into(),
             ));
-        }
-        if self
-            .delete
-            .iter()
-            .any(|key| key.to_string_lossy().contains(','))
-        {
-            ui::warn("-delete takes the key of one tag. Repeat it for several");
         }
         let mut client = Client::connect(&self.rpc)?;
         check_deletions(&mut client, &self.delete)?;
@@ -67,17 +62,16 @@ impl ClientCommand for Tags {
     }
 }
 
-/// Refuses `-delete KEY=VALUE`, which would succeed and delete nothing. A tags file or another client can set a key
-/// with an equals sign, so such a key is deleted if it exists.
+/// Refuses `-delete KEY=VALUE`, a list of keys and an empty key, which would succeed and delete nothing. A tags
+/// file or another client can set such a key, so it is deleted if it exists.
 fn check_deletions(client: &mut Client, keys: &[OsString]) -> Result<(), Failure> {
     for key in keys.iter().map(|key| key.to_string_lossy()) {
-        if let Some((start, _)) = key.split_once('=')
+        if (key.is_empty() || key.contains(['=', ',']))
             && statistic(&client.stats()?, "tags", &key).is_none()
         {
-            let start = shown(start.as_bytes());
-            ui::complain(ui::masked(&format!(
-                "Error: -delete takes only the key of a tag, without =VALUE. Write -delete {start}"
-            )));
+            ui::complain(
+                "Error: -delete takes only the key of one tag, without =VALUE. Repeat it for several",
+            );
             return Err(Failure::Printed);
         }
     }

@@ -21,8 +21,8 @@ use villein::internal::os::console::escape_line;
 
 pub(crate) use self::hints::for_command;
 pub(crate) use self::keys::key_mask;
-use self::warnings::Finding;
 pub(crate) use self::warnings::{DASHES, meant_flag};
+use self::warnings::{Finding, OnSlip};
 use crate::{args, ui};
 
 /// What a command does with the words after its flags.
@@ -30,8 +30,6 @@ use crate::{args, ui};
 pub(crate) enum Operands {
     /// It ignores them. The text, which may be empty, says what to write instead.
     Ignored(&'static str),
-    /// Like `Ignored`, for a command that fails on a slip.
-    Unexpected(&'static str),
     /// They are names or addresses.
     Names,
     /// They are a name and a payload, which may be any text.
@@ -67,7 +65,7 @@ pub(crate) fn refuse_slips(
     words: &[OsString],
     run: impl FnOnce(&[OsString]) -> ExitCode,
 ) -> ExitCode {
-    let findings = warnings::find(&command(), operands, words);
+    let findings = warnings::find(&command(), operands, OnSlip::Fail, words);
     let slips = Vec::from_iter(findings.iter().filter(|it| matches!(it, Finding::Slip(_))));
     if slips.is_empty() {
         return point_out(command, operands, words, run);
@@ -83,7 +81,7 @@ pub(crate) fn refuse_slips(
 
 /// Warns of what is valid on a command line, but probably not meant.
 pub(crate) fn print_warnings(command: &Command, operands: Operands, words: &[OsString]) {
-    for finding in warnings::find(command, operands, words) {
+    for finding in warnings::find(command, operands, OnSlip::Warn, words) {
         ui::warn(finding.text());
     }
 }

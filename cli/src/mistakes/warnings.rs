@@ -24,6 +24,13 @@ pub(super) enum Finding {
     Doubt(String),
 }
 
+/// What a command does about a slip, which the wording must reflect.
+#[derive(Clone, Copy)]
+pub(super) enum OnSlip {
+    Warn,
+    Fail,
+}
+
 impl Finding {
     pub(super) fn text(&self) -> &str {
         let (Self::Slip(text) | Self::Doubt(text)) = self;
@@ -32,7 +39,12 @@ impl Finding {
 }
 
 /// Returns the findings about the arguments of a command.
-pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec<Finding> {
+pub(super) fn find(
+    command: &Command,
+    kind: Operands,
+    on_slip: OnSlip,
+    words: &[OsString],
+) -> Vec<Finding> {
     let line = args::split(command, words);
     let operands = match line.operands {
         Ok(operands) => operands,
@@ -60,7 +72,7 @@ pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec
         return findings;
     }
     findings.extend(repeated_key(&line.flags).map(Finding::Slip));
-    if let Operands::Ignored(advice) | Operands::Unexpected(advice) = kind
+    if let Operands::Ignored(advice) = kind
         && let Some(word) = operands.first()
         && !is_first_operand_explained
     {
@@ -71,10 +83,10 @@ pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec
             ),
             Some(_) | None => {
                 let (what, advice) = stray_word(command, word, advice);
-                match (kind, operands.len()) {
-                    (Operands::Unexpected(_), _) => format!("did not expect {what}. {advice}"),
-                    (_, 1) => format!("ignoring {what}. {advice}"),
-                    _ => format!("ignoring {what} and everything after it. {advice}"),
+                match (on_slip, operands.len()) {
+                    (OnSlip::Fail, _) => format!("did not expect {what}. {advice}"),
+                    (OnSlip::Warn, 1) => format!("ignoring {what}. {advice}"),
+                    (OnSlip::Warn, _) => format!("ignoring {what} and everything after it. {advice}"),
                 }
             }
         }));
@@ -143,7 +155,7 @@ fn doubtful_tags(flags: &[Flag<'_>], kind: Operands) -> Vec<Finding> {
         let text = format!("only the last -{name} for '{key}' counts");
         if kind == Operands::Payload {
             Finding::Slip(format!(
-                "{text}. To match several values, write -{name} '{key}=a|b'"
+                "{text}. To match several values, write -{name} '{key}=^(a|b)$'"
             ))
         } else {
             // A script may set a default first, and override it.

@@ -221,7 +221,7 @@ impl NoKeyring {
 }
 
 /// The start of the error for a file of this kind that could not be written. In the response to a
-/// key query, these words tell that HashiCorp's agent or 0.2.7 has made the change in memory.
+/// key query, only these words tell that a change may have taken effect in memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Unwritten<'a>(pub &'a str);
 

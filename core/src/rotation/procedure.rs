@@ -4,9 +4,9 @@
 //!
 //! 1. Install the new key, until every member has saved it. If a keyring is full, first remove a key
 //!    that no member uses. Stop if an agent has no keyring file, because it would restart with the old key.
-//!    Also stop if no join target leads to a live member, because the cluster may be split.
 //! 2. Stop if a member is failed, because it would return without the key. Wait for members that have
-//!    just left without it, and then go back to 1.
+//!    just left without it, and then go back to 1. Also stop if no join target leads to a live member,
+//!    because the cluster may be split. If there is nobody to wait for, that stops step 1 already.
 //! 3. Make it the primary key, until every member encrypts with it.
 //! 4. Wait for `grace`, and remove all other keys, unless a failed member may still use one. A member
 //!    that has just left between 1 and 3 would return with the old primary key, so it is waited for too.
@@ -17,7 +17,7 @@
 //! Nothing is stored. Each step asks the members for their keys ([`KeyStatus`]) and does only what is
 //! missing, so a rotation that was interrupted continues when it is started again.
 //!
-//! A status shows only the keys in memory, where a member can have a key that it could not save. But
+//! A status shows only the keys in memory, where most changes apply even if they cannot be saved. But
 //! each change writes the whole keyring file, and is confirmed only if that succeeds. So a step ends
 //! only if all members have confirmed the last change, and the installation is never skipped.
 //!
@@ -242,6 +242,16 @@ impl Rotation {
         })
     }
 
+    /// Returns `true` until [`Self::on_live_target`], if the agent had no live join target at the start.
+    pub const fn awaits_target(&self) -> bool {
+        self.has_no_live_target
+    }
+
+    /// Records that a live member is at one of the agent's join targets again.
+    pub const fn on_live_target(&mut self) {
+        self.has_no_live_target = false;
+    }
+
     /// Returns what to tell the operator, and what to do then. `members` is the agent's member list,
     /// which the driver must have read after the last action.
     pub fn handle(
@@ -392,8 +402,9 @@ impl Rotation {
     /// Refuses to go on if hosts that are running well would be locked out. A command that has nothing left to
     /// change passes, because configuration management repeats it.
     fn check_lockouts(&mut self) -> Result<(), Failure> {
-        if self.has_no_live_target && !self.status.others(&self.key).is_empty() {
-            return Err(Failure::NoLiveTarget);
+        // A target that has just left may be rebooting.
+        if self.absentees.just_left.is_empty() {
+            self.check_targets()?;
         }
         let agents = self.status.unsaved(WithoutKeyringFile::Agent, &self.key);
         if !agents.is_empty() {
@@ -403,6 +414,13 @@ impl Rotation {
         embedded.retain(|name| self.named_embedded.insert(name.clone()));
         if !embedded.is_empty() {
             self.notices.push(Notice::Embedded(embedded));
+        }
+        Ok(())
+    }
+
+    fn check_targets(&self) -> Result<(), Failure> {
+        if self.has_no_live_target && !self.status.others(&self.key).is_empty() {
+            return Err(Failure::NoLiveTarget);
         }
         Ok(())
     }
@@ -496,6 +514,7 @@ impl Rotation {
             }
             self.name_absent(Step::Install);
         }
+        self.check_targets()?;
         self.before_switch = self.status.clone();
         self.check_step(self.attempts(Step::Switch))
     }

@@ -329,9 +329,10 @@ impl fmt::Display for Failure {
             ),
             Self::NoLiveTarget => f.write_str(
                 "no other live member is at any of the agent's join targets, so the cluster may be split, and a \
-                 new key would lock the other part out. Reconnect the parts with 'serf join', and repeat the \
-                 command. If the targets are retired, correct retry_join and restart the agent. If it has no \
-                 retry_join, run 'serf join' with the address of a live member",
+                 new key would lock the other part out. Repeat the command once a target is back. If the targets \
+                 are retired, correct retry_join and restart the agent, or rotate on another agent. An agent \
+                 without retry_join gets a new target from 'serf join'. Or change the key with -install, \
+                 -use and -remove",
             ),
             Self::NoKeyringFile(members) => write!(
                 f,

@@ -193,14 +193,22 @@ fn key_in(text: &str, run: Range<usize>) -> Option<Range<usize>> {
     (is_key && !is_part_of_word && !looks_like_path(digits)).then_some(run)
 }
 
-/// Many paths have the length of a key without its padding. But they have few capitals, where two in five
-/// digits of a key are, or they start at the root and have several levels. One key in a thousand does either.
+/// Many paths have the length of a key without its padding. But they consist of words, whereas a key changes
+/// between letter cases and numbers all the time. Fewer than one key in 10,000 pass for a path.
 fn looks_like_path(digits: &str) -> bool {
+    let starts_word = |[before, next]: &&[u8; 2]| {
+        before.is_ascii_lowercase() && next.is_ascii_uppercase()
+            || before.is_ascii_digit() && next.is_ascii_alphabetic()
+    };
+    let inner_words = digits
+        .as_bytes()
+        .array_windows()
+        .filter(starts_word)
+        .count();
     let slashes = digits.matches('/').count();
-    let capitals = digits.matches(char::is_uppercase).count();
-    let has_few_capitals = capitals * 8 <= digits.len();
-    let is_deep = digits.starts_with('/') && slashes >= 3;
-    slashes > 0 && (capitals == 0 || !digits.contains('+') && (has_few_capitals || is_deep))
+    let has_words =
+        has_both_cases(digits) && !digits.contains('+') && inner_words <= slashes.min(3);
+    slashes > 0 && (has_words || !digits.contains(char::is_uppercase))
 }
 
 fn has_both_cases(word: &str) -> bool {
@@ -261,6 +269,11 @@ mod tests {
     }
 
     #[test]
+    fn a_key_with_many_slashes_is_no_path() {
+        assert!(KeyMask::default().finds_key("/FVxEiRA/x0/AHm7KBMdFK/WVou4ulXZ"));
+    }
+
+    #[test]
     fn a_padded_key_is_hidden_behind_a_directory() {
         for key in keys().filter(|key| key.ends_with('=')) {
             let masked = KeyMask::default().apply(&format!("open /etc/serf/keys/{key}"));
@@ -283,7 +296,7 @@ mod tests {
             "open /etc/serf/clusters/production/eu: permission denied",
             "open /Users/alice/projects/serf/confd: no such file or directory",
             "open /Volumes/DATA/SERF/PROD/EU1/conf and /Users/alice/my/config",
-            "open Documents/Projects/serf/configs1",
+            "open Projects/MyApp/Config/SerfAgent1 and /Users/JohnSmith/k8s/serf/MyConf",
             "write -tag=role=web, or -encrypt= and a key",
             &format!("web-{MACHINE_ID} and /var/lib/{MACHINE_ID}/snapshot"),
         ] {

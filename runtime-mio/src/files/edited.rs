@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - Content that the agent has neither started with nor written is overwritten only once a copy is on the disk.
+//! - A change of formatting is no edit, because its copy would only keep a key beyond its removal.
 //! - A copy replaces no other file, and only the agent's user can read it.
 //! - Only hashes stay in memory, so that a removed key does not.
 
@@ -15,37 +16,62 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
 
 use villein_core::PersistError;
 
-use super::FileOptions;
 use super::durable::{PRIVATE, RealDisk, replace, written_file};
 use super::writer::Purpose;
-use crate::limits::SMALL_FILE_BYTES_MAX;
+use super::{FileOptions, Normalize};
+use crate::limits::{SHARED_FILE_WAIT_MAX, SMALL_FILE_BYTES_MAX};
 use crate::os::bounded;
 use crate::os::errors::os_error;
+use crate::os::sys::files::try_lock;
 
 /// What the agent expects in its small files.
 pub(super) struct EditGuard {
     hasher: RandomState,
-    expected: BTreeMap<PathBuf, u64>,
+    files: BTreeMap<PathBuf, Watched>,
+}
+
+struct Watched {
+    normalize: Normalize,
+    /// The hash of the expected content. `None` if the file could not be read.
+    expected: Option<u64>,
+}
+
+impl Watched {
+    fn hash(&self, hasher: &RandomState, content: &[u8]) -> u64 {
+        let normal = (self.normalize)(content).map(Content);
+        hasher.hash_one(normal.as_ref().map_or(content, |it| &it.0))
+    }
+
+    fn expect_current(&mut self, hasher: &RandomState, path: &Path) {
+        self.expected = Content::read(path).ok().map(|it| self.hash(hasher, &it.0));
+    }
 }
 
 impl EditGuard {
     /// Reads the files as they are at the start.
     pub(super) fn new(options: &FileOptions) -> Self {
-        let mut guard = Self {
-            hasher: RandomState::new(),
-            expected: BTreeMap::new(),
-        };
-        let keyring = options.keyring.iter().map(|file| &file.path);
-        for path in keyring.chain(options.tags.iter().map(|file| &file.path)) {
-            guard.expect_current(path);
+        let hasher = RandomState::new();
+        let keyring = options.keyring.iter().map(|it| (&it.path, it.normalize));
+        let tags = options.tags.iter().map(|it| (&it.path, it.normalize));
+        let mut files = BTreeMap::new();
+        for (path, normalize) in keyring.chain(tags) {
+            let mut file = Watched {
+                normalize,
+                expected: None,
+            };
+            file.expect_current(&hasher, path);
+            files.insert(path.clone(), file);
         }
-        guard
+        Self { hasher, files }
     }
 
     /// Calls `write`, which replaces the file's content by `new`, once an edit is safe. Adds a line to
@@ -56,44 +82,48 @@ impl EditGuard {
         warnings: &mut Vec<String>,
         write: impl FnOnce() -> Result<(), PersistError>,
     ) -> Result<(), PersistError> {
-        let shown = path.display();
+        let (shown, hasher) = (path.display(), &self.hasher);
+        let Some(file) = self.files.get_mut(path) else {
+            return write();
+        };
+        let _lock = lock(path);
         let found = Content::read(path)
             .map_err(|error| purpose.error(format_args!("open {shown}: {}", os_error(&error))))?;
+        let (found_hash, new_hash) = (file.hash(hasher, &found.0), file.hash(hasher, new));
         // Agents that share a file all write the same content.
-        let is_edited = !found.0.is_empty()
-            && found.0 != new
-            && self.expected.get(path) != Some(&self.hasher.hash_one(&found.0));
-        if is_edited {
+        if !found.0.is_empty() && found_hash != new_hash && file.expected != Some(found_hash) {
             let copy = save_copy(path, &found).map_err(|error| {
                 purpose.error(format_args!(
                     "{shown} has been edited, and no copy of it can be saved: {error}. Restart the agent to apply the edit"
                 ))
             })?;
             warnings.push(format!(
-                "The {} file {shown} has been edited since the agent started. It is overwritten, and the edited version is in {}",
+                "The {} file {shown} has been edited since the agent started. Before writing the file, the agent has saved that version as {}",
                 purpose.name(),
                 copy.display()
             ));
         }
         let result = write();
         match result {
-            Ok(()) => self.expect(path, new),
+            Ok(()) => file.expected = Some(new_hash),
             // The file may have the old content, the new one, or a part of that.
-            Err(_) => self.expect_current(path),
+            Err(_) => file.expect_current(hasher, path),
         }
         result
     }
+}
 
-    fn expect(&mut self, path: &Path, content: &[u8]) {
-        self.expected
-            .insert(path.to_owned(), self.hasher.hash_one(content));
-    }
-
-    fn expect_current(&mut self, path: &Path) {
-        if let Ok(content) = Content::read(path) {
-            self.expect(path, &content.0);
+/// Makes agents that share a keyring file take turns, because all of them write it at the same moment. Whoever
+/// can read the file can hold its lock, so the wait is limited. The write reports a file that is unusable.
+fn lock(path: &Path) -> Option<File> {
+    const PAUSE: Duration = Duration::from_millis(5);
+    for _ in 0..SHARED_FILE_WAIT_MAX.as_millis() / PAUSE.as_millis() {
+        match try_lock(path) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(PAUSE),
+            locked => return locked.ok().flatten(),
         }
     }
+    None
 }
 
 /// Returns the path of a copy, `FILE.edited-N`. An earlier copy with the same content will do, because

@@ -81,6 +81,9 @@ pub struct FileOptions {
     pub tags: Option<KeptFile<Tags>>,
 }
 
+/// See [`KeptFile::normalize`].
+pub type Normalize = fn(&[u8]) -> Option<Vec<u8>>;
+
 /// A small file that is written as a whole.
 #[derive(Debug)]
 pub struct KeptFile<T: ?Sized> {
@@ -88,6 +91,8 @@ pub struct KeptFile<T: ?Sized> {
     pub path: PathBuf,
     /// Encodes the content. Returns a complete error message if the file cannot hold it.
     pub encode: fn(&T) -> Result<Vec<u8>, String>,
+    /// Converts a valid content to the form that `encode` gives it, so that formatting is no edit.
+    pub normalize: Normalize,
 }
 
 impl<T: ?Sized> KeptFile<T> {
@@ -103,6 +108,7 @@ impl<T: ?Sized> Clone for KeptFile<T> {
         Self {
             path: self.path.clone(),
             encode: self.encode,
+            normalize: self.normalize,
         }
     }
 }

@@ -148,6 +148,9 @@ impl World<'_> {
                 }
             }
         };
+        if rotation.awaits_target() && !node.has_no_live_target() {
+            rotation.on_live_target();
+        }
         let members = Vec::from_iter(
             node.members()
                 .into_iter()

@@ -50,6 +50,18 @@ fn nothing_is_changed_if_an_agent_has_no_keyring_file() {
 }
 
 #[test]
+fn the_only_join_target_must_return_before_the_switch() {
+    let mut actions = vec![("1s", "leave = 'b'"), ("10s", ROTATE)];
+    let failed = [
+        &ends(10, 90, "failed"),
+        "at = 'a'\nkeys = ['first', 'second']",
+    ];
+    check("90s", &actions, &failed, &["join targets"]);
+    actions.push(("30s", "restart = 'b'"));
+    check("90s", &actions, &[&ends(30, 90, "done"), ALL_ROTATED], &[]);
+}
+
+#[test]
 fn a_rebooting_host_is_waited_for_whenever_it_leaves() {
     for tenths in (85..110).step_by(2) {
         let leaves = format!("{tenths}00ms");

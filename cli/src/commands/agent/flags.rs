@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn a_word_that_would_switch_off_encryption_stops_the_start() {
-        let (directory, paths) = files(&[r#"{"encrypt_key": "KEY"}"#, "{}"]);
+        let (directory, paths) = files(&[r#"{"keyring_file": "KEY"}"#, "{}"]);
         let directory = directory.path().to_str().unwrap();
         for hidden in [
             ["-encrypt", "KEY"],

@@ -33,6 +33,7 @@ pub(super) fn arguments(
     }
     let first = match detached {
         Some(flag) if SECRET_FLAGS.contains(&&*flag) => HIDDEN.to_owned(),
+        _ if is_key(&word) => HIDDEN.to_owned(),
         // The first operand can look like a flag only if `--` came before it, so name that as the cause.
         _ if word.len() > 1 && word.starts_with('-') => "--".to_owned(),
         _ => without_secret(&word),
@@ -88,10 +89,9 @@ pub(super) fn swallowed(command: &Command, flags: &[Flag<'_>]) -> Vec<IgnoredPar
     let parts = flags.iter().filter_map(|flag| {
         let setting = Setting::all().find(|it| flag.arg.get_id() == it.key)?;
         let (name, value) = (&flag.name, flag.value.to_string_lossy());
-        let (is_path, is_list) = match Settings::default().slot(&setting) {
-            Slot::File(_) => (true, false),
-            slot => (false, matches!(slot, Slot::List(_))),
-        };
+        let is_path = matches!(Settings::default().slot(&setting), Slot::File(_));
+        // A command has flags of its own.
+        let is_command = setting.key == "event_handlers" || value.contains("exec=");
         let words = value.split_whitespace().map(OsString::from);
         let inner = Vec::from_iter(words.skip_while(|word| !args::is_flag(word)));
         let secrets = secrets_in(command, &inner);
@@ -101,8 +101,7 @@ pub(super) fn swallowed(command: &Command, flags: &[Flag<'_>]) -> Vec<IgnoredPar
             // `-node $NAME -bind=10.0.0.1` names the node `-bind=10.0.0.1` if the variable is unset.
             let shown = without_secret(&value);
             format!("-{name} has the value '{shown}': a variable before it may be unset")
-        } else if secrets != Secrets::NONE && !is_list {
-            // The lists are those with commands, which have flags of their own.
+        } else if secrets != Secrets::NONE && !is_command {
             format!("The value of -{name} contains further flags: remove the quotes around them")
         } else {
             return None;
@@ -127,7 +126,7 @@ impl<'a> Spelled<'a> {
             None => (body, None),
         };
         (body.len() < word.len() && !name.is_empty()).then(|| Self {
-            name: name.to_lowercase(),
+            name: name.to_lowercase().replace('_', "-"),
             value,
         })
     }
@@ -176,7 +175,12 @@ fn has_key(word: &str) -> bool {
         .rsplit('=')
         .next()
         .unwrap_or(word);
-    KeyMask::default().finds_key(word) && !KeyMask::may_name_host(value)
+    is_key(word) || KeyMask::default().finds_key(word) && !KeyMask::may_name_host(value)
+}
+
+/// Returns `true` if a whole word is a key. Unlike the mask, this does not spare what looks like a path.
+fn is_key(word: &str) -> bool {
+    Key::from_base64(word).is_ok() && !KeyMask::may_name_host(word) && !Path::new(word).exists()
 }
 
 /// Hides the value in a word that spells the flag of a secret. A token has no form by which `KeyMask` could

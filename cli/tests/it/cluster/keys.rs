@@ -333,6 +333,19 @@ fn an_agent_without_a_keyring_file_stops_a_rotation_but_not_its_steps() {
 }
 
 #[test]
+fn agents_that_share_a_keyring_file_all_save_each_change() {
+    let folder = Folder::new();
+    let agents = three(net!(), &[&old_keyring(&folder, "shared")]);
+    for [old, new] in [[OLD, NEW], [NEW, OLD]] {
+        for (flag, key) in [("-install", new), ("-use", new), ("-remove", old)] {
+            agents[0].ask(&["keys", flag, key]);
+        }
+        assert_eq!(keyring(&folder, "shared"), [new]);
+    }
+    assert_eq!(fs::read_dir(folder.path("")).expect("exists").count(), 1);
+}
+
+#[test]
 fn use_and_remove_name_the_failed_members_that_they_lock_out() {
     let ([one, _two, down], folder) = keyed(net!());
     drop(down);

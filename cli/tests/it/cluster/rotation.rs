@@ -148,21 +148,31 @@ fn a_rotation_needs_contact_and_a_live_join_target() {
         let shown = failure(rotate(stats("contact", contact)));
         assert!(shown.contains("force-leave -prune"), "{shown}");
     }
-    let rotate_with = |key, value, steps| {
-        rotate(Vec::from_iter(
-            stats(key, value).into_iter().chain(with_lists(steps, &[])),
-        ))
+    let mut steps = stats("contact", "alone");
+    steps.extend(with_lists(only_removal(), &[]));
+    success(rotate(steps));
+
+    // The command looks at the targets again after each status.
+    let without_target = |requests: Vec<Step>| {
+        let mut steps = stats("join_targets", "absent");
+        steps.push(members("alive"));
+        for (index, request) in requests.into_iter().enumerate() {
+            steps.push(request);
+            if index % 2 == 0 {
+                steps.extend(stats("join_targets", "absent"));
+            }
+            steps.push(members("alive"));
+        }
+        rotate(steps)
     };
-    success(rotate_with("contact", "alone", only_removal()));
-    let shown = failure(rotate_with(
-        "join_targets",
-        "absent",
-        vec![status(&[OLD], &[OLD])],
-    ));
+    let shown = failure(without_target(vec![status(&[OLD], &[OLD])]));
     assert!(shown.contains("join targets"), "{shown}");
     let finished = || status(&[NEW], &[NEW]);
-    let steps = vec![finished(), keys("install-key", Value::Nil), finished()];
-    success(rotate_with("join_targets", "absent", steps));
+    success(without_target(vec![
+        finished(),
+        keys("install-key", Value::Nil),
+        finished(),
+    ]));
 }
 
 #[test]

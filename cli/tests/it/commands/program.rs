@@ -184,6 +184,7 @@ fn a_command_line_that_cannot_be_used_is_refused_in_the_originals_words() {
         &["keys", "-use", "x", "-remove", "y"],
         &["keys", "-install="],
         &["keys", "-list=false"],
+        &["keys", "-list", "ignored"],
         &["keys", "-install", "not base64!"],
         &["reachability", "-verbose=2"],
         &["reachability", "ignored"],

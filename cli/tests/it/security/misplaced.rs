@@ -57,6 +57,8 @@ fn an_ignored_key_prevents_the_start_and_is_not_shown() {
         &["-config-file", &empty, &valid],
         &[&format!("-node=web1 {flag}")],
         &[&keyring],
+        &["-retry-join", &format!("web1 {flag}")],
+        &["stray", "-keyring_file=keys.json"],
     ] {
         let said = checked(words);
         assert_hidden(&said);

@@ -5,8 +5,11 @@
 //! *pieces* at each newline and NUL byte, and these decide:
 //!
 //! - A file that starts with a record is a snapshot, whatever has happened to its end.
-//! - Otherwise at least half of its pieces must be records. The beginning of a cut record does not
-//!   count, and neither does the first text after a NUL byte, which may be the end of one.
+//! - Any other file with records must have at least as many of them as of other pieces, apart from comments
+//!   and the remains of cut records.
+//! - A file without records may only have the remains of one.
+//!
+//! `leave`, `clock:` and `coordinate:` occur in other texts too, so these records outweigh nothing.
 
 use super::{
     ALIVE, ALONE, CLOCK, COORDINATE, EVENT_CLOCK, EXPIRES, FAILED, INCARNATION, LEAVE, LEFT, Line,
@@ -36,30 +39,29 @@ const KEYWORDS: [&[u8]; 15] = [
 /// Returns `true` if a file cannot be a snapshot, not even one that a power cut has damaged.
 pub fn is_foreign(bytes: &[u8]) -> bool {
     let text = bytes.trim_prefix("\u{feff}".as_bytes()).trim_ascii_start();
-    let (mut follows_nul, mut has_seen_tail) = (false, false);
-    let (mut records, mut others) = (0_usize, 0_usize);
+    let (mut records, mut others, mut comments, mut tails) = (0_u64, 0_u64, 0_u64, 0_u64);
+    let (mut ambiguous, mut follows_nul) = (0_u64, false);
     for (index, with_end) in text.split_inclusive(|it| b"\n\0".contains(it)).enumerate() {
         let piece = Piece::new(with_end);
-        let may_be_tail = follows_nul && !has_seen_tail && piece.is_text();
+        let may_be_tail = follows_nul && piece.is_text();
         follows_nul = with_end.ends_with(&[0]);
         if piece.text.is_empty() || piece.is_cut && piece.begins_record() {
             continue;
         }
-        if piece.is_record() {
-            if index == 0 {
-                return false;
-            }
-            records = records.saturating_add(1);
-        } else if index == 0 && piece.is_cut {
+        let count = match index {
+            _ if piece.is_ambiguous() => &mut ambiguous,
+            0 if piece.is_record() => return false,
             // A tar archive starts like this, with the name of its first file.
-            return true;
-        } else if may_be_tail {
-            has_seen_tail = true;
-        } else {
-            others = others.saturating_add(1);
-        }
+            0 if piece.is_cut => return true,
+            _ if piece.is_record() => &mut records,
+            _ if may_be_tail => &mut tails,
+            _ if piece.text.starts_with(b"#") => &mut comments,
+            _ => &mut others,
+        };
+        *count = count.saturating_add(1);
     }
-    others > records
+    let has_no_record = records == 0 && ambiguous == 0;
+    others > records || has_no_record && (comments > 0 || tails > 1)
 }
 
 /// The bytes up to a newline, a NUL byte or the end of the file.
@@ -78,9 +80,14 @@ impl<'a> Piece<'a> {
     }
 
     fn is_record(&self) -> bool {
-        matches!(Line::read(self.text), Ok(Some(_)))
-            || RecordLine::read(self.text).is_some()
-            || self.text.starts_with(COORDINATE)
+        matches!(Line::read(self.text), Ok(Some(_))) || RecordLine::read(self.text).is_some()
+    }
+
+    fn is_ambiguous(&self) -> bool {
+        matches!(
+            Line::read(self.text),
+            Ok(Some(Line::Leave | Line::Clock(_)))
+        ) || self.text.starts_with(COORDINATE)
     }
 
     fn begins_record(&self) -> bool {

@@ -3,10 +3,9 @@
 //!
 //! Invariants:
 //! - A refused query leaves the keyring unchanged.
-//! - With a keyring file, success is reported only after the file is written. A switch or a removal
-//!   takes effect only then, because a restart would undo it.
-//! - A new key is accepted at once, even if it cannot be saved. That does no harm, and keeps this node in
-//!   a cluster whose operator goes on after the error.
+//! - With a keyring file, success is reported only after the file is written.
+//! - The node then switches to a key only once that is saved, because it could not rejoin with the key
+//!   that a restart brings back. An installation or a removal takes effect at once, even if the write fails.
 //!
 //! Unlike in Serf, a node can be configured to refuse all key queries (U-92), and it ignores
 //! changes from other agents until it has joined a cluster.
@@ -114,10 +113,6 @@ pub(in crate::serf) struct Change {
 }
 
 impl Change {
-    fn installed_key(&self) -> Option<Key> {
-        self.key.clone().filter(|_| self.task == KeyTask::Install)
-    }
-
     /// Gives the node these keys, and reports this change unless they are the same as before.
     fn take_effect(&self, ctx: &mut Ctx<'_>, keys: Keyring) {
         if keys != *ctx.keyring
@@ -214,16 +209,19 @@ fn apply_change(
         change.take_effect(ctx, change.result.clone());
         return Handled::Respond(answer(Ok(())));
     }
-    change.take_effect(ctx, with_installed(ctx.keyring, &[&change]));
+    change.take_effect(ctx, with_immediate(ctx.keyring, &[&change]));
     let id = ctx.persist(Persist::Keyring(change.result.keys().cloned().collect()));
     Handled::Saving(id, change)
 }
 
-/// Returns a keyring with the new keys of these changes, as far as it has room before their turn.
-fn with_installed(keyring: &Keyring, changes: &[&Change]) -> Keyring {
+/// Returns a keyring with those of the changes that do not wait for the file. One that depends on an
+/// earlier switch is left out, and takes effect when it is saved.
+fn with_immediate(keyring: &Keyring, changes: &[&Change]) -> Keyring {
     let mut keyring = keyring.clone();
-    for key in changes.iter().filter_map(|it| it.installed_key()) {
-        _ = keyring.add(key);
+    for change in changes.iter().filter(|it| it.task != KeyTask::Use) {
+        if let Some(key) = &change.key {
+            _ = change_ring(&mut keyring, change.task, key.as_bytes());
+        }
     }
     keyring
 }
@@ -237,7 +235,7 @@ pub(in crate::serf) fn on_saved(
     result: &Result<(), PersistError>,
 ) -> Box<[u8]> {
     match result {
-        Ok(()) => change.take_effect(ctx, with_installed(&change.result, later)),
+        Ok(()) => change.take_effect(ctx, with_immediate(&change.result, later)),
         Err(error) => ctx.log(Log::TaskFailed("write keyring file", error.to_string())),
     }
     answer(result.as_ref().map_err(ToString::to_string).copied())

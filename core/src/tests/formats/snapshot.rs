@@ -571,7 +571,7 @@ fn a_snapshot_with_a_hole_or_a_few_strange_lines_is_no_foreign_file() {
 }
 
 #[test]
-fn a_binary_file_is_foreign_even_if_it_contains_records() {
+fn another_kind_of_file_is_foreign_even_if_it_contains_records() {
     let tar = [
         &b"snapshot"[..],
         &[0; 92],
@@ -585,7 +585,8 @@ fn a_binary_file_is_foreign_even_if_it_contains_records() {
         b"\0\0\0\x18ftypmp42\0\0\0\0mp42",
         b"SQLite format 3\0\x10\0",
         b"\xff\xfe{\0}\0",
-        b"arrive\nstay\nleave\n",
+        b"leave\nme\nalone\n",
+        b"name: x\nclock: 100\n",
     ] {
         assert!(is_foreign(file), "{}", file.escape_ascii());
     }

@@ -298,7 +298,7 @@ fn a_key_change_is_answered_once_it_is_in_the_file() {
 }
 
 #[test]
-fn a_switch_and_a_removal_take_effect_only_once_they_are_saved() {
+fn only_a_switch_waits_until_it_is_saved() {
     let mut single = SingleNode::new(|config| {
         config.keys = vec![key(&OLD)];
         config.serf.keyring_file = true;
@@ -307,16 +307,17 @@ fn a_switch_and_a_removal_take_effect_only_once_they_are_saved() {
     let [old, new] = [key(&OLD), key(&NEW)];
     let both = vec![old.clone(), new.clone()];
     let switched = vec![new.clone(), old];
+    let only_new = vec![new];
     for (request, unsaved, saved) in [
         (KeyRequest::Install(NEW.into()), &both, &both),
         (KeyRequest::Use(NEW.into()), &both, &switched),
-        (KeyRequest::Remove(OLD.into()), &switched, &vec![new]),
+        (KeyRequest::Remove(OLD.into()), &only_new, &only_new),
     ] {
         for (result, wanted) in [(Err(PersistError("full".into())), unsaved), (Ok(()), saved)] {
             single.command(Command::Key(request.clone()));
             assert_eq!(&keys(&single), unsaved);
             let (id, record) = single.persists().remove(0);
-            assert_eq!(record, Persist::Keyring(saved.clone().into()));
+            assert_eq!(record, Persist::Keyring(saved.clone()));
             single.persisted(id, result);
             assert_eq!(&keys(&single), wanted);
         }

@@ -174,9 +174,15 @@ fn without_a_key_or_label_only_an_agent_with_the_members_name_gets_a_push_pull()
     let mut single = started(text, false);
     let id = single.dials()[0].id;
     single.stream(id, StreamEvent::Connected);
+    let has_failed = |log: &Log| matches!(log, Log::SnapshotRejoinFailed(Some(_)));
+    single.wait(8 * SECOND);
+    assert!(
+        !single.logs().iter().any(has_failed),
+        "the link may be slow"
+    );
+    single.out.clear();
     single.stream(id, StreamEvent::Closed);
     assert!(single.dials().is_empty());
-    let has_failed = |log: &Log| matches!(log, Log::SnapshotRejoinFailed(Some(_)));
     assert!(single.logs().iter().any(has_failed));
 }
 

@@ -42,7 +42,8 @@ impl Found {
     pub(super) fn skipped_secrets(&self) -> impl Iterator<Item = IgnoredPart> {
         let parts = self.skipped.iter().map(|path| IgnoredPart {
             text: format!(
-                "'{}' is not read, because only names that end in .json count. Rename it, or move it out of the directory",
+                "'{}' is not read, because only names that end in .json count. Rename it, or move it out of the \
+                 directory. If it is a keyring, name it in 'keyring_file'",
                 path.display()
             ),
             secrets: Secrets::in_file(path),
@@ -70,13 +71,8 @@ pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
         }
         if entry.file_name().as_encoded_bytes().ends_with(b".json") {
             files.push(path.join(entry.file_name()));
-            continue;
-        }
-        // Executables get no warning, because event handlers are often kept in this directory. But on
-        // some volumes, all files are executable.
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if is_json_in_any_case(&name) || !files::is_executable(&entry.path()) {
-            others.push(name);
+        } else {
+            others.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
     files.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
@@ -84,8 +80,11 @@ pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
     let skipped = others
         .iter()
         .filter(|name| !is_document(name) && !is_copy(name));
+    let skipped = skipped.map(|name| path.join(name)).collect();
+    // Executables get no warning, because event handlers are often kept in this directory.
+    others.retain(|name| !files::is_executable(&path.join(name)));
     Ok(Found {
-        skipped: skipped.map(|name| path.join(name)).collect(),
+        skipped,
         warning: unread(path, files.is_empty(), others),
         files,
     })
@@ -105,6 +104,7 @@ fn is_document(name: &str) -> bool {
 /// Returns `true` for names such as `keys.json.bak` and `keys.json~`, which take a file out of use on
 /// purpose. Notepad appends `.txt` without being asked.
 fn is_copy(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
     let suffix = name.rsplit_once(".json").map(|(_, suffix)| suffix);
     suffix.is_some_and(|it| it.starts_with(['.', '~', '-', '_']) && it != ".txt")
 }

@@ -7,6 +7,7 @@
 //! Such a part gets a warning. But if it has a key or a token, the operator expects a protection that the agent
 //! would lack. So the agent then refuses to start, unless another source supplies that kind of secret.
 
+use super::HIDDEN;
 use super::refusal::Refusal;
 use super::secrets::Secrets;
 use super::values::Settings;
@@ -72,6 +73,9 @@ impl IgnoredArguments {
             "" => "A variable in quotes may be empty",
             "..." => "Put all of exec=COMMAND in quotes",
             "--" => "Remove it",
+            HIDDEN => {
+                "It lacks its flag: look for a space after '=', or for an unset variable before it"
+            }
             "true" => "A boolean flag takes its value as in -rejoin=true",
             "false" => "A boolean flag takes its value as in -rejoin=false",
             _ => "Remove it, or write a flag before it",

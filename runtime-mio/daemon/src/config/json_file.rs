@@ -108,7 +108,12 @@ impl<'a> JsonFile<'a> {
         }));
         let root = self.entries(&self.text);
         for object in root.iter().filter(|entry| entry.value.starts_with('{')) {
-            losses.extend(self.repeated(&self.entries(object.value)));
+            // A tag may have the name of a setting.
+            let repeated = self.repeated(&self.entries(object.value)).into_iter();
+            losses.extend(repeated.map(|part| IgnoredPart {
+                secrets: Secrets::NONE,
+                ..part
+            }));
         }
         losses.extend(self.repeated(&root));
         let mut values = serde_json::Deserializer::from_str(&self.text).into_iter::<&RawValue>();
@@ -130,7 +135,7 @@ impl<'a> JsonFile<'a> {
                 );
                 notes.push(IgnoredPart {
                     text: self.note(entry.line, message),
-                    secrets: Secrets::in_text(&format!("{key}: {}", replaced.value)),
+                    secrets: Secrets::in_text(&format!("{key:?}: {}", replaced.value)),
                 });
             }
         }

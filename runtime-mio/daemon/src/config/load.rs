@@ -186,9 +186,10 @@ fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
     // merged last.
     flags.merge_into(&mut Settings::default())?;
     let mut merged = Merged::new(Settings::defaults()?);
+    let mut skipped = Vec::new();
     for path in &flags.config_paths {
         let found = config_file::find(path)?;
-        merged.ignored.extend(found.skipped_secrets());
+        skipped.extend(found.skipped_secrets());
         merged.notes.extend(found.warning);
         for file in found.files {
             merge_file(&mut merged, &file, sources)?;
@@ -196,6 +197,10 @@ fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
         }
     }
     merged.add(flags)?;
+    // These get no warning, because the settings may name such a file as the keyring.
+    for part in skipped {
+        part.warning(&merged.settings)?;
+    }
     for part in &merged.ignored {
         merged.notes.push(part.warning(&merged.settings)?);
     }

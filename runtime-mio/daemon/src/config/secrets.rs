@@ -6,6 +6,8 @@
 use std::ops::{BitOr, BitOrAssign};
 use std::path::Path;
 
+use villein_core::Key;
+
 use super::config_file::{self, Sources};
 use super::json_file::{JsonFile, TEMPLATE_MARKS};
 use super::state_files::read_keys;
@@ -53,31 +55,48 @@ impl Secrets {
     /// Searches a configuration file or directory, or a keyring file. What cannot be read has no secret.
     pub fn in_path(path: &Path) -> Self {
         let files = config_file::files_of(path);
-        let is_keyring = |file| read(file).is_some_and(|text| read_keys(&text, "").is_ok());
-        if files == [path] && is_keyring(path) {
-            return Self::KEY;
-        }
         let found = files.iter().map(|file| Self::in_file(file));
         found.fold(Self::NONE, Self::bitor)
     }
 
+    /// Searches a file that may also be a keyring, a script or a template. The last two only generate settings,
+    /// and their result decides.
     pub(super) fn in_file(path: &Path) -> Self {
-        read(path).map_or(Self::NONE, |text| {
-            Self::in_text(&JsonFile::new("", &text).text)
-        })
+        match config_file::read(path, Sources::Files) {
+            Ok(bytes) if read_keys(&bytes, "").is_ok() => Self::KEY,
+            Ok(bytes) if !bytes.starts_with(b"#!") => {
+                Self::search(&JsonFile::new("", &bytes).text, is_real)
+            }
+            Ok(_) | Err(_) => Self::NONE,
+        }
     }
 
-    /// Searches settings in the form `name: value` or `name = value`, outside of comments.
+    /// Searches a part of a configuration file.
     pub(super) fn in_text(text: &str) -> Self {
+        Self::search(text, |_, _| true)
+    }
+
+    /// Searches the settings outside of comments for which `counts` accepts the name and the value.
+    fn search(text: &str, counts: fn(&str, &str) -> bool) -> Self {
         let is_comment = |line: &&str| line.trim_start().starts_with(['#', '/', ';']);
-        let text = Vec::from_iter(text.lines().filter(|line| !is_comment(line))).join("\n");
-        let mut found = Self::NONE;
+        let lines = Vec::from_iter(text.lines().filter(|line| !is_comment(line)));
+        let text = lines.join("\n");
         let lower = text.to_ascii_lowercase();
+        let mut found = Self::NONE;
         for (name, secrets) in SETTINGS {
-            for (at, _) in lower.match_indices(name) {
-                if !text[..at].ends_with(is_in_name) && has_value(&text[at + name.len()..]) {
-                    found |= secrets;
-                }
+            let quoted = format!("\"{name}\"");
+            let after_quoted = lower
+                .match_indices(&quoted)
+                .map(|(at, _)| &text[at + quoted.len()..]);
+            let after_bare = lines
+                .iter()
+                .filter_map(|line| line.trim_start().strip_prefix(name));
+            if after_quoted
+                .chain(after_bare)
+                .filter_map(value)
+                .any(|value| counts(name, value))
+            {
+                found |= secrets;
             }
         }
         found
@@ -101,29 +120,28 @@ impl BitOrAssign for Secrets {
     }
 }
 
-fn read(path: &Path) -> Option<Vec<u8>> {
-    config_file::read(path, Sources::Files).ok()
-}
-
-const fn is_in_name(char: char) -> bool {
-    char.is_ascii_alphanumeric() || char == '_'
-}
-
-/// Returns `true` if the text after a setting's name gives it a value. The placeholder of a template is none,
-/// because the rendered file decides.
-fn has_value(after_name: &str) -> bool {
+/// Returns the value after a setting's name, unless it is empty. JSON, YAML, TOML and HCL all have the form
+/// `name: value` or `name = value`. Without quotes, a value is one word, because prose has that form too.
+fn value(after_name: &str) -> Option<&str> {
     const QUOTES: [char; 2] = ['"', '\''];
-    let after_name = after_name.strip_prefix(QUOTES).unwrap_or(after_name);
-    let Some(value) = after_name.trim_start().strip_prefix([':', '=']) else {
-        return false;
+    let rest = after_name
+        .trim_start()
+        .strip_prefix([':', '='])?
+        .trim_start();
+    let value = match rest.strip_prefix(QUOTES) {
+        Some(quoted) => quoted.split(QUOTES).next()?,
+        None if rest.starts_with("null") => return None,
+        None => Some(rest.trim_end()).filter(|it| !it.contains(char::is_whitespace))?,
     };
-    let value = value.trim_start();
-    let inner = value.strip_prefix(QUOTES).unwrap_or(value);
-    let is_empty = inner.is_empty() || inner.starts_with(QUOTES) || value.starts_with("null");
-    let variable = inner.strip_prefix('$');
-    let is_placeholder = TEMPLATE_MARKS.iter().any(|mark| inner.starts_with(mark))
-        || variable.is_some_and(|name| name.starts_with(|it: char| it == '{' || it.is_uppercase()));
-    !is_empty && !is_placeholder
+    (!value.is_empty()).then_some(value)
+}
+
+/// Returns `false` for the placeholder of a template.
+fn is_real(setting: &str, value: &str) -> bool {
+    if setting == "encrypt_key" {
+        return Key::from_base64(value).is_ok();
+    }
+    !value.starts_with('$') && !TEMPLATE_MARKS.iter().any(|mark| value.starts_with(mark))
 }
 
 #[cfg(test)]
@@ -141,14 +159,28 @@ mod tests {
                 Secrets::KEY | Secrets::TOKEN,
             ),
             (r#"{"encrypt_key": "", "rpc_auth": null}"#, Secrets::NONE),
-            (
-                r#"{"encrypt_key": "${KEY}", "rpc_auth": "{{ token }}"}"#,
-                Secrets::NONE,
-            ),
+            ("client = Serf(host, rpc_auth=token)", Secrets::NONE),
+            ("encrypt_key:\nrpc_auth: ask the team", Secrets::NONE),
             ("# encrypt_key = x\n  // \"rpc_auth\": \"x\"", Secrets::NONE),
             ("SERF_RPC_AUTH=x, or set encrypt_key", Secrets::NONE),
         ] {
             assert_eq!(Secrets::in_text(text), secrets, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_keyring_has_a_key_but_a_template_or_script_has_none() {
+        let folder = villein_testing::Folder::new();
+        for (text, secrets) in [
+            (&*format!("[{:?}]", villein_testing::KEY), Secrets::KEY),
+            (
+                r#"{"encrypt_key": "__KEY__", "rpc_auth": "{{ token }}"}"#,
+                Secrets::NONE,
+            ),
+            ("#!/bin/sh\nrpc_auth=x", Secrets::NONE),
+        ] {
+            let path = folder.write("file", text);
+            assert_eq!(Secrets::in_file(Path::new(&path)), secrets, "{text}");
         }
     }
 }

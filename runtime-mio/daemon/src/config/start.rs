@@ -126,10 +126,12 @@ fn files(settings: &CheckedSettings) -> FileOptions {
         keyring: path(&settings.keyring_file).map(|path| KeptFile {
             path,
             encode: encode_keys,
+            normalize: super::state_files::normalize_keys,
         }),
         tags: path(&settings.tags_file).map(|path| KeptFile {
             path,
             encode: encode_tags,
+            normalize: super::state_files::normalize_tags,
         }),
     }
 }

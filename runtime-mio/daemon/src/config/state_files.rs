@@ -142,6 +142,16 @@ pub fn encode_keys(keys: &[Key]) -> Result<Vec<u8>, String> {
     Ok(encode(&keys.iter().map(Key::to_base64).collect::<Vec<_>>()))
 }
 
+/// Returns a valid tags file as the agent would write it.
+pub(super) fn normalize_tags(text: &[u8]) -> Option<Vec<u8>> {
+    encode_tags(&read_tags(text, "").ok()?).ok()
+}
+
+/// Returns a valid keyring file as the agent would write it.
+pub(super) fn normalize_keys(text: &[u8]) -> Option<Vec<u8>> {
+    encode_keys(&read_keys(text, "").ok()?.0).ok()
+}
+
 #[expect(clippy::expect_used, reason = "text and lists of text are JSON")]
 fn encode<T: serde::Serialize>(value: &T) -> Vec<u8> {
     json::render(value).expect("text can be written")

@@ -166,6 +166,7 @@ fn an_agent_that_stalls_suspects_nobody_when_it_goes_on() {
             Ok(Vec::new())
         };
         options.driver.files.tags = Some(KeptFile {
+            normalize: |_| None,
             path: folder.path("tags").into(),
             encode,
         });

@@ -25,6 +25,7 @@ fn key_lines(keys: &[Key]) -> Vec<u8> {
 
 fn tags_file(options: &mut Options, path: &str) {
     options.driver.files.tags = Some(KeptFile {
+        normalize: |_| None,
         path: path.into(),
         encode: |tags| Ok(tag_lines(tags)),
     });
@@ -33,6 +34,7 @@ fn tags_file(options: &mut Options, path: &str) {
 fn keyring_file(options: &mut Options, path: &str) {
     options.driver.config.keys = vec![Key::from_base64(KEY).expect("a key")];
     options.driver.files.keyring = Some(KeptFile {
+        normalize: |_| None,
         path: path.into(),
         encode: |keys| Ok(key_lines(keys)),
     });

@@ -292,13 +292,24 @@ fn replace_through<D: Disk>(
             && let Ok(mut file) = disk.open(path)
         {
             if old != Some(wanted) {
-                Operation::Chmod.on(path, disk.set_attributes(&mut file, wanted, path))?;
+                let narrowed = disk.set_attributes(&mut file, wanted, path);
+                Operation::Chmod.on(path, narrowed.map_err(still_public))?;
             }
             return overwrite(disk, &mut file, path, content);
         }
         return Err(error);
     }
     sync_parent(disk, path)
+}
+
+/// Explains why a secret is not written if its file keeps its mode.
+fn still_public(error: io::Error) -> io::Error {
+    if error.kind() != io::ErrorKind::Unsupported {
+        return error;
+    }
+    io::Error::other(
+        "every user has access, and the agent cannot change that: run 'chmod o=' on the file",
+    )
 }
 
 /// Replaces the content of an open file in place, which is not atomic.

@@ -81,10 +81,12 @@ impl Agent {
         let files = FileOptions {
             snapshot: Some(SNAPSHOT.into()),
             keyring: Some(KeptFile {
+                normalize: |_| None,
                 path: KEYRING.into(),
                 encode: |keys| Ok(encode_keys(keys)),
             }),
             tags: Some(KeptFile {
+                normalize: |_| None,
                 path: TAGS.into(),
                 encode: |tags| Ok(encode_tags(tags)),
             }),
@@ -271,7 +273,7 @@ impl Agent {
         };
         assert_eq!(outcome.responses, 1, "{outcome:?}");
         if outcome.errors == 0 {
-            // The whole keyring is written, including a key whose installation has failed before.
+            // The whole keyring is written, including changes that could not be saved before.
             self.keys = self.node.keys().cloned().collect();
             self.refused_keys.clear();
             return None;

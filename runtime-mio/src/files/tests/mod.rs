@@ -72,6 +72,7 @@ fn tags_file(path: &Path) -> FileOptions {
         tags: Some(KeptFile {
             path: path.into(),
             encode,
+            normalize: |text| Some(text.trim_ascii().into()),
         }),
         ..FileOptions::default()
     }
@@ -91,7 +92,7 @@ fn a_snapshot_is_appended_to_and_replaced_in_the_order_asked_for() {
         lines("a\n", false),
         lines("b\n", false),
         lines("leave\n", true),
-        lines("d\n", false),
+        lines("clock: 1\n", false),
     ];
     for (id, record) in (0..).map(PersistId).zip(records) {
         one.files.keep(id, record).expect("is taken");
@@ -105,11 +106,11 @@ fn a_snapshot_is_appended_to_and_replaced_in_the_order_asked_for() {
         "the thread has nothing left to do"
     );
     one.files
-        .keep(PersistId(4), lines("e\n", false))
+        .keep(PersistId(4), lines("clock: 2\n", false))
         .expect("is taken");
     assert_eq!(one.next(), (PersistId(4), Ok(())));
     let (_, found) = open(options).expect("opens");
-    assert_eq!(found.as_deref(), Some(&b"leave\nd\ne\n"[..]));
+    assert_eq!(found.as_deref(), Some(&b"leave\nclock: 1\nclock: 2\n"[..]));
 }
 
 /// Stores one tag, whose key becomes the content of a [`tags_file`].
@@ -125,9 +126,9 @@ fn each_edit_is_copied_once_before_it_is_overwritten() {
     let path = folder.write("tags", "start");
     let mut one = open(tags_file(Path::new(&path))).expect("opens").0;
     let files = || std::fs::read_dir(folder.path("")).expect("exists").count();
-    for own in ["one", "two"] {
-        write_tag(&mut one, own).expect("written");
-    }
+    write_tag(&mut one, "one").expect("written");
+    folder.write("tags", "  one\n");
+    write_tag(&mut one, "two").expect("written");
     assert_eq!((files(), one.files.warnings.len()), (1, 0));
 
     for edit in ["edit", "other edit", "edit", "three"] {

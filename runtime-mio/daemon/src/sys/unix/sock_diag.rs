@@ -2,8 +2,9 @@
 //!
 //! `/proc/net/tcp` has the same facts, but reading it walks all sockets of the host, and can skip some.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
+use std::{fs, io};
 
 use rustix::io::Errno;
 use rustix::net::{
@@ -19,6 +20,8 @@ const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
 const TCP_LISTEN: u8 = 10;
+/// The default of `kernel.overflowuid`.
+const NOBODY: u32 = 65_534;
 
 /// The sizes of `nlmsghdr` and of a whole request.
 const HEADER_BYTES: usize = 16;
@@ -35,7 +38,7 @@ const INODE_AT: usize = 68;
 /// not count as [`TcpClient::Unknown`].
 pub(crate) fn tcp_client(client: SocketAddr, server: SocketAddr) -> io::Result<TcpClient> {
     match find(client, server) {
-        Ok(Some(socket)) if socket.owner.is_some_and(is_trusted_user) => Ok(TcpClient::Trusted),
+        Ok(Some(socket)) if socket.owner.is_some_and(is_trusted) => Ok(TcpClient::Trusted),
         Ok(Some(_)) => Ok(TcpClient::Other),
         // A kernel without the module `tcp_diag` finds nothing either, not even this process's listener.
         Ok(None) if find(server, client)?.is_some() => Ok(TcpClient::Other),
@@ -50,6 +53,15 @@ pub(crate) fn tcp_client(client: SocketAddr, server: SocketAddr) -> io::Result<T
         ) => Ok(TcpClient::Unknown),
         Err(error) => Err(error.into()),
     }
+}
+
+/// In a user namespace, all users from outside appear as `nobody`, which is also the user of the container image.
+/// They can connect if the network belongs to the outside, and then its files in `/proc` are `nobody`'s too.
+#[expect(clippy::disallowed_methods, reason = "/proc never waits for a disk")]
+fn is_trusted(uid: u32) -> bool {
+    let is_network_shared =
+        || fs::metadata("/proc/self/net/dev").is_ok_and(|it| it.uid() == NOBODY);
+    is_trusted_user(uid) && !(uid == NOBODY && is_network_shared())
 }
 
 /// The socket that would receive a packet.

@@ -60,6 +60,22 @@ pub fn is_public(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0)
 }
 
+/// Tries to take the advisory lock of the regular file at `path`. It ends when the result is dropped.
+///
+/// # Errors
+/// Returns [`io::ErrorKind::WouldBlock`] if another process has the lock, or has just replaced the file.
+pub(crate) fn try_lock(path: &Path) -> io::Result<Option<File>> {
+    if !fs::metadata(path)?.is_file() {
+        return Ok(None);
+    }
+    let file = open(path, OFlags::RDONLY)?;
+    file.try_lock()?;
+    if file.metadata()?.ino() != fs::metadata(path)?.ino() {
+        return Err(io::ErrorKind::WouldBlock.into());
+    }
+    Ok(Some(file))
+}
+
 /// Returns `true` if a file has further names, which a rename would separate from it.
 pub(crate) fn has_hard_links(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.nlink() > 1)

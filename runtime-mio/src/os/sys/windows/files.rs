@@ -34,6 +34,11 @@ pub const fn is_public(_path: &Path) -> bool {
     false
 }
 
+/// Takes no lock, because a lock would also keep this process from replacing the file.
+pub(crate) const fn try_lock(_path: &Path) -> io::Result<Option<File>> {
+    Ok(None)
+}
+
 /// Returns `false`, because the standard library does not tell.
 pub(crate) const fn has_hard_links(_path: &Path) -> bool {
     false
