@@ -33,7 +33,6 @@ pub(super) fn arguments(
     }
     let first = match detached {
         Some(flag) if SECRET_FLAGS.contains(&&*flag) => HIDDEN.to_owned(),
-        _ if is_key(&word) => HIDDEN.to_owned(),
         // The first operand can look like a flag only if `--` came before it, so name that as the cause.
         _ if word.len() > 1 && word.starts_with('-') => "--".to_owned(),
         _ => without_secret(&word),
@@ -175,12 +174,7 @@ fn has_key(word: &str) -> bool {
         .rsplit('=')
         .next()
         .unwrap_or(word);
-    is_key(word) || KeyMask::default().finds_key(word) && !KeyMask::may_name_host(value)
-}
-
-/// Returns `true` if a whole word is a key. Unlike the mask, this does not spare what looks like a path.
-fn is_key(word: &str) -> bool {
-    Key::from_base64(word).is_ok() && !KeyMask::may_name_host(word) && !Path::new(word).exists()
+    KeyMask::default().finds_key(word) && !KeyMask::may_name_host(value)
 }
 
 /// Hides the value in a word that spells the flag of a secret. A token has no form by which `KeyMask` could

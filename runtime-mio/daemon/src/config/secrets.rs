@@ -76,27 +76,20 @@ impl Secrets {
         Self::search(text, |_, _| true)
     }
 
-    /// Searches the settings outside of comments for which `counts` accepts the name and the value.
+    /// Searches the settings outside of comments whose value `counts`.
     fn search(text: &str, counts: fn(&str, &str) -> bool) -> Self {
         let is_comment = |line: &&str| line.trim_start().starts_with(['#', '/', ';']);
         let lines = Vec::from_iter(text.lines().filter(|line| !is_comment(line)));
-        let text = lines.join("\n");
+        // Some writers of JSON escape each slash.
+        let text = lines.join("\n").replace("\\/", "/");
         let lower = text.to_ascii_lowercase();
         let mut found = Self::NONE;
         for (name, secrets) in SETTINGS {
-            let quoted = format!("\"{name}\"");
-            let after_quoted = lower
-                .match_indices(&quoted)
-                .map(|(at, _)| &text[at + quoted.len()..]);
-            let after_bare = lines
-                .iter()
-                .filter_map(|line| line.trim_start().strip_prefix(name));
-            if after_quoted
-                .chain(after_bare)
-                .filter_map(value)
-                .any(|value| counts(name, value))
-            {
-                found |= secrets;
+            for (at, _) in lower.match_indices(name) {
+                let is_whole = !text[..at].ends_with(|it: char| it.is_alphanumeric() || it == '_');
+                if is_whole && value(&text[at + name.len()..]).is_some_and(|it| counts(name, it)) {
+                    found |= secrets;
+                }
             }
         }
         found
@@ -121,19 +114,23 @@ impl BitOrAssign for Secrets {
 }
 
 /// Returns the value after a setting's name, unless it is empty. JSON, YAML, TOML and HCL all have the form
-/// `name: value` or `name = value`. Without quotes, a value is one word, because prose has that form too.
+/// `name: value` or `name = value`.
 fn value(after_name: &str) -> Option<&str> {
     const QUOTES: [char; 2] = ['"', '\''];
+    let is_quoted_name = after_name.starts_with(QUOTES);
     let rest = after_name
-        .trim_start()
-        .strip_prefix([':', '='])?
+        .strip_prefix(QUOTES)
+        .unwrap_or(after_name)
         .trim_start();
-    let value = match rest.strip_prefix(QUOTES) {
-        Some(quoted) => quoted.split(QUOTES).next()?,
-        None if rest.starts_with("null") => return None,
-        None => Some(rest.trim_end()).filter(|it| !it.contains(char::is_whitespace))?,
-    };
-    (!value.is_empty()).then_some(value)
+    let written = rest.strip_prefix([':', '='])?;
+    if let Some(quoted) = written.trim_start().strip_prefix(QUOTES) {
+        return quoted.split(QUOTES).next().filter(|it| !it.is_empty());
+    }
+    // Code and prose have that form too. So without quotes, a value must be a key, or the one word of YAML.
+    let mut words = written.split(['\n', '#', ':']).next()?.split_whitespace();
+    let word = words.next().filter(|word| *word != "null")?;
+    let is_yaml = !is_quoted_name && rest.starts_with(':') && words.next().is_none();
+    (is_yaml || Key::from_base64(word).is_ok()).then_some(word)
 }
 
 /// Returns `false` for the placeholder of a template.
@@ -141,11 +138,14 @@ fn is_real(setting: &str, value: &str) -> bool {
     if setting == "encrypt_key" {
         return Key::from_base64(value).is_ok();
     }
-    !value.starts_with('$') && !TEMPLATE_MARKS.iter().any(|mark| value.starts_with(mark))
+    let is_variable = ["$", "@", "__"].iter().any(|it| value.starts_with(it));
+    !is_variable && !TEMPLATE_MARKS.iter().any(|mark| value.contains(mark))
 }
 
 #[cfg(test)]
 mod tests {
+    use villein_testing::KEY;
+
     use super::*;
 
     #[test]
@@ -172,12 +172,22 @@ mod tests {
     fn a_keyring_has_a_key_but_a_template_or_script_has_none() {
         let folder = villein_testing::Folder::new();
         for (text, secrets) in [
-            (&*format!("[{:?}]", villein_testing::KEY), Secrets::KEY),
+            (&*format!("[{:?}]", KEY), Secrets::KEY),
             (
                 r#"{"encrypt_key": "__KEY__", "rpc_auth": "{{ token }}"}"#,
                 Secrets::NONE,
             ),
-            ("#!/bin/sh\nrpc_auth=x", Secrets::NONE),
+            (&format!("encrypt_key: {KEY} # production"), Secrets::KEY),
+            (&format!("ENCRYPT_KEY={KEY}"), Secrets::KEY),
+            (
+                r#"{"encrypt_key": "\/AAAAAAAAAAAAAAAAAAAAA=="}"#,
+                Secrets::KEY,
+            ),
+            (
+                "rpc_auth = None\nconfig = {\"rpc_auth\": token}",
+                Secrets::NONE,
+            ),
+            ("#!/bin/sh\nrpc_auth='x'", Secrets::NONE),
         ] {
             let path = folder.write("file", text);
             assert_eq!(Secrets::in_file(Path::new(&path)), secrets, "{text}");
