@@ -99,8 +99,8 @@ impl Node {
     }
 
     /// Restores a node that continues exactly like the one that made the checkpoint. It is only for
-    /// replays and simulations that send no packets, because it repeats the original's runs. In all other cases
-    /// use [`Node::restore`].
+    /// replays and simulations that send no packets, because it reuses the nonces of runs. In all other
+    /// cases use [`Node::restore`].
     ///
     /// # Errors
     /// Returns an error if the bytes are not a checkpoint of this format.

@@ -172,7 +172,7 @@ mod tests {
     fn a_keyring_has_a_key_but_a_template_or_script_has_none() {
         let folder = villein_testing::Folder::new();
         for (text, secrets) in [
-            (&*format!("[{:?}]", KEY), Secrets::KEY),
+            (&*format!("[{KEY:?}]"), Secrets::KEY),
             (
                 r#"{"encrypt_key": "__KEY__", "rpc_auth": "{{ token }}"}"#,
                 Secrets::NONE,
