@@ -3,7 +3,7 @@
 //! Two different messages with one nonce reveal the XOR of their plaintexts, and let an observer forge
 //! messages until the key is replaced. A random stream alone does not prevent that: a virtual machine that is
 //! cloned or reverted resumes with the same stream, and nothing tells the process. So the stream only
-//! provides a [`NonceKey`] for each message, and the nonce is a keyed hash of what is sealed.
+//! provides a hash key for each message, and the nonce is a keyed hash of what is sealed.
 //!
 //! Invariant: two copies of a process repeat a nonce only for the same associated data and plaintext. With
 //! the same key, that gives the same packet, which reveals nothing new.
