@@ -17,10 +17,19 @@ struct Change {
 }
 
 /// The differences from the last release. Delete them when the next one is made.
-const CHANGED: &[Change] = &[Change {
-    reason: "An agent with its own snapshot handles the events that it has missed",
-    results: &[("missed events, seed alive", "v1 v2 v3")],
-}];
+const CHANGED: &[Change] = &[
+    Change {
+        reason: "An agent with its own snapshot handles the events that it has missed",
+        results: &[("missed events, seed alive", "v1 v2 v3")],
+    },
+    Change {
+        reason: "A rotation stops if no live member is at any of the agent's join targets",
+        results: &[
+            ("rotate: RetiredSeed", "exit Some(1)"),
+            ("rotate again: RetiredSeed", "exit Some(1)"),
+        ],
+    },
+];
 
 /// Observes both releases at the same time. Panics unless they differ exactly as [`CHANGED`] says.
 #[track_caller]
