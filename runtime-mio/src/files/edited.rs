@@ -47,12 +47,11 @@ struct Watched {
 
 impl Watched {
     fn hash(&self, hasher: &RandomState, content: &[u8]) -> u64 {
-        let normal = (self.normalize)(content).map(Content);
-        hasher.hash_one(normal.as_ref().map_or(content, |it| &it.0))
+        hasher.hash_one((self.normalize)(content).as_deref().unwrap_or(content))
     }
 
     fn expect_current(&mut self, hasher: &RandomState, path: &Path) {
-        self.expected = Content::read(path).ok().map(|it| self.hash(hasher, &it.0));
+        self.expected = read(path).ok().map(|it| self.hash(hasher, &it));
     }
 }
 
@@ -87,11 +86,11 @@ impl EditGuard {
             return write();
         };
         let _lock = lock(path);
-        let found = Content::read(path)
+        let found = read(path)
             .map_err(|error| purpose.error(format_args!("open {shown}: {}", os_error(&error))))?;
-        let (found_hash, new_hash) = (file.hash(hasher, &found.0), file.hash(hasher, new));
+        let (found_hash, new_hash) = (file.hash(hasher, &found), file.hash(hasher, new));
         // Agents that share a file all write the same content.
-        if !found.0.is_empty() && found_hash != new_hash && file.expected != Some(found_hash) {
+        if !found.is_empty() && found_hash != new_hash && file.expected != Some(found_hash) {
             let copy = save_copy(path, &found).map_err(|error| {
                 purpose.error(format_args!(
                     "{shown} has been edited, and no copy of it can be saved: {error}. Restart the agent to apply the edit"
@@ -113,8 +112,8 @@ impl EditGuard {
     }
 }
 
-/// Makes agents that share a keyring file take turns, because all of them write it at the same moment. Whoever
-/// can read the file can hold its lock, so the wait is limited. The write reports a file that is unusable.
+/// Locks the file, because agents that share a keyring file all write it at the same moment. Any user who can
+/// read the file can hold its lock, so the wait is limited. The write reports a file that is unusable.
 fn lock(path: &Path) -> Option<File> {
     const PAUSE: Duration = Duration::from_millis(5);
     for _ in 0..SHARED_FILE_WAIT_MAX.as_millis() / PAUSE.as_millis() {
@@ -128,7 +127,7 @@ fn lock(path: &Path) -> Option<File> {
 
 /// Returns the path of a copy, `FILE.edited-N`. An earlier copy with the same content will do, because
 /// configuration management restores the same edit again and again.
-fn save_copy(path: &Path, content: &Content) -> Result<PathBuf, String> {
+fn save_copy(path: &Path, content: &[u8]) -> Result<PathBuf, String> {
     let target = written_file(path)?;
     let mut number = 1_u64;
     loop {
@@ -136,33 +135,21 @@ fn save_copy(path: &Path, content: &Content) -> Result<PathBuf, String> {
         name.push(format!(".edited-{number}"));
         let copy = PathBuf::from(name);
         if copy.symlink_metadata().is_err() {
-            replace(&mut RealDisk, &copy, &content.0, PRIVATE).map_err(|it| it.to_string())?;
+            replace(&mut RealDisk, &copy, content, PRIVATE).map_err(|it| it.to_string())?;
             return Ok(copy);
         }
-        if Content::read(&copy).is_ok_and(|earlier| earlier.0 == content.0) {
+        if read(&copy).is_ok_and(|earlier| earlier == content) {
             return Ok(copy);
         }
         number += 1;
     }
 }
 
-/// The bytes of a file, which are wiped afterwards because they may have keys.
-struct Content(Vec<u8>);
-
-impl Content {
-    /// A missing file, a device and a pipe have nothing to lose, and count as empty.
-    fn read(path: &Path) -> io::Result<Self> {
-        match path.metadata() {
-            Ok(file) if file.is_file() => bounded::read(path, SMALL_FILE_BYTES_MAX).map(Self),
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(_) | Err(_) => Ok(Self(Vec::new())),
-        }
-    }
-}
-
-impl Drop for Content {
-    fn drop(&mut self) {
-        self.0.fill(0);
-        std::hint::black_box(&self.0);
+/// A missing file, a device and a pipe have nothing to lose, and count as empty.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    match path.metadata() {
+        Ok(file) if file.is_file() => bounded::read(path, SMALL_FILE_BYTES_MAX),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        Ok(_) | Err(_) => Ok(Vec::new()),
     }
 }

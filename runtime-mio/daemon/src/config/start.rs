@@ -12,7 +12,7 @@ use super::banner::banner;
 use super::command_line::CommandLine;
 use super::plan::StartPlan;
 use super::reloader::reloader;
-use super::state_files::{StateFiles, encode_keys, encode_tags};
+use super::state_files::{StateFiles, encode_keys, encode_tags, normalize_keys, normalize_tags};
 use super::{AgentConfig, CheckedSettings};
 use crate::config::options::{DaemonOptions, Options};
 use crate::sys;
@@ -126,12 +126,12 @@ fn files(settings: &CheckedSettings) -> FileOptions {
         keyring: path(&settings.keyring_file).map(|path| KeptFile {
             path,
             encode: encode_keys,
-            normalize: super::state_files::normalize_keys,
+            normalize: normalize_keys,
         }),
         tags: path(&settings.tags_file).map(|path| KeptFile {
             path,
             encode: encode_tags,
-            normalize: super::state_files::normalize_tags,
+            normalize: normalize_tags,
         }),
     }
 }
