@@ -76,7 +76,7 @@ async def give(rpc: Connection, scenario: Scenario, step: Step) -> str | None:
         case "tags":
             await rpc.call("tags", Tags=keys.get("set", {}), DeleteTags=keys.get("delete", []))
         case "event":
-            await send_events(rpc, keys, step.repetition)
+            await send_events(rpc, scenario, keys, step.repetition)
             return None
         case "key":
             return await manage_keys(rpc, keys)
@@ -87,13 +87,14 @@ async def give(rpc: Connection, scenario: Scenario, step: Step) -> str | None:
     return "done"
 
 
-async def send_events(rpc: Connection, keys: Table, repetition: int) -> None:
+async def send_events(rpc: Connection, scenario: Scenario, keys: Table, repetition: int) -> None:
     """Sends all events before it reads a reply, so that they form one burst."""
     count = keys.get("count", 1)
     for number in range(repetition * count + 1, (repetition + 1) * count + 1):
         texts = keys["name"], payload(keys.get("payload", ""))
         name, text = (it.replace("{}", str(number)) for it in texts)
-        body = {"Name": name, "Payload": text, "Coalesce": keys.get("coalesce", False)}
+        coalesce = keys.get("coalesce", scenario.coalesces_by_default)
+        body = {"Name": name, "Payload": text, "Coalesce": coalesce}
         rpc.send("event", body)
     for _ in range(count):
         await rpc.read()

@@ -35,21 +35,17 @@ class Facts:
     times: dict[str, float] = field(default_factory=dict)
 
 
-def facts_of_entries(entries: list[Entry], steps: list[float], coalesces: bool) -> Facts:
+def facts_of_entries(entries: list[Entry], steps: list[float]) -> Facts:
     changes = defaultdict(list)
     times: dict[str, float] = {}
     for at, layer, host, subject, change in entries:
         start = steps[bisect.bisect(steps, at + 1e-9) - 1]
         after = f"{layer} after {start:g}s"
-        # A real handler runs one to three seconds after the change. If the simulator does not
-        # coalesce, only the sequence over the whole run can be compared.
-        is_timed = layer != Layer.HANDLER or coalesces
-        when = after if is_timed and layer != Layer.REPLY else f"{layer} in all"
+        when = f"{layer} in all" if layer == Layer.REPLY else after
         changes[Place(when, host, subject)].append(change)
-        if is_timed:
-            what = subject if layer == Layer.REPLY else change
-            times.setdefault(f"{after}, first {what}", at - start)
-            times[f"{after}, last {what}"] = at - start
+        what = subject if layer == Layer.REPLY else change
+        times.setdefault(f"{after}, first {what}", at - start)
+        times[f"{after}, last {what}"] = at - start
     return Facts({place: "; ".join(it) for place, it in changes.items()}, times)
 
 
@@ -100,12 +96,11 @@ class Prediction:
     def __init__(self, simulator: Simulator) -> None:
         steps = simulator.scenario.steps
         self.steps = sorted({0.0} | {it.at for it in steps if it.repetition == 0})
-        self.coalesces = simulator.coalesces
         self.timelines = Seeds(lambda seed: self.facts(simulator.entries(seed)))
         self.views = Seeds(lambda seed: facts_of_views(simulator.views(seed)))
 
     def facts(self, entries: list[Entry]) -> Facts:
-        return facts_of_entries(entries, self.steps, self.coalesces)
+        return facts_of_entries(entries, self.steps)
 
     def differences(self, trace: Trace) -> list[str]:
         during = self.timelines.unexplained(self.facts(trace.entries))

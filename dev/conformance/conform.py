@@ -57,7 +57,7 @@ class Runner:
     def load(self, path: Path) -> Scenario:
         """Reads a scenario. A misspelt key is an error, and must not count as unsupported."""
         # `sim` has no command that only reads a file, but it checks `--node` right after that.
-        words = [self.options.sim, "run", str(path), f"--set=edition={self.options.edition}"]
+        words = [self.options.sim, "run", str(path)]
         error = subprocess.run([*words, "--node=?"], capture_output=True, text=True).stderr
         if 'unknown node "?"' not in error:
             raise RuntimeError(error.strip() or f"{self.options.sim} is not the simulator")
@@ -91,7 +91,7 @@ class Runner:
 
     def judge(self, path: Path, report: list[str]) -> Verdict:
         scenario = self.load(path)
-        simulator = Simulator(self.options.sim, scenario, self.options.edition)
+        simulator = Simulator(self.options.sim, scenario, self.options.set)
         if simulator.overrides:
             report.append(f"simulated with the agent's {', '.join(simulator.overrides)}")
         with self.simulating:
@@ -139,7 +139,7 @@ def parse_options() -> argparse.Namespace:
     for name in ("serf", "sim"):
         default = os.environ.get(name.upper(), str(target / "release" / name))
         add(f"--{name}", default=default, help=f"default: ${name.upper()} or target/release/{name}")
-    add("--edition", type=int, default=2, help="replaces that of the files (default: 2)")
+    add("--set", action="append", default=[], help="KEY=VALUE for the simulator only")
     add("--jobs", type=int, default=20, help="scenarios at a time (default: 20)")
     add("--out", type=Path, default=target / "conformance", help="the folder for logs and traces")
     add("--reuse", action="store_true", help="skip the real runs that have a trace in --out")

@@ -113,7 +113,6 @@ def scenario_text(link: Link, like: str, size: int, direct_send: bool) -> str:
     sender = "" if direct_send else '[[node]]\nname = "n1"\ndirect_send = false\n'
     return f"""
 [run]
-edition = 2
 until = "{UNTIL}s"
 
 [cluster]
@@ -122,6 +121,7 @@ start = "joined"
 like = "{like}"
 profile = "{link.profile}"
 encrypt = true
+any_address = false
 answers = {{ noise = "{noise(900)}" }}
 
 {sender}

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Writes random scenarios with overlapping faults, which conform.py can run with real agents."""
+"""Writes random scenarios with overlapping faults, which conform.py can run with real agents.
+
+They have a key only where they differ from the defaults, so that the test also covers those.
+"""
 
 import argparse
 import json
@@ -12,12 +15,18 @@ from scenario import Table
 FIRST, LAST, LENGTH_MAX = 2, 25, 25
 # Seconds from the last step to the end of the run.
 SETTLING = 25
+DEFAULTS: Table = {"profile": "lan", "coalesce": True}
+DEFAULTS |= dict.fromkeys(["encrypt", "keyring_file", "snapshot", "tags_file", "prune"], False)
 
 
 def toml(value: object) -> str:
     if isinstance(value, dict):
         return "{ " + ", ".join(f"{key} = {toml(it)}" for key, it in value.items()) + " }"
     return json.dumps(value)
+
+
+def without_defaults(table: Table) -> Table:
+    return {key: it for key, it in table.items() if key not in DEFAULTS or it != DEFAULTS[key]}
 
 
 class Generator:
@@ -35,7 +44,6 @@ class Generator:
         after = self.random.choice(["1ms", "1ms", "700ms", "2s"])
         cluster = {
             "nodes": self.names,
-            "start": "joined",
             "profile": self.random.choice(["lan", "lan", "lan", "local"]),
             "encrypt": self.is_encrypted,
             "keyring_file": self.is_encrypted and self.chance(0.7),
@@ -45,7 +53,7 @@ class Generator:
         }
         if self.chance(0.4):
             cluster["retry_join"] = {"targets": self.names[:2], "interval": "5s"}
-        return cluster
+        return without_defaults(cluster)
 
     def add_fault(self) -> None:
         one, *others = self.random.sample(self.names, len(self.names))
@@ -90,7 +98,7 @@ class Generator:
             commands.append(("run", {"name": "load", "timeout": "8s"}))
         verb, keys = self.random.choice(commands)
         at = self.random.uniform(FIRST, LAST + LENGTH_MAX)
-        self.steps.append((at, verb, {"nodes": one} | keys))
+        self.steps.append((at, verb, {"nodes": one} | without_defaults(keys)))
 
     def text(self) -> str:
         for _ in range(self.random.randint(2, 4)):
@@ -99,7 +107,7 @@ class Generator:
             self.add_command(number)
         self.steps.sort(key=lambda it: it[0])
         until = self.steps[-1][0] + SETTLING
-        tables: list[tuple[str, Table]] = [("[run]", {"edition": 2, "until": f"{until:.0f}s"})]
+        tables: list[tuple[str, Table]] = [("[run]", {"until": f"{until:.0f}s"})]
         tables.append(("[cluster]", self.cluster()))
         if self.has_hashicorp:
             some = self.random.sample(self.names, self.random.randint(1, len(self.names)))

@@ -109,7 +109,7 @@ class Host:
         config["node_name"] = self.member
         config["event_handlers"] = [HANDLER, *agent_config.handlers(node)]
         # An agent that is bound to an address does not follow its host.
-        if not node.get("any_address") and self.name not in scenario.hosts_of("move"):
+        if not node.get("any_address", True) and self.name not in scenario.hosts_of("move"):
             config["bind"] = self.address
         return config
 

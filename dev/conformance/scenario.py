@@ -128,6 +128,7 @@ class Scenario:
         root = tomllib.loads(self.text)
         cluster = root["cluster"]
         self.until = seconds(root["run"]["until"])
+        self.coalesces_by_default = "edition" not in root["run"]
         self.start: str = cluster.get("start", "join")
         words = cluster.get("nodes") or f"n1..n{cluster['count']}"
         self.names = [name for word in listed(words) for name in expand(word)]
@@ -188,6 +189,8 @@ class Scenario:
             first, _, last = word.partition("..")
             if word == "*":
                 names += self.names
+            elif first in self.names and last in self.names and expand(word) != [word]:
+                names += [it for it in expand(word) if it in self.names]
             elif first in self.names and last in self.names:
                 names += self.names[self.names.index(first) : self.names.index(last) + 1]
             else:

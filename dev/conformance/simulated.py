@@ -33,14 +33,12 @@ def names(text: str) -> list[str]:
 
 
 class Simulator:
-    def __init__(self, program: str, scenario: Scenario, edition: int) -> None:
+    def __init__(self, program: str, scenario: Scenario, settings: list[str]) -> None:
         self.scenario = scenario
-        self.coalesces = edition > 1 or scenario.sets("coalesce")
         self.overrides = [f"{key}={it}" for key, it in FIXED_SETTINGS.items() if scenario.sets(key)]
         # A simulation must not delay the real agents of other scenarios.
         self.command = ["nice", "-n19", program, "run", str(scenario.path), "--jobs=1"]
-        settings = ["plays=1", f"edition={edition}", "events_await_join=true", *self.overrides]
-        self.command += [f"--set={it}" for it in settings]
+        self.command += [f"--set={it}" for it in ["plays=1", *self.overrides, *settings]]
 
     def report(self, seed: int, *flags: str) -> str:
         words = [*self.command, f"--seed={seed}", *flags]

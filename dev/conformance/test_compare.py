@@ -20,8 +20,8 @@ def event(at, change="failed", *, layer=Layer.LIST, host="a", subject="b"):
 class FakeSimulator:
     """Has steps at 10, 20 and 41 s. Seeds beyond the end of a list repeat its last element."""
 
-    def __init__(self, timelines=((),), views=({},), coalesces=True):
-        self.timelines, self.final_views, self.coalesces = timelines, views, coalesces
+    def __init__(self, timelines=((),), views=({},)):
+        self.timelines, self.final_views = timelines, views
         self.scenario = SimpleNamespace(
             steps=[
                 SimpleNamespace(at=41.0, repetition=0),
@@ -42,9 +42,9 @@ class FakeSimulator:
         return self.final_views[min(seed, len(self.final_views) - 1)]
 
 
-def compare(real, *timelines, coalesces=True):
+def compare(real, *timelines):
     """Returns the differences between real events and the events of each seed."""
-    return Prediction(FakeSimulator(timelines, coalesces=coalesces)).differences(Trace(real))
+    return Prediction(FakeSimulator(timelines)).differences(Trace(real))
 
 
 def outcome(real, simulated, when="list after 10s", place="a:b"):
@@ -203,36 +203,24 @@ class Times(TableTest):
 
 
 class Layers(TableTest):
-    def test_all_layers_are_timed_except_handlers_without_coalescing(self):
+    def test_all_layers_are_timed(self):
         for layer in Layer:
-            for coalesces in (True, False):
-                with self.subTest(layer=layer, coalesces=coalesces):
-                    real, simulated = [event(15, layer=layer)], [event(12, layer=layer)]
-                    lines = compare(real, simulated, coalesces=coalesces)
-                    is_exempt = layer == Layer.HANDLER and not coalesces
-                    kinds = [it.split(":")[0] for it in lines]
-                    self.assertEqual(kinds, [] if is_exempt else ["time", "time"])
+            with self.subTest(layer):
+                lines = compare([event(15, layer=layer)], [event(12, layer=layer)])
+                self.assertEqual([it.split(":")[0] for it in lines], ["time", "time"])
 
-    def test_only_replies_and_handlers_without_coalescing_may_cross_a_step(self):
-        def crosses(layer, coalesces):
-            real, simulated = [event(21, layer=layer)], [event(19, layer=layer)]
-            return compare(real, simulated, coalesces=coalesces) == []
+    def test_only_replies_may_cross_a_step(self):
+        def crosses(layer):
+            return compare([event(21, layer=layer)], [event(19, layer=layer)]) == []
 
-        self.assert_table(
-            [
-                ("coalescing", {it for it in Layer if crosses(it, True)}, {Layer.REPLY}),
-                ("none", {it for it in Layer if crosses(it, False)}, {Layer.REPLY, Layer.HANDLER}),
-            ]
-        )
+        self.assertEqual({it for it in Layer if crosses(it)}, {Layer.REPLY})
 
     def test_their_sequence_over_the_whole_run_must_still_match(self):
-        for layer in (Layer.REPLY, Layer.HANDLER):
-            with self.subTest(layer):
-                real = [event(12, "x", layer=layer)]
-                self.assertEqual(
-                    compare(real, [*real, event(22, "y", layer=layer)], coalesces=False),
-                    [outcome("x", "x; y", f"{layer} in all")],
-                )
+        real = [event(12, "x", layer=Layer.REPLY)]
+        self.assertEqual(
+            compare(real, [*real, event(22, "y", layer=Layer.REPLY)]),
+            [outcome("x", "x; y", "reply in all")],
+        )
 
     def test_a_reply_is_timed_by_its_command_whatever_its_result(self):
         def reply(at, result):

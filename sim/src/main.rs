@@ -6,7 +6,7 @@
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::console;
 
@@ -37,7 +37,6 @@ enum Command {
     /// Print the reference of scenario files.
     #[command(override_help = commands::scenario::REFERENCE)]
     Scenario,
-    // The remaining commands are for work on Villein itself.
     Sweep(commands::sweep::Sweep),
     Merge(commands::merge::Merge),
     Experiment(commands::experiment::Experiment),
@@ -90,10 +89,15 @@ fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
     })
 }
 
+fn parse() -> Result<Args, clap::Error> {
+    let matches = commands::help::with_groups(Args::command()).try_get_matches()?;
+    Args::from_arg_matches(&matches)
+}
+
 fn main() -> ExitCode {
     villein_daemon::sys::reset_signals();
     villein_daemon::sys::survive_file_size_limit();
-    console::conclude(match Args::try_parse() {
+    console::conclude(match parse() {
         Ok(args) => execute(args.command),
         Err(error) if error.use_stderr() => {
             let explained = explain_agent_flags(&error).or_else(|| explain_single_dash(&error));

@@ -25,7 +25,7 @@ use crate::results::packet::Packets;
 use crate::results::recordings::Recordings;
 use crate::results::timeline::{EntrySink, Timeline};
 use crate::results::usage::UplinkUsage;
-use crate::scenario::{Scenario, Separation, Warning};
+use crate::scenario::{Miss, Scenario, Separation, Warning};
 use crate::units::{SECOND, Seconds};
 use crate::workers::both;
 use crate::world::network::Links;
@@ -56,7 +56,9 @@ pub struct Outcome {
     pub faults: Faults,
     /// The deliveries of user events that the expectation `delivered` has checked.
     pub owed: Owed,
-    /// Warnings about steps, faults and settings that had no effect.
+    /// The steps that have never acted.
+    pub idle_steps: Vec<Miss>,
+    /// Warnings about steps, faults and settings that had less effect than they seem to.
     pub warnings: Vec<Warning>,
     /// Number of expectations that were met.
     pub met: usize,
@@ -82,6 +84,8 @@ pub enum Failure<'a> {
     Broken(&'a Violation),
     /// An expectation is not met.
     Unmet(&'a Unmet),
+    /// A step has never acted.
+    Idle(&'a Miss),
 }
 
 impl fmt::Display for Failure<'_> {
@@ -89,6 +93,7 @@ impl fmt::Display for Failure<'_> {
         match self {
             Self::Differs(from) => write!(f, "the two runs differ after {}", Seconds::at(*from)),
             Self::Broken(violation) => violation.broken.fmt(f),
+            Self::Idle(miss) => miss.problem.fmt(f),
             Self::Unmet(unmet) => match (&unmet.excess, &unmet.closest_reply) {
                 (Some(excess), _) => {
                     write!(f, "{excess}; expected {}", unmet.expected)?;
@@ -115,19 +120,25 @@ impl Outcome {
         if let Verdict::Differs { from, .. } = self.verdict {
             return Some(Failure::Differs(from));
         }
-        match &self.broken {
-            Some(violation) => Some(Failure::Broken(violation)),
-            None => self.unmet.first().map(Failure::Unmet),
-        }
+        let broken = self.broken.as_ref().map(Failure::Broken);
+        broken
+            .or_else(|| self.unmet.first().map(Failure::Unmet))
+            .or_else(|| self.idle_steps.first().map(Failure::Idle))
+    }
+
+    /// Returns the line of the first expectation that is not met, or else of a step that has never acted.
+    pub fn failed_line(&self) -> Option<usize> {
+        let unmet = self.unmet.first().map(|it| it.line);
+        unmet.or_else(|| Some(self.idle_steps.first()?.line))
     }
 }
 
 /// The verdict on a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Every expectation was met and every rule held.
+    /// Every step has acted, every expectation was met and every rule held.
     AsExpected,
-    /// An expectation was not met or a rule is broken.
+    /// A step has never acted, an expectation was not met, or a rule is broken.
     Failed,
     /// The two plays differ, so the run is not deterministic.
     Differs {
@@ -276,6 +287,7 @@ fn run(
     detail: Detail<'_>,
     progress: &dyn Fn(Time),
 ) -> Outcome {
+    let explains = !matches!(detail, Detail::Verdict);
     let first = |tick: &dyn Fn(Time)| first_play(scenario, seeds[0], detail, tick);
     let second = |tick: &dyn Fn(Time)| {
         World::new(scenario, seeds[1], Purpose::RestoreSecond, None, None).play(None, tick)
@@ -288,11 +300,12 @@ fn run(
     };
     let mut seen = played.seen;
     seen.unmet.sort_by_key(|unmet| unmet.at);
-    let mut verdict = if seen.violation.is_none() && seen.unmet.is_empty() {
-        Verdict::AsExpected
-    } else {
-        Verdict::Failed
-    };
+    let mut verdict =
+        if seen.violation.is_none() && seen.unmet.is_empty() && played.idle_steps.is_empty() {
+            Verdict::AsExpected
+        } else {
+            Verdict::Failed
+        };
     if let Some(second) = &second {
         played.faults.restores += second.faults.restores;
         verdict = compare(scenario, seeds, &seen.hasher, &second.seen.hasher).unwrap_or(verdict);
@@ -310,12 +323,14 @@ fn run(
     warnings.extend(scenario.missing_faults(&played.faults));
     warnings.extend(scenario.idle_settings());
     warnings.extend(scenario.doubts.iter().cloned());
-    warnings.extend(scenario.vacuous_expectations());
     warnings.extend(seen.warnings);
     if !seen.unmet.is_empty() {
         warnings.extend(scenario.changed_key());
         warnings.extend(scenario.unread_tags_file());
         warnings.extend(still_apart(scenario, &played.links));
+    }
+    if explains {
+        warnings.extend(implied_coalescing(scenario, seeds[0], &seen.unmet));
     }
     Outcome {
         seed: seeds[0],
@@ -329,6 +344,7 @@ fn run(
         uplinks: played.uplinks,
         faults: played.faults,
         owed: seen.owed,
+        idle_steps: played.idle_steps,
         warnings,
         met: seen.met,
         unmet: seen.unmet,
@@ -392,6 +408,28 @@ fn compare(
         .first_difference(&other)
         .map(|(one, other)| (one.to_owned(), other.to_owned()));
     Some(Verdict::Differs { from, first })
+}
+
+/// Finds the expectations that fail only because `event` steps coalesce without saying so. It plays
+/// the scenario once more without that.
+fn implied_coalescing(scenario: &Scenario, seed: u64, unmet: &[Unmet]) -> Vec<Warning> {
+    let is_about_events = |it: &&Unmet| scenario.expects[it.index].what.is_about_user_events();
+    let suspects = Vec::from_iter(unmet.iter().filter(is_about_events));
+    if suspects.is_empty() {
+        return Vec::new();
+    }
+    let Some((plain, steps)) = scenario.without_implied_coalescing() else {
+        return Vec::new();
+    };
+    let Some(outcome) = play_caught(&plain, seed, false) else {
+        return Vec::new();
+    };
+    let explained = suspects.into_iter().filter(|it| outcome.meets(it.index));
+    let warning = |unmet: &Unmet| Warning::ImpliedCoalescing {
+        line: unmet.line,
+        steps: steps.clone(),
+    };
+    explained.map(warning).collect()
 }
 
 /// Warns about hosts that are still apart at the end. That is easily overlooked, because `plug` does

@@ -212,6 +212,9 @@ impl Agent {
     /// way. Name and payload can have about 480 bytes together, unless [`Builder::setting`] raises
     /// the limit.
     ///
+    /// In the agent's first 5 seconds, an event waits for the join, or other members could skip it as
+    /// outdated. Unlike `serf event`, it does not coalesce.
+    ///
     /// Events with the same name and payload may count as one if they are sent at the same moment, or
     /// by members that cannot hear each other. If each of them matters, put a version into the payload.
     pub fn event(&self, name: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Pending<()> {

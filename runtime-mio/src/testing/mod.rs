@@ -42,17 +42,6 @@ impl Cluster {
         Self(Arc::new(Scheduler::new(seed)))
     }
 
-    /// Lets agents resume from a [pause](Cluster::pause) as real ones do. Use it in new tests.
-    ///
-    /// Without it, the timeout of a query or suspicion that has waited counts from about the start of
-    /// the pause, so the response to such a query can be lost. That is the default, so that existing
-    /// tests keep their timelines.
-    #[must_use]
-    pub fn with_realistic_pauses(self) -> Self {
-        self.0.settle().world.env.has_realistic_pauses = true;
-        self
-    }
-
     /// Starts an agent on the host with its name, which others can use in [`Builder::join`].
     ///
     /// A repeated name is a restart: it kills the host's previous agent, even one that is still
@@ -204,7 +193,7 @@ impl Cluster {
         });
     }
 
-    /// Ends a pause. See also [`Cluster::with_realistic_pauses`].
+    /// Ends a pause.
     #[track_caller]
     pub fn resume(&self, host: &str) {
         self.fault("resume", host, |world, id| {

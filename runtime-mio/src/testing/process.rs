@@ -40,8 +40,6 @@ pub(super) struct Env {
     /// The content of the snapshot files, by host and path. They outlive the processes.
     pub(super) snapshots: BTreeMap<(HostId, PathBuf), Vec<u8>>,
     pub(super) timeline: Timeline,
-    /// See [`Cluster::with_realistic_pauses`](super::Cluster::with_realistic_pauses).
-    pub(super) has_realistic_pauses: bool,
     /// Set when something was passed to the program, which may react to it.
     pub(super) has_program_output: bool,
     /// The same for log lines. They are kept apart, so that adding a log does not change a run.
@@ -116,7 +114,7 @@ impl Process {
 
     pub(super) fn resume(&mut self, env: &mut Env) {
         let arrivals = self.backlog.take().unwrap_or_default().arrivals;
-        if env.has_realistic_pauses && self.node.was_stalled(env.now) {
+        if self.node.was_stalled(env.now) {
             self.catch_up(env, &arrivals);
         } else {
             // Waiting acks count before their probes time out.
@@ -354,12 +352,7 @@ impl Process {
             Note::Run(id, update) => {
                 if let Some(request) = self.program.on_update(id, *update) {
                     // The current time would fire the timers between two waiting packets.
-                    let at = if env.has_realistic_pauses {
-                        self.last_input_at
-                    } else {
-                        env.now
-                    };
-                    self.request(env, at, OWN, request);
+                    self.request(env, self.last_input_at, OWN, request);
                 }
             }
             _ => {}

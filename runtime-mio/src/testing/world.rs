@@ -40,7 +40,6 @@ impl World {
             network: Network::new(seed),
             snapshots: BTreeMap::new(),
             timeline: Timeline::default(),
-            has_realistic_pauses: false,
             has_program_output: false,
             has_log_output: false,
         };

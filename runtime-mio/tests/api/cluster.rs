@@ -151,21 +151,32 @@ fn a_paused_agent_can_be_read_and_catches_up() {
 }
 
 #[test]
-fn only_realistic_pauses_answer_a_query_that_has_waited() {
-    for is_realistic in [false, true] {
-        let (mut cluster, [a, b, _c]) = three(1);
-        if is_realistic {
-            cluster = cluster.with_realistic_pauses();
-        }
-        b.on_query("load", |_| "low").unwrap();
-        cluster.pause("b");
-        cluster.run_for(secs(3));
-        let question = Question::new("load").to(["b"]).timeout(secs(1));
-        let mut answers = a.query(question).wait().unwrap();
-        cluster.run_for(secs(1) / 2);
-        cluster.resume("b");
-        assert_eq!(answers.wait().is_some(), is_realistic);
+fn a_query_that_has_waited_in_a_pause_is_answered() {
+    let (cluster, [a, b, _c]) = three(1);
+    b.on_query("load", |_| "low").unwrap();
+    cluster.pause("b");
+    cluster.run_for(secs(3));
+    let question = Question::new("load").to(["b"]).timeout(secs(1));
+    let mut answers = a.query(question).wait().unwrap();
+    cluster.run_for(secs(1) / 2);
+    cluster.resume("b");
+    assert!(answers.wait().is_some());
+}
+
+#[test]
+fn an_event_at_the_start_waits_for_the_join() {
+    let (cluster, [a, _b, _c]) = three(1);
+    // A new member's first Lamport times are then too old for the others.
+    for number in 0..600 {
+        a.event("earlier", number.to_string()).wait().unwrap();
     }
+    cluster.run_for(secs(20));
+    let mut events = a.events();
+    let d = cluster.start(Agent::builder("d").join(["a"])).unwrap();
+    d.event("booted", "").wait().unwrap();
+    assert_eq!(d.members().len(), 4);
+    let is_booted = |event: &Event| matches!(event, Event::User(it) if it.name == "booted");
+    assert!(std::iter::from_fn(|| events.wait_for(secs(1))).any(|it| is_booted(&it)));
 }
 
 #[test]

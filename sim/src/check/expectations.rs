@@ -204,7 +204,7 @@ pub(crate) struct Judge<'a> {
     windows: Windows,
     pub(crate) unmet: Vec<Unmet>,
     pub(crate) met: usize,
-    /// Warnings about met expectations that have checked less than they seem to.
+    /// Warnings about expectations.
     pub(crate) warnings: Vec<Warning>,
     /// The hosts whose last process has shut itself down.
     pub(crate) shut_down: BTreeSet<HostId>,

@@ -11,7 +11,7 @@ use villein_core::{GossipAddr, LamportTime, MemberEventKind, Name, Status, Tags,
 
 use crate::describe::expected::shown;
 use crate::describe::words;
-use crate::scenario::Standing;
+use crate::scenario::{Standing, Vacuity};
 use crate::units::{Seconds, join};
 
 /// The reason why an expectation is not met. Hosts appear by their names.
@@ -25,6 +25,8 @@ pub(crate) enum Mismatch {
     TooFewEvents(Option<String>),
     /// No process runs that has not left.
     NoMember,
+    /// Nothing differs, but nothing could have.
+    Vacuous(Vacuity),
     NotListed {
         watcher: Watcher,
         member: Name,
@@ -177,7 +179,7 @@ impl Mismatch {
         let name = |text: &String| Name::from(text.as_str());
         let host = |watcher: &Watcher| name(watcher.host.as_ref().unwrap_or(&watcher.name));
         match self {
-            Self::NoMember | Self::Traffic(_) => Vec::new(),
+            Self::NoMember | Self::Vacuous(_) | Self::Traffic(_) => Vec::new(),
             Self::NoProcess(host) | Self::NoReply(host) | Self::TooFewEvents(host) => {
                 host.iter().map(name).collect()
             }
@@ -226,6 +228,7 @@ impl fmt::Display for Mismatch {
                 let who = host.as_deref().unwrap_or("every node");
                 write!(f, "{who} gets fewer than two user events")
             }
+            Self::Vacuous(reason) => reason.fmt(f),
             Self::NoMember => f.write_str("no member runs"),
             Self::NotListed { watcher, member } => write!(f, "{watcher} does not list {member}"),
             Self::Status {

@@ -16,7 +16,7 @@ use villein_sim::measure::experiment::{
     acceptance, recovery, recovery_text, run, swim, swim_text, text, why,
 };
 
-/// Measure simulated clusters: two published experiments, recovery, and the accuracy of `serf why`.
+/// Measure two published experiments, recovery, and the accuracy of `serf why`.
 #[derive(clap::Args)]
 pub(crate) struct Experiment {
     #[command(subcommand)]

@@ -22,6 +22,7 @@ mod configs;
 pub(crate) mod console;
 pub(crate) mod experiment;
 mod file_result;
+pub(crate) mod help;
 pub(crate) mod init;
 mod junit;
 pub(crate) mod merge;

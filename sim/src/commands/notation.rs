@@ -42,11 +42,20 @@ fn ranges<T: Clone + PartialEq>(scenario: &Scenario, values: &[T]) -> Vec<(Strin
     let all = Vec::from_iter(names.cloned().zip(values.iter().cloned()));
     // Dots in a name could make a range ambiguous.
     let is_plain = |name: &str| !name.contains("..") && !name.ends_with('.');
-    let is_clear = |first, last| is_plain(first) && !scenario.is_doubtful_range(first, last);
+    // A numbered range selects by number, which may be other nodes than the neighbours.
+    let selects = |word: &str, run: &[(String, T)]| {
+        let hosts = scenario.select(word).unwrap_or_default();
+        let names = hosts.iter().map(|&host| scenario.name(host));
+        names.eq(run.iter().map(|(name, _)| name))
+    };
     let folded = all
         .chunk_by(|one, next| one.1 == next.1)
         .flat_map(|run| match run {
-            [(first, value), .., (last, _)] if run.len() >= RANGE_MIN && is_clear(first, last) => {
+            [(first, value), .., (last, _)]
+                if run.len() >= RANGE_MIN
+                    && is_plain(first)
+                    && selects(&format!("{first}..{last}"), run) =>
+            {
                 vec![(format!("{first}..{last}"), value.clone())]
             }
             _ => run.to_vec(),

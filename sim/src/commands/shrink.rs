@@ -72,6 +72,12 @@ impl Shrink {
                 ));
                 return Ok(ExitCode::FAILURE);
             }
+            (Err(ShrinkError::Idle(line)), _) => {
+                console::complain_line(format!(
+                    "{file}:{line}: the scenario fails only because this part does nothing, so there is nothing to shrink; `sim run` gives the reason"
+                ));
+                return Ok(ExitCode::FAILURE);
+            }
             (Err(ShrinkError::Scenario(error)), _) => return Err(error.to_string()),
         }
         Ok(ExitCode::SUCCESS)

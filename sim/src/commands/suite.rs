@@ -1,11 +1,12 @@
 //! `sim run` with several scenarios: finds their files, and formats the summary.
 
 use std::collections::BTreeSet;
+use std::fs::DirEntry;
 use std::path::{Component, Path, PathBuf};
 
-use villein_sim::escaped;
+use villein_sim::snapshots::stored;
+use villein_sim::{escaped, escaped_lines};
 
-use super::console;
 use super::file_result::{FileResult, Status};
 
 /// Returns the files among `paths`, and the scenarios in the directories. A directory without any is
@@ -29,12 +30,13 @@ pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-/// Warns of each snapshot that has no scenario, and so tests nothing. It looks in the directories
-/// among `paths`, and beside the files, which a shell's `*.toml` has listed.
-pub(super) fn warn_of_orphans(paths: &[PathBuf]) -> Result<(), String> {
+/// Returns the snapshots that have no scenario, and so test nothing. It looks in the directories among
+/// `paths`, and in those of which all scenarios are listed, as by a shell's `*.toml`.
+pub(super) fn orphans(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     // Without `.`, so that two spellings of a path are one file.
     let plain =
         |path: &Path| PathBuf::from_iter(path.components().filter(|it| *it != Component::CurDir));
+    let listed = BTreeSet::from_iter(paths.iter().map(|it| plain(it)));
     let mut files = BTreeSet::new();
     let mut parents = BTreeSet::new();
     for path in paths {
@@ -47,25 +49,37 @@ pub(super) fn warn_of_orphans(paths: &[PathBuf]) -> Result<(), String> {
     }
     for parent in parents {
         let entries = parent.join(".").read_dir().into_iter().flatten().flatten();
-        files.extend(entries.map(|entry| parent.join(entry.file_name())));
-    }
-    // A scenario that is named explicitly can have any extension.
-    let scenarios = files
-        .iter()
-        .filter(|it| super::is_scenario(it))
-        .chain(paths);
-    let used = BTreeSet::from_iter(scenarios.map(|it| plain(it).with_extension("snap")));
-    for file in files.difference(&used) {
-        if is_snapshot(file) && file.is_file() && super::snapshot::is_ours(file) {
-            let warning = format!(
-                "{}: warning: this snapshot has no scenario; restore {}, or delete the snapshot",
-                file.display(),
-                file.with_extension("toml").display()
-            );
-            console::complain_line(escaped(&warning));
+        let entries = entries.filter(|entry| !is_hidden(entry));
+        let siblings = Vec::from_iter(entries.map(|entry| parent.join(entry.file_name())));
+        let mut scenarios = siblings.iter().filter(|it| super::is_scenario(it));
+        if scenarios.all(|it| listed.contains(it)) {
+            files.extend(siblings);
         }
     }
-    Ok(())
+    // A scenario that is named explicitly can have any extension.
+    let scenarios = files.iter().filter(|it| super::is_scenario(it));
+    let used = BTreeSet::from_iter(scenarios.chain(&listed).map(|it| stored::path_beside(it)));
+    let unused = files.difference(&used).cloned();
+    Ok(unused
+        .filter(|file| is_snapshot(file) && file.is_file() && stored::is_ours(file))
+        .collect())
+}
+
+/// Returns the result of a snapshot without a scenario.
+pub(super) fn orphan_result(file: &Path) -> FileResult {
+    let message = format!(
+        "{} has no scenario; restore {}, or delete the snapshot",
+        file.display(),
+        file.with_extension("toml").display()
+    );
+    FileResult {
+        report: escaped_lines([format!("FAILED    {message}")]),
+        ..FileResult::new(1, message)
+    }
+}
+
+fn is_hidden(entry: &DirEntry) -> bool {
+    entry.file_name().as_encoded_bytes().starts_with(b".")
 }
 
 fn is_snapshot(path: &Path) -> bool {
@@ -81,7 +95,7 @@ fn files_in(directory: &Path, is_wanted: fn(&Path) -> bool) -> Result<Vec<PathBu
     for entry in std::fs::read_dir(directory).map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
         let path = entry.path();
-        if entry.file_name().as_encoded_bytes().starts_with(b".") {
+        if is_hidden(&entry) {
             continue;
         }
         if entry.file_type().map_err(unreadable)?.is_dir() {

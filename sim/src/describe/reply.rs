@@ -138,13 +138,8 @@ impl ReplyLine {
         line
     }
 
-    /// Names the listed keys in a remark, and in the line for a snapshot if the edition allows that.
-    pub(crate) fn name_keys(
-        &mut self,
-        scenario: &Scenario,
-        outcome: &KeyOutcome,
-        names: &BTreeMap<String, &str>,
-    ) {
+    /// Names the listed keys in a remark, and in the line for a snapshot.
+    pub(crate) fn name_keys(&mut self, outcome: &KeyOutcome, names: &BTreeMap<String, &str>) {
         let keys = outcome.keys.iter().map(|(key, count)| {
             let name = key_name(names, key);
             match outcome.primaries.get(key) {
@@ -157,9 +152,7 @@ impl ReplyLine {
         if !keys.is_empty() {
             self.remark = Some(format!("keys: {keys}"));
         }
-        if scenario.edition.names_keys {
-            self.parts = vec![Part::new(key_outcome(outcome, &keys), "")];
-        }
+        self.parts = vec![Part::new(key_outcome(outcome, &keys), "")];
     }
 
     /// Names the failed members, if there are any, after a change of keys that can lock them out.
@@ -240,9 +233,7 @@ impl ReplyLine {
             parts: parts(&sorted_names(&tally.acks), &grouped.join("; ")),
             ..Self::plain(command, &format!("{text}, over after {}", Seconds(took)))
         };
-        if scenario.edition.groups_answers {
-            line.folded = Some(line.stable());
-        }
+        line.folded = Some(line.stable());
         if !tally.silent.is_empty() {
             let silent = sorted_names(&Vec::from_iter(&tally.silent));
             line.remark = Some(format!("silent: {silent} ({command})"));

@@ -122,14 +122,36 @@ fn tags_with(set: &Tags, delete: &[Vec<u8>], shown: impl Fn(&str) -> String) -> 
         .collect()
 }
 
+/// The length above which snapshots shorten a payload or the value of a tag, in characters.
+const VALUE_CHARS_MAX: usize = 64;
+
 /// Returns a payload or the value of a tag as a snapshot has it. A long one is shortened, and a hash
 /// shows changes of the rest. The full timeline has whole values.
 pub(crate) fn value(scenario: &Scenario, text: &str) -> String {
-    if scenario.selection.is_unfolded || text.chars().count() <= scenario.edition.value_chars_max {
+    if scenario.selection.is_unfolded || text.chars().count() <= VALUE_CHARS_MAX {
         return text.to_owned();
     }
+    shortened(text)
+}
+
+/// The number of characters with which a shortened value begins.
+const SHOWN_CHARS: usize = 24;
+
+/// Returns the short form of a long value.
+pub(crate) fn shortened(text: &str) -> String {
     let hash = crc32fast::hash(text.as_bytes());
-    format!("{text:.24}… ({} bytes, crc32 {hash:08x})", text.len())
+    format!(
+        "{text:.SHOWN_CHARS$}… ({} bytes, crc32 {hash:08x})",
+        text.len()
+    )
+}
+
+/// Finds the first result of [`shortened`] in a text. Returns its position, and the length of its value.
+pub(crate) fn first_shortened(text: &str) -> Option<(usize, usize)> {
+    let (before, _) = text.split_once(" bytes, crc32 ")?;
+    let (before, bytes) = before.rsplit_once("… (")?;
+    let (start, _) = before.char_indices().nth_back(SHOWN_CHARS - 1)?;
+    Some((start, bytes.parse().ok()?))
 }
 
 /// Counts the keys of a list, without telling which is which.

@@ -14,8 +14,6 @@ use super::io::{Io, Timer};
 
 #[derive(Default)]
 pub(super) struct Coalescer {
-    /// From the edition. Without it, the two windows are always the same.
-    repeats_updates: bool,
     member_window: Option<Window>,
     user_window: Option<Window>,
     members: BTreeMap<Name, (MemberEventKind, MemberInfo)>,
@@ -34,36 +32,26 @@ struct Window {
 }
 
 impl Coalescer {
-    pub(super) fn new(repeats_updates: bool) -> Self {
-        Self {
-            repeats_updates,
-            ..Self::default()
-        }
-    }
-
     /// Keeps an event for later. Returns it if it must be emitted at once.
     pub(super) fn take(&mut self, io: &mut Io, event: Event) -> Option<Event> {
         let Some(times) = io.config.serf.coalesce else {
             return Some(event);
         };
-        let (own, other) = match event {
+        let own = match event {
             Event::Members { kind, members } => {
                 let entry = |info: MemberInfo| (info.name.clone(), (kind, info));
                 self.members.extend(members.into_iter().map(entry));
-                (&mut self.member_window, &mut self.user_window)
+                &mut self.member_window
             }
             Event::User(event) if event.coalesce => {
                 self.events.push(event);
-                (&mut self.user_window, &mut self.member_window)
+                &mut self.user_window
             }
             other => return Some(other),
         };
         let period_end = own.map_or(io.now + times.period, |window| window.period_end);
         let end = period_end.min(io.now + times.quiet);
         *own = Some(Window { period_end, end });
-        if !self.repeats_updates {
-            *other = *own;
-        }
         io.at(end, Timer::Coalesce);
         None
     }
@@ -87,7 +75,7 @@ impl Coalescer {
         for (name, (kind, info)) in std::mem::take(&mut self.members) {
             let is_update = kind == MemberEventKind::Update;
             // The real agent keeps all entries, but only an update is ever emitted again.
-            if is_update && self.repeats_updates {
+            if is_update {
                 self.members.insert(name.clone(), (kind, info.clone()));
             }
             if self.emitted.insert(name, kind) != Some(kind) || is_update {

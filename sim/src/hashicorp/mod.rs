@@ -50,7 +50,6 @@ use self::streams::{Role, Streams, Turn};
 use self::table::{Notice, Table};
 pub(crate) use self::views::Failure;
 use crate::draw::Draw;
-use crate::scenario::Edition;
 
 /// One process of HashiCorp's agent.
 pub(crate) struct Model {
@@ -78,14 +77,7 @@ struct Stopping {
 impl Model {
     /// Starts a process with a valid configuration. If `is_old` is set, it stands for one that has
     /// run for a while, so its timers and its round of probes begin at a random point.
-    pub(crate) fn new(
-        config: Config,
-        edition: &Edition,
-        draw: Draw,
-        at: Time,
-        saved: &Saved,
-        is_old: bool,
-    ) -> Self {
+    pub(crate) fn new(config: Config, draw: Draw, at: Time, saved: &Saved, is_old: bool) -> Self {
         let own = Alive {
             meta: config.encode_tags(&config.tags).unwrap_or_default(),
             ..Alive::new(config.name.clone(), config.advertise)
@@ -108,7 +100,7 @@ impl Model {
             events: Recent::after(last.event_clock),
             queries: Queries::after(last.query_clock),
             snapshot: restored.is_some().then(|| Snapshot::new(is_old)),
-            coalescer: Coalescer::new(edition.serf_repeats_updates),
+            coalescer: Coalescer::default(),
             gossips: false,
             stopping: None,
             io,

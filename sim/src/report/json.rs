@@ -39,7 +39,6 @@ impl<'a, W: Write> JsonReport<'a, W> {
             "t_ns": 0, "kind": "run", "scenario": scenario.file, "title": scenario.title, "seed": seed,
             "nodes": scenario.nodes.len(), "profile": scenario.profile.to_string(), "start": start(scenario.start),
             "encrypt": scenario.nodes.iter().all(|node| node.key.is_some()), "until_ns": scenario.until.as_nanos(),
-            "edition": scenario.edition.number,
         });
         report.line(&first);
         report
@@ -87,6 +86,12 @@ impl<'a, W: Write> JsonReport<'a, W> {
             faults["uplinks"] = super::uplinks::json(scenario, outcome);
         }
         self.line(&faults);
+        if outcome.owed.count > 0 {
+            let mut deliveries = outcome.owed.json();
+            deliveries["t_ns"] = end.into();
+            deliveries["kind"] = "deliveries".into();
+            self.line(&deliveries);
+        }
         for warning in &outcome.warnings {
             self.line(&json!({ "t_ns": end, "kind": "warning", "text": warning.to_string() }));
         }
@@ -97,6 +102,12 @@ impl<'a, W: Write> JsonReport<'a, W> {
                 "expected": unmet.expected, "seen": unmet.seen(),
                 "mistake": unmet.excess.as_ref().map(ToString::to_string),
                 "late_ns": late(outcome, unmet).map(Time::as_nanos),
+            }));
+        }
+        for miss in &outcome.idle_steps {
+            self.line(&json!({
+                "t_ns": miss.at.as_nanos(), "kind": "idle-step", "file": scenario.file, "line": miss.line,
+                "text": miss.problem.to_string(),
             }));
         }
         if let Some(Violation { at, host, broken }) = &outcome.broken {

@@ -11,7 +11,7 @@ use crate::check::expectations::Unmet;
 use crate::describe::words::{counted, escaped, escaped_lines};
 use crate::play::{Failure, Outcome, Verdict};
 use crate::results::packet::Packets;
-use crate::scenario::{Like, Scenario, Start, Warning};
+use crate::scenario::{Like, Miss, Scenario, Start, Warning};
 use crate::units::{Clock, SECOND, Seconds, join};
 
 mod bars;
@@ -51,6 +51,7 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
     lines.push(String::new());
     lines.push(format!("faults    {}", outcome.faults.line()));
     lines.extend(uplinks::lines(scenario, outcome));
+    lines.extend(outcome.owed.explained());
     lines.extend(outcome.warnings.iter().map(Warning::to_string));
     lines.push(format!("digest    {}", outcome.digest));
     lines.extend(findings.into_iter().map(|finding| finding.text));
@@ -208,7 +209,6 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         models => format!(" ({models} like {})", Like::Serf.name()),
     };
     let start = formation(scenario.start);
-    let edition = scenario.edition.number;
     let profile = if scenario
         .nodes
         .iter()
@@ -219,7 +219,7 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         "mixed profiles".to_owned()
     };
     format!(
-        "{}{like}, {profile}, {start}, {sealed}, until {}, edition {edition}",
+        "{}{like}, {profile}, {start}, {sealed}, until {}",
         counted(count, "node"),
         Seconds::at(scenario.until),
     )
@@ -230,7 +230,7 @@ pub fn agent_configs(scenario: &Scenario) -> impl Iterator<Item = String> {
     let mut groups = std::collections::BTreeMap::<_, Vec<_>>::new();
     for (host, node) in scenario.hosts().zip(&scenario.nodes) {
         if let Some(config) = &node.agent_config {
-            let summary = config.describe(node, scenario.edition);
+            let summary = config.describe(node);
             groups.entry(summary).or_default().push(host);
         }
     }
@@ -299,6 +299,13 @@ fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<Finding> {
             text,
         })
     };
+    for Miss { line, at, problem } in &outcome.idle_steps {
+        let time = Seconds::at(*at);
+        add(
+            *at,
+            format!("{}:{line}: at {time} {problem}", scenario.file),
+        );
+    }
     if let Some(Violation { at, host, broken }) = &outcome.broken {
         let node = host.map_or_else(String::new, |host| format!(" at {}", scenario.name(host)));
         add(
@@ -347,6 +354,9 @@ fn reason(outcome: &Outcome) -> String {
     match &outcome.verdict {
         Verdict::AsExpected => format!("{all} met, no invariant violated{verified}"),
         Verdict::Failed if outcome.broken.is_some() => "a protocol invariant was violated".into(),
+        Verdict::Failed if outcome.unmet.is_empty() => {
+            format!("{} never acted", counted(outcome.idle_steps.len(), "step"))
+        }
         Verdict::Failed => format!("{} of {all} not met", outcome.unmet.len()),
         Verdict::Differs { .. } => {
             "the run is not deterministic, or a checkpoint is incomplete".into()

@@ -114,6 +114,19 @@ impl fmt::Display for Standing {
 }
 
 impl Expectation {
+    /// Returns `true` if it depends on the user events that handlers get.
+    pub(crate) const fn is_about_user_events(&self) -> bool {
+        matches!(
+            self,
+            Self::Delivered
+                | Self::Ordered
+                | Self::Count {
+                    what: Counted::Received { query: false, .. },
+                    ..
+                }
+        )
+    }
+
     /// Returns `true` if it waits for something, and `false` if it only forbids something.
     pub const fn waits(&self) -> bool {
         match self {

@@ -13,13 +13,12 @@ use villein_core::{
 };
 
 use crate::sys::read_bounded;
-use crate::units::{Delay, TimeExt};
+use crate::units::{Chance, Delay, TimeExt};
 
 mod addresses;
 mod agent_config;
 #[cfg(feature = "cli")]
 pub mod config_paths;
-mod edition;
 mod expect;
 mod link;
 mod node;
@@ -36,9 +35,9 @@ use agent_config::AgentConfig;
 #[cfg(feature = "cli")]
 pub use agent_config::changes::{Change, changes, check_deployable};
 #[cfg(feature = "cli")]
+pub(crate) use agent_config::read::chooses_address;
+#[cfg(feature = "cli")]
 pub use agent_config::warnings::{added_warnings, agent_warnings};
-pub use edition::Concurrency;
-pub(crate) use edition::{EDITIONS, Edition, ShutdownLimits};
 pub use expect::{Counted, Expect, Expectation, Standing, TrafficUnit};
 pub(crate) use link::LinkProperty;
 pub use link::{Block, Link, LinkRule, Stateful};
@@ -52,10 +51,18 @@ pub use steps::Steps;
 pub(crate) use uplink::{Direction, Uplink, UplinkRule};
 pub use vacuous::Vacuity;
 pub(crate) use warning::WarningGroup;
-pub use warning::{Doubt, NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
+pub use warning::{Doubt, Miss, NoEffectReason, RestartProgress, Separation, StepProblem, Warning};
 
 /// The name of the user events and queries that a `forge` step sends.
 pub(crate) const FORGED_NAME: &str = "forged";
+
+/// The times between two scans for the host's address, as in `runtime-mio/src/driver/own_address/`:
+/// the usual one, and that while the announced address is missing.
+pub(crate) const SCAN_INTERVAL: Duration = Duration::from_secs(15);
+pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The beginning of a comment line in each scenario that `sim sweep` has drawn.
+pub(crate) const DRAWN_MARK: &str = "# Drawn by `sim sweep`";
 
 /// A host, identified by its index in the cluster's list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
@@ -103,7 +110,7 @@ pub struct Flag {
 
 impl Flag {
     /// Returns `true` if it changes what happens, rather than what is shown.
-    pub(crate) fn changes_run(&self) -> bool {
+    pub fn changes_run(&self) -> bool {
         matches!(self.option, "--set" | "--previous")
     }
 }
@@ -151,8 +158,11 @@ pub struct Scenario {
     pub file: String,
     /// Short title.
     pub title: String,
-    /// The edition of the model.
-    pub(crate) edition: &'static Edition,
+    /// `false` in a file of an earlier release, whose `event` steps coalesce only if they say so.
+    pub(crate) coalesces_by_default: bool,
+    /// `true` if a step that never acts and an expectation that checks nothing only get a warning.
+    /// That suits a scenario whose parts a program has chosen.
+    pub(crate) tolerates_idle_parts: bool,
     /// Seed to use if the command line gives none.
     pub seed: u64,
     /// Number of plays per `sim run`: 2 shows that the scenario is deterministic, 1 is for
@@ -298,8 +308,8 @@ pub struct NodeSpec {
     pub drift_ppm: i32,
     /// Responses to queries by name, as from an agent with event handlers.
     pub answers: BTreeMap<String, HandlerAnswer>,
-    /// The limits of those handlers, if they take turns.
-    pub concurrency: Option<Concurrency>,
+    /// The limits of those handlers.
+    pub concurrency: Concurrency,
 }
 
 impl NodeSpec {
@@ -307,6 +317,20 @@ impl NodeSpec {
     pub const fn joins_by_itself(&self) -> bool {
         self.serf.retry_join.is_some() || !self.start_join.is_empty()
     }
+}
+
+/// The numbers of handlers that an agent runs at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Concurrency {
+    /// The agent's `event_handler_concurrency`.
+    pub events: usize,
+    /// Its `run_concurrency`. With 0, runs wait among the events.
+    pub runs: usize,
+}
+
+impl Concurrency {
+    /// The default of Villein's agent, and all that HashiCorp's can do.
+    pub(crate) const ONE_AT_A_TIME: Self = Self { events: 1, runs: 0 };
 }
 
 /// The response of a query handler.
@@ -407,15 +431,43 @@ impl Scenario {
     /// # Errors
     /// Returns the unknown name and the valid ones.
     pub fn show_only(&mut self, words: &[String]) -> Result<(), String> {
-        self.selection.hosts = parse::selected(&self.nodes, words, &mut self.doubts)?;
+        self.selection.hosts = parse::selected(&self.nodes, words)?;
         Ok(())
     }
 
-    /// Returns `true` if the range from one node to another selects other nodes than its numbers do.
-    pub fn is_doubtful_range(&self, first: &str, last: &str) -> bool {
-        let mut doubts = BTreeSet::new();
-        let hosts = parse::selected(&self.nodes, &[format!("{first}..{last}")], &mut doubts);
-        hosts.is_err() || !doubts.is_empty()
+    /// Returns the nodes that a word selects, or `None` if it is invalid.
+    pub fn select(&self, word: &str) -> Option<Vec<HostId>> {
+        parse::selected(&self.nodes, &[word.to_owned()]).ok()?
+    }
+
+    /// Returns the same scenario with `coalesce = false` in each `event` step that does not have that
+    /// key, and the lines of those steps. Returns `None` if that would change nothing.
+    pub(crate) fn without_implied_coalescing(&self) -> Option<(Self, Vec<usize>)> {
+        let steps = self.steps.distinct();
+        let implied = steps.filter(|it| matches!(it.verb, Verb::Event { coalesce: None, .. }));
+        let lines = BTreeSet::from_iter(implied.map(|it| it.line));
+        (self.coalesces_by_default && !lines.is_empty()).then(|| {
+            let plain = Self {
+                coalesces_by_default: false,
+                ..self.clone()
+            };
+            (plain, Vec::from_iter(lines))
+        })
+    }
+
+    /// Returns the same scenario with `coalesce = false` in all `event` steps, unless none coalesces.
+    pub(crate) fn without_coalescing(&self) -> Option<Self> {
+        let mut steps = self.steps.to_vec();
+        let mut has_changed = false;
+        for step in &mut steps {
+            if let Verb::Event { coalesce, .. } = &mut step.verb {
+                has_changed |= coalesce.replace(false).unwrap_or(self.coalesces_by_default);
+            }
+        }
+        has_changed.then(|| Self {
+            steps: Steps::new(steps),
+            ..self.clone()
+        })
     }
 
     /// Returns the values of `--set`.
@@ -491,7 +543,7 @@ impl Scenario {
     /// Returns `true` if the agent on a host chooses its address, as it does without `bind`.
     pub(crate) fn chooses_address(&self, host: HostId) -> bool {
         let node = &self.nodes[host.index()];
-        self.edition.chooses_address && node.any_address && node.advertise.is_none()
+        node.any_address && node.advertise.is_none()
     }
 
     /// Returns the address that the agent on a host announces, unless the host has moved.
@@ -536,6 +588,27 @@ impl Scenario {
             _ => None,
         });
         self.rules.iter().chain(stepped)
+    }
+
+    /// Returns `true` if chance decides whether a message arrives, or what an attacker sends.
+    pub(crate) fn has_random_faults(&self) -> bool {
+        let is_unreliable = |link: Link| {
+            [
+                link.loss,
+                link.corrupt,
+                link.truncate,
+                link.refuse,
+                link.reset,
+            ]
+            .into_iter()
+            .any(|chance| chance != Chance(0))
+        };
+        let changed = self.link_rules().map(|rule| {
+            let mut link = self.link;
+            rule.apply(&mut link);
+            link
+        });
+        self.has_attacker() || changed.chain([self.link]).any(is_unreliable)
     }
 
     /// Returns `true` if a step sends forged packets.

@@ -162,8 +162,8 @@ pub(crate) enum Verb {
         name: String,
         /// Payload of the events. `{}` is replaced as in the name.
         payload: String,
-        /// `true` if events with the same name may be coalesced.
-        coalesce: bool,
+        /// `true` if events with the same name may be coalesced. `None` if the step does not say.
+        coalesce: Option<bool>,
         /// Numbers of the events.
         numbers: std::ops::Range<u64>,
     },
@@ -347,7 +347,7 @@ impl Verb {
     }
 
     /// Returns how many events or packets each of its nodes sends or gets. Other steps count as one.
-    pub(super) const fn count(&self) -> u64 {
+    pub(crate) const fn count(&self) -> u64 {
         match self {
             Self::Event { numbers, .. } => numbers.end - numbers.start,
             Self::Forge { count, .. } => *count,

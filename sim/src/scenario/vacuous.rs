@@ -1,14 +1,14 @@
 //! Finds the expectations that can be met without checking what their author meant.
 //!
-//! These only get a warning, because existing scenarios keep their exit codes. This file has what the
-//! scenario alone shows. `world/convergence.rs` adds what depends on the run.
+//! They would hide a mistake in the scenario, so they fail the run. This file has what the scenario
+//! alone shows. `world/convergence.rs` adds what depends on the run.
 
 use std::fmt;
 
 use villein_core::Command;
 
 use super::parse::is_numbered;
-use super::{Counted, Expect, Expectation, Scenario, Verb, Warning};
+use super::{Counted, Expect, Expectation, Scenario, Verb};
 
 /// Why an expectation says less than it seems to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +37,8 @@ pub enum Vacuity {
     EmptyText,
     /// The count has neither a lower nor an upper limit.
     NoLimit,
+    /// It forbids or counts something about this member, which never exists.
+    AbsentMember(String),
 }
 
 impl fmt::Display for Vacuity {
@@ -79,21 +81,16 @@ impl fmt::Display for Vacuity {
                  to count responses, write answers = {{ name = \"QUERY\", count = {number} }}"
             ),
             Self::EmptyText => f.write_str("every line contains the empty string; give a part of the line"),
+            Self::AbsentMember(name) => write!(
+                f,
+                "the expectation has checked nothing, because no process is ever named {name}; use the name that a restart gives it"
+            ),
             Self::NoLimit => f.write_str("min = 0 allows any count; give count or max"),
         }
     }
 }
 
 impl Scenario {
-    /// Returns a warning for each expectation that checks nothing in any run.
-    pub(crate) fn vacuous_expectations(&self) -> impl Iterator<Item = Warning> {
-        self.expects.iter().filter_map(|expect| {
-            let reason = self.vacuity(expect)?;
-            let line = expect.line;
-            Some(Warning::Vacuous { line, reason })
-        })
-    }
-
     /// Returns `true` if any node has a handler for the queries and runs with this name.
     pub(crate) fn has_handler(&self, name: &str) -> bool {
         self.nodes.iter().any(|it| it.answers.contains_key(name))
@@ -115,7 +112,8 @@ impl Scenario {
         answers.any(|it| it.payload == payload)
     }
 
-    fn vacuity(&self, expect: &Expect) -> Option<Vacuity> {
+    /// Returns why an expectation checks nothing in any run, if it does not.
+    pub(crate) fn vacuity(&self, expect: &Expect) -> Option<Vacuity> {
         let has_step = |is_wanted: &dyn Fn(&Verb) -> bool| {
             let mut earlier = self.steps.iter().take_while(|it| it.at < expect.by);
             // An attacker sends messages of all kinds.
@@ -124,6 +122,7 @@ impl Scenario {
         let is_event = |verb: &Verb| matches!(verb, Verb::Event { .. });
         let is_query = |verb: &Verb| matches!(verb.command(), Some(Command::Query(_)));
         let sets_tags = |verb: &Verb| matches!(verb.command(), Some(Command::SetTags { .. }));
+        let absent = |member| Vacuity::AbsentMember(self.name(member).to_owned());
         let (counted, min) = match &expect.what {
             Expectation::Delivered if !has_step(&is_event) && !has_step(&is_query) => {
                 return Some(Vacuity::NothingSent("an event or a query"));
@@ -138,6 +137,16 @@ impl Scenario {
             }
             Expectation::CanDecrypt if expect.at.as_ref().is_some_and(|it| it.len() == 1) => {
                 return Some(Vacuity::OneNodeChecked);
+            }
+            // A ban or a count for several members still has a meaning if one of them exists.
+            Expectation::NeverSees(sees) if sees.iter().all(|it| self.is_absent_entry(it)) => {
+                return Some(absent(sees.first()?.0));
+            }
+            Expectation::Count {
+                what: Counted::Members { of: Some(of), .. },
+                ..
+            } if of.iter().all(|&member| self.never_starts(member)) => {
+                return Some(absent(*of.first()?));
             }
             Expectation::Count {
                 min: 0,

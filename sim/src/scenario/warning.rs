@@ -3,7 +3,6 @@
 //! This file finds those that follow from the scenario and the fault counters. The world finds those
 //! about single steps while it runs (`world/effects.rs`).
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -11,42 +10,35 @@ use villein_core::internal::settings::Tunable;
 use villein_core::{Status, Time, Wire};
 
 use super::{
-    Block, Counted, Expect, Expectation, HostId, KeyOperation, Like, NodeSpec, Scenario, Standing,
-    Vacuity, Verb, key_names,
+    Block, Concurrency, Expect, Expectation, HostId, Like, NodeSpec, Scenario, Standing, Vacuity,
+    Verb,
 };
 use crate::faults::Faults;
 use crate::units::{Seconds, join};
 
-/// Maximum number of nodes that a warning about a range names.
-const NAMES_MAX: usize = 8;
-
 /// A warning about a scenario.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Warning {
-    /// A step has not done what it says.
-    Step {
-        /// Line of the step in the scenario file.
-        line: usize,
-        /// Time at which that became clear.
-        at: Time,
-        /// What went wrong.
-        problem: StepProblem,
-    },
+    /// A step has not done all that it says.
+    Step(Miss),
     /// The fault with this name was asked for, and never happened.
     NeverHappened(&'static str),
     /// The filter with this name has dropped nothing, in a scenario with stateful filters.
     FilterPassedAll(&'static str),
     /// This setting is Villein's own, and a node that runs the model of HashiCorp's agent has it.
     IgnoredByModel(&'static str),
-    /// The scenario's edition ignores this part of `agent_config`.
-    IgnoredByEdition(&'static str),
-    /// Real agents could not work with `agent_config`, for this reason.
-    UnusableConfig(String),
     /// A run has failed, and the nodes with the files of `--previous` have another key.
     KeyChanged,
     /// A run has failed, and a query selects by tags that the nodes would get from a `tags_file`.
     TagsFileUnread,
-    /// An expectation checks less than it seems to.
+    /// An expectation has failed, and would be met with `coalesce = false` in some `event` steps.
+    ImpliedCoalescing {
+        /// Line of the expectation in the scenario file.
+        line: usize,
+        /// The lines of those steps.
+        steps: Vec<usize>,
+    },
+    /// An expectation checks nothing, and that is not what fails the run.
     Vacuous {
         /// Line of the expectation in the scenario file.
         line: usize,
@@ -66,15 +58,12 @@ pub enum Warning {
     StartWithoutAddress(String),
     /// A link is stateful, and none has a filter.
     StatefulWithoutBlock,
-    /// An expectation is about a member that never exists, such as a spare host.
+    /// An expectation requires a member that never exists, such as a spare host.
     AbsentMember {
         /// Line of the expectation in the scenario file.
         line: usize,
         /// The name of the member.
         name: String,
-        /// `true` if the member is expected to be listed, `false` if something about it is counted
-        /// or forbidden.
-        must_be_listed: bool,
     },
     /// This name of one node looks like a list or a range.
     DoubtfulName(String),
@@ -93,26 +82,8 @@ pub enum Warning {
 /// The problem of a [`Warning::Doubtful`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
-    /// A range selects nodes by their positions in the cluster's list, and its numbers select others.
-    Range {
-        /// The range.
-        word: String,
-        /// The nodes that only their position selects.
-        added: Vec<String>,
-        /// The nodes that only their number selects.
-        omitted: Vec<String>,
-        /// A range that selects the nodes by their numbers.
-        by_number: String,
-    },
-    /// A step removes a key that no node ever has.
-    UnknownKey {
-        /// The name of the key.
-        name: String,
-        /// The names of the scenario's keys.
-        known: Vec<String>,
-    },
-    /// A step starts a run with this name, for which no node has a handler.
-    NoAnswers(String),
+    /// `events_await_join` is `false`, which no agent can do.
+    EventsAlwaysWait,
     /// The error of a `dns` step would be valid as an answer.
     DnsError {
         /// The DNS name.
@@ -122,7 +93,18 @@ pub enum Doubt {
     },
 }
 
-/// The problem of a [`Warning::Step`].
+/// A step that has not done what it says.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Miss {
+    /// Line of the step in the scenario file.
+    pub line: usize,
+    /// Time at which that became clear.
+    pub at: Time,
+    /// What went wrong.
+    pub problem: StepProblem,
+}
+
+/// The problem of a [`Miss`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StepProblem {
     /// The step has changed nothing.
@@ -132,6 +114,24 @@ pub enum StepProblem {
         /// Why not.
         reason: NoEffectReason,
     },
+    /// The step has changed nothing at some of its nodes.
+    SomeNodes {
+        /// The step as the timeline shows it.
+        step: String,
+        /// The first few of those nodes.
+        nodes: String,
+        /// Why not, at the first one.
+        reason: NoEffectReason,
+    },
+    /// The step removes a key that no node ever has.
+    UnknownKey {
+        /// The name of the key.
+        name: String,
+        /// The names of the scenario's keys.
+        known: Vec<String>,
+    },
+    /// The step starts a run with this name, for which no node has a handler.
+    NoAnswers(String),
     /// A node has refused the command of the step.
     Refused {
         /// The node.
@@ -248,6 +248,16 @@ impl StepProblem {
                 step: without_digits(step),
                 reason: *reason,
             },
+            Self::SomeNodes {
+                step,
+                nodes,
+                reason,
+            } => Self::SomeNodes {
+                step: without_digits(step),
+                nodes: without_digits(nodes),
+                reason: *reason,
+            },
+            Self::UnknownKey { .. } | Self::NoAnswers(_) => self.clone(),
             Self::Refused { node, reply } => Self::Refused {
                 node: without_digits(node),
                 reply: without_digits(reply),
@@ -266,7 +276,7 @@ impl Warning {
     /// Returns the group under which a run with many seeds counts this warning.
     pub(crate) fn group(&self) -> WarningGroup {
         match self {
-            Self::Step { line, problem, .. } => WarningGroup::Step {
+            Self::Step(Miss { line, problem, .. }) => WarningGroup::Step {
                 line: *line,
                 problem: problem.without_numbers(),
             },
@@ -276,7 +286,7 @@ impl Warning {
 
     fn describe(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Step { line, at, problem } => {
+            Self::Step(Miss { line, at, problem }) => {
                 write!(f, "line {line}: at {} {problem}", Seconds::at(*at))
             }
             // The timeline has these steps, so they have happened.
@@ -297,11 +307,6 @@ impl Warning {
                 "{setting} has no effect on nodes like {}",
                 Like::Serf.name()
             ),
-            Self::IgnoredByEdition(setting) => write!(
-                f,
-                "edition 1 ignores {setting} in agent_config; add edition = 2 to [run]"
-            ),
-            Self::UnusableConfig(problem) => write!(f, "agent_config: {problem}"),
             Self::KeyChanged => f.write_str(
                 "the encryption key differs from that of --previous, so old and new hosts cannot talk during the rollout. \
                  Change a key with `serf keys -rotate` first. Omit --previous if the cluster has already been rotated, \
@@ -310,6 +315,13 @@ impl Warning {
             Self::TagsFileUnread => f.write_str(
                 "agent_config has a tags_file, which the simulator does not read, so the nodes have no tags. \
                  Give them in the scenario: add a [[node]] with name = \"*\" and tags = { role = \"web\" }",
+            ),
+            Self::ImpliedCoalescing { line, steps } => write!(
+                f,
+                "line {line}: the expectation fails because events coalesce, as those of `serf event` do: \
+                 handlers get only the newest one of a name, 1 to 3 s later. \
+                 If you send them with -coalesce=false, write coalesce = false in the event step (line {})",
+                join(steps, ", ")
             ),
             Self::Vacuous { line, reason } => write!(f, "line {line}: {reason}"),
             Self::EqualEvents { line, name } => write!(
@@ -320,21 +332,13 @@ impl Warning {
             Self::Needs(setting, other) => write!(f, "{setting} has no effect without {other}"),
             Self::StartWithoutAddress(host) => write!(
                 f,
-                "{host} starts while it is unplugged; a real agent without bind or advertise finds no address then, and exits"
+                "{host} starts while it is unplugged; a real agent without bind or advertise finds no address then, and exits; if yours has one, write any_address = false"
             ),
             Self::StatefulWithoutBlock => f.write_str("stateful has no effect without block"),
-            Self::AbsentMember {
-                line,
-                name,
-                must_be_listed,
-            } => {
-                write!(f, "line {line}: no process is ever named {name}; ")?;
-                if *must_be_listed {
-                    write!(f, "leave it out, or add {name} = \"none\"")
-                } else {
-                    f.write_str("use the name that a restart gives it")
-                }
-            }
+            Self::AbsentMember { line, name } => write!(
+                f,
+                "line {line}: no process is ever named {name}; leave it out, or add {name} = \"none\""
+            ),
             Self::DoubtfulName(name) => write!(
                 f,
                 "{name:?} is the name of a single node; for several, write [\"a\", \"b\"] or \"web1..web3\""
@@ -363,34 +367,8 @@ impl fmt::Display for Warning {
 impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Range {
-                word,
-                added,
-                omitted,
-                by_number,
-            } => {
-                let effects = [("includes", added), ("omits", omitted)];
-                let effects = effects.iter().filter(|(_, names)| !names.is_empty());
-                let effects =
-                    effects.map(|(verb, names)| match names.split_at_checked(NAMES_MAX) {
-                        Some((shown, rest @ [_, ..])) => {
-                            format!("{verb} {} and {} more", shown.join(","), rest.len())
-                        }
-                        _ => format!("{verb} {}", names.join(",")),
-                    });
-                write!(
-                    f,
-                    "{word:?} selects by position in the cluster's list, so it {}; write {by_number:?} to select by number, or list the nodes",
-                    join(effects, " and ")
-                )
-            }
-            Self::UnknownKey { name, known } => write!(
-                f,
-                "no node ever has the key {name:?}, so removing it has no effect; the keys are {known:?}"
-            ),
-            Self::NoAnswers(name) => write!(
-                f,
-                "no node has a handler for {name:?}: only answers count, not the handlers in an agent's configuration; add answers = {{ {name:?} = \"ok\" }} to a [[node]] with name = \"*\""
+            Self::EventsAlwaysWait => f.write_str(
+                "events_await_join has no effect, because the events of a starting node always wait for its join; delete the key",
             ),
             Self::DnsError { name, text } => write!(
                 f,
@@ -404,6 +382,19 @@ impl fmt::Display for StepProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoEffect { step, reason } => write!(f, "\"{step}\" had no effect: {reason}"),
+            Self::SomeNodes {
+                step,
+                nodes,
+                reason,
+            } => write!(f, "\"{step}\" had no effect at {nodes}: {reason}"),
+            Self::UnknownKey { name, known } => write!(
+                f,
+                "no node ever has the key {name:?}, so removing it has no effect; the keys are {known:?}"
+            ),
+            Self::NoAnswers(name) => write!(
+                f,
+                "no node has a handler for {name:?}: only answers count, not the handlers in an agent's configuration; add answers = {{ {name:?} = \"ok\" }} to a [[node]] with name = \"*\""
+            ),
             Self::Refused { node, reply } => {
                 write!(f, "the step had no effect at {node} ({reply})")
             }
@@ -507,14 +498,11 @@ impl Scenario {
         if models.iter().any(is_native) {
             warnings.push(Warning::IgnoredByModel("wire"));
         }
-        if models
-            .iter()
-            .any(|node| node.persist != self.edition.persist)
-        {
+        if models.iter().any(|node| node.persist) {
             warnings.push(Warning::IgnoredByModel("persist"));
         }
         let has_own_limits = |node: &&NodeSpec| {
-            node.agent_config.is_none() && node.concurrency != self.edition.concurrency
+            node.agent_config.is_none() && node.concurrency != Concurrency::ONE_AT_A_TIME
         };
         if models.iter().any(has_own_limits) {
             warnings.push(Warning::IgnoredByModel("the concurrency of handlers"));
@@ -548,8 +536,6 @@ impl Scenario {
                 it.serf.snapshot.is_some(),
             )
         });
-        warnings.extend(self.unknown_keys());
-        warnings.extend(self.unanswered_runs());
         if self.is_stateful() && !self.has_filter() {
             warnings.push(Warning::StatefulWithoutBlock);
         }
@@ -558,44 +544,6 @@ impl Scenario {
                 .iter()
                 .filter_map(|expect| self.absent_member(expect)),
         );
-        warnings
-    }
-
-    /// Returns a warning for each step whose run can only end with `no-handler`.
-    fn unanswered_runs(&self) -> Vec<Warning> {
-        let mut warnings = Vec::new();
-        for step in self.steps.distinct() {
-            if let Verb::Run { run, .. } = &step.verb
-                && self
-                    .hosts()
-                    .all(|host| self.answer(host, &run.name).is_none())
-            {
-                let doubt = Doubt::NoAnswers(String::from_utf8_lossy(&run.name).into_owned());
-                warnings.push(Warning::Doubtful(Some(step.line), doubt));
-            }
-        }
-        warnings
-    }
-
-    /// Returns a warning for each step that removes an unknown key. Nodes report that as a success.
-    fn unknown_keys(&self) -> Vec<Warning> {
-        let known = LazyCell::new(|| BTreeSet::from_iter(key_names(self, self.seed).into_values()));
-        let mut warnings = Vec::new();
-        for step in self.steps.distinct() {
-            if let Verb::Key {
-                operation: KeyOperation::Remove(name),
-                ..
-            } = &step.verb
-                && !known.is_empty()
-                && !known.contains(name.as_str())
-            {
-                let doubt = Doubt::UnknownKey {
-                    name: name.clone(),
-                    known: known.iter().map(ToString::to_string).collect(),
-                };
-                warnings.push(Warning::Doubtful(Some(step.line), doubt));
-            }
-        }
         warnings
     }
 
@@ -641,30 +589,25 @@ impl Scenario {
         self.link.block != Block::Nothing || changes.any(|block| block != Block::Nothing)
     }
 
-    /// Returns a warning if an expectation depends on a member that never exists.
+    /// Returns a warning if an expectation requires a member that never exists.
     fn absent_member(&self, expect: &Expect) -> Option<Warning> {
-        let is_absent_entry = |&(member, standing): &(HostId, Standing)| {
-            standing != Standing::Status(Status::None) && self.never_starts(member)
+        let Expectation::Sees(sees) = &expect.what else {
+            return None;
         };
-        // A ban or a count for several members still has a meaning if one of them exists.
-        let member = match &expect.what {
-            Expectation::Sees(sees) => sees.iter().find(|entry| is_absent_entry(entry))?.0,
-            Expectation::NeverSees(sees) if sees.iter().all(is_absent_entry) => sees.first()?.0,
-            Expectation::Count {
-                what: Counted::Members { of: Some(of), .. },
-                ..
-            } if of.iter().all(|&member| self.never_starts(member)) => *of.first()?,
-            _ => return None,
-        };
+        let &(member, _) = sees.iter().find(|entry| self.is_absent_entry(entry))?;
         Some(Warning::AbsentMember {
             line: expect.line,
             name: self.name(member).to_owned(),
-            must_be_listed: matches!(expect.what, Expectation::Sees(_)),
         })
     }
 
+    /// Returns `true` if no node can ever list a member with this standing, because it never exists.
+    pub(super) fn is_absent_entry(&self, &(member, standing): &(HostId, Standing)) -> bool {
+        standing != Standing::Status(Status::None) && self.never_starts(member)
+    }
+
     /// Returns `true` if no process ever has the name of this host.
-    fn never_starts(&self, member: HostId) -> bool {
+    pub(super) fn never_starts(&self, member: HostId) -> bool {
         let starts_it = |verb: &Verb| match verb {
             Verb::Restart {
                 name: Some(name), ..

@@ -2,7 +2,7 @@
 //!
 //! Each node has the handlers in its `answers`, and one for all events that takes no time. A slow
 //! handler keeps the others waiting (`hosts/handler_queue.rs`), and the end of the process drops
-//! them. A process without a queue starts each handler at once.
+//! them.
 //!
 //! Invariant: the safety rules see an event when the node reports it. The timeline and the
 //! expectations see it when its handler starts, if it ever does.
@@ -52,12 +52,9 @@ impl World<'_> {
     }
 
     fn enqueue(&mut self, host: HostId, job: Job) {
-        match self.hosts[host].handlers_mut() {
-            Some(queue) => {
-                queue.push(job, self.schedule.now());
-                self.start_handlers(host);
-            }
-            None => self.start_handler(host, job, Duration::ZERO),
+        if let Some(queue) = self.hosts[host].handlers_mut() {
+            queue.push(job, self.schedule.now());
+            self.start_handlers(host);
         }
     }
 
@@ -154,19 +151,12 @@ impl World<'_> {
     }
 
     fn start_query_handler(&mut self, host: HostId, query: &QueryEvent) {
-        let answer = match (
-            self.scenario.answer(host, &query.name),
-            self.hosts[host].handlers_mut(),
-        ) {
-            (Some(answer), Some(queue)) => {
-                queue.begin_query();
-                answer
-            }
-            (None, Some(_)) => return self.request_next(host, Request::Decline(query.key)),
-            // Without a queue, only a handler that responds has any effect.
-            (Some(answer), None) if answer.exit == 0 => answer,
-            (_, None) => return,
+        let Some(answer) = self.scenario.answer(host, &query.name) else {
+            return self.request_next(host, Request::Decline(query.key));
         };
+        if let Some(queue) = self.hosts[host].handlers_mut() {
+            queue.begin_query();
+        }
         let response = (answer.exit == 0).then(|| {
             let respond = Command::Respond {
                 query: query.key,
@@ -176,7 +166,7 @@ impl World<'_> {
             Box::new(Invocation::new(format!("answer to {name}"), respond))
         });
         let after = self.hosts.handler_time(answer);
-        if self.hosts[host].handlers().is_some() && self.hosts.records_handlers(host) {
+        if self.hosts.records_handlers(host) {
             let now = self.now();
             let recorded = &mut self.hosts[host].recorded_queries;
             recorded.retain(|&end| end > now);
@@ -196,10 +186,8 @@ impl World<'_> {
         if let Some(response) = response {
             self.command(host, *response);
         }
-        if self.hosts[host].handlers().is_some() {
-            self.request_next(host, Request::Decline(query));
-            self.end_query(host);
-        }
+        self.request_next(host, Request::Decline(query));
+        self.end_query(host);
     }
 
     /// Frees the place of a query's handler.

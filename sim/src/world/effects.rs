@@ -1,24 +1,29 @@
 //! Finds steps that have no effect. They are usually mistakes, which make a scenario too mild.
 //!
-//! A step is compared with the state of the world just before it. It is useless only if it changes
-//! nothing at all: one that acts on several nodes may well find some of them in the wanted state.
+//! A step is compared with the state of the world just before it. `missed_steps.rs` decides whether
+//! its misses fail the run.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use villein_core::{Command, CommandError, JoinTarget, Reply, Status};
 
 use crate::describe::words;
 use crate::scenario::{
-    Block, DiskFault, HostId, NoEffectReason, Step, StepProblem, Verb, Warning, across, one_way,
+    Block, DiskFault, HostId, KeyOperation, Miss, NoEffectReason, Step, StepProblem, Verb, across,
+    key_names, one_way,
 };
 use crate::units::Delay;
+use crate::world::World;
 use crate::world::hosts::Host;
+use crate::world::missed_steps::Origin;
 use crate::world::state::WorldState;
 
 /// Returns `true` if a reply says that its command has changed nothing.
-pub(super) fn is_refusal(reply: &Reply) -> bool {
+fn is_refusal(reply: &Reply) -> bool {
     if let Reply::Failed(error) = reply {
         // These two come from faults of the scenario, after the command has begun.
         return !matches!(
@@ -29,51 +34,167 @@ pub(super) fn is_refusal(reply: &Reply) -> bool {
     matches!(reply, Reply::Keys(outcome) if outcome.errors > 0 && outcome.errors == outcome.nodes)
 }
 
-impl WorldState<'_> {
-    /// Returns a warning if a step is about to change nothing.
-    pub(super) fn useless_step(&self, step: &Step) -> Option<Warning> {
-        let reason = if step.verb.changes_links() {
-            self.why_links_stay(&step.verb)?
+/// Returns `true` if a command is refused whatever has happened before.
+const fn is_invalid(reply: &Reply) -> bool {
+    matches!(
+        reply,
+        Reply::Failed(
+            CommandError::EventTooLong { .. }
+                | CommandError::EncodedEventTooLong { .. }
+                | CommandError::QueryTooLong { .. }
+                | CommandError::ReservedQuery
+                | CommandError::Unsupported
+                | CommandError::TagsTooLong(_)
+        )
+    )
+}
+
+/// Returns `true` if a step takes a host back to its normal state.
+const fn ends_fault(verb: &Verb) -> bool {
+    matches!(
+        verb,
+        Verb::Plug(_)
+            | Verb::Resume(_)
+            | Verb::Unstall { .. }
+            | Verb::Cpu { by: None, .. }
+            | Verb::Disk {
+                disk: DiskFault::None,
+                ..
+            }
+    )
+}
+
+impl World<'_> {
+    /// Records the actions of a step that are about to change nothing.
+    pub(super) fn note_misses(&mut self, step: &Step) {
+        let (state, verb) = (self.state(), &step.verb);
+        let text = || words::abbreviated_verb(self.scenario, verb);
+        let (problem, actions, origin) = if let Some(reason) = state.why_stays(verb, verb.nodes()) {
+            let step_text = text();
+            let problem = StepProblem::NoEffect {
+                step: step_text,
+                reason,
+            };
+            (problem, step.actions(), self.origin(reason, verb.nodes()))
+        } else if let Some(problem) = state.futility(verb) {
+            (problem, step.actions(), Origin::Scenario)
+        } else if let Some((hosts, reason)) = state.missed_nodes(verb) {
+            let problem = StepProblem::SomeNodes {
+                step: text(),
+                nodes: words::first_ten(hosts.iter().map(|&host| self.scenario.name(host))),
+                reason,
+            };
+            let actions = hosts.len() as u64 * verb.count();
+            (problem, actions, self.origin(reason, &hosts))
         } else {
-            self.why_hosts_stay(&step.verb)?
+            return;
         };
-        let problem = StepProblem::NoEffect {
-            step: words::abbreviated_verb(self.scenario, &step.verb),
-            reason,
-        };
-        Some(Warning::Step {
-            line: step.line,
-            at: step.at,
-            problem,
-        })
+        self.note_miss(step, problem, actions, origin);
     }
 
-    /// Returns a warning about a step whose command was refused, unless an expectation is about that.
-    /// `text` has the command and the reply.
-    pub(super) fn refused_step(&self, line: usize, host: HostId, text: &str) -> Option<Warning> {
-        let mut expected = self
-            .scenario
-            .expects
-            .iter()
-            .filter_map(|it| it.what.reply());
-        if expected.any(|part| text.contains(part)) {
-            return None;
+    /// Records a command of a step if it was refused, unless an expectation is about that. `text` has
+    /// the command and the reply.
+    pub(super) fn note_refusal(&mut self, step: &Step, host: HostId, reply: &Reply, text: &str) {
+        if !is_refusal(reply) || self.state().expects_reply(|part| text.contains(part)) {
+            return;
         }
         let problem = StepProblem::Refused {
             node: self.hosts[host].name().to_string(),
             reply: text.to_owned(),
         };
-        Some(Warning::Step {
-            line,
+        let origin = if !is_invalid(reply) && self.scenario.has_random_faults() {
+            Origin::Chance
+        } else {
+            Origin::Scenario
+        };
+        self.note_miss(step, problem, 1, origin);
+    }
+
+    fn note_miss(&mut self, step: &Step, problem: StepProblem, actions: u64, origin: Origin) {
+        let miss = Miss {
+            line: step.line,
             at: self.schedule.scenario_time(),
             problem,
-        })
+        };
+        self.missed_steps.add(step, miss, actions, origin);
+    }
+
+    /// Tells whether a step might act at these hosts with another seed.
+    fn origin(&self, reason: NoEffectReason, hosts: &[HostId]) -> Origin {
+        // The times of a rolling restart, and of one that a handler causes, differ between seeds.
+        let is_down_by_chance = |&host: &HostId| {
+            let mut answers = self.scenario.nodes[host.index()].answers.values();
+            self.is_rolling(host)
+                || answers.any(|it| it.restart.is_some())
+                || (self.observer.has_shut_down(host) && self.scenario.has_random_faults())
+        };
+        let is_chance = (reason == NoEffectReason::NoProcess
+            && hosts.iter().any(is_down_by_chance))
+            || (reason == NoEffectReason::UnknownMember && self.scenario.has_random_faults());
+        if is_chance {
+            Origin::Chance
+        } else {
+            Origin::Scenario
+        }
+    }
+}
+
+impl WorldState<'_> {
+    /// Returns the reason why a step changes nothing, if it does not. Of its own nodes, only these count.
+    fn why_stays(&self, verb: &Verb, nodes: &[HostId]) -> Option<NoEffectReason> {
+        if verb.changes_links() {
+            self.why_links_stay(verb, nodes)
+        } else {
+            self.why_hosts_stay(verb, nodes)
+        }
+    }
+
+    /// Returns the nodes at which a step changes nothing, with the reason of the first one.
+    fn missed_nodes(&self, verb: &Verb) -> Option<(Vec<HostId>, NoEffectReason)> {
+        // `resume = "*"` means those that are frozen.
+        if ends_fault(verb) && verb.nodes().len() == self.scenario.nodes.len() {
+            return None;
+        }
+        let reason = |&host: &HostId| self.why_stays(verb, &[host]);
+        let mut hosts = verb.nodes().to_vec();
+        hosts.retain(|host| reason(host).is_some());
+        let first = reason(hosts.first()?)?;
+        Some((hosts, first))
+    }
+
+    /// Returns the problem of a command that can have no effect, although no node refuses it.
+    fn futility(&self, verb: &Verb) -> Option<StepProblem> {
+        let scenario = self.scenario;
+        if let Verb::Run { run, .. } = verb {
+            let name = String::from_utf8_lossy(&run.name);
+            let is_expected = self.expects_reply(|part| part.contains("no-handler"));
+            (!scenario.has_handler(&name) && !is_expected)
+                .then(|| StepProblem::NoAnswers(name.into_owned()))
+        } else if let Verb::Key {
+            operation: KeyOperation::Remove(name),
+            ..
+        } = verb
+        {
+            let known = BTreeSet::from_iter(key_names(scenario, scenario.seed).into_values());
+            (!known.is_empty() && !known.contains(name.as_str())).then(|| StepProblem::UnknownKey {
+                name: name.clone(),
+                known: known.iter().map(ToString::to_string).collect(),
+            })
+        } else {
+            None
+        }
+    }
+
+    /// Returns `true` if the text of an expected reply passes a test.
+    fn expects_reply(&self, test: impl FnMut(&str) -> bool) -> bool {
+        let expects = self.scenario.expects.iter();
+        expects.filter_map(|it| it.what.reply()).any(test)
     }
 
     /// Returns the reason why a step changes none of its links, if it does not.
-    fn why_links_stay(&self, verb: &Verb) -> Option<NoEffectReason> {
+    fn why_links_stay(&self, verb: &Verb, nodes: &[HostId]) -> Option<NoEffectReason> {
         let links = &self.network.links;
-        let hosts = Vec::from_iter(self.scenario.hosts());
+        let hosts = LazyCell::new(|| Vec::from_iter(self.scenario.hosts()));
         let all_routes = || one_way(&hosts, &hosts);
         let is_cut = |route| links.has_cut(route);
         let is_unplugged = |host: &HostId| links.is_unplugged(*host);
@@ -94,12 +215,10 @@ impl WorldState<'_> {
                     Some(NoEffectReason::NotCut)
                 }
             }
-            Verb::Unplug(nodes) if nodes.iter().all(is_unplugged) => {
+            Verb::Unplug(_) if nodes.iter().all(is_unplugged) => {
                 Some(NoEffectReason::AlreadyUnplugged)
             }
-            Verb::Plug(nodes) if !nodes.iter().any(is_unplugged) => {
-                Some(NoEffectReason::NotUnplugged)
-            }
+            Verb::Plug(_) if !nodes.iter().any(is_unplugged) => Some(NoEffectReason::NotUnplugged),
             Verb::Link(rule) => {
                 let changes = |route| {
                     let before = links.link(route);
@@ -145,10 +264,9 @@ impl WorldState<'_> {
     }
 
     /// Returns the reason why a step changes none of its hosts, if it does not.
-    fn why_hosts_stay(&self, verb: &Verb) -> Option<NoEffectReason> {
-        let all = |holds: &dyn Fn(&Host) -> bool| {
-            verb.nodes().iter().all(|&host| holds(&self.hosts[host]))
-        };
+    fn why_hosts_stay(&self, verb: &Verb, nodes: &[HostId]) -> Option<NoEffectReason> {
+        let all =
+            |holds: &dyn Fn(&Host) -> bool| nodes.iter().all(|&host| holds(&self.hosts[host]));
         let (is_useless, reason) = match verb {
             Verb::Disk {
                 disk: DiskFault::None,

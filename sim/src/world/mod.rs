@@ -25,6 +25,7 @@ mod handlers;
 pub(crate) mod hosts;
 mod inquiries;
 mod meter;
+mod missed_steps;
 mod moves;
 pub(crate) mod network;
 mod observer;
@@ -61,7 +62,7 @@ use crate::results::packet::Packets;
 use crate::results::recordings::Given;
 use crate::results::timeline::EntrySink;
 use crate::results::usage::UplinkUsage;
-use crate::scenario::{HostId, Scenario, Verb, Warning};
+use crate::scenario::{HostId, Miss, Scenario, Verb, Warning};
 use crate::units::SECOND;
 use crate::world::hosts::{Host, Hosts, Inbound, LaterInputs};
 use crate::world::inquiries::Inquiries;
@@ -77,6 +78,7 @@ use crate::world::state::WorldState;
 
 pub use self::deliveries::Owed;
 pub(crate) use self::meter::Meter;
+use self::missed_steps::MissedSteps;
 pub(crate) use self::observer::{Narration, ProcessChange};
 pub(crate) use self::pending_commands::Invocation;
 
@@ -88,6 +90,9 @@ const TURN_INPUTS_MAX: usize = 64;
 
 /// Interval at which the world tests whether something that is waited for has happened.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// After a stall of this length, what starts a timeout follows the due timers, as in the agent.
+const STALL_MIN: Duration = Duration::from_millis(100);
 
 /// A busy second repeats its tick after this many events, so that the play can be cancelled.
 const EVENTS_PER_TICK: u64 = 256;
@@ -111,10 +116,9 @@ pub struct World<'a> {
     endings: BTreeMap<HostId, Ending>,
     /// `true` if a step changes keys.
     changes_keys: bool,
-    /// Warnings about steps, by their line.
-    warnings: BTreeMap<usize, Warning>,
-    /// Warnings about processes, which not only steps start.
-    start_warnings: BTreeSet<Warning>,
+    missed_steps: MissedSteps,
+    /// Warnings about starts of processes, and about rolling restarts.
+    warnings: BTreeSet<Warning>,
     /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
     outputs: Vec<Output>,
     /// Receives the progress, which is `ticked`.
@@ -135,7 +139,9 @@ pub(crate) struct Played {
     pub(crate) uplinks: Vec<UplinkUsage>,
     pub(crate) packets: Packets,
     pub(crate) views: Vec<String>,
-    /// Warnings about steps that had no effect or did not end.
+    /// The steps that have never acted.
+    pub(crate) idle_steps: Vec<Miss>,
+    /// Warnings about the other steps.
     pub(crate) warnings: Vec<Warning>,
 }
 
@@ -163,8 +169,8 @@ impl<'a> World<'a> {
             rolling: BTreeMap::new(),
             endings: BTreeMap::new(),
             changes_keys: scenario.has_verb(|it| matches!(it, Verb::Key { .. })),
-            warnings: BTreeMap::new(),
-            start_warnings: BTreeSet::new(),
+            missed_steps: MissedSteps::default(),
+            warnings: BTreeSet::new(),
             outputs: Vec::new(),
             tick: &|_| {},
             ticked: Time::ZERO,
@@ -224,6 +230,9 @@ impl<'a> World<'a> {
         }
         self.observe(Observer::record_all_views);
         self.warn_about_rolling();
+        let (idle_steps, mut warnings) =
+            std::mem::take(&mut self.missed_steps).finish(self.scenario);
+        warnings.extend(std::mem::take(&mut self.warnings));
         Played {
             faults: self.faults(),
             inputs: self.inputs(),
@@ -236,11 +245,8 @@ impl<'a> World<'a> {
             full_queues: self.network.uplinks.full_queues(self.schedule.zero()),
             uplinks: self.network.uplinks.usage(),
             links: self.network.links,
-            warnings: self
-                .warnings
-                .into_values()
-                .chain(self.start_warnings)
-                .collect(),
+            idle_steps,
+            warnings,
             seen: self.observer.finish(),
         }
     }
@@ -430,7 +436,6 @@ impl<'a> World<'a> {
                 }
             }
             ProcessEvent::Drain => self.drain(host),
-            ProcessEvent::FollowHost => self.follow_host(host),
             ProcessEvent::ScanAddresses => self.scan_addresses(host),
             ProcessEvent::Rotation(number) => self.continue_rotation(number),
             ProcessEvent::InterruptRotation(number) => self.interrupt_rotation(number),
@@ -443,10 +448,8 @@ impl<'a> World<'a> {
     /// Passes an input to a process, or adds it to the backlog if the process cannot read it now.
     fn arrive(&mut self, host: HostId, input: Inbound) {
         if let Some(input) = self.hosts.accept(host, input, &mut self.schedule) {
-            let mut at = self.hosts[host].local(self.now());
-            if let Some(jitter) = self.scenario.edition.input_jitter {
-                at = at + self.hosts.timing().duration_below(jitter);
-            }
+            let jitter = self.hosts.timing().duration_below(hosts::INPUT_JITTER);
+            let at = self.hosts[host].local(self.now()) + jitter;
             input.with(|given| self.input(host, at, given));
         }
     }
@@ -480,9 +483,8 @@ impl<'a> World<'a> {
     /// Fires the timers that have expired in a stall, after the inputs that must precede them.
     fn catch_up(&mut self, host: HostId, now: Time) {
         let state = &self.hosts[host];
-        if let Some(stall_min) = self.scenario.edition.stall_min
-            && let Some(deadline) = state.core().and_then(Node::next_deadline)
-            && now.since(deadline.at) >= stall_min
+        if let Some(deadline) = state.core().and_then(Node::next_deadline)
+            && now.since(deadline.at) >= STALL_MIN
             && state.runs()
         {
             let mut postponed = LaterInputs::default();

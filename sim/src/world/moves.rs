@@ -4,15 +4,15 @@
 //! replaces the old one, whose streams and lookups end, and whose commands get no reply. Writes and
 //! handlers continue. An agent that is frozen, leaving or stopping stays behind until that is over.
 //!
-//! If the edition has scans, the agent follows only once two of them in a row have found the new
-//! address, as in `runtime-mio/src/driver/own_address/`.
+//! The agent follows only once two scans in a row have found the new address, as in
+//! `runtime-mio/src/driver/own_address/`.
 
 use std::time::Duration;
 
 use villein_core::{Node, Status, Time};
 
 use crate::describe::reply::ReplyLine;
-use crate::scenario::{HostId, Start};
+use crate::scenario::{CONFIRM_INTERVAL, HostId, SCAN_INTERVAL, Start};
 use crate::world::hosts::{AddressWatch, Down};
 use crate::world::schedule::ProcessEvent;
 use crate::world::{POLL_INTERVAL, World};
@@ -21,21 +21,16 @@ impl World<'_> {
     pub(super) fn move_host(&mut self, host: HostId, keep_old: bool) {
         self.hosts
             .switch_address(host, keep_old, self.schedule.now());
-        if self.hosts[host].address_watch().is_none() {
-            self.follow_host(host);
-        }
     }
 
     /// Begins the scans of a new process. They matter only on a host that ever moves.
     pub(super) fn watch_address(&mut self, host: HostId) {
-        if let Some(scans) = self.scenario.edition.address_scans
-            && self.scenario.nodes[host.index()].moves
-        {
+        if self.scenario.nodes[host.index()].moves {
             // The agents of an old cluster have not started together.
             let after = if self.scenario.start == Start::Joined && self.now() == Time::ZERO {
-                self.hosts.timing().duration_below(scans.interval)
+                self.hosts.timing().duration_below(SCAN_INTERVAL)
             } else {
-                scans.interval
+                SCAN_INTERVAL
             };
             self.plan_scan(host, after, false);
         }
@@ -67,7 +62,7 @@ impl World<'_> {
         let watch = self.hosts[host]
             .address_watch()
             .filter(|it| it.next_scan_at == self.now());
-        let (Some(watch), Some(scans)) = (watch, self.scenario.edition.address_scans) else {
+        let Some(watch) = watch else {
             return;
         };
         if !self.hosts[host].runs() {
@@ -82,22 +77,9 @@ impl World<'_> {
             self.move_agent(host);
         }
         if self.hosts.is_behind_move(host) {
-            self.plan_scan(host, scans.confirm_interval, is_plugged);
+            self.plan_scan(host, CONFIRM_INTERVAL, is_plugged);
         } else {
-            self.plan_scan(host, scans.interval, false);
-        }
-    }
-
-    /// Moves an agent without scans to the address of its host, now or as soon as it can.
-    pub(super) fn follow_host(&mut self, host: HostId) {
-        if self.hosts[host].core().is_none() || !self.hosts.is_behind_move(host) {
-            return;
-        }
-        if self.can_follow(host) {
-            self.move_agent(host);
-        } else {
-            self.schedule
-                .push_for(host, POLL_INTERVAL, ProcessEvent::FollowHost);
+            self.plan_scan(host, SCAN_INTERVAL, false);
         }
     }
 

@@ -11,9 +11,8 @@ use villein_core::{
     Stimulus, StreamAction,
 };
 
-use crate::scenario::{HostId, KeyOperation, Scenario, Step, TrafficUnit, Verb, key_names};
+use crate::scenario::{HostId, KeyOperation, Scenario, TrafficUnit, Verb, key_names};
 use crate::world::World;
-use crate::world::effects::is_refusal;
 use crate::world::hosts::{Agent, Host, Inbound};
 use crate::world::network::{CHECKSUM, Reader};
 use crate::world::pending_commands::{AfterReply, Answered};
@@ -122,11 +121,8 @@ impl World<'_> {
         if let Reply::Keys(outcome) = &reply {
             self.describe_keys(host, outcome, &mut answered);
         }
-        if is_refusal(&reply)
-            && let Some(&Step { line, .. }) = answered.step
-            && let Some(warning) = self.state().refused_step(line, host, &answered.reply.text)
-        {
-            self.warnings.entry(line).or_insert(warning);
+        if let Some(step) = answered.step {
+            self.note_refusal(step, host, &reply, &answered.reply.text);
         }
         let has_started = answered.then == AfterReply::ExitIfAlone
             && matches!(reply, Reply::Joined { contacted: 1.., .. });
@@ -144,7 +140,7 @@ impl World<'_> {
     /// Adds the names of listed keys to a reply, and the warning of `serf keys` about failed members.
     fn describe_keys(&self, host: HostId, outcome: &KeyOutcome, answered: &mut Answered<'_>) {
         let names = key_names(self.scenario, self.hosts.seed());
-        answered.reply.name_keys(self.scenario, outcome, &names);
+        answered.reply.name_keys(outcome, &names);
         if let Some(Verb::Key { operation, .. }) = answered.step.map(|it| &it.verb)
             && matches!(operation, KeyOperation::Use(_) | KeyOperation::Remove(_))
             && let Some(node) = self.hosts[host].core()

@@ -258,10 +258,7 @@ impl<'a> PendingCommands<'a> {
             Command::UserEvent { .. } | Command::Respond { .. } | Command::EndQuery(_) => {
                 Duration::ZERO
             }
-            Command::Stop => {
-                let limits = self.scenario.edition.shutdown;
-                limits.map_or(Duration::ZERO, |it| it.events)
-            }
+            Command::Stop => super::shutdown::EVENTS_WAIT_MAX,
             Command::Why(_) => Duration::from_secs(12),
             Command::Query(question) => {
                 question.timeout.unwrap_or_else(|| self.query_timeout(host))

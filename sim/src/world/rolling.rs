@@ -8,7 +8,7 @@ use std::time::Duration;
 use villein_core::Status;
 
 use crate::scenario::{
-    HostId, RestartProgress, Rolling, Scenario, StepProblem, Turn, Verb, Warning,
+    HostId, Miss, RestartProgress, Rolling, Scenario, StepProblem, Turn, Verb, Warning,
 };
 use crate::world::schedule::WorldEvent;
 use crate::world::state::WorldState;
@@ -87,8 +87,16 @@ impl World<'_> {
             let line = self.scenario.steps[step].line;
             let at = self.schedule.scenario_time();
             self.warnings
-                .insert(line, Warning::Step { line, at, problem });
+                .insert(Warning::Step(Miss { line, at, problem }));
         }
+    }
+
+    /// Returns `true` if it is the turn of a host in a rolling restart.
+    pub(super) fn is_rolling(&self, host: HostId) -> bool {
+        self.rolling.iter().any(|(&step, progress)| {
+            let turn = &rolling_of(self.scenario, step).turns[progress.turn];
+            turn.end.nodes() == [host] || turn.start.nodes() == [host]
+        })
     }
 }
 

@@ -81,8 +81,6 @@ pub(crate) enum ProcessEvent {
     Stalled(Activity),
     /// The process reads the next part of its backlog.
     Drain,
-    /// An agent without scans tries again to follow its host.
-    FollowHost,
     /// The agent's next scan of its host's addresses may be due.
     ScanAddresses,
     /// The key rotation with this number continues.

@@ -22,6 +22,9 @@ use crate::world::schedule::WorldEvent;
 /// Time limit for the members to agree about a new cluster, in seconds.
 const FORMING_SECONDS_MAX: u64 = 120;
 
+/// The greatest age of a cluster that starts as "joined".
+const AGE_MAX: Duration = Duration::from_secs(60);
+
 const FORMS: &str = "the cluster forms before the scenario begins";
 
 impl World<'_> {
@@ -32,11 +35,7 @@ impl World<'_> {
         for host in hosts.filter(|host| !self.scenario.nodes[host.index()].down) {
             self.schedule.push(Duration::ZERO, WorldEvent::Start(host));
         }
-        let formed = match (self.scenario.start, self.scenario.edition.cluster_age_max) {
-            (Start::Join | Start::Apart, _) => true,
-            (Start::Joined, None) => self.form(),
-            (Start::Joined, Some(age_max)) => self.form_and_age(age_max),
-        };
+        let formed = self.scenario.start != Start::Joined || self.form_and_age();
         if formed {
             self.begin();
         }
@@ -110,7 +109,7 @@ impl World<'_> {
 
     /// Forms the cluster, and runs it for a time that depends on the seed. Otherwise its rounds of
     /// probes and push/pulls would meet the steps at the same point in every seed.
-    fn form_and_age(&mut self, age_max: Duration) -> bool {
+    fn form_and_age(&mut self) -> bool {
         let scenario = self.scenario;
         // Retry-joins must not use up their attempts on names that resolve from the start.
         for step in scenario.steps.iter().take_while(|it| it.at == Time::ZERO) {
@@ -131,7 +130,7 @@ impl World<'_> {
             retry_join.is_some_and(|it| it.max > 0) && !self.hosts[host].has_joined
         };
         if !self.hosts.started().into_iter().any(counts_attempts) {
-            self.run_for(Draw::new(self.hosts.seed(), Purpose::Age).duration_below(age_max));
+            self.run_for(Draw::new(self.hosts.seed(), Purpose::Age).duration_below(AGE_MAX));
         }
         let has_exited = |&host: &HostId| {
             !scenario.nodes[host.index()].down && self.hosts[host].node().is_none()

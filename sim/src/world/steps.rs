@@ -15,6 +15,9 @@ use crate::world::reach::memory;
 use crate::world::schedule::ProcessEvent;
 use crate::world::{Invocation, World};
 
+/// The nodes of one step send its events or queries up to this far apart, as real ones would.
+const SENDER_SKEW: Duration = Duration::from_millis(1);
+
 impl World<'_> {
     /// Performs one step.
     pub(super) fn step(&mut self, index: usize) {
@@ -22,9 +25,7 @@ impl World<'_> {
         if self.rolling.contains_key(&index) {
             return self.roll(index);
         }
-        if let Some(warning) = self.state().useless_step(step) {
-            self.warnings.entry(step.line).or_insert(warning);
-        }
+        self.note_misses(step);
         self.pending_commands.step = Some(step);
         self.act(&step.verb, Some(step.series));
         self.pending_commands.step = None;
@@ -116,7 +117,8 @@ impl World<'_> {
                 coalesce,
                 numbers,
             } => {
-                let event = |number| numbered_event(name, payload, *coalesce, number);
+                let coalesce = coalesce.unwrap_or(self.scenario.coalesces_by_default);
+                let event = |number| numbered_event(name, payload, coalesce, number);
                 self.send_from_all(nodes, numbers.clone().map(event));
             }
             Verb::Key { nodes, operation } => {
@@ -218,8 +220,7 @@ impl World<'_> {
         self.observe(|observer, world| observer.on_start(world, host));
         if self.scenario.chooses_address(host) && self.network.links.is_unplugged(host) {
             let name = self.scenario.name(host).to_owned();
-            self.start_warnings
-                .insert(Warning::StartWithoutAddress(name));
+            self.warnings.insert(Warning::StartWithoutAddress(name));
         }
         self.watch_address(host);
         self.adopt_query_handlers(host);
@@ -292,7 +293,7 @@ impl World<'_> {
         self.faults.restarts += 1;
         self.start(host);
         let node = &self.scenario.nodes[host.index()];
-        let files_decide = self.scenario.edition.obeys_agent_config && node.agent_config.is_some();
+        let files_decide = node.agent_config.is_some();
         match join {
             Some([]) => {}
             Some(targets) => self.join(host, targets.to_vec()),
@@ -398,9 +399,8 @@ impl World<'_> {
     /// Lets nodes send events or a query. With several senders, it is a race whether one gets the
     /// message of another before it sends its own, which decides Lamport times and the order of handlers.
     fn send_from_all(&mut self, nodes: &[HostId], messages: impl IntoIterator<Item = Invocation>) {
-        let skew = self.scenario.edition.sender_skew;
-        let skew = skew.filter(|&skew| nodes.len() > 1 && !self.has_step_within(skew));
-        let mut delay = || skew.map(|skew| self.hosts.timing().duration_below(skew));
+        let is_race = nodes.len() > 1 && !self.has_step_within(SENDER_SKEW);
+        let mut delay = || is_race.then(|| self.hosts.timing().duration_below(SENDER_SKEW));
         let senders = Vec::from_iter(nodes.iter().map(|&host| (host, delay())));
         for message in messages {
             for &(host, delay) in &senders {
@@ -446,7 +446,7 @@ impl World<'_> {
             self.network.addresses_max(),
         );
         let command = invocation.command;
-        if self.shutdown_limits(host).is_some() {
+        if self.hosts[host].core().is_some() {
             match command {
                 Command::Stop => return self.terminate(host, id),
                 Command::Leave if invocation.then != AfterReply::Stay => self.on_leave(host),

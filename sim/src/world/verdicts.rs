@@ -11,7 +11,7 @@ use villein_core::{Key, MemberInfo, Name, Tags};
 use crate::check::expectations::{ClosestReply, Judge, Unmet, Watch};
 use crate::check::{Mismatch, Watcher};
 use crate::describe::expected::{LISTED_MAX, expected};
-use crate::scenario::{Counted, Expect, Expectation, HostId, Standing, Verb};
+use crate::scenario::{Counted, Expect, Expectation, HostId, Standing, Vacuity, Verb};
 use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
 use crate::world::state::WorldState;
@@ -96,6 +96,22 @@ impl<'w> ExpectCheck<'w> {
             held: self.watch.held.clone(),
             closest_reply: self.closest_reply(),
         })
+    }
+
+    /// Returns the failure of an expectation that is met only because it has checked nothing.
+    pub(crate) fn unmet_as_vacuous(&self, reason: Vacuity) -> Unmet {
+        Unmet {
+            index: self.index,
+            line: self.expect.line,
+            at: self.world.schedule.scenario_time(),
+            expected: expected(self.world.scenario, self.expect),
+            missing: true,
+            seen: Mismatch::Vacuous(reason),
+            excess: None,
+            excess_count: None,
+            held: None,
+            closest_reply: None,
+        }
     }
 
     /// Describes the expectation, beginning with the member that is wrong.

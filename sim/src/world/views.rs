@@ -53,9 +53,7 @@ impl WorldState<'_> {
             });
         }
         lines.sort_by_cached_key(|line| natural_order(line.as_bytes()));
-        if self.scenario.edition.names_keys {
-            lines.extend(self.keyrings(is_selected));
-        }
+        lines.extend(self.keyrings(is_selected));
         lines
     }
 

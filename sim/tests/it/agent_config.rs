@@ -48,11 +48,7 @@ fn files_are_merged_and_the_scenario_wins() {
     }
     write(&dir, "tests/db.json", r#"{"profile": "lan"}"#);
     let (code, text) = sim(&dir, "run tests/x.toml");
-    assert!(
-        code == 2 && text.contains("x.toml:11: agent_config: the profile is lan"),
-        "{text}"
-    );
-    assert_eq!(sim(&dir, "run tests/x.toml --set profile=local").0, 0);
+    assert!(code == 0 && text.contains("mixed profiles"), "{text}");
 }
 
 #[test]
@@ -131,12 +127,12 @@ fn errors_quote_no_value_and_the_header_names_what_is_overridden() {
 }
 
 /// Runs n1 with one configuration, and n2 and n3 with another. `more` continues the entry of n1.
-fn two_files(edition: u32, [one, other]: [&str; 2], more: &str) -> (i32, String) {
+fn two_files([one, other]: [&str; 2], more: &str) -> (i32, String) {
     let dir = tempfile::tempdir().unwrap();
     write(&dir, "one.json", one);
     write(&dir, "other.json", other);
     let text = format!(
-        "run = {{ edition = {edition}, until = '90s' }}\ncluster = {{ count = 3, start = 'apart' }}\n\
+        "run = {{ until = '90s' }}\ncluster = {{ count = 3, start = 'apart' }}\n\
          [[node]]\nname = 'n2..n3'\nagent_config = 'other.json'\n\
          [[node]]\nname = 'n1'\nagent_config = 'one.json'\n{more}"
     );
@@ -170,7 +166,7 @@ fn the_file_decides_whether_and_how_a_node_joins() {
             "ran out of join attempts",
         ),
     ] {
-        assert_output(&two_files(2, [config; 2], more), code, &[wanted]);
+        assert_output(&two_files([config; 2], more), code, &[wanted]);
     }
 }
 
@@ -180,21 +176,15 @@ fn keys_and_profiles_belong_to_each_node() {
         format!(r#"{{"retry_join": ["a.example"], "encrypt_key": "{KEY}", "profile": "wan"}}"#);
     let other_key = r#"{"encrypt_key": "AAAAAAAAAAAAAAAAAAAAAA==", "profile": "wan"}"#;
     assert_output(
-        &two_files(2, [other_key, &joining], ALL_ALIVE),
+        &two_files([other_key, &joining], ALL_ALIVE),
         1,
         &["could decrypt"],
     );
     assert_output(
-        &two_files(2, [r#"{"keyring_file": "k"}"#, &joining], ALL_ALIVE),
+        &two_files([r#"{"keyring_file": "k"}"#, &joining], ALL_ALIVE),
         0,
         &["mixed profiles"],
     );
-    let ignored = [
-        "wan profile",
-        "edition 1 ignores retry_join",
-        "values of encrypt_key",
-    ];
-    assert_output(&two_files(1, [other_key, &joining], ""), 0, &ignored);
 }
 
 #[test]
@@ -213,14 +203,9 @@ fn sigterm_obeys_leave_on_terminate() {
             "by = '30s'\nsees = { n1 = 'left', n3 = 'left' }",
             "at = 'n1'\nsees = { n1 = 'alive' }",
         ]);
-    let output = two_files(2, [config; 2], &more);
+    let output = two_files([config; 2], &more);
     assert_output(&output, 0, &["n3: stop: has left"]);
     assert!(!output.1.contains("warning"), "{}", output.1);
-    assert_output(
-        &two_files(1, [config; 2], &more),
-        1,
-        &["ignores leave_on_terminate"],
-    );
 }
 
 #[test]
@@ -254,15 +239,10 @@ fn files_with_which_agents_cannot_work_are_refused() {
         (r#"{"metrics_addr": ":7373"}"#, "use another port"),
         (r#"{"log_level": "loud"}"#, "other.json:1"),
     ] {
-        let output = two_files(2, ["{}", config], "");
+        let output = two_files(["{}", config], "");
         assert_output(&output, 2, &[wanted]);
         assert!(!output.1.contains("hush"), "{}", output.1);
     }
     let other_port = r#"{"bind": ":1", "interface": "eth9", "retry_join": ["a.example:7946"]}"#;
-    assert_output(&two_files(2, ["{}", other_port], ALL_ALIVE), 0, &[]);
-    assert_output(
-        &two_files(1, ["{}", r#"{"node_name": "web"}"#], ""),
-        0,
-        &["warning: agent_config"],
-    );
+    assert_output(&two_files(["{}", other_port], ALL_ALIVE), 0, &[]);
 }

@@ -84,7 +84,7 @@ fn of_several_events_the_missed_one_is_explained() {
     let steps = steps(&[
         (
             "1s",
-            "event = { nodes = 'a', name = 'deploy', payload = 'v{}' }\nevery = '20s'\ntimes = 3",
+            "event = { nodes = 'a', name = 'deploy', coalesce = false, payload = 'v{}' }\nevery = '20s'\ntimes = 3",
         ),
         ("15s", "crash = 'c'"),
         ("30s", "restart = 'c'"),
@@ -223,7 +223,7 @@ fn a_certain_cause_outranks_packet_loss() {
             "different keys",
         ),
         (
-            String::new(),
+            "wire = 'native'".to_owned(),
             "restart = { nodes = 'c', wire = 'memberlist' }",
             "different encodings (wire)",
         ),
@@ -272,8 +272,8 @@ fn a_fault_that_has_ended_or_is_elsewhere_does_not_outrank_packet_loss() {
     );
 
     for fault in ["rolling = 'c'", "move = 'c'"] {
-        let scenario = joined("a b c d e", "40s", &steps(&[("5s", fault), ("10s", loss)]));
-        let (_, text) = run(&scenario, "--from 10s");
+        let scenario = joined("a b c d e", "90s", &steps(&[("5s", fault), ("60s", loss)]));
+        let (_, text) = run(&scenario, "--from 60s");
         let mut lines = text.lines().filter(|it| it.contains("because")).peekable();
         assert!(
             lines.peek().is_some() && lines.all(|it| it.contains("of link")),

@@ -602,7 +602,7 @@ start = "joined"
 encrypt = true
 [[step]]
 at = "1s"
-event = { nodes = ["a"], name = "deploy" }
+event = { nodes = ["a"], name = "deploy", coalesce = false }
 [[step]]
 at = "2s"
 query = { nodes = ["a"], name = "load", timeout = "1s" }
@@ -633,7 +633,7 @@ key = { nodes = ["b"], install = "second" }
         ),
         (
             r#"replies = { contains = "query load: 2 acks (a,b), 1 answer", count = 1 }"#,
-            r#"exactly 1 reply containing "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; a got "query load: 2 acks (a,b), 0 answers, over after 1.00s""#,
+            r#"exactly 1 reply containing "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; a got "query load: 2 acks (a,b), 0 answers""#,
         ),
     ] {
         let output = sim(&format!("{steps}[[expect]]\nat = [\"a\"]\n{expect}\n"), &[]);
@@ -810,7 +810,7 @@ fn a_mistake_in_a_scenario_says_where_and_what_would_be_right() {
             "min must not be greater than max",
         ),
         (
-            "[[step]]\nat = \"1s\"\nevent = { nodes = [\"a\"], name = \"deploy\" }\n\
+            "[[step]]\nat = \"1s\"\nevent = { nodes = [\"a\"], name = \"deploy\", coalesce = false }\n\
              [[expect]]\nevents = { kind = \"user\", name = \"deploi\", count = 0 }",
             9,
             "no step sends the user event \"deploi\"; did you mean \"deploy\"? Expected: deploy",
@@ -862,7 +862,7 @@ name = "b"
 down = true
 [[step]]
 at = "1s"
-event = { nodes = ["b"], name = "x", count = 21000 }
+event = { nodes = ["b"], name = "x", coalesce = false, count = 21000 }
 [[step]]
 at = "2s"
 pause = ["a"]
@@ -884,6 +884,9 @@ fn the_json_report_has_every_entry_and_the_text_counts_them() {
     );
     let output = sim(MANY, &[]);
     let stdout = String::from_utf8(output.stdout).expect("UTF-8");
-    let last = "b: event x: no process runs (21000 times)\n    2.00s  pause a\n";
-    assert!(stdout.contains(last), "{stdout}");
+    let last = "b: event x: no process runs (21000 times)\n";
+    assert!(
+        stdout.contains(last) && stdout.contains("\n    2.00s  pause a\n"),
+        "{stdout}"
+    );
 }

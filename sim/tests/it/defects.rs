@@ -255,7 +255,9 @@ fn a_false_report_about_a_member_that_others_reach_is_caught() {
     let rule = "a member that others reach does not fail";
     assert!(report_breaks(rule, 30, &step("1s", "cut = [['a'], ['b']]")));
     // Without `ask_first`, the suspicions of all nodes must have expired first.
-    let believing = "config = { ask_first = false }\n";
+    let believing = &("config = { ask_first = false }\n".to_owned()
+        + &step("0s", "unplug = '*'")
+        + &step("0.1s", "plug = '*'"));
     assert!(!report_breaks(rule, 30, believing));
     assert!(report_breaks(rule, 59, believing));
     let slow = "[[node]]\nname = 'c'\nconfig = { suspicion_mult = 8 }";

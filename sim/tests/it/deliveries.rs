@@ -11,12 +11,16 @@ const NO_WARNING: &str = "logs = { contains = \"No member confirmed\", count = 0
 
 /// Returns a step that sends `times` events at 25 per second.
 fn stream(sender: &str, times: usize) -> String {
-    let event = format!("{{ nodes = [{sender:?}], name = {sender:?}, payload = \"{{}}\" }}");
+    let event = format!(
+        "{{ nodes = [{sender:?}], name = {sender:?}, coalesce = false, payload = \"{{}}\" }}"
+    );
     format!("every = \"40ms\"\ntimes = {times}\nevent = {event}")
 }
 
 fn burst(sender: &str, count: usize) -> String {
-    format!("event = {{ nodes = [{sender:?}], name = \"e\", payload = \"{{}}\", count = {count} }}")
+    format!(
+        "event = {{ nodes = [{sender:?}], name = \"e\", coalesce = false, payload = \"{{}}\", count = {count} }}"
+    )
 }
 
 fn check(cluster: String, script: &[(&str, &str)], wanted: &[&str]) {
@@ -134,7 +138,7 @@ fn a_sender_warns_if_its_event_is_too_old_when_it_reconnects() {
     let cut = ("2s", "cut = [[\"a\", \"b\"], [\"c\"]]");
     let (history, fresh) = (
         burst("a", 600),
-        "event = { nodes = [\"c\"], name = \"late\" }",
+        "event = { nodes = [\"c\"], name = \"late\", coalesce = false }",
     );
     let script = [
         cut,
@@ -223,7 +227,7 @@ fn the_rule_counts_the_events_that_coalescing_excuses() {
 fn the_rule_owes_an_event_that_only_its_sender_has() {
     // The event is too large for a datagram, and no stream gets through.
     let event = format!(
-        "event = {{ nodes = [\"a\"], name = \"e\", payload = {:?} }}",
+        "event = {{ nodes = [\"a\"], name = \"e\", coalesce = false, payload = {:?} }}",
         "x".repeat(2_000)
     );
     let cluster = joined("a b", "60s", "config = { user_event_bytes = 9216 }");
@@ -243,8 +247,7 @@ fn the_rule_owes_an_event_that_only_its_sender_has() {
 
 #[test]
 fn members_that_skip_past_events_cause_no_warning_of_a_busy_sender() {
-    let busy =
-        "every = \"10ms\"\ntimes = 1500\nevent = { nodes = [\"a\"], name = \"e\", count = 3 }";
+    let busy = "every = \"10ms\"\ntimes = 1500\nevent = { nodes = [\"a\"], name = \"e\", coalesce = false, count = 3 }";
     let others = "[\"c\", \"d\", \"e\", \"f\", \"g\"]";
     let (crash, restart) = (format!("crash = {others}"), format!("restart = {others}"));
     let script = [("2s", &*crash), ("5s", busy), ("15s", &restart)];
@@ -278,9 +281,15 @@ fn with_hashicorps_encoding_only_a_sender_that_is_cut_off_or_had_an_answer_warns
 #[test]
 fn hosts_that_were_cut_off_together_each_report_a_small_gap() {
     let steps = steps(&[
-        ("2s", "event = { nodes = 'a', name = 'before' }"),
+        (
+            "2s",
+            "event = { nodes = 'a', name = 'before', coalesce = false }",
+        ),
         ("5s", "cut = [['a', 'b'], ['c', 'd']]"),
-        ("1m", "event = { nodes = 'a', name = 'x{}', count = 545 }"),
+        (
+            "1m",
+            "event = { nodes = 'a', name = 'x{}', coalesce = false, count = 545 }",
+        ),
         ("12m", "heal = 'all'"),
     ]);
     let expects = expects(&["at = ['c', 'd']\nlogs = 'Missed user events (count: 33'"]);

@@ -9,7 +9,7 @@ use super::{expects, joined, met, play, steps};
 /// cluster of the implementation `like`, and a balancer at 10.8.0.1 leads to it.
 fn two_groups(like: &str, targets: &[&str]) -> String {
     format!(
-        "[run]\nedition = 2\nuntil = '120s'\n[cluster]\nnodes = ['new', 'near', 'far', 'far2']\nstart = 'apart'\n\
+        "[run]\nuntil = '120s'\n[cluster]\nnodes = ['new', 'near', 'far', 'far2']\nstart = 'apart'\n\
         [[node]]\nname = 'new'\ndown = true\nretry_join = {{ targets = {targets:?} }}\n\
         [[node]]\nname = ['far', 'far2']\nlike = {like:?}\n[[node]]\nname = 'far'\nbalancer = '10.8.0.1'\n"
     ) + &steps(&[
@@ -34,11 +34,23 @@ fn a_late_dial_skips_only_the_old_events_of_another_group() {
     for like in ["villein", "serf-0.9"] {
         let text = two_groups(like, &["near", "10.9.0.1", "10.8.0.1"])
             + &steps(&[
-                ("1s", "event = { nodes = 'far', name = 'old', count = 9 }"),
-                ("22s", "event = { nodes = 'near', name = 'new' }"),
+                (
+                    "1s",
+                    "event = { nodes = 'far', name = 'old', coalesce = false, count = 9 }",
+                ),
+                (
+                    "22s",
+                    "event = { nodes = 'near', name = 'new', coalesce = false }",
+                ),
                 // The clock of `near` is still behind that of `far`.
-                ("24.52s", "event = { nodes = 'near', name = 'new' }"),
-                ("26s", "event = { nodes = 'far', name = 'new' }"),
+                (
+                    "24.52s",
+                    "event = { nodes = 'near', name = 'new', coalesce = false }",
+                ),
+                (
+                    "26s",
+                    "event = { nodes = 'far', name = 'new', coalesce = false }",
+                ),
             ])
             + &expects(&[
                 "at = 'new'\nby = '21s'\nlogs = 'Synced with 1 '",
@@ -54,7 +66,10 @@ fn a_late_dial_skips_only_the_old_events_of_another_group() {
 fn a_late_dial_also_skips_the_old_events_that_its_peer_lacks() {
     let text = two_groups("serf-0.9", &["near", "10.8.0.1"])
         + &steps(&[
-            ("1s", "event = { nodes = 'far2', name = 'old' }"),
+            (
+                "1s",
+                "event = { nodes = 'far2', name = 'old', coalesce = false }",
+            ),
             ("9s", "restart = { nodes = 'far', join = 'far2' }"),
         ])
         + &expects(&["converged = true", &handles("old", 0)]);
@@ -67,7 +82,10 @@ fn a_late_dial_brings_the_new_events_of_the_joined_group() {
         let text = two_groups(like, &["far", "10.9.0.1", "10.8.0.1"])
             + &steps(&[
                 ("21s", "link = { block = 'udp' }"),
-                ("22s", "event = { nodes = 'far', name = 'new' }"),
+                (
+                    "22s",
+                    "event = { nodes = 'far', name = 'new', coalesce = false }",
+                ),
             ])
             + &expects(&[&handles("new", 1)]);
         met(&play(&text));
@@ -105,15 +123,15 @@ fn after_five_exchanges_only_a_name_gets_one_of_its_own() {
         ("'all.example', 'slow.example'".to_owned(), 6),
         (format!("{addresses}, 'slow.example'"), 6),
     ] {
+        let has_names = targets.contains(".example");
         let text = format!(
-            "[run]\nedition = 2\nuntil = '30s'\n[[link]]\ndelay = '1ms'\n\
+            "[run]\nuntil = '30s'\n[[link]]\ndelay = '1ms'\n\
             [[link]]\nto = 'm8'\ndelay = '50ms'\n\
             [cluster]\nnodes = ['new', 'm1..m8']\nstart = 'joined'\n\
             [[node]]\nname = 'new'\ndown = true\nretry_join = {{ targets = [{targets}] }}\n"
-        ) + &steps(&[
-            ("0s", &dns),
-            ("20s", "restart = { nodes = 'new', join = [] }"),
-        ]) + &expects(&[&format!("at = 'new'\nlogs = 'Synced with {exchanges} '")]);
+        ) + &steps(has_names.then_some(("0s", &*dns)).as_slice())
+            + &steps(&[("20s", "restart = { nodes = 'new', join = [] }")])
+            + &expects(&[&format!("at = 'new'\nlogs = 'Synced with {exchanges} '")]);
         met(&play(&text));
     }
 }
@@ -123,9 +141,15 @@ fn a_late_dial_brings_the_missed_events_of_a_member_from_the_snapshot() {
     let text = two_groups("villein", &["near", "far"])
         + "[[node]]\nname = 'new'\nsnapshot = true\n"
         + &steps(&[
-            ("25s", "event = { nodes = 'far', name = 'handled' }"),
+            (
+                "25s",
+                "event = { nodes = 'far', name = 'handled', coalesce = false }",
+            ),
             ("30s", "crash = ['new', 'near']"),
-            ("35s", "event = { nodes = 'far', name = 'missed' }"),
+            (
+                "35s",
+                "event = { nodes = 'far', name = 'missed', coalesce = false }",
+            ),
             ("80s", "link = { to = ['far', 'far2'], delay = '50ms' }"),
             ("80s", "restart = { nodes = ['near', 'new'], join = [] }"),
         ])
@@ -135,14 +159,17 @@ fn a_late_dial_brings_the_missed_events_of_a_member_from_the_snapshot() {
 
 #[test]
 fn a_new_member_at_a_further_target_does_not_cost_the_events_of_a_partition() {
-    let cluster = "[run]\nedition = 2\nuntil = '120s'\n\
+    let cluster = "[run]\nuntil = '120s'\n\
         [cluster]\nnodes = ['new', 'near', 'far', 'fresh']\nstart = 'apart'\n\
         [[node]]\nname = ['new', 'fresh']\ndown = true\n\
         [[node]]\nname = 'new'\nsnapshot = true\nretry_join = { targets = ['near', 'fresh.example'] }\n";
-    let handled = ("10s", "event = { nodes = 'far', name = 'handled' }");
+    let handled = (
+        "10s",
+        "event = { nodes = 'far', name = 'handled', coalesce = false }",
+    );
     let other = (
         "35s",
-        "event = { nodes = 'fresh', name = 'other', count = 2 }",
+        "event = { nodes = 'fresh', name = 'other', coalesce = false, count = 2 }",
     );
     for (events, heal_at) in [
         (&[][..], "45s"),
@@ -158,7 +185,7 @@ fn a_new_member_at_a_further_target_does_not_cost_the_events_of_a_partition() {
                 ("15s", "cut = [['far'], ['new', 'near', 'fresh']]"),
                 (
                     "20s",
-                    "event = { nodes = 'far', name = 'missed', count = 5 }",
+                    "event = { nodes = 'far', name = 'missed', coalesce = false, count = 5 }",
                 ),
                 ("30s", "restart = { nodes = 'fresh', join = [] }"),
                 (
@@ -228,7 +255,10 @@ fn a_group_that_has_grown_is_not_taken_for_another_one() {
         + &steps(&[
             ("21s", "join = { nodes = 'near', targets = 'far' }"),
             ("23s", "link = { to = 'new', block = 'udp' }"),
-            ("23s", "event = { nodes = 'far', name = 'new' }"),
+            (
+                "23s",
+                "event = { nodes = 'far', name = 'new', coalesce = false }",
+            ),
             ("26s", "link = { block = 'none' }"),
         ])
         + &expects(&[&handles("new", 1)]);
@@ -240,7 +270,10 @@ fn a_group_that_was_out_of_reach_at_first_brings_its_events() {
     let text = two_groups("villein", &["near", "10.9.0.1", "10.9.0.2", "far"])
         + &steps(&[
             ("19s", "cut = [['far'], ['new']]"),
-            ("21s", "event = { nodes = 'far', name = 'new' }"),
+            (
+                "21s",
+                "event = { nodes = 'far', name = 'new', coalesce = false }",
+            ),
             ("25s", "heal = 'all'"),
         ])
         + &expects(&[&handles("new", 1)]);
@@ -250,14 +283,19 @@ fn a_group_that_was_out_of_reach_at_first_brings_its_events() {
 #[test]
 fn an_attempt_skips_old_events_after_an_operator_has_made_the_first_contact() {
     for targets in [&["10.9.0.1", "10.8.0.1"][..], &["far.example"]] {
+        let dns = "dns = { 'far.example' = { answer = ['far'], after = '3s' } }";
+        let has_name = targets == ["far.example"];
         let text = two_groups("serf-0.9", targets)
+            + &steps(has_name.then_some(("0s", dns)).as_slice())
             + &steps(&[
                 (
-                    "0s",
-                    "dns = { 'far.example' = { answer = ['far'], after = '3s' } }",
+                    "2s",
+                    "event = { nodes = 'far', name = 'old', coalesce = false, count = 5 }",
                 ),
-                ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
-                ("2s", "event = { nodes = 'near', name = 'other' }"),
+                (
+                    "2s",
+                    "event = { nodes = 'near', name = 'other', coalesce = false }",
+                ),
                 ("21s", "join = { nodes = 'new', targets = 'near' }"),
             ])
             + &expects(&["converged = true", &handles("old", 0)]);
@@ -304,7 +342,10 @@ fn a_late_dial_still_skips_old_events_after_the_retry_interval() {
                 "0s",
                 "dns = { 'far.example' = { answer = ['far'], after = '70s' } }",
             ),
-            ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+            (
+                "2s",
+                "event = { nodes = 'far', name = 'old', coalesce = false, count = 5 }",
+            ),
         ])
         + &expects(&["converged = true", &handles("old", 0)]);
     met(&play(&text));
@@ -321,7 +362,10 @@ fn the_first_member_without_ages_does_not_make_its_group_another_one() {
             + &steps(&[
                 ("21s", "join = { nodes = 'near', targets = 'far' }"),
                 ("23s", "link = { to = 'new', block = 'udp' }"),
-                ("24.4s", "event = { nodes = 'far', name = 'new' }"),
+                (
+                    "24.4s",
+                    "event = { nodes = 'far', name = 'new', coalesce = false }",
+                ),
                 ("26s", "link = { block = 'none' }"),
             ])
             + &expects(&[&handles("new", 1)]);
@@ -333,7 +377,7 @@ fn the_first_member_without_ages_does_not_make_its_group_another_one() {
 fn a_small_mtu_does_not_hide_an_agent_from_itself() {
     for seed in 0..5 {
         let text = format!(
-            "[run]\nedition = 2\nseed = {seed}\nuntil = '60s'\n[link]\nmtu = 66\n\
+            "[run]\nseed = {seed}\nuntil = '60s'\n[link]\nmtu = 66\n\
             [cluster]\nnodes = ['a', 'd']\nstart = 'joined'\nretry_join = {{ targets = ['a'], interval = '5s' }}\n"
         ) + &steps(&[("30s", "move = { nodes = 'd', keep_old = true }")])
             + &expects(&["shutdown = []"]);
@@ -349,14 +393,17 @@ fn agents_that_start_together_skip_the_old_events_of_a_group_without_ages() {
     ] {
         for seed in 0..5 {
             let text = format!(
-                "[run]\nedition = 2\nseed = {seed}\nuntil = '70s'\n[link]\ndelay = '1ms..3ms'\n\
+                "[run]\nseed = {seed}\nuntil = '70s'\n[link]\ndelay = '1ms..3ms'\n\
                 [cluster]\nnodes = ['a', 'b', 'c', 'd', 'far', 'far2']\nstart = 'apart'\n\
                 [[node]]\nname = ['a', 'b', 'c', 'd']\ndown = true\n\
                 retry_join = {{ targets = ['a', 'b', 'c', 'd', 'far'] }}\n[[node]]\n{without_ages}\n"
             ) + &steps(&[
                 ("0s", "join = { nodes = 'far2', targets = 'far' }"),
                 ("1s", "join = { nodes = 'far', targets = 'far2' }"),
-                ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+                (
+                    "2s",
+                    "event = { nodes = 'far', name = 'old', coalesce = false, count = 5 }",
+                ),
                 ("20s", "restart = ['a', 'b', 'c', 'd']"),
             ]) + &expects(&[
                 "converged = true",
@@ -371,7 +418,10 @@ fn agents_that_start_together_skip_the_old_events_of_a_group_without_ages() {
 fn a_late_dial_skips_nothing_after_a_join_with_replay() {
     let text = two_groups("villein", &["near", "10.9.0.1", "10.8.0.1"])
         + &steps(&[
-            ("1s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+            (
+                "1s",
+                "event = { nodes = 'far', name = 'old', coalesce = false, count = 5 }",
+            ),
             (
                 "22s",
                 "join = { nodes = 'new', targets = 'near', replay = true }",
@@ -418,7 +468,10 @@ fn an_agent_that_is_left_alone_still_skips_the_old_events_behind_a_slow_name() {
                 "0s",
                 "dns = { 'far.example' = { answer = ['far'], after = '70s' } }",
             ),
-            ("2s", "event = { nodes = 'far', name = 'old', count = 5 }"),
+            (
+                "2s",
+                "event = { nodes = 'far', name = 'old', coalesce = false, count = 5 }",
+            ),
             ("22s", "leave = 'near'"),
         ])
         + &expects(&["at = 'new'\nsees = { far = 'alive' }", &handles("old", 0)]);
@@ -429,13 +482,19 @@ fn an_agent_that_is_left_alone_still_skips_the_old_events_behind_a_slow_name() {
 fn members_that_restart_together_from_snapshots_get_the_missed_events() {
     for seed in 10..20 {
         let text = format!(
-            "[run]\nedition = 2\nseed = {seed}\nuntil = '200s'\n[cluster]\nnodes = ['a', 'b', 'c', 'd']\n\
+            "[run]\nseed = {seed}\nuntil = '200s'\n[cluster]\nnodes = ['a', 'b', 'c', 'd']\n\
             start = 'joined'\nsnapshot = true\nretry_join = {{ targets = ['a'], interval = '5s' }}\n"
         ) + &steps(&[
             ("7s", "crash = 'd'"),
-            ("10s", "event = { nodes = 'b', name = 'deploy' }"),
+            (
+                "10s",
+                "event = { nodes = 'b', name = 'deploy', coalesce = false }",
+            ),
             ("15s", "crash = 'b'"),
-            ("18s", "event = { nodes = 'c', name = 'deploy' }"),
+            (
+                "18s",
+                "event = { nodes = 'c', name = 'deploy', coalesce = false }",
+            ),
             ("112181ms", "restart = ['b', 'd']"),
         ]) + &expects(&["delivered = true"]);
         met(&play(&text));

@@ -14,9 +14,9 @@ const TRANSPORTS: [&str; 3] = ["", "wire = 'memberlist'", "direct_send = false"]
 /// `settings` continues the table `cluster`.
 fn play_sites(seed: u64, settings: &str, script: &[(&str, &str)], wanted: &[&str]) -> Outcome {
     play(&format!(
-        "[run]\nedition = 2\nseed = {seed}\nuntil = '150s'\n\
+        "[run]\nseed = {seed}\nuntil = '150s'\n\
         [cluster]\nnodes = ['a1', 'a2', 'a3', 'b1', 'b2', 'b3', 'new']\nstart = 'joined'\n\
-        events_await_join = true\nretry_join = {{ targets = ['a1', 'a2'] }}\n{settings}\n\
+        retry_join = {{ targets = ['a1', 'a2'] }}\n{settings}\n\
         [[node]]\nname = 'new'\ndown = true\n{}{}",
         steps(script),
         expects(wanted)
@@ -26,10 +26,13 @@ fn play_sites(seed: u64, settings: &str, script: &[(&str, &str)], wanted: &[&str
 /// From this moment on, the clock of site `b` is behind that of site `a`.
 const SPLIT: [(&str, &str); 2] = [
     ("5s", "cut = [['b1', 'b2', 'b3'], '*']"),
-    ("8s", "event = { nodes = 'a1', name = 'a{}', count = 5 }"),
+    (
+        "8s",
+        "event = { nodes = 'a1', name = 'a{}', coalesce = false, count = 5 }",
+    ),
 ];
 const HEAL: (&str, &str) = ("70s", "heal = 'all'");
-const DEPLOY: &str = "event = { nodes = 'b1', name = 'deploy' }";
+const DEPLOY: &str = "event = { nodes = 'b1', name = 'deploy', coalesce = false }";
 
 fn deploys(host: &str, count: u32) -> String {
     format!("at = '{host}'\nevents = {{ kind = 'user', name = 'deploy', count = {count} }}")
@@ -61,14 +64,20 @@ fn a_host_that_starts_during_a_partition_handles_the_later_events_of_the_other_s
 fn it_finds_the_sender_among_many_members() {
     for transport in TRANSPORTS {
         let text = format!(
-            "[run]\nedition = 2\nuntil = '90s'\n[cluster]\ncount = 100\nstart = 'joined'\n\
+            "[run]\nuntil = '90s'\n[cluster]\ncount = 100\nstart = 'joined'\n\
             retry_join = {{ targets = ['n1'] }}\n{transport}\n"
         );
         let script = [
             ("1s", "cut = [['n51..n100'], '*']"),
-            ("2s", "event = { nodes = 'n1', name = 'a{}', count = 5 }"),
+            (
+                "2s",
+                "event = { nodes = 'n1', name = 'a{}', coalesce = false, count = 5 }",
+            ),
             ("5s", "restart = 'n2'"),
-            ("10s", "event = { nodes = 'n77', name = 'deploy' }"),
+            (
+                "10s",
+                "event = { nodes = 'n77', name = 'deploy', coalesce = false }",
+            ),
             ("50s", "heal = 'all'"),
         ];
         met(&play(
@@ -155,24 +164,23 @@ fn an_event_that_the_network_holds_back_does_not_become_young() {
 
 #[test]
 fn an_event_does_not_look_old_to_a_young_agent_that_was_paused() {
-    // In edition 1, all inputs of a pause get the time of its start.
-    for edition in [1, 2] {
-        let text = format!(
-            "[run]\nedition = {edition}\nuntil = '90s'\n[cluster]\nnodes = ['a1', 'new']\nstart = 'apart'\n"
-        );
-        let script = [
-            ("0s", "join = { nodes = 'new', targets = 'a1' }"),
-            ("2s", "pause = 'new'"),
-            ("3s", "link = { block = 'udp' }"),
-            ("4s", "event = { nodes = 'a1', name = 'deploy' }"),
-            ("20s", "join = { nodes = 'a1', targets = 'new' }"),
-            ("25s", "resume = 'new'"),
-            ("26s", "link = { block = 'none' }"),
-        ];
-        met(&play(
-            &(text + &steps(&script) + &expects(&[&deploys("new", 1)])),
-        ));
-    }
+    let text =
+        "[run]\nuntil = '90s'\n[cluster]\nnodes = ['a1', 'new']\nstart = 'apart'\n".to_owned();
+    let script = [
+        ("0s", "join = { nodes = 'new', targets = 'a1' }"),
+        ("2s", "pause = 'new'"),
+        ("3s", "link = { block = 'udp' }"),
+        (
+            "4s",
+            "event = { nodes = 'a1', name = 'deploy', coalesce = false }",
+        ),
+        ("20s", "join = { nodes = 'a1', targets = 'new' }"),
+        ("25s", "resume = 'new'"),
+        ("26s", "link = { block = 'none' }"),
+    ];
+    met(&play(
+        &(text + &steps(&script) + &expects(&[&deploys("new", 1)])),
+    ));
 }
 
 #[test]
@@ -199,7 +207,10 @@ fn a_boot_event_reaches_the_hosts_that_have_restarted_before() {
             SPLIT[1],
             ("39s", "unplug = 'new'"),
             ("40s", "restart = 'new'"),
-            ("40.1s", "event = { nodes = 'new', name = 'deploy' }"),
+            (
+                "40.1s",
+                "event = { nodes = 'new', name = 'deploy', coalesce = false }",
+            ),
             ("50s", "plug = 'new'"),
             // The next process must take neither this event nor the skipped ones for missed ones.
             ("100s", "stop = 'a3'"),
@@ -250,7 +261,10 @@ fn a_join_target_that_is_joining_too_skips_the_old_events_of_the_first_member_th
             ("10s", "restart = 'b1'"),
             ("16s", DEPLOY),
             ("22s", "restart = 'a1'"),
-            ("23s", "event = { nodes = 'b1', name = 'later' }"),
+            (
+                "23s",
+                "event = { nodes = 'b1', name = 'later', coalesce = false }",
+            ),
         ];
         let later = "at = 'a1'\nevents = { kind = 'user', name = 'later', count = 1 }";
         let wanted = [&*deploys("a1", 0), later, "delivered = true"];
@@ -296,18 +310,24 @@ fn members_that_log_an_event_below_their_mark_do_not_confirm_it() {
 fn an_agent_with_a_snapshot_handles_the_recent_events_of_a_further_group() {
     for (lookup, wire) in [("4s", "auto"), ("15s", "auto"), ("4s", "memberlist")] {
         let text = format!(
-            "[run]\nedition = 2\nuntil = '130s'\n\
+            "[run]\nuntil = '130s'\n\
             [cluster]\nnodes = ['a', 'b', 'c', 'd']\nstart = 'apart'\nsnapshot = true\nwire = '{wire}'\n\
             [[node]]\nname = 'b'\nretry_join = {{ targets = ['a', 'far.example'] }}\n\
             [[node]]\nname = 'd'\nretry_join = {{ targets = ['c'] }}\n"
         );
         let dns = format!("dns = {{ 'far.example' = {{ answer = ['c'], after = '{lookup}' }} }}");
         let script = [
-            ("13s", "event = { nodes = 'd', name = 'old' }"),
+            (
+                "13s",
+                "event = { nodes = 'd', name = 'old', coalesce = false }",
+            ),
             ("48s", "crash = 'b'"),
             ("48.5s", &dns),
             ("49s", "restart = 'b'"),
-            ("49.1s", "event = { nodes = 'd', name = 'deploy' }"),
+            (
+                "49.1s",
+                "event = { nodes = 'd', name = 'deploy', coalesce = false }",
+            ),
         ];
         let old = "at = 'b'\nevents = { kind = 'user', name = 'old', count = 1 }";
         let wanted = [old, &deploys("b", 1), "delivered = true"];
@@ -317,13 +337,16 @@ fn an_agent_with_a_snapshot_handles_the_recent_events_of_a_further_group() {
 
 #[test]
 fn it_handles_a_missed_event_if_another_restarted_agent_has_contacted_it_first() {
-    let text = "[run]\nedition = 2\nuntil = '90s'\n\
+    let text = "[run]\nuntil = '90s'\n\
         [cluster]\nnodes = ['a', 'b', 'c', 'old']\nstart = 'joined'\nsnapshot = true\n\
         retry_join = { targets = ['a', 'c', 'old'] }\n[link]\ndelay = '5ms..40ms'\n";
     let script = [
         ("5s", "cut = [['old'], '*']"),
         ("10s", "crash = ['a', 'b', 'c']"),
-        ("15s", "event = { nodes = 'old', name = 'deploy' }"),
+        (
+            "15s",
+            "event = { nodes = 'old', name = 'deploy', coalesce = false }",
+        ),
         ("20s", "restart = ['a', 'b']"),
         ("20.5s", "heal = 'all'"),
     ];
@@ -334,16 +357,22 @@ fn it_handles_a_missed_event_if_another_restarted_agent_has_contacted_it_first()
 
 #[test]
 fn a_new_member_of_its_own_cluster_is_no_further_group_to_an_agent_with_a_snapshot() {
-    let text = "[run]\nedition = 2\nseed = 3\nuntil = '120s'\n\
+    let text = "[run]\nseed = 3\nuntil = '120s'\n\
         [cluster]\nnodes = ['a', 'b', 't', 'n']\nstart = 'joined'\nsnapshot = true\n\
-        events_await_join = true\nretry_join = { targets = ['t'] }\n\
+        retry_join = { targets = ['t'] }\n\
         [[node]]\nname = 'n'\ndown = true\n[link]\ndelay = '5ms..40ms'\n";
     let script = [
-        ("3s", "event = { nodes = 'b', name = 'first' }"),
+        (
+            "3s",
+            "event = { nodes = 'b', name = 'first', coalesce = false }",
+        ),
         ("5s", "cut = [['b'], ['t', 'n']]"),
         ("6s", "crash = 'a'"),
         ("8s", "restart = 'n'"),
-        ("12s", "event = { nodes = 't', name = 'deploy' }"),
+        (
+            "12s",
+            "event = { nodes = 't', name = 'deploy', coalesce = false }",
+        ),
         ("19s", "cut = [['a'], ['t', 'n']]"),
         ("20s", "restart = 'a'"),
         ("20.5s", "heal = [['a'], ['t', 'n']]"),
@@ -356,18 +385,24 @@ fn a_new_member_of_its_own_cluster_is_no_further_group_to_an_agent_with_a_snapsh
 
 #[test]
 fn a_join_target_that_is_found_first_still_handles_the_later_event_of_a_new_serf_agent() {
-    let text = "[run]\nedition = 2\nuntil = '120s'\n\
-        [cluster]\nnodes = ['a', 'b', 'c']\nstart = 'apart'\nevents_await_join = true\n\
+    let text = "[run]\nuntil = '120s'\n\
+        [cluster]\nnodes = ['a', 'b', 'c']\nstart = 'apart'\n\
         retry_join = { targets = ['a'], interval = '5s' }\n\
         [[node]]\nname = ['a', 'b']\ndown = true\n\
         [[node]]\nname = 'c'\ndown = true\nlike = 'serf-0.9'\n";
     let script = [
         ("1s", "restart = 'b'"),
-        ("2s", "event = { nodes = 'b', name = 'old{}', count = 5 }"),
+        (
+            "2s",
+            "event = { nodes = 'b', name = 'old{}', coalesce = false, count = 5 }",
+        ),
         ("20s", "restart = 'a'"),
         ("38s", "cut = [['c'], '*']"),
         ("40s", "restart = 'c'"),
-        ("42s", "event = { nodes = 'c', name = 'deploy' }"),
+        (
+            "42s",
+            "event = { nodes = 'c', name = 'deploy', coalesce = false }",
+        ),
         ("55s", "heal = 'all'"),
     ];
     met(&play(
@@ -408,15 +443,24 @@ fn delivered_excuses_a_later_event_below_the_mark_only_if_its_age_cannot_be_know
 fn a_sender_that_is_gone_holds_up_the_event_of_no_other() {
     for seed in repetitions(1, 0..5) {
         let text = format!(
-            "[run]\nedition = 2\nseed = {seed}\nuntil = '120s'\n[cluster]\ncount = 60\nstart = 'joined'\n\
+            "[run]\nseed = {seed}\nuntil = '120s'\n[cluster]\ncount = 60\nstart = 'joined'\n\
             retry_join = {{ targets = ['n1'] }}\n"
         );
         let script = [
             ("1s", "cut = [['n31..n60'], '*']"),
-            ("2s", "event = { nodes = 'n1', name = 'a{}', count = 5 }"),
+            (
+                "2s",
+                "event = { nodes = 'n1', name = 'a{}', coalesce = false, count = 5 }",
+            ),
             ("5s", "restart = 'n2'"),
-            ("8s", "event = { nodes = 'n40', name = 'orphan' }"),
-            ("10s", "event = { nodes = 'n50', name = 'deploy' }"),
+            (
+                "8s",
+                "event = { nodes = 'n40', name = 'orphan', coalesce = false }",
+            ),
+            (
+                "10s",
+                "event = { nodes = 'n50', name = 'deploy', coalesce = false }",
+            ),
             ("12s", "crash = 'n40'"),
             ("50s", "heal = 'all'"),
         ];
@@ -433,7 +477,10 @@ fn a_rolling_restart_ends_the_life_of_an_event() {
         ("10s", "restart = ['a3', 'b1', 'b2', 'b3']"),
         ("20s", "restart = 'a1'"),
         ("30s", "restart = 'a2'"),
-        ("40s", "event = { nodes = 'a1', name = 'other' }"),
+        (
+            "40s",
+            "event = { nodes = 'a1', name = 'other', coalesce = false }",
+        ),
         ("60s", "restart = 'new'"),
     ];
     let replays = "[[node]]\nname = 'new'\nreplay = true";
@@ -468,13 +515,16 @@ fn all_hosts_handle_the_last_coalescing_event_although_its_lamport_time_is_lower
 fn repair_ends_although_each_member_has_other_events_below_its_mark() {
     let streams = |until| {
         let text = format!(
-            "[run]\nedition = 2\nplays = 1\nuntil = '{until}s'\n[cluster]\ncount = 60\nstart = 'joined'\n\
+            "[run]\nplays = 1\nuntil = '{until}s'\n[cluster]\ncount = 60\nstart = 'joined'\n\
             retry_join = {{ targets = ['n1', 'n2'] }}\n\
-            [[step]]\nat = '2s'\nevery = '1s'\ntimes = 80\nevent = {{ nodes = 'n60', name = 'e{{}}' }}\n"
+            [[step]]\nat = '2s'\nevery = '1s'\ntimes = 80\nevent = {{ nodes = 'n60', name = 'e{{}}', coalesce = false }}\n"
         );
         let mut script = steps(&[
             ("1s", "cut = [['n60'], '*']"),
-            ("2s", "event = { nodes = 'n1', name = 'a{}', count = 100 }"),
+            (
+                "2s",
+                "event = { nodes = 'n1', name = 'a{}', coalesce = false, count = 100 }",
+            ),
             ("100s", "heal = 'all'"),
         ]);
         for number in 1..60 {
@@ -495,11 +545,14 @@ fn repair_ends_although_each_member_has_other_events_below_its_mark() {
 #[test]
 fn an_event_from_the_moment_of_a_join_does_not_keep_causing_fetches() {
     let streams = |sent_at| {
-        let text = "[run]\nedition = 2\nplays = 1\nuntil = '60s'\n[cluster]\ncount = 4\nstart = 'joined'\n\
-            [[step]]\nat = '12s'\nevery = '1s'\ntimes = 40\nevent = { nodes = 'n1', name = 'e{}' }\n";
+        let text = "[run]\nplays = 1\nuntil = '60s'\n[cluster]\ncount = 4\nstart = 'joined'\n\
+            [[step]]\nat = '12s'\nevery = '1s'\ntimes = 40\nevent = { nodes = 'n1', name = 'e{}', coalesce = false }\n";
         let script = steps(&[
             ("5s", "stop = 'n4'"),
-            (sent_at, "event = { nodes = 'n1', name = 'deploy' }"),
+            (
+                sent_at,
+                "event = { nodes = 'n1', name = 'deploy', coalesce = false }",
+            ),
             ("10s", "restart = 'n4'"),
         ]);
         let outcome = play(&(text.to_owned() + &script));
@@ -514,7 +567,7 @@ fn an_event_from_the_moment_of_a_join_does_not_keep_causing_fetches() {
 fn agents_that_meet_each_other_first_do_not_coalesce_their_replay() {
     for seed in 0..6 {
         let text = format!(
-            "[run]\nedition = 2\nplays = 1\nseed = {seed}\nuntil = '40s'\n[cluster]\ncount = 4\nstart = 'joined'\n\
+            "[run]\nplays = 1\nseed = {seed}\nuntil = '40s'\n[cluster]\ncount = 4\nstart = 'joined'\n\
             snapshot = true\nreplay = true\nretry_join = {{ targets = ['n1', 'n2', 'n3', 'n4'], replay = true }}\n\
             [[step]]\nat = '10s'\nevery = '2s'\ntimes = 5\n\
             event = {{ nodes = 'n1', name = 'deploy', payload = 'v{{}}', coalesce = true }}\n"
@@ -531,7 +584,7 @@ fn agents_that_meet_each_other_first_do_not_coalesce_their_replay() {
 fn the_events_of_a_partition_coalesce_even_if_either_side_looks_like_serf() {
     for like_serf in ["'n3'", "['n1', 'n2']"] {
         let text = format!(
-            "[run]\nedition = 2\nplays = 1\nuntil = '120s'\n[cluster]\ncount = 3\nstart = 'joined'\n\
+            "[run]\nplays = 1\nuntil = '120s'\n[cluster]\ncount = 3\nstart = 'joined'\n\
             [[node]]\nname = {like_serf}\nwire = 'memberlist'\n\
             [[step]]\nat = '15s'\nevery = '4s'\ntimes = 3\n\
             event = {{ nodes = 'n1', name = 'deploy', payload = 'v{{}}', coalesce = true }}\n"

@@ -55,7 +55,11 @@ fn a_name_in_an_expectation_is_a_member_wherever_it_runs() {
         "b does not list z",
     );
     let never = "from = \"19s\"\nnever = { sees = { z = \"alive\" } }";
-    met(&moved(never));
+    assert!(
+        moved(never).unmet[0]
+            .seen()
+            .contains("no process is ever named z")
+    );
     let events = |of| {
         format!(
             "from = \"19s\"\nat = \"b\"\nevents = {{ kind = \"member-join\", of = \"{of}\", count = 1 }}"
@@ -94,7 +98,8 @@ fn an_expectation_can_say_at_which_host_a_member_is_seen() {
 
 /// Plays a cluster in which member `a` crashes at 5 s and host `z` never starts.
 fn vacuous(expect: &str) -> Outcome {
-    let event = |name: &str| format!("event = {{ nodes = [\"b\"], name = \"{name}\" }}");
+    let event =
+        |name: &str| format!("event = {{ nodes = [\"b\"], name = \"{name}\", coalesce = false }}");
     let (deploy, done) = (event("deploy"), event("done"));
     let steps = steps(&[
         ("2s", &deploy),

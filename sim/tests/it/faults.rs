@@ -277,7 +277,10 @@ fn a_fault_that_never_fires_is_warned_of() {
 
 /// Checks that `e` is still alone after some steps, because an event reaches only the others.
 fn check_e_is_alone(before: &[(&str, &str)]) {
-    let event = ("8s", r#"event = { nodes = ["a"], name = "deploy" }"#);
+    let event = (
+        "8s",
+        r#"event = { nodes = ["a"], name = "deploy", coalesce = false }"#,
+    );
     let steps = steps(&[before, &[event]].concat());
     let heard = |at: &str, count| {
         format!(
@@ -289,14 +292,20 @@ fn check_e_is_alone(before: &[(&str, &str)]) {
         &(steps
             + &heard(r#"["e"]"#, 0)
             + &heard(r#"["a", "b", "c", "d"]"#, 1)
-            + "[[expect]]\nconverged = true"),
+            + "[[expect]]\nat = 'a..d'\nsees = { '*' = 'alive', e = 'failed' }"),
     ));
 }
 
 #[test]
 fn a_heal_plugs_no_host_in() {
-    let heal = ("7s", r#"heal = [["a", "b"], ["c", "d", "e"]]"#);
-    check_e_is_alone(&[("5s", r#"unplug = ["e"]"#), ("6s", r#"heal = "all""#), heal]);
+    let cut = r#"cut = [["a"], ["e"]]"#;
+    check_e_is_alone(&[
+        ("5s", r#"unplug = ["e"]"#),
+        ("5s", cut),
+        ("6s", r#"heal = "all""#),
+        ("6s", cut),
+        ("7s", r#"heal = [["a", "b"], ["c", "d", "e"]]"#),
+    ]);
 }
 
 #[test]

@@ -128,7 +128,10 @@ fn events_queries_tags_keys_and_leaves_work_among_models_and_beside_villein() {
             second,
             "encrypt = true\nlabel = \"blue\"\nanswers = { load = \"0.5\" }",
         ) + &steps(&[
-            ("1s", "event = { nodes = \"a\", name = \"deploy\" }"),
+            (
+                "1s",
+                "event = { nodes = \"a\", name = \"deploy\", coalesce = false }",
+            ),
             (
                 "2s",
                 "tags = { nodes = [\"a\", \"c\"], set = { role = \"web\" } }",
@@ -174,7 +177,10 @@ fn each_program_rejoins_from_the_snapshot_of_the_other_without_old_events() {
     for (first, second) in PAIRS {
         let text = mixed(first, second, "snapshot = true")
             + &steps(&[
-                ("1s", "event = { nodes = \"b\", name = \"old\" }"),
+                (
+                    "1s",
+                    "event = { nodes = \"b\", name = \"old\", coalesce = false }",
+                ),
                 ("5s", "stop = \"a\""),
                 (
                     "30s",
@@ -200,7 +206,7 @@ fn a_retry_join_of_the_model_looks_names_up_and_gives_up() {
 }
 
 #[test]
-fn the_model_coalesces_events_if_it_is_told_to() {
+fn the_model_coalesces_events_unless_it_is_told_not_to() {
     let text = joined("a b", "20s", "like = \"serf-0.9\"")
         + &steps(&[(
             "1s",
@@ -210,8 +216,11 @@ fn the_model_coalesces_events_if_it_is_told_to() {
             "events = { kind = \"user\", count = 1 }",
             "events = { kind = \"user\", payload = \"5\" }",
         ]);
-    met(&play_with(&text, &["coalesce=true"]));
-    assert_eq!(play_with(&text, &[]).unmet[0].seen(), "5 at a, b");
+    met(&play_with(&text, &[]));
+    assert_eq!(
+        play_with(&text, &["coalesce=false"]).unmet[0].seen(),
+        "5 at a, b"
+    );
 }
 
 #[test]

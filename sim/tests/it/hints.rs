@@ -76,6 +76,7 @@ fn remarks_name_keys_and_members_outside_of_snapshots() {
     let actions = [
         CUT,
         ("6s", QUERY.1),
+        ("25s", "key = { nodes = 'a', install = 'old' }"),
         ("30s", "key = { nodes = 'a', remove = 'old' }"),
         ("40s", "key = { nodes = 'a', list = true }"),
     ];
@@ -86,11 +87,7 @@ fn remarks_name_keys_and_members_outside_of_snapshots() {
         "a: keys: first on 2",
     ];
     assert_output(&run(&text, ""), 0, &remarks);
-    assert_output(
-        &run(&text, "--set edition=2"),
-        0,
-        &["2 answers (a,b \"1\")\n", "the keys are [\"first\"]"],
-    );
+    assert_output(&run(&text, ""), 0, &["2 answers (a,b \"1\")\n"]);
     let (_, snapshot) = run(&text, "--format=snapshot");
     assert!(
         remarks.iter().all(|it| !snapshot.contains(it)),

@@ -153,7 +153,10 @@ fn a_freeze_a_lossy_link_and_a_kill_are_found_with_or_without_the_recordings_of_
 #[test]
 fn a_healthy_cluster_has_no_fault() {
     check(
-        &[("50s", r#"event = { nodes = "a", name = "deploy" }"#)],
+        &[(
+            "50s",
+            r#"event = { nodes = "a", name = "deploy", coalesce = false }"#,
+        )],
         "abc",
         "",
     );
@@ -221,7 +224,7 @@ fn filters_and_slow_links_are_named_with_their_direction() {
         check(&[("40s", fault)], "abcde", want);
     }
     let large = format!(
-        r#"event = {{ nodes = "a", name = "big", payload = "{}", count = 20 }}"#,
+        r#"event = {{ nodes = "a", name = "big", coalesce = false, payload = "{}", count = 20 }}"#,
         "x".repeat(400)
     );
     let mtu = [

@@ -44,10 +44,16 @@ fn repetitions_nodes_and_counts_share_one_budget() {
         step(1_001, "pause = '*'"),
         step(600, "cut = [['n1'], '*']").repeat(2),
         step(100, "rolling = '*'"),
-        step(1, "event = { nodes = '*', name = 'e', count = 2000 }"),
+        step(
+            1,
+            "event = { nodes = '*', name = 'e', coalesce = false, count = 2000 }",
+        ),
         step(
             100_000,
-            &format!("event = {{ nodes = 'n1', name = '{}' }}", "e".repeat(9_000)),
+            &format!(
+                "event = {{ nodes = 'n1', name = '{}', coalesce = false }}",
+                "e".repeat(9_000)
+            ),
         ),
         format!("answers = {{ a = '{}' }}", "x".repeat(40_000)),
         "retry_join = { targets = '*' }".to_owned(),

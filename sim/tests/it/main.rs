@@ -4,6 +4,7 @@
 //! whole simulator a second time.
 
 mod agent_config;
+mod agent_model;
 mod browser;
 mod causes;
 mod checkers;
@@ -14,13 +15,13 @@ mod defects;
 mod deliveries;
 mod determinism;
 mod discovery;
-mod editions;
 mod event_ages;
 mod expectations;
 mod experiment;
 mod faults;
 mod hashicorp;
 mod hints;
+mod idle_parts;
 mod incident;
 mod init;
 mod limits;
@@ -30,6 +31,7 @@ mod merge;
 mod missed_events;
 mod mistakes;
 mod moves;
+mod older_files;
 mod operations;
 mod packets;
 mod rehearsal;
@@ -44,6 +46,7 @@ mod shrink;
 mod slow_links;
 mod snapshots;
 mod spellings;
+mod stored_snapshots;
 mod suggest;
 mod suite;
 mod surroundings;

@@ -18,8 +18,8 @@ fn run(
     wanted: &[&str],
 ) -> Outcome {
     play(&format!(
-        "[run]\nedition = 2\nseed = {seed}\nplays = 1\nuntil = '{until}'\n\
-        [cluster]\nnodes = ['a', 'b', 'c', 'd', 'e']\nevents_await_join = true\n{settings}\n{}{}",
+        "[run]\nseed = {seed}\nplays = 1\nuntil = '{until}'\n\
+        [cluster]\nnodes = ['a', 'b', 'c', 'd', 'e']\n{settings}\n{}{}",
         steps(script),
         expects(wanted)
     ))
@@ -74,8 +74,14 @@ fn only_a_join_flag_without_replay_skips_missed_events_of_over_ten_minutes() {
         for seed in repetitions(2, 0..10) {
             let script = [
                 ("5s", "stop = 'c'"),
-                ("10s", "event = { nodes = 'b', name = 'poweroff' }"),
-                ("30s", "event = { nodes = 'b', name = 'deploy' }"),
+                (
+                    "10s",
+                    "event = { nodes = 'b', name = 'poweroff', coalesce = false }",
+                ),
+                (
+                    "30s",
+                    "event = { nodes = 'b', name = 'deploy', coalesce = false }",
+                ),
                 ("620s", restart),
             ];
             let reports = format!(
@@ -98,7 +104,10 @@ fn only_a_join_flag_without_replay_skips_missed_events_of_over_ten_minutes() {
 fn a_later_join_with_replay_runs_the_events_that_were_too_old() {
     let script = [
         ("5s", "stop = 'c'"),
-        ("10s", "event = { nodes = 'b', name = 'deploy' }"),
+        (
+            "10s",
+            "event = { nodes = 'b', name = 'deploy', coalesce = false }",
+        ),
         ("620s", "restart = 'c'"),
         (
             "630s",
@@ -118,7 +127,10 @@ fn a_later_join_with_replay_runs_the_events_that_were_too_old() {
 fn agents_without_snapshots_repeat_nothing_if_two_members_find_them_at_once() {
     let settings = PRODUCTION.replace("['a']", "['a', 'b', 'e']");
     let script = [
-        ("10s", "event = { nodes = 'e', name = 'reboot' }"),
+        (
+            "10s",
+            "event = { nodes = 'e', name = 'reboot', coalesce = false }",
+        ),
         ("10.1s", "stop = ['a', 'b', 'c', 'd']"),
         ("30s", "restart = { nodes = ['a', 'b'], disk = 'lost' }"),
         ("30s", "restart = ['c', 'd']"),
@@ -166,9 +178,15 @@ fn a_slow_disk_delays_the_handlers_of_missed_events_and_a_full_one_skips_them() 
         let script = [
             ("5s", "stop = 'c'"),
             ("6s", fault),
-            ("10s", "event = { nodes = 'a', name = 'missed' }"),
+            (
+                "10s",
+                "event = { nodes = 'a', name = 'missed', coalesce = false }",
+            ),
             ("20s", "restart = 'c'"),
-            ("21s", "event = { nodes = 'a', name = 'live' }"),
+            (
+                "21s",
+                "event = { nodes = 'a', name = 'live', coalesce = false }",
+            ),
         ];
         let early = "by = '21.9s'\n".to_owned() + &handles("c", "missed", 0);
         let (missed, live) = (handles("c", "missed", handled), handles("c", "live", 1));
@@ -189,7 +207,7 @@ fn a_replay_on_a_renamed_host_does_not_make_its_next_process_repeat_events() {
     let script = [
         (
             "2s",
-            "event = { nodes = 'a', name = 'before', payload = '{}', count = 3 }",
+            "event = { nodes = 'a', name = 'before', coalesce = false, payload = '{}', count = 3 }",
         ),
         ("5s", "stop = 'c'"),
         ("10s", "restart = { nodes = 'c', as = 'd', join = [] }"),
@@ -214,7 +232,10 @@ fn a_join_with_replay_runs_the_events_that_a_full_disk_has_kept_from_their_handl
     let script = [
         ("5s", "stop = 'c'"),
         ("6s", "disk_full = 'c'"),
-        ("10s", "event = { nodes = 'a', name = 'missed' }"),
+        (
+            "10s",
+            "event = { nodes = 'a', name = 'missed', coalesce = false }",
+        ),
         ("20s", "restart = 'c'"),
         ("25s", "disk_freed = 'c'"),
         (
@@ -230,12 +251,14 @@ fn a_join_with_replay_runs_the_events_that_a_full_disk_has_kept_from_their_handl
 #[test]
 fn delivered_warns_if_two_events_have_become_one() {
     for (payload, warnings) in [("k", 1), ("other", 0)] {
-        let second = format!("event = {{ nodes = 'b', name = 'flush', payload = '{payload}' }}");
+        let second = format!(
+            "event = {{ nodes = 'b', name = 'flush', coalesce = false, payload = '{payload}' }}"
+        );
         let script = [
             ("5s", "cut = [['b'], '*']"),
             (
                 "6s",
-                "event = { nodes = 'a', name = 'flush', payload = 'k' }",
+                "event = { nodes = 'a', name = 'flush', coalesce = false, payload = 'k' }",
             ),
             ("7s", &second),
             ("8s", "heal = 'all'"),

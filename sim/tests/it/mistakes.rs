@@ -184,3 +184,72 @@ fn a_hint_about_a_place_is_given_only_if_it_is_the_likely_fix() {
         assert_eq!(output.1.lines().count(), 1, "{}", output.1);
     }
 }
+
+#[test]
+fn a_bracket_that_is_not_closed_is_named_in_its_own_line() {
+    for (action, wanted) in [
+        (
+            "cut = [['a'], ['b']",
+            "x.toml:8: a [ in this line is not closed",
+        ),
+        (
+            "cut = [['a'], # ]",
+            "x.toml:8: a [ in this line is not closed",
+        ),
+        (
+            "event = { nodes = 'a', name = '}'",
+            "x.toml:8: a { in this line is not closed",
+        ),
+        (
+            "cut = [\n['a'],\n['b']",
+            "x.toml:8: a [ in this line is not closed",
+        ),
+        ("cut = [\n['a'],\n['b]]", "x.toml:10: a string in this line is not closed"),
+    ] {
+        let script = super::steps(&[("1s", action), ("2s", "heal = 'all'")]);
+        assert_output(&run(&joined("a b", "5s", &script), ""), 2, &[wanted]);
+    }
+}
+
+#[test]
+fn a_rolling_restart_is_not_taken_for_a_restart() {
+    for action in [
+        "rolling_restart",
+        "rolling-restart",
+        "rollingRestart",
+        "rolling_stop",
+    ] {
+        let script = super::steps(&[("1s", &format!("{action} = '*'"))]);
+        let output = run(&joined("a b", "5s", &script), "");
+        assert_output(&output, 2, &["did you mean \"rolling\""]);
+    }
+}
+
+#[test]
+fn the_help_has_each_command_in_a_group() {
+    let (_, help) = sim("", "--help");
+    let (_, completion) = sim("", "completion fish");
+    let offered = completion
+        .lines()
+        .filter(|it| it.contains("_needs_command"));
+    let commands =
+        Vec::from_iter(offered.filter_map(|it| it.split(" -a \"").nth(1)?.split('"').next()));
+    assert!(commands.len() > 10, "{completion}");
+    for command in commands {
+        let line = help
+            .lines()
+            .find(|it| it.starts_with(&format!("  {command} ")));
+        assert!(
+            line.is_some_and(|it| (20..=100).contains(&it.len())),
+            "{command}: {help}"
+        );
+    }
+    let order = [
+        "Test a cluster:",
+        "  run ",
+        "Work on Villein itself:",
+        "  sweep ",
+        "Options:",
+    ];
+    assert!(order.map(|it| help.find(it).unwrap()).is_sorted(), "{help}");
+}

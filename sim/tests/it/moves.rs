@@ -7,9 +7,15 @@ use super::{expects, joined, met, play, run, steps};
 #[test]
 fn members_follow_a_host_there_and_back() {
     let script = steps(&[
-        ("2s", "event = { nodes = 'a', name = 'before' }"),
+        (
+            "2s",
+            "event = { nodes = 'a', name = 'before', coalesce = false }",
+        ),
         ("5s", "move = 'b'"),
-        ("5s", "event = { nodes = 'c', name = 'during' }"),
+        (
+            "5s",
+            "event = { nodes = 'c', name = 'during', coalesce = false }",
+        ),
         ("50s", "move = 'b'"),
     ]) + &expects(&[
         "by = '40s'\naddresses = { b = 'b' }",
@@ -88,7 +94,10 @@ fn a_move_ends_running_commands_but_keeps_keys_and_tags() {
     let script = steps(&[
         ("1s", "key = { nodes = 'a', install = 'second' }"),
         ("1s", "tags = { nodes = 'a', set = { v = '2' } }"),
-        ("5s", "query = { nodes = 'a', name = 'unanswered' }"),
+        (
+            "5s",
+            "query = { nodes = 'a', name = 'unanswered', timeout = '30s' }",
+        ),
         ("6s", "move = 'a'"),
     ]) + &expects(&["keys = ['first', 'second']", "tags = { a = { v = '2' } }"]);
     let (code, text) = run(

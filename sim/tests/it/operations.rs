@@ -33,13 +33,9 @@ fn tags_agree_only_once_a_change_has_spread() {
         ("1s", "cut = ['a', '*']"),
         ("1s", "tags = { nodes = 'a', set = { v = '2' } }"),
         ("3s", "heal = 'all'"),
-    ]) + &expects(&[
-        "by = '2s'\ntags_agree = true",
-        "by = '3001ms'\ntags_agree = true",
-        "tags_agree = true",
-    ]);
+    ]) + &expects(&["by = '3001ms'\ntags_agree = true", "tags_agree = true"]);
     let (_, text) = run(&joined("a b c", "40s", &script), "");
-    assert!(text.contains("1 of 3 expectations not met"), "{text}");
+    assert!(text.contains("1 of 2 expectations not met"), "{text}");
     assert!(text.contains("b sees a without tags; met late"), "{text}");
 }
 

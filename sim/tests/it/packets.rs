@@ -15,7 +15,10 @@ fn records(scenario: &str, flags: &str) -> Vec<Value> {
 #[test]
 fn every_packet_is_decoded_and_nothing_else_changes() {
     let steps = steps(&[
-        ("1s", "event = { nodes = 'a', name = 'deploy' }"),
+        (
+            "1s",
+            "event = { nodes = 'a', name = 'deploy', coalesce = false }",
+        ),
         ("2s", "restart = 'c'"),
     ]);
     let scenario = joined(
@@ -74,7 +77,10 @@ fn a_fault_after_the_sending_decides_the_fate() {
         ),
     ] {
         let steps = steps(&[
-            ("1s", "event = { nodes = 'a', name = 'deploy' }"),
+            (
+                "1s",
+                "event = { nodes = 'a', name = 'deploy', coalesce = false }",
+            ),
             ("1s", "join = { nodes = 'a', targets = 'b' }"),
             ("1.05s", fault),
         ]);
@@ -107,7 +113,7 @@ fn a_stream_without_the_label_is_rejected() {
 
 #[test]
 fn an_encoding_that_the_receiver_refuses_is_rejected() {
-    let scenario = "run = { until = '2s' }\ncluster = { nodes = ['a', 'b'] }\nnode = [{ name = 'a', wire = 'memberlist' }]";
+    let scenario = "run = { until = '2s' }\ncluster = { nodes = ['a', 'b'], wire = 'native' }\nnode = [{ name = 'a', wire = 'memberlist' }]";
     let (_, text) = run(scenario, "--packets");
     let line = text
         .lines()
@@ -122,8 +128,9 @@ fn an_encoding_that_the_receiver_refuses_is_rejected() {
 #[test]
 fn a_full_socket_buffer_loses_datagrams() {
     let payload = "y".repeat(400);
-    let events =
-        format!("event = {{ nodes = 'a', name = 'x', payload = '{payload}', count = 8000 }}");
+    let events = format!(
+        "event = {{ nodes = 'a', name = 'x', coalesce = false, payload = '{payload}', count = 8000 }}"
+    );
     let steps = steps(&[("1s", "pause = 'c'"), ("2s", &events)]);
     let (_, text) = run(&joined("a b c", "10s", &steps), "--packets --set plays=1");
     let lost = text

@@ -141,7 +141,7 @@ fn an_invalid_setting_is_named_with_its_cure() {
 /// A crash that no expectation allows, after thousands of events.
 fn late_mistake() -> String {
     joined("a b c", "400s", "")
-        + "[[step]]\nat = \"1s\"\nevery = \"50ms\"\ntimes = 7000\nevent = { nodes = \"a\", name = \"tick\", payload = \"{}\" }\n"
+        + "[[step]]\nat = \"1s\"\nevery = \"50ms\"\ntimes = 7000\nevent = { nodes = \"a\", name = \"tick\", coalesce = false, payload = \"{}\" }\n"
         + &steps(&[("349s", "crash = { nodes = \"c\", power = true }")])
         + &expects(&["never_events = [\"member-failed\"]"])
 }
@@ -354,7 +354,7 @@ fn a_setting_that_the_model_ignores_gets_a_warning_unless_its_nodes_become_ville
     for (key, setting) in [
         ("refused_grace", "refused_grace=3s"),
         ("wire", "wire=native"),
-        ("persist", "persist=false"),
+        ("persist", "persist=true"),
     ] {
         assert_eq!(
             super::warnings(&play_with(&stays, &[setting])),
@@ -370,26 +370,26 @@ fn a_setting_that_the_model_ignores_gets_a_warning_unless_its_nodes_become_ville
 }
 
 #[test]
-fn a_step_that_a_node_refuses_gets_a_warning_unless_the_refusal_is_expected() {
+fn a_step_that_a_node_refuses_fails_unless_the_refusal_is_expected() {
     let file = |verb| joined("a b", "5s", "like = \"serf-0.9\"") + &steps(&[("1s", verb)]);
     for (verb, part) in [
         (
             "rejoin = \"a\"",
-            "at 1.00s the step had no effect at a (rejoin: refused",
+            "the step had no effect at a (rejoin: refused",
         ),
         (
             r#"key = { nodes = "a", install = "second" }"#,
             "the step had no effect at a (keys install second: ",
         ),
     ] {
-        let warnings = super::warnings(&play_with(&file(verb), &[]));
+        let idle = play_with(&file(verb), &[]).idle_steps;
         assert!(
-            matches!(&warnings[..], [one] if one.contains(part)),
-            "{warnings:?}"
+            matches!(&idle[..], [one] if one.problem.to_string().contains(part)),
+            "{idle:?}"
         );
     }
     let expected = file("rejoin = \"a\"") + &expects(&["at = \"a\"\nreplies = \"not supported\""]);
-    assert_eq!(super::warnings(&play_with(&expected, &[])), [""; 0]);
+    super::met(&play_with(&expected, &[]));
 }
 
 #[test]
@@ -399,11 +399,8 @@ fn a_host_can_lose_its_power_after_its_process_has_ended() {
         + &steps(&[("1s", "crash = \"c\""), ("1001ms", off), ("2s", off)]);
     let outcome = play_with(&file, &[]);
     assert_eq!(outcome.faults.refused, 0);
-    let warnings = super::warnings(&outcome);
-    assert!(
-        matches!(&warnings[..], [one] if one.contains("at 2.00s")),
-        "{warnings:?}"
-    );
+    let times = Vec::from_iter(outcome.idle_steps.iter().map(|it| it.at.as_nanos()));
+    assert_eq!(times, [2_000_000_000]);
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Scenarios, snapshots and recordings of earlier releases.
 
+use std::path::Path;
 use std::process::Command;
 
+use serde_json::Value;
 use villein_testing::{changed_files, is_thorough, releases};
 
 use crate::{met, play};
@@ -13,6 +15,14 @@ fn a_stored_scenario_still_passes() {
     }
 }
 
+/// The stored snapshots in which the model of 0.2.4 and older was wrong.
+const OUTDATED: [&str; 2] = [
+    // It did not tell keys apart, and so hid that a host ends with another one than the rest.
+    "key-rotation",
+    // Its agents followed their hosts at once, where real ones take 5 to 20 s.
+    "move",
+];
+
 /// Checks the snapshots of the `scenarios` of each release that has changed a file in `folder`.
 fn check_snapshots(folder: &str, scenarios: &str, flags: &[&str]) {
     let releases = releases();
@@ -21,7 +31,7 @@ fn check_snapshots(folder: &str, scenarios: &str, flags: &[&str]) {
     let directories = Vec::from_iter(changed.map(|((_, files), _)| files.path(scenarios)));
     assert!(!directories.is_empty());
     let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
-    sim.args(["run", "--snapshot=check"]);
+    sim.args(["run", "--snapshot=check", "--format=json"]);
     let output = sim
         .args(flags)
         .args(directories)
@@ -30,14 +40,27 @@ fn check_snapshots(folder: &str, scenarios: &str, flags: &[&str]) {
     let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     // A busy machine also gets lines like `2 of 5 seeds`.
     let is_progress = |line: &str| line.starts_with(char::is_numeric) && line.contains(" seeds");
-    assert!(
-        output.status.success() && err.lines().all(is_progress),
-        "{out}{err}"
-    );
+    assert!(err.lines().all(is_progress), "{err}");
+    let records = out.lines().map(|line| line.parse::<Value>().expect(line));
+    let results = Vec::from_iter(records.filter(|it| it["kind"] == "result"));
+    assert!(!results.is_empty(), "{out}");
+    for result in results {
+        let file = Path::new(result["scenario"].as_str().expect("a path"));
+        let is_old = !std::fs::read_to_string(file)
+            .unwrap()
+            .contains("edition = 2");
+        let is_outdated = is_old
+            && OUTDATED
+                .iter()
+                .any(|it| file.file_stem() == Some(it.as_ref()));
+        // An outdated one still meets its expectations, or it would have no diff.
+        let found = (result["status"] == "ok", result["diff"].is_string());
+        assert_eq!(found, (!is_outdated, is_outdated), "{result:#}");
+    }
 }
 
 #[test]
-fn stored_snapshots_are_unchanged() {
+fn stored_snapshots_are_unchanged_unless_they_were_wrong() {
     check_snapshots("snapshots", "snapshots", &[]);
 }
 

@@ -26,7 +26,7 @@ at = "10s"
 cut = [["a", "b"], ["c", "d", "e"]]
 [[step]]
 at = "50s"
-event = { nodes = ["c"], name = "deploy" }
+event = { nodes = ["c"], name = "deploy", coalesce = false }
 [[step]]
 at = "60s"
 pause = ["d"]
@@ -331,7 +331,7 @@ fn the_page_of_recordings_shows_each_fault_in_wall_clock_time() {
     seen.check("badge", "3 faults");
     seen.check(
         "faults",
-        "the process of b was paused; about 40 % of the packets between a and c were lost; d was killed or crashed",
+        "the process of b was paused; about 45 % of the packets between a and c were lost; d was killed or crashed",
     );
     seen.check("bars", "pause,link,crash");
     seen.check("begin", "00:00:4");
@@ -394,7 +394,10 @@ fn a_report_of_many_nodes_is_small_and_can_be_looked_at() {
     let dir = tempfile::tempdir().expect("a directory");
     let steps = [
         ("1s", r#"crash = ["n50"]"#),
-        ("2s", r#"event = { nodes = ["n7"], name = "deploy" }"#),
+        (
+            "2s",
+            r#"event = { nodes = ["n7"], name = "deploy", coalesce = false }"#,
+        ),
     ];
     let head = "[run]\nuntil = \"14s\"\nplays = 1\n[cluster]\ncount = 120\nstart = \"joined\"\n";
     let text = head.to_owned() + &super::steps(&steps);

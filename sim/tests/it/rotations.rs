@@ -305,7 +305,8 @@ fn either_advice_brings_back_a_host_that_is_locked_out() {
     for remedy in ["use = 'first'", "follow_advice = true"] {
         let remedy = format!("key = {{ nodes = 'a', {remedy} }}");
         let actions = [
-            ("1s", "leave = 'd'"),
+            // The stored incarnation lets the others see that `d` is back.
+            ("1s", "leave = 'd'\n[[node]]\nname = 'd'\npersist = true"),
             ("70s", ROTATE),
             ("75s", "restart = 'd'"),
             ("160s", &remedy),
@@ -463,7 +464,7 @@ fn the_retry_of_a_change_does_not_undo_the_next_command() {
     let wanted = expects(&["keys = ['first']"]);
     let scenario = joined("n1..n6", "10s", &format!("{settings}{script}{wanted}"));
     let (code, text) = run(
-        &scenario.replace("[run]", "[run]\nedition = 2\nplays = 1"),
+        &scenario.replace("[run]", "[run]\nplays = 1"),
         "--seeds 0..200",
     );
     assert_eq!(code, 0, "{text}");

@@ -33,7 +33,7 @@ tags = { role = "web" }
 
 [[step]]
 at = "3100ms"
-event = { nodes = ["a"], name = "deploy", payload = "{}", count = 3 }
+event = { nodes = ["a"], name = "deploy", coalesce = false, payload = "{}", count = 3 }
 
 [[step]]
 at = "5250ms"
@@ -93,8 +93,9 @@ fn assert_has(text: &str, stays: &[&str], goes: &[&str]) {
 /// Shrinks an incident with a step that has no part in it. Checks that the result has fewer nodes
 /// and steps, and still has the texts of `stays`.
 fn incident(text: &str, settings: &[&str], stays: &[&str]) -> String {
-    let text =
-        format!("{text}\n[[step]]\nat = \"2s\"\nevent = {{ nodes = \"*\", name = \"noise\" }}\n");
+    let text = format!(
+        "{text}\n[[step]]\nat = \"2s\"\nevent = {{ nodes = \"*\", name = \"noise\", coalesce = false }}\n"
+    );
     let small = shrunk(&text, settings);
     assert_has(&small, stays, &["noise"]);
     let (before, after) = (parsed(&text), parsed(&small));
@@ -108,14 +109,14 @@ fn a_busy_scenario_shrinks_to_what_its_failure_needs() {
 }
 
 const OLD_POD: &str = r#"
-run = { until = "3m" }
+run = { until = "3m", seed = 5 }
 cluster = { nodes = ["p0", "p1", "p2", "p3", "p4", "fresh"], start = "joined" }
 node = [{ name = "fresh", down = true }]
 step = [
     { at = "10s", cut = [["p0..p1", "p3..fresh"], ["p2"]] },
     { at = "60s", restart = { nodes = "fresh", as = "p2" } },
     { at = "2m", heal = "all" },
-    { at = "2s", event = { nodes = "p0", name = "noise" } },
+    { at = "2s", event = { nodes = "p0", name = "noise", coalesce = false } },
 ]
 expect = [{ from = "2m", by = "2m15s", shutdown = ["p2"] }]
 "#;
@@ -222,11 +223,11 @@ fn a_member_that_has_left_keeps_its_leave_and_the_event_that_it_misses() {
         leave = "b"
         [[step]]
         at = "14901ms"
-        event = { nodes = "a", name = "calm", payload = "v1" }"#;
+        event = { nodes = "a", name = "calm", coalesce = false, payload = "v1" }"#;
     let stays = [
         "leave",
         "at = \"14901ms\"",
-        "\"a\", name = \"calm\", payload = \"v1\"",
+        "\"a\", name = \"calm\", coalesce = false, payload = \"v1\"",
     ];
     incident(text, &[], &stays);
 }
@@ -253,7 +254,7 @@ fn a_member_that_is_awaited_at_another_host_is_still_started_there() {
 fn an_event_that_arrives_late_is_still_sent() {
     let steps = BUSY.split("[[expect]]").next().unwrap_or_default();
     let text = format!(
-        "{steps}[[step]]\nat = \"15s\"\nevent = {{ nodes = [\"a\"], name = \"calm\" }}\n\n\
+        "{steps}[[step]]\nat = \"15s\"\nevent = {{ nodes = [\"a\"], name = \"calm\", coalesce = false }}\n\n\
          [[expect]]\nby = \"15001ms\"\nat = [\"f\"]\nevents = {{ kind = \"user\", name = \"calm\" }}\n"
     );
     insta::assert_snapshot!("shrunk_waiting", shrunk(&text, &[]));
@@ -295,12 +296,12 @@ tags_file = true # keep: as in production
 
 [[step]] # keep
 at = "2500ms"
-event = { nodes = "d..f", name = "deploy", payload = "v1" }
+event = { nodes = "d..f", name = "deploy", coalesce = false, payload = "v1" }
 
 # This step is not needed.
 [[step]]
 at = "4s"
-event = { nodes = "a", name = "noise" }
+event = { nodes = "a", name = "noise", coalesce = false }
 
 # The cause.
 [[step]]

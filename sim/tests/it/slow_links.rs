@@ -49,7 +49,10 @@ fn a_failure_names_the_full_queue() {
             "5s",
             "uplink = { nodes = 'far', up = '1kbit/s', queue = 2000 }",
         ),
-        ("5s", "event = { nodes = 'far', name = 'e', count = 500 }"),
+        (
+            "5s",
+            "event = { nodes = 'far', name = 'e', coalesce = false, count = 500 }",
+        ),
     ]);
     let expects = expects(&["never_events = ['member-failed']"]);
     let report = run(&joined("a b far", "60s", &(steps + &expects)), "");
@@ -65,7 +68,7 @@ fn a_failure_names_the_full_queue() {
 fn traffic_counts_bytes_with_their_headers() {
     let steps = steps(&[(
         "1s",
-        "event = { nodes = 'a', name = 'e', payload = { bytes = 400 } }",
+        "event = { nodes = 'a', name = 'e', coalesce = false, payload = { bytes = 400 } }",
     )]);
     let limit = |key, bytes| {
         let expect =
@@ -235,7 +238,7 @@ fn a_run_gives_up_on_blocked_tcp_soon_unless_the_round_trip_is_long() {
 
 #[test]
 fn a_join_uploads_a_large_state_over_a_narrow_link() {
-    let event = "event = { nodes = 'far', name = 'e', count = 500, payload = { bytes = 450 } }";
+    let event = "event = { nodes = 'far', name = 'e', coalesce = false, count = 500, payload = { bytes = 450 } }";
     let scenario = format!(
         "[run]\nuntil = '60s'\n[cluster]\nnodes = ['a', 'far']\nstart = 'apart'\ncompress = false\n\
          {}[uplink]\nnodes = 'far'\nup = '80kbit/s'\nqueue = 16_000\n{}{}",
@@ -251,7 +254,7 @@ fn a_join_uploads_a_large_state_over_a_narrow_link() {
 
 #[test]
 fn the_narrow_link_of_another_member_leaves_direct_sends_on() {
-    let event = "event = { nodes = 'a', name = 'e', payload = { bytes = 400 } }";
+    let event = "event = { nodes = 'a', name = 'e', coalesce = false, payload = { bytes = 400 } }";
     let more = format!(
         "compress = false\n{}{NARROW}{}{}",
         distance("40ms"),
@@ -305,7 +308,7 @@ fn connections_that_wait_behind_the_offers_count_towards_the_payloads() {
 
 #[test]
 fn a_spike_of_latency_leaves_direct_sends_on() {
-    let event = "event = { nodes = 'far', name = 'e', payload = 'v{}' }";
+    let event = "event = { nodes = 'far', name = 'e', coalesce = false, payload = 'v{}' }";
     let delay = |time| format!("link = {{ from = 'far', both = true, delay = '{time}' }}");
     let steps = steps(&[
         ("30s", &delay("100ms")),
@@ -323,7 +326,7 @@ fn a_spike_of_latency_leaves_direct_sends_on() {
 #[test]
 fn a_spike_of_latency_during_a_stream_of_events_does_not_reorder_them_for_long() {
     let event = format!(
-        "event = {{ nodes = 'far', name = '{}', payload = 'v{{}}' }}",
+        "event = {{ nodes = 'far', name = '{}', coalesce = false, payload = 'v{{}}' }}",
         "e".repeat(200)
     );
     let delay = |time| format!("link = {{ from = 'far', both = true, delay = '{time}' }}");
@@ -477,7 +480,8 @@ fn payloads_that_take_longer_than_the_timeout_reach_all_members() {
 #[test]
 fn each_host_can_have_an_uplink_whose_bytes_and_drops_are_reported() {
     let uplinks = "compress = false\n[uplink]\nnodes = 'shop1..shop3'\neach = true\nup = '64kbit/s'\nqueue = 4000\n";
-    let sale = "event = { nodes = 'shop1', name = 'sale', payload = { bytes = 400 } }";
+    let sale =
+        "event = { nodes = 'shop1', name = 'sale', coalesce = false, payload = { bytes = 400 } }";
     let burst = steps(&[("1s", &format!("{sale}\nevery = '1ms'\ntimes = 5"))]);
     let scenario = joined("dc shop1..shop3", "1100ms", &(uplinks.to_owned() + &burst));
     let (_, text) = run(&scenario, "");

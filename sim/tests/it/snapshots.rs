@@ -60,7 +60,7 @@ fn one_missed_event_of_many_changes_the_snapshot() {
     let steps = steps(&[
         (
             "1s",
-            "event = { nodes = 'a', name = 'tick' }\nevery = '5s'\ntimes = 9",
+            "event = { nodes = 'a', name = 'tick', coalesce = false }\nevery = '5s'\ntimes = 9",
         ),
         ("10s", "stop = 'c'"),
         ("12s", "restart = 'c'"),
@@ -172,7 +172,10 @@ fn a_reply_stands_below_its_command_however_late_it_comes() {
     let steps = steps(&[
         ("1s", "query = { nodes = 'a', name = 'load' }"),
         ("1s", "run = { nodes = 'a', name = 'deploy', for = 'a' }"),
-        ("3s", "event = { nodes = 'a', name = 'x' }"),
+        (
+            "3s",
+            "event = { nodes = 'a', name = 'x', coalesce = false }",
+        ),
     ]);
     let answers = "answers = { deploy = { payload = '', after = '4s' } }";
     let text = snapshot(&joined("a b", "20s", &format!("{answers}\n{steps}")), "");

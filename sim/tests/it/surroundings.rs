@@ -121,17 +121,14 @@ fn loss_gives_no_warning_if_it_is_switched_off_or_hits_only_streams() {
 }
 
 #[test]
-fn forbidding_something_about_a_member_that_never_exists_gives_a_warning() {
+fn forbidding_something_about_a_member_that_never_exists_fails() {
     for what in [
         "never = { sees = { spare = \"failed\" } }",
         "events = { kind = \"member-failed\", of = \"spare\", count = 0 }",
     ] {
         let text = joined("a b spare", "2s", "[[node]]\nname = \"spare\"\ndown = true");
-        let warnings = super::warnings(&play(&(text + &expects(&[what])))).concat();
-        assert!(
-            warnings.contains("no process is ever named spare"),
-            "{what}"
-        );
+        let seen = play(&(text + &expects(&[what]))).unmet[0].seen();
+        assert!(seen.contains("no process is ever named spare"), "{what}");
     }
 }
 
@@ -179,13 +176,13 @@ fn hosts_behind_a_gateway_reach_each_other_and_are_reached_only_if_it_forwards()
 
 #[test]
 fn an_answer_to_the_port_of_a_gateway_comes_in_until_its_timeout() {
-    // Villein's acks go to the source of a ping, and take 0.4 ms there and back.
+    // The acks for an agent with `bind` go to the source of its ping, and take 0.4 ms there and back.
     let suspects = |timeout| {
         let text = joined(
             "a b",
             "2s",
             &format!(
-                "config = {{ stream_ping = false }}\n[[node]]\nname = \"b\"\nnat = {{ timeout = {timeout:?} }}"
+                "any_address = false\nconfig = {{ stream_ping = false }}\n[[node]]\nname = \"b\"\nnat = {{ timeout = {timeout:?} }}"
             ),
         ) + &expects(&["at = \"b\"\nlogs = \"Suspect a\""]);
         play(&text).unmet.is_empty()
@@ -343,7 +340,7 @@ fn a_suspect_is_alive_too_and_is_seen_at_once() {
 }
 
 #[test]
-fn a_step_gives_a_warning_if_and_only_if_it_has_no_effect() {
+fn a_step_fails_if_and_only_if_it_has_no_effect() {
     for (first, second, reason) in [
         (
             "crash = \"c\"",
@@ -406,20 +403,16 @@ fn a_step_gives_a_warning_if_and_only_if_it_has_no_effect() {
             None,
         ),
     ] {
-        let warnings = super::warnings(&play(
-            &(joined("a b c", "12s", "") + &steps(&[("1s", first), ("6s", second)])),
-        ));
-        let reasons = Vec::from_iter(warnings.iter().map(|text| text.rsplit(": ").next()));
-        assert_eq!(
-            reasons,
-            Vec::from_iter(reason.map(Some)),
-            "{second}: {warnings:?}"
-        );
+        let script = steps(&[("1s", first), ("6s", second)]);
+        let idle = play(&joined("a b c", "12s", &script)).idle_steps;
+        let found = idle.iter().map(|it| (it.line, it.problem.to_string()));
+        let found = Vec::from_iter(found);
+        let reasons = found
+            .iter()
+            .map(|(line, text)| (*line, text.rsplit(": ").next()));
         assert!(
-            warnings
-                .iter()
-                .all(|text| text.starts_with("warning: line 12: at 6.00s ")),
-            "{warnings:?}"
+            reasons.eq(reason.map(|it| (11, Some(it)))),
+            "{second}: {idle:?}"
         );
     }
 }
@@ -447,7 +440,7 @@ fn of_two_faults_that_each_suffice_the_earlier_one_is_named_as_the_cause() {
 #[test]
 fn an_explicit_packet_size_of_1200_is_a_limit() {
     let event = format!(
-        "event = {{ nodes = 'a', name = 'e', payload = '{}' }}",
+        "event = {{ nodes = 'a', name = 'e', coalesce = false, payload = '{}' }}",
         "x".repeat(1250)
     );
     let script = steps(&[("1s", "link = { mtu = 1200 }"), ("5s", &event)]);

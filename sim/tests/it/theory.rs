@@ -16,7 +16,7 @@ const A: HostId = HostId(0);
 fn scenario(nodes: u32, config: &str, link: &str) -> Scenario {
     let text = format!(
         "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nstart = \"joined\"\nwire = \"memberlist\"\ncompress = false\n\
-         direct_send = false\nconfig = {{ {config} \
+         direct_send = false\nany_address = false\nconfig = {{ coalesce = false, {config} \
          }}\n[link]\ndelay = \"0.1ms..0.2ms\"\n{link}\n"
     );
     Scenario::parse("theory", &text).unwrap_or_else(|error| panic!("{error}"))

@@ -36,7 +36,7 @@ fn a_large_partition_fits_on_one_screen() {
             "n[26-50]: n[1-25] joined",
         ],
     );
-    let full = timeline(&halves("60s"), "--timeline=full");
+    let full = timeline(&halves("60s"), "--timeline=full --set coalesce=false");
     assert!(full.len() > 400);
     assert_has(&full, &["heal all"]);
     let (_, json) = run(&halves("60s"), "--format=json --set plays=1");
@@ -92,7 +92,7 @@ fn suspicions_refutations_and_failed_joins_are_shown() {
         timeline(&joined("a b c d", "20s", &pause), ""),
         [
             "pause d",
-            "a,b,c: d suspected",
+            "b: d suspected",
             "resume d",
             "d: refuted a suspicion"
         ]
@@ -114,7 +114,10 @@ fn suspicions_refutations_and_failed_joins_are_shown() {
 #[test]
 fn a_flood_of_lines_hides_no_step() {
     let steps = steps(&[
-        ("1s", "event = { nodes = 'a', name = 'e{}', count = 300 }"),
+        (
+            "1s",
+            "event = { nodes = 'a', name = 'e{}', coalesce = false, count = 300 }",
+        ),
         ("9s", "leave = 'b'"),
     ]);
     let lines = timeline(&joined("a b", "15s", &steps), "--logs debug");
@@ -130,7 +133,7 @@ fn a_flood_of_lines_hides_no_step() {
 fn a_span_and_nodes_can_be_selected() {
     let events = steps(&[(
         "1s",
-        "event = { nodes = 'n1', name = 'e{}' }\nevery = '1s'\ntimes = 9",
+        "event = { nodes = 'n1', name = 'e{}', coalesce = false }\nevery = '1s'\ntimes = 9",
     )]);
     let scenario = joined("n1..n4", "10s", &events);
     assert_eq!(
@@ -150,7 +153,7 @@ fn text_from_a_scenario_cannot_command_a_terminal_or_forge_a_line() {
     let node = r#""b\u200b""#;
     let passing = format!(
         "run = {{ until = '3s', title = {odd} }}\ncluster = {{ nodes = ['a', {node}] }}\n\
-         step = [{{ at = '2s', event = {{ nodes = 'a', name = {odd} }} }}, {{ at = '2s', resume = {node} }}]\n"
+         step = [{{ at = '2s', event = {{ nodes = 'a', name = {odd}, coalesce = false }} }}, {{ at = '2s', pause = 'a' }}, {{ at = '2s', resume = ['a', {node}] }}]\n"
     );
     let failing = format!("{passing}expect = [{{ at = {node}, replies = {odd} }}]");
     let dir = tempfile::tempdir().unwrap();

@@ -62,10 +62,16 @@ fn a_host_that_returns_misses_the_events_of_its_absence_until_it_has_them() {
         ("cut = ['c', '*']", "heal = 'all'"),
     ] {
         let script = steps(&[
-            ("1s", "event = { nodes = 'a', name = 'before' }"),
+            (
+                "1s",
+                "event = { nodes = 'a', name = 'before', coalesce = false }",
+            ),
             ("5s", away),
             // That is more than a push/pull carries, so the host is back before it has them all.
-            ("50s", "event = { nodes = 'a', name = 'e', count = 600 }"),
+            (
+                "50s",
+                "event = { nodes = 'a', name = 'e', coalesce = false, count = 600 }",
+            ),
             ("60s", "link = { delay = '150ms' }"),
             ("60s", back),
         ]);

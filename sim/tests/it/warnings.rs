@@ -1,30 +1,6 @@
 //! Input that is valid but probably not meant keeps its meaning and exit code, and gets a warning.
 
-use super::incident::sim;
-use super::{assert_output, expects, joined, run, steps, write};
-
-#[test]
-fn a_range_whose_positions_and_numbers_differ() {
-    let crash = |nodes, range| {
-        let script = steps(&[("1s", &format!("crash = '{range}'"))]);
-        let (code, text) = run(&joined(nodes, "2s", &script), "");
-        assert_eq!(code, 0, "{text}");
-        text
-    };
-    let text = crash("web1 db1 web3 web2", "web1..web3");
-    assert!(text.contains("crash web1,db1,web3\n"), "{text}");
-    let warning = "line 8: \"web1..web3\" selects by position in the cluster's list, so it includes db1 and omits web2; write \"web[1-3]\"";
-    assert!(text.contains(warning), "{text}");
-    for (nodes, range) in [
-        ("web1 db1 web3 web2", "web[1-3]"),
-        ("web1 web2 web7 db1", "web1..web7"),
-        ("a b c", "a..c"),
-    ] {
-        assert!(!crash(nodes, range).contains("warning"), "{range}");
-    }
-    let (_, text) = run(&joined("web1 db1 web2", "1s", ""), "--node web1..web2");
-    assert!(text.contains("warning: \"web1..web2\" selects"), "{text}");
-}
+use super::{assert_output, joined, run, steps};
 
 #[test]
 fn a_dns_error_that_would_be_an_answer() {
@@ -47,31 +23,6 @@ fn a_dns_error_that_would_be_an_answer() {
     }
     assert!(!lookup("'server misbehaving'".to_owned()).contains("for an answer"));
     assert!(lookup("['s1..s2']".to_owned()).contains("contacted 2"));
-}
-
-#[test]
-fn a_snapshot_of_ours_without_a_scenario() {
-    let dir = tempfile::tempdir().unwrap();
-    for name in ["t/kept.toml", "t/sub/lost.toml"] {
-        write(&dir, name, &joined("a b", "1s", ""));
-    }
-    write(
-        &dir,
-        "t/snapshots/insta.snap",
-        "---\nsource: x.rs\n---\nat 0s: 2 nodes\n",
-    );
-    let (code, text) = sim(&dir, "run t --snapshot=update");
-    assert!(code == 0 && !text.contains("warning"), "{text}");
-    std::fs::remove_file(dir.path().join("t/sub/lost.toml")).unwrap();
-    write(&dir, "t/sub/new.toml", &joined("a", "1s", ""));
-    let (_, text) = sim(&dir, "run t/sub/new.toml --snapshot=update");
-    assert!(text.contains("lost.snap: warning"), "{text}");
-    let (code, text) = sim(&dir, "run t --snapshot=check");
-    assert_eq!((code, text.matches("warning").count()), (0, 1), "{text}");
-    assert!(
-        text.contains("lost.snap: warning: this snapshot has no scenario"),
-        "{text}"
-    );
 }
 
 #[test]
@@ -108,92 +59,23 @@ fn a_step_that_repeats_too_often_names_the_repetition() {
 }
 
 #[test]
-fn an_expectation_that_checks_nothing() {
-    let query = "query = { nodes = 'a', name = 'load' }";
-    for (step, expectation, wanted) in [
+fn the_advice_about_a_lucky_snapshot_fits_its_cause() {
+    let events = "every = '1s'\ntimes = 4\nevent = { nodes = 'a', name = 'x', payload = '{}' }";
+    for (until, script, wanted) in [
         (
-            "cut = [['a'], ['*']]",
-            "converged = true",
-            "still cut apart",
+            "60s",
+            &[("1s", events)][..],
+            "which events coalescing skips",
         ),
         (
-            "crash = ['b', 'c']",
-            "converged = true",
-            "only a is a running member",
+            "7s",
+            &[("1s", "crash = { nodes = 'c', power = true }")],
+            "Let the run last longer",
         ),
-        ("heal = 'all'", "delivered = true", "no earlier step sends"),
-        (
-            "event = { nodes = 'a', name = 'x' }",
-            "events = { kind = 'user', name = 'y', max = 2 }",
-            "with that name",
-        ),
-        ("heal = 'all'", "tags_agree = true", "no node has any"),
-        ("heal = 'all'", "can_decrypt = true", "no node has a key"),
-        (query, "at = 'a'\nreplies = '3'", "write answers = {"),
-        (
-            query,
-            "at = 'a'\nanswers = { name = 'load', max = 1 }",
-            "no node has a handler",
-        ),
+        ("60s", &[("1s", "move = 'c'")], "however long the run lasts"),
     ] {
-        let script = steps(&[("1s", step)]) + &expects(&[expectation]);
-        assert_output(
-            &run(&joined("a b c", "60s", &script), ""),
-            0,
-            &["warning", wanted],
-        );
+        let text = joined("a b c", until, &steps(script));
+        assert_output(&run(&text, "--snapshot=update"), 0, &[wanted]);
+        assert_output(&run(&text, "--snapshot=update --seeds 0..20"), 1, &[wanted]);
     }
-    let script = steps(&[
-        (
-            "1s",
-            "every = '1s'\ntimes = 3\nevent = { nodes = 'a', name = 'x{}' }",
-        ),
-        ("8s", "cut = [['a'], ['*']]"),
-    ]) + &expects(&[
-        "by = '7s'\nconverged = true",
-        "delivered = true",
-        "events = { kind = 'user', name = 'x2', max = 1 }",
-    ]);
-    let (_, text) = run(&joined("a b c", "9s", &script), "");
-    assert!(!text.contains("warning"), "{text}");
-}
-
-#[test]
-fn converged_after_the_others_have_given_up_joining() {
-    let script = "[[node]]\nname = 'c'\nretry_join = { targets = 'a', interval = '1s', max = 1 }\n\
-                  [[node]]\nname = 'b'\nretry_join = { targets = 'a' }\n"
-        .to_owned()
-        + &steps(&[("0s", "cut = [['c'], ['*']]"), ("50s", "heal = 'all'")])
-        + &expects(&["converged = true"]);
-    let text = joined("a b c", "60s", &script).replace("joined", "apart");
-    assert_output(&run(&text, ""), 0, &["shut themselves down (c)"]);
-}
-
-#[test]
-fn expectations_about_a_cluster_that_never_formed() {
-    let event = steps(&[("1s", "event = { nodes = 'a', name = 'x' }")]);
-    for (expectation, is_vacuous) in [
-        ("delivered = true", true),
-        ("never_events = ['member-failed']", true),
-        ("never = { sees = { a = 'failed' } }", true),
-        ("at = 'b'\nnever = { sees = { a = 'alive' } }", false),
-    ] {
-        let text = joined("a b", "9s", &(event.clone() + &expects(&[expectation])));
-        let (code, output) = run(&text.replace("joined", "apart"), "");
-        assert_eq!(
-            (code, output.contains("no node knows another")),
-            (0, is_vacuous),
-            "{output}"
-        );
-    }
-}
-
-#[test]
-fn a_run_for_which_no_node_has_a_handler() {
-    let script = steps(&[("1s", "run = { nodes = 'a', name = 'deploy' }")]);
-    let warning = "add answers = { \"deploy\" = \"ok\" }";
-    assert!(run(&joined("a b", "5s", &script), "").1.contains(warning));
-    let answered = format!("[[node]]\nname = 'b'\nanswers = {{ \"deploy\" = \"ok\" }}\n{script}");
-    let (code, text) = run(&joined("a b", "5s", &answered), "");
-    assert!(code == 0 && !text.contains(warning), "{text}");
 }

@@ -3,12 +3,8 @@
 use crate::*;
 
 /// Returns a node that has just been asked to send an event.
-fn booted(targets: &[&str], awaits_join: bool) -> SingleNode {
-    let options = Options {
-        events_await_join: awaits_join,
-        ..Options::default()
-    };
-    let mut single = SingleNode::with_options(&options, |config| {
+fn booted(targets: &[&str]) -> SingleNode {
+    let mut single = SingleNode::new(|config| {
         if !targets.is_empty() {
             config.serf.retry_join = retry_join(targets, 30 * SECOND, 0);
         }
@@ -23,7 +19,6 @@ fn advance_clock(cluster: &mut Cluster) -> LamportTime {
         cluster.command(0, send_event("deploy", b""));
     }
     cluster.run(5 * SECOND);
-    cluster.options.events_await_join = true;
     LamportTime(cluster.node(0).event_time().0 + 1)
 }
 
@@ -61,7 +56,6 @@ fn an_event_waits_a_second_for_the_members_of_the_snapshot() {
     cluster.join_all(1..3, 0);
     cluster.run(5 * SECOND);
     (0..3).for_each(|number| cluster.crash(number));
-    cluster.options.events_await_join = true;
     cluster.start(0, 2);
     cluster.start(1, 2);
     cluster.command(1, send_event("booted", b""));
@@ -75,7 +69,6 @@ fn an_event_waits_a_second_for_the_members_of_the_snapshot() {
 /// Returns a new cluster in which node 2 has met node 0, and holds an event.
 fn joined_beside_a_dead_target() -> Cluster {
     let mut cluster = Cluster::new(2, |_| ());
-    cluster.options.events_await_join = true;
     cluster.cut(&[2], &[1]);
     cluster.add(0);
     cluster.join(2, 1);
@@ -102,7 +95,7 @@ fn a_leave_sends_a_waiting_event_to_the_members_met_so_far() {
 
 #[test]
 fn an_event_waits_for_five_seconds_even_after_a_failed_attempt() {
-    let mut single = booted(&["seeds.example"], true);
+    let mut single = booted(&["seeds.example"]);
     single.wait(SECOND);
     assert_eq!(single.resolve(Err("no such host")).len(), 1);
     single.wait(3_999 * MILLISECOND);
@@ -114,22 +107,18 @@ fn an_event_waits_for_five_seconds_even_after_a_failed_attempt() {
 }
 
 #[test]
-fn an_event_does_not_wait_without_a_target_or_without_the_option() {
-    assert_eq!(booted(&[], true).replies(), [Reply::EventSent]);
-    assert_eq!(
-        booted(&["seeds.example"], false).replies(),
-        [Reply::EventSent]
-    );
+fn an_event_does_not_wait_without_a_target() {
+    assert_eq!(booted(&[]).replies(), [Reply::EventSent]);
 }
 
 #[test]
 fn a_leave_or_a_stop_sends_a_waiting_event_first() {
     for command in [Command::Leave, Command::Stop] {
-        let mut single = booted(&["seeds.example"], true);
+        let mut single = booted(&["seeds.example"]);
         single.command(command);
         assert_eq!(single.replies().first(), Some(&Reply::EventSent));
     }
-    let mut single = booted(&["seeds.example"], true);
+    let mut single = booted(&["seeds.example"]);
     single.out = single
         .node
         .request(single.now, RequestId(9), Request::DrainEvents);
@@ -138,11 +127,7 @@ fn a_leave_or_a_stop_sends_a_waiting_event_first() {
 
 #[test]
 fn the_first_waiting_events_are_promised_and_sent_at_a_stop_whatever_their_size() {
-    let options = Options {
-        events_await_join: true,
-        ..Options::default()
-    };
-    let mut single = SingleNode::with_options(&options, |config| {
+    let mut single = SingleNode::new(|config| {
         config.serf.retry_join = retry_join(&["seeds.example"], 30 * SECOND, 0);
         config.serf.user_event_bytes = 9_216;
     });

@@ -60,7 +60,6 @@ pub(super) fn settings(pick: &mut Pick<'_>) -> Vec<(Config, Options)> {
             run_handlers: !pick.one_in(4),
             is_embedded: pick.coin(),
             reports_handled: pick.coin(),
-            events_await_join: pick.coin(),
             bind_port: pick.coin().then_some(7947),
         };
         (config, options)

@@ -34,7 +34,6 @@ pub fn start_options(
     // The daemon has event handlers, and tells the core about their progress.
     options.run_handlers = true;
     options.reports_handled = true;
-    options.events_await_join = true;
     options.is_embedded = false;
     let driver = DriverOptions {
         node: options,

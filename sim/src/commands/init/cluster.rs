@@ -44,7 +44,7 @@ impl Cluster {
         };
         let config = agent_config(configs);
         let alone = node_of(format!(
-            "[run]\nedition = 2\nuntil = '1s'\n[cluster]\ncount = 1\n{config}"
+            "[run]\nuntil = '1s'\n[cluster]\ncount = 1\n{config}"
         ))?;
         let mut cluster = Self {
             configs: configs.to_vec(),
@@ -114,7 +114,6 @@ impl Cluster {
         }
         format!(
             r#"[run]
-edition = 2
 title = "{title}"
 until = "{until}s"
 

@@ -35,7 +35,7 @@ const MARGIN_SEEDS: Range<u64> = 5..10;
 /// The deadlines that are tried if the usual ones fail, in percent of those.
 const LONGER_DEADLINES: [u32; 2] = [200, 400];
 
-/// Write scenarios that fail when an edit of your agents' configuration would harm the cluster.
+/// Write scenarios that fail after a harmful edit of your agents' configuration.
 ///
 /// They cover failures, a partition, late join targets, a cold start, messages, idle traffic and a
 /// rollout. A scenario that the configuration does not survive today is omitted, with advice. Existing

@@ -12,9 +12,10 @@ use crate::commands::{self, previous, snapshot, suite};
 /// Run scenarios and check their expectations.
 ///
 /// With one seed, a scenario runs twice to verify determinism. With --seeds, a table shows how often
-/// and when each expectation fails. `sim help scenario` describes the format.
+/// and when each expectation fails. `sim help scenario` describes the format. A NAME.snap beside a
+/// NAME.toml is checked too, unless an option changes the scenario or its seed.
 ///
-/// Exit codes: 0 all expectations are met; 1 an expectation, an invariant or a snapshot check failed; 2
+/// Exit codes: 0 all expectations are met; 1 an expectation, an invariant or a snapshot check failed, or a step never acted; 2
 /// wrong usage or scenario, or a failed write; 3 the two runs differ; 101 the core panicked. With several
 /// scenarios, the highest code is returned. Failures under --against do not count.
 #[derive(clap::Args)]
@@ -71,7 +72,7 @@ pub(crate) struct RunArgs {
     /// Output format.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     pub(super) format: Format,
-    /// Compare the snapshot of each NAME.toml with NAME.snap, or write that file.
+    /// Require NAME.snap for each NAME.toml and compare it, whatever the options, or write that file.
     #[arg(long, value_enum, value_name = "MODE")]
     pub(super) snapshot: Option<snapshot::Mode>,
     /// The deployed configuration, for the nodes with `previous = true`: a file or directory. Repeat it for several.
@@ -189,13 +190,18 @@ impl RunArgs {
         commands::check_repeats("--set", &self.set)?;
         commands::check_repeats("--against", &self.against)?;
         self.check_snapshot_options()?;
-        if self.snapshot.is_some() {
-            suite::warn_of_orphans(&self.files)?;
-        }
         let files = suite::files(&self.files)?;
         self.check_file_count(files.len())?;
         previous::check(&self.previous)?;
         Ok(files)
+    }
+
+    /// Returns the snapshots that have lost their scenario, unless the output is meant for a file.
+    pub(super) fn find_orphans(&self) -> Result<Vec<PathBuf>, String> {
+        if self.suggest || self.format == Format::Snapshot {
+            return Ok(Vec::new());
+        }
+        suite::orphans(&self.files)
     }
 
     /// Refuses several files with an option that is about one.

@@ -12,8 +12,10 @@ use villein_sim::play::{Collectors, Plays, panic_message, play_collecting};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport, json_line};
 use villein_sim::results::history::{History, NODES_MAX};
-use villein_sim::scenario::{Scenario, effective};
+use villein_sim::scenario::{Flag, Scenario, effective};
 use villein_sim::search::trials::{self, trials};
+use villein_sim::snapshots::Taken;
+use villein_sim::snapshots::stored::Stored;
 use villein_sim::{Seconds, snapshots};
 
 use super::args::{Format, RunArgs, Timeline, run_flags};
@@ -48,17 +50,53 @@ impl RunArgs {
         if scenarios[0].nodes.len() > AHEAD_NODES_MAX {
             turn.wait();
         }
-        match (&self.seeds, &scenarios[..]) {
+        let stored = self.stored_snapshot(path, &scenarios)?;
+        let (mut result, taken) = match (&self.seeds, &scenarios[..]) {
             (seeds, [scenario]) if self.suggest => {
                 let code = suggest::print(scenario, seeds.clone(), commands::threads(self.jobs))?;
-                Ok(FileResult::new(code, ""))
+                return Ok(FileResult::new(code, ""));
             }
             (_, [scenario]) if self.takes_snapshots() => {
-                self.take_snapshot(path, scenario, stop, turn)
+                return self.take_snapshot(path, scenario, stored, stop, turn);
             }
-            (None, [scenario]) => self.play_one(scenario, turn),
-            (seeds, _) => Ok(self.play_many(&scenarios, seeds.clone().unwrap_or(0..SEEDS), stop)),
+            (None, [scenario]) => self.play_one(scenario, stored.is_some(), turn)?,
+            (seeds, _) => (
+                self.play_many(&scenarios, seeds.clone().unwrap_or(0..SEEDS), stop),
+                None,
+            ),
+        };
+        if let Some(stored) = stored.filter(|_| result.status() == Status::Passed) {
+            // Options for the timeline would change the snapshot.
+            let plain = Scenario::parse(&scenarios[0].file, &text).map_err(|it| it.to_string())?;
+            let take = || snapshots::take(&plain, plain.seed, Plays::Once, &|_| {});
+            let taken = taken.map_or_else(take, Ok).map_err(|it| it.summary)?;
+            snapshot::check_stored(&mut result, &stored, &plain, &taken);
         }
+        Ok(result)
+    }
+
+    /// Reads the snapshot beside a scenario, if the options leave that scenario and its seed as they are
+    /// and `--snapshot` does not deal with the file.
+    fn stored_snapshot(
+        &self,
+        path: &Path,
+        scenarios: &[Scenario],
+    ) -> Result<Option<Stored>, String> {
+        let [scenario] = scenarios else {
+            return Ok(None);
+        };
+        let is_unchanged = !scenario.flags.iter().any(Flag::changes_run)
+            && self.seed.is_none_or(|seed| seed == scenario.seed)
+            && self
+                .seeds
+                .as_ref()
+                .is_none_or(|it| it.contains(&scenario.seed));
+        if !is_unchanged || self.suggest || self.snapshot.is_some() {
+            return Ok(None);
+        }
+        // A shell has just emptied the file of `--format=snapshot > NAME.snap`.
+        let is_output = |it: &Stored| self.format == Format::Snapshot && it.text.is_empty();
+        Ok(Stored::beside(path)?.filter(|it| !is_output(it)))
     }
 
     /// Parses the scenario with some settings and with the options for its timeline.
@@ -101,6 +139,7 @@ impl RunArgs {
         &self,
         path: &Path,
         scenario: &Scenario,
+        stored: Option<Stored>,
         stop: &AtomicBool,
         turn: &Turn<'_>,
     ) -> Result<FileResult, String> {
@@ -131,9 +170,13 @@ impl RunArgs {
             &taken,
             commands::threads(self.jobs),
         )?;
-        if let (Some(snapshot::Mode::Update), None, Ok(taken)) =
-            (self.snapshot, &self.seeds, &taken)
-        {
+        let (Ok(taken), Status::Passed) = (&taken, result.status()) else {
+            return Ok(result);
+        };
+        if let Some(difference) = stored.and_then(|it| it.difference(scenario, &taken[0])) {
+            return Ok(difference.into());
+        }
+        if self.snapshot != Some(snapshot::Mode::Check) && self.seeds.is_none() {
             result.errors.extend(snapshot::warning_of_luck(
                 scenario,
                 &taken[0],
@@ -166,7 +209,9 @@ impl RunArgs {
         let mut scored = scenarios[0].expects.iter().zip(&results[0].scores);
         let unmet = scored.find(|(_, score)| !score.failed.is_empty());
         let mut result = FileResult {
-            line: unmet.map(|(expect, _)| expect.line),
+            line: unmet
+                .map(|(expect, _)| expect.line)
+                .or_else(|| results[0].idle_steps.keys().next().copied()),
             report: trials::text(&results, &seeds),
             repeat: seed.map(|seed| report::repeat(&scenarios[0], seed)),
             ..FileResult::new(
@@ -186,7 +231,13 @@ impl RunArgs {
         result
     }
 
-    fn play_one(&self, scenario: &Scenario, turn: &Turn<'_>) -> Result<FileResult, String> {
+    /// Plays one seed. If it `wants_snapshot`, it also returns that, unless an option changes the timeline.
+    fn play_one(
+        &self,
+        scenario: &Scenario,
+        wants_snapshot: bool,
+        turn: &Turn<'_>,
+    ) -> Result<(FileResult, Option<Taken>), String> {
         let seed = self.seed.unwrap_or(scenario.seed);
         let mut history = self.history(scenario)?;
         let stdout = || match turn.has_come() {
@@ -219,7 +270,7 @@ impl RunArgs {
                 if json.is_none() || code != 0 {
                     result.report = report::text(scenario, outcome);
                 }
-                result.line = outcome.unmet.first().map(|unmet| unmet.line);
+                result.line = outcome.failed_line();
                 result.last_record = json.map(|json| json.end(outcome));
                 result
             }
@@ -239,10 +290,13 @@ impl RunArgs {
                 Err(panic) => Ending::Panicked(panic_message(panic.as_ref())),
             };
             if let Err(error) = write_output(path, html::page(scenario, seed, history, ending)) {
-                return Ok(result.with_error(unwritable(path, &error)));
+                return Ok((result.with_error(unwritable(path, &error)), None));
             }
         }
-        Ok(result)
+        let outcome = played
+            .ok()
+            .filter(|_| wants_snapshot && scenario.flags.is_empty());
+        Ok((result, outcome.map(|it| Taken::of(scenario, &it))))
     }
 
     /// Creates the history for `--report`, if that is set. It also checks the file, so that a bad

@@ -42,8 +42,11 @@ impl RunArgs {
             .map(|path| JunitFile::create(path, &self.files[0]))
             .transpose();
         let junit = junit.map_err(|error| self.refuse(error, None))?;
-        let files = match self.find_files() {
-            Ok(files) => files,
+        let found = self
+            .find_files()
+            .and_then(|files| Ok((files, self.find_orphans()?)));
+        let (files, orphans) = match found {
+            Ok(found) => found,
             Err(error) => return Err(self.refuse(error, junit)),
         };
         let listings = configs::find(&files, &self.set);
@@ -52,7 +55,8 @@ impl RunArgs {
         let edit = previous::compare(&self.previous, &listings, &self.set);
         let changes = edit.as_ref().map(|it| self.print_changes(&it.changes));
         let clock = Clock::start();
-        let results = self.run_suite(&files, &listings, &stop);
+        let files = [&files[..], &orphans].concat();
+        let results = self.run_suite(&files, orphans.len(), &listings, &stop);
         // People read a long log from its end.
         let warnings = edit.unwrap_or_default().warnings();
         console::complain(&warnings);
@@ -97,10 +101,12 @@ impl RunArgs {
         text
     }
 
-    /// Runs all files, even after a failure, and prints their results.
+    /// Runs all files, even after a failure, and prints their results. The last `orphans` of them are
+    /// snapshots without a scenario.
     fn run_suite(
         &self,
         files: &[PathBuf],
+        orphans: usize,
         listings: &[Listing<'_>],
         stop: &AtomicBool,
     ) -> Vec<FileResult> {
@@ -115,6 +121,8 @@ impl RunArgs {
             let file = &files[turn.index];
             let mut result = if stop.load(Ordering::SeqCst) {
                 FileResult::default()
+            } else if turn.index >= files.len() - orphans {
+                suite::orphan_result(file)
             } else {
                 self.run_file(file, stop, turn)
                     .unwrap_or_else(|error| self.invalid(file, error))

@@ -30,7 +30,7 @@ fn scenario(job: &Job) -> Scenario {
     let row = &job.row;
     let text = format!(
         "[run]\nuntil = \"1000s\"\n[cluster]\ncount = {NODES}\nprofile = \"lan\"\nstart = \"joined\"\n\
-        wire = \"memberlist\"\ncompress = false\npersist = false\nconfig = {{ lifeguard = \"{}\", confirmations_needed = 3, awareness = {}, \
+        wire = \"memberlist\"\ncompress = false\nany_address = false\nconfig = {{ coalesce = false, lifeguard = \"{}\", confirmations_needed = 3, awareness = {}, \
          confirmations = {}, buddy = {}, suspicion_mult = {}, suspicion_max_mult = {} }}\n[link]\ndelay = \"80us..140us\"\n",
         if row.has_fixes { "ours" } else { "upstream" },
         row.probe,

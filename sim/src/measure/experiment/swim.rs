@@ -152,8 +152,8 @@ pub fn swim(
 
 fn scenario(nodes: u32, start: &str, loss: &str) -> Scenario {
     let text = format!(
-        "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nprofile = \"lan\"\nstart = \"{start}\"\nwire = \"memberlist\"\ncompress = false\npersist = \
-         false\nconfig = {{ indirect_checks = 1, probe_interval = \"2s\", probe_timeout = \"500ms\", gossip_nodes = 0, push_pull_interval = \
+        "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nprofile = \"lan\"\nstart = \"{start}\"\nwire = \"memberlist\"\ncompress = false\n\
+         any_address = false\nconfig = {{ coalesce = false, indirect_checks = 1, probe_interval = \"2s\", probe_timeout = \"500ms\", gossip_nodes = 0, push_pull_interval = \
          \"60s\", stream_ping = false, awareness = false, confirmations = false, buddy = false, suspicion_mult = {SUSPICION_MULT}, \
          retransmit_mult = {RETRANSMIT_MULT} }}\n[link]\ndelay = \"0.2ms..2ms\"\nloss = \"{loss}\"\n"
     );

@@ -6,7 +6,7 @@ use villein_core::{Config, Name, Profile, Wire};
 use villein_daemon::config::json_file::JsonFile;
 use villein_daemon::config::{KeyMask, Settings, config_file};
 
-use crate::scenario::{HostId, addr, key_and_value};
+use crate::scenario::{HostId, addr, chooses_address, key_and_value};
 
 /// The settings that affect the measurements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +56,9 @@ pub fn read(name: &str, file: &[u8]) -> Result<AgentSettings, String> {
             format!("wire={}", agent.wire),
             format!("wire {}", agent.wire),
         );
+    }
+    if !chooses_address(&agent) {
+        settings.add("any_address=false".to_owned(), "a fixed address".to_owned());
     }
     if !agent.enable_compression {
         settings.add("compress=false".to_owned(), "no compression".to_owned());

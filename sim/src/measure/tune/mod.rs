@@ -168,7 +168,8 @@ impl Plan {
             nodes, loss, delay, ..
         } = self;
         let text = format!(
-            "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nstart = \"joined\"\n[link]\ndelay = {delay:?}\nloss = {loss:?}\n"
+            "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nstart = \"joined\"\nconfig = {{ coalesce = false }}\n\
+             [link]\ndelay = {delay:?}\nloss = {loss:?}\n"
         );
         Scenario::parse_with("the configuration", &text, &self.settings.lines)
     }

@@ -8,7 +8,6 @@ use villein_core::internal::settings;
 use villein_daemon::config::{Mark, Setting, Settings, Slot};
 
 use super::read::{Taken, load, plain, sentences};
-use crate::scenario::EDITIONS;
 use crate::units::duration;
 
 /// A setting whose value differs.
@@ -75,8 +74,7 @@ fn shown(setting: &Setting, value: Option<&Value>) -> String {
 
 /// Returns `true` if a simulation gets all that matters of the new value.
 fn is_simulated(setting: &Setting, is_set: bool) -> bool {
-    let [.., newest] = &EDITIONS;
-    match (setting.key, Taken::of(setting, newest)) {
+    match (setting.key, Taken::of(setting)) {
         // These are compared between the nodes.
         ("encrypt_key" | "node_name" | "discover", _) | (_, Taken::Value) => true,
         // Whatever replaces a keyring is assumed to match it.

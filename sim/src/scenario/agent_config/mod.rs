@@ -12,9 +12,8 @@
 pub(super) mod changes;
 pub(super) mod conflicts;
 mod coverage;
-pub(super) mod ignored;
 #[cfg(feature = "agent-config")]
-mod read;
+pub(super) mod read;
 #[cfg(feature = "cli")]
 pub(super) mod warnings;
 
@@ -24,7 +23,7 @@ use villein_core::internal::settings::Tunable;
 use villein_core::{Config, Options, Profile};
 
 use self::conflicts::Identity;
-use super::{Concurrency, Edition, NodeSpec};
+use super::{Concurrency, NodeSpec};
 
 /// The settings of some files, as far as the simulator models them.
 #[derive(Debug)]
@@ -77,11 +76,7 @@ pub(super) enum Target {
 
 impl AgentConfig {
     #[cfg(not(feature = "agent-config"))]
-    pub(super) fn read(
-        _: &[std::path::PathBuf],
-        _: Option<Profile>,
-        _: &Edition,
-    ) -> Result<Self, String> {
+    pub(super) fn read(_: &[std::path::PathBuf], _: Option<Profile>) -> Result<Self, String> {
         Err(
             "this needs a feature: add features = [\"agent-config\"] to villein-sim in Cargo.toml"
                 .into(),
@@ -89,7 +84,7 @@ impl AgentConfig {
     }
 
     /// Returns the summary, and the main settings on which an edit of the files has no effect.
-    pub(crate) fn describe(&self, node: &NodeSpec, edition: &Edition) -> String {
+    pub(crate) fn describe(&self, node: &NodeSpec) -> String {
         let Config { swim, serf, .. } = &self.config;
         let differs = |it: &&Tunable| it.value(swim, serf) != it.value(&node.swim, &node.serf);
         let mut keys = Vec::from_iter(Tunable::all().filter(differs).map(|it| it.name));
@@ -99,10 +94,10 @@ impl AgentConfig {
         if self.is_encrypted != node.key.is_some() {
             keys.push("encryption");
         }
-        if node.concurrency.is_some_and(|it| it != self.concurrency) {
+        if node.concurrency != self.concurrency {
             keys.push("the concurrency of handlers");
         }
-        if edition.obeys_agent_config && node.has_own_retry_join && !self.retry_join.is_empty() {
+        if node.has_own_retry_join && !self.retry_join.is_empty() {
             keys.push("retry_join");
         }
         let lead = keys.first().map_or("", |_| "; overridden: ");
@@ -110,18 +105,16 @@ impl AgentConfig {
     }
 
     /// Gives a node the settings that do not depend on other nodes.
-    pub(super) fn apply(&self, node: &mut NodeSpec, edition: &Edition) {
+    pub(super) fn apply(&self, node: &mut NodeSpec) {
         let config = self.config.clone();
         (node.swim, node.serf, node.tags) = (config.swim, config.serf, config.tags);
         (node.wire, node.compress) = (config.wire, config.compress);
         node.label = String::from_utf8_lossy(&config.label).into_owned();
         node.options = self.options.clone();
-        node.concurrency = edition.concurrency.and(Some(self.concurrency));
-        if edition.obeys_agent_config {
-            node.versions = config.versions;
-            node.any_address = self.identity.chooses_address;
-            node.leave_on_terminate = self.leave_on_terminate;
-        }
+        node.concurrency = self.concurrency;
+        node.versions = config.versions;
+        node.any_address = self.identity.chooses_address;
+        node.leave_on_terminate = self.leave_on_terminate;
     }
 
     /// Returns `true` if an agent with these files joins others by itself.

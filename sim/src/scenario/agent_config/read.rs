@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use serde_json::Value;
-use villein_core::{Config, JoinTarget, Profile, SnapshotConfig};
+use villein_core::{Coalesce, Config, JoinTarget, Profile, SnapshotConfig};
 use villein_daemon::config::{
     AgentConfig as Loaded, Refusal, Setting, Settings, split_gossip_address, target_problem,
 };
 
 use super::conflicts::{FixedAddress, Identity};
 use super::{AgentConfig, Target};
-use crate::scenario::{Concurrency, Edition, HostId, addr};
+use crate::scenario::{Concurrency, HostId, addr};
 use crate::units::join;
 
 /// How much of a setting reaches a simulation.
@@ -25,7 +25,7 @@ pub(super) enum Taken {
 }
 
 impl Taken {
-    pub(super) fn of(setting: &Setting, edition: &Edition) -> Self {
+    pub(super) fn of(setting: &Setting) -> Self {
         match setting.key {
             _ if setting.tunable().is_some() => Self::Value,
             "profile"
@@ -39,13 +39,13 @@ impl Taken {
             | "replay_on_join"
             | "rejoin_after_leave"
             | "disable_direct_send"
-            | "disable_runs" => Self::Value,
-            "encrypt_key" | "keyring_file" | "snapshot_path" | "tags_file" => Self::Presence,
-            _ if !edition.obeys_agent_config => Self::Nothing,
-            "event_handler_concurrency" | "run_concurrency" | "leave_on_terminate" | "protocol" => {
-                Self::Value
-            }
-            "start_join" | "retry_join" | "discover" => Self::Presence,
+            | "disable_runs"
+            | "event_handler_concurrency"
+            | "run_concurrency"
+            | "leave_on_terminate"
+            | "protocol" => Self::Value,
+            "encrypt_key" | "keyring_file" | "snapshot_path" | "tags_file" | "start_join"
+            | "retry_join" | "discover" => Self::Presence,
             _ => Self::Nothing,
         }
     }
@@ -56,7 +56,6 @@ impl AgentConfig {
     pub(in crate::scenario) fn read(
         paths: &[PathBuf],
         profile: Option<Profile>,
-        edition: &Edition,
     ) -> Result<Self, String> {
         let agent = load(paths)?;
         let (set, written) = (&agent.checked, &agent.settings);
@@ -74,7 +73,7 @@ impl AgentConfig {
             (!set.snapshot_path.is_empty()).then_some(SnapshotConfig { rejoin_after_leave });
         config.serf.tags_file = !set.tags_file.is_empty();
         config.serf.keyring_file = !set.keyring_file.is_empty();
-        config.serf.coalesce = edition.coalesce;
+        config.serf.coalesce = Some(Coalesce::AGENT);
         let identity = identity(written);
         let targets = |texts: &[String]| {
             texts
@@ -102,7 +101,7 @@ impl AgentConfig {
             rejoin_after_leave,
             leave_on_terminate: set.leave_on_terminate,
             refusal: agent.check_elsewhere().err().as_ref().map(sentences),
-            summary: format!("{files}: {}", taken_settings(&agent, edition)),
+            summary: format!("{files}: {}", taken_settings(&agent)),
             files,
             config,
         })
@@ -128,14 +127,14 @@ pub(super) fn plain(value: &Value) -> String {
 }
 
 /// Lists the settings of the files that reach a simulation.
-fn taken_settings(agent: &Loaded, edition: &Edition) -> String {
+fn taken_settings(agent: &Loaded) -> String {
     let mut taken = Vec::new();
     for (setting, value) in agent.settings.values() {
         let Some(value) = value.filter(|_| agent.origins.contains_key(setting.key)) else {
             continue;
         };
         let name = setting.name();
-        match Taken::of(&setting, edition) {
+        match Taken::of(&setting) {
             Taken::Value => taken.push(format!("{name}={}", plain(&value))),
             Taken::Presence => taken.push(format!("{name} is set")),
             Taken::Nothing => {}
@@ -145,6 +144,12 @@ fn taken_settings(agent: &Loaded, edition: &Edition) -> String {
         return "the defaults".to_owned();
     }
     taken.join(", ")
+}
+
+/// Returns `true` if an agent with these settings chooses its address itself.
+#[cfg(feature = "cli")]
+pub(crate) fn chooses_address(settings: &Settings) -> bool {
+    identity(settings).chooses_address
 }
 
 fn identity(settings: &Settings) -> Identity {

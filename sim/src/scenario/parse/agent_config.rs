@@ -12,8 +12,8 @@ use super::cluster::cluster_names;
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
 use super::{Names, ROOT};
+use crate::scenario::AgentConfig;
 use crate::scenario::agent_config::conflicts::PER_HOST_KEYS;
-use crate::scenario::{AgentConfig, Edition};
 
 /// The name, in scenarios, of the key that an encrypted cluster starts with.
 pub(super) const FIRST_KEY: &str = "first";
@@ -118,17 +118,13 @@ pub fn config_lists(file: &str, text: &str, settings: &[String]) -> BTreeSet<Con
 }
 
 /// Parses `per_host`.
-pub(super) fn per_host(value: &Value<'_>, edition: &Edition) -> Parsed<BTreeSet<&'static str>> {
-    if !edition.obeys_agent_config {
-        return Err(value.error("per_host needs edition = 2 in [run]"));
-    }
+pub(super) fn per_host(value: &Value<'_>) -> Parsed<BTreeSet<&'static str>> {
     let keys = value.texts(|_, item| item.word(&PER_HOST_KEYS.map(|key| (key, key))))?;
     Ok(keys.into_iter().collect())
 }
 
 /// Reads each list of files once.
-struct Reader<'a> {
-    edition: &'a Edition,
+struct Reader {
     /// The scenario's own profile, which overrides those of all files.
     profile: Option<Profile>,
     known: BTreeMap<Vec<PathBuf>, Arc<AgentConfig>>,
@@ -136,10 +132,10 @@ struct Reader<'a> {
     keys: Vec<u64>,
 }
 
-impl Reader<'_> {
+impl Reader {
     fn files(&mut self, paths: &[PathBuf], origin: &Value<'_>) -> Parsed<Arc<AgentConfig>> {
         if !self.known.contains_key(paths) {
-            let config = AgentConfig::read(paths, self.profile, self.edition)
+            let config = AgentConfig::read(paths, self.profile)
                 .map_err(|problem| origin.error(format!("{}: {problem}", origin.what)))?;
             self.known.insert(paths.to_vec(), Arc::new(config));
         }
@@ -148,9 +144,6 @@ impl Reader<'_> {
 
     fn node(&mut self, list: &Listed<'_>, previous: &[PathBuf]) -> Parsed<Option<NodeConfig>> {
         let (files, is_previous) = match (&list.previous, &list.origin) {
-            (Some(mark), _) if !self.edition.obeys_agent_config => {
-                return Err(mark.error("previous needs edition = 2 in [run]"));
-            }
             (Some(mark), _) if !previous.is_empty() => (self.files(previous, mark)?, true),
             (_, Some(origin)) => (self.files(&list.paths, origin)?, false),
             (_, None) => return Ok(None),
@@ -165,7 +158,7 @@ impl Reader<'_> {
 
     /// Names the key of some files. A keyring file is assumed to have the first key.
     fn key_name(&mut self, files: &AgentConfig) -> String {
-        let hash = files.key_hash.filter(|_| self.edition.obeys_agent_config);
+        let hash = files.key_hash;
         if let Some(hash) = hash
             && !self.keys.contains(&hash)
         {
@@ -178,17 +171,14 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the cluster's profile and the configurations. `set` has the settings of the command line.
+/// Returns the cluster's profile and the configurations.
 pub(super) fn read<'a>(
     root: &Table<'a>,
     cluster: &Table<'a>,
-    set: &Table<'_>,
     names: &Names,
-    edition: &Edition,
 ) -> Parsed<(Profile, Configs)> {
     let own = cluster.word("profile", &PROFILES)?;
     let mut reader = Reader {
-        edition,
         profile: own,
         known: BTreeMap::new(),
         keys: Vec::new(),
@@ -207,20 +197,6 @@ pub(super) fn read<'a>(
     let first = profiles.next().flatten();
     let shared = first.filter(|_| profiles.all(|it| it == first));
     let profile = own.or(shared).or(deployed).unwrap_or(Profile::Lan);
-    if edition.obeys_agent_config || set.take("profile").is_some() {
-        return Ok((profile, configs));
-    }
-    for (list, config) in lists.iter().zip(&configs) {
-        if let (Some(origin), Some(config)) = (&list.origin, config)
-            && let Some(other) = config.files.profile
-            && other != profile
-            && Some(other) != deployed
-        {
-            return Err(origin.error(format!(
-                "agent_config: the profile is {other}, but the cluster's is {profile}; for different profiles, write edition = 2 in [run], and no profile in [cluster]"
-            )));
-        }
-    }
     Ok((profile, configs))
 }
 

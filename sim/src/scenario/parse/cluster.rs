@@ -9,7 +9,7 @@ use std::time::Duration;
 use toml::de::DeTable;
 use villein_core::internal::shell;
 use villein_core::{
-    Level, Profile, SerfConfig, SnapshotConfig, SwimConfig, Tags, Time, Versions, Wire,
+    Coalesce, Level, Profile, SerfConfig, SnapshotConfig, SwimConfig, Tags, Time, Versions, Wire,
 };
 
 use super::agent_config::{FIRST_KEY, NodeConfig};
@@ -19,14 +19,15 @@ use super::read::{Parsed, Problem, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
 use super::{
-    Names, ROOT, agent_config, expand, expects, misplaced, moves, pasted, steps, tunables,
+    Names, ROOT, agent_config, brackets, expand, expects, misplaced, moves, pasted, retired, steps,
+    tunables,
 };
 use crate::scenario::addresses::PORT;
-use crate::scenario::agent_config::{conflicts, ignored};
+use crate::scenario::agent_config::conflicts;
 use crate::scenario::link::links;
 use crate::scenario::uplink;
 use crate::scenario::{
-    EDITIONS, Edition, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario,
+    Concurrency, DRAWN_MARK, HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario,
     Selection, Start, Stateful, Steps, Warning, addr, host_at,
 };
 use crate::sys::HAS_POSIX_SHELL;
@@ -52,47 +53,40 @@ pub(crate) fn scenario(
 ) -> Parsed<Scenario> {
     // TOML's parser would keep the line endings in multi-line strings, and so change the run.
     let text = &text.replace("\r\n", "\n");
-    let parse = |text: &str, settings: &[String], wire| {
+    let parse = |text: &str, settings: &[String]| {
         let mut source = Source::new(file, text);
         source.readable = readable;
         source.previous = previous;
         source.recovers = true;
-        source.conclude(with_table(settings, |set| with_wire(&source, set, wire)))
+        source.conclude(with_table(settings, |set| with_settings(&source, set)))
     };
-    // HashiCorp's agents cannot read the native encoding.
-    let parse_file = |settings| match parse(text, settings, None) {
-        Ok(scenario) if scenario.has_model() && scenario.edition.wire == Wire::Native => {
-            parse(text, settings, Some(Wire::Auto))
-        }
-        other => other,
-    };
-    parse_file(settings).map_err(|mut error| {
+    parse(text, settings).map_err(|mut error| {
         // An error in a line of the file may be caused by the settings. If so, it names them.
-        if error.line > 0 && !settings.is_empty() && parse_file(&[]).is_ok() {
+        if error.line > 0 && !settings.is_empty() && parse(text, &[]).is_ok() {
             error.settings = settings.into();
         }
-        let explain = |it: &mut _| misplaced::explain(it, |text| parse(text, &[], None).err());
+        let explain = |it: &mut _| misplaced::explain(it, |text| parse(text, &[]).err());
         explain(&mut error);
         error.others.iter_mut().for_each(explain);
         error
     })
 }
 
-/// Parses a scenario with the settings of the command line. `wire` replaces the edition's default.
-fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed<Scenario> {
+/// Parses a scenario with the settings of the command line.
+fn with_settings(source: &Source<'_>, set: &Table<'_>) -> Parsed<Scenario> {
     let (file, text) = (source.file, source.text);
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
         let line = text.lines().nth(source.line(&span) - 1).unwrap_or_default();
-        let problem = other_format(source)
-            .or_else(|| pasted::problem(line))
-            .or_else(|| repeated_section(line));
+        let problem = other_format(source).or_else(|| pasted::problem(line));
+        if let (None, Some((bracket, problem))) = (&problem, brackets::unclosed(text, span.start)) {
+            return source.error(&bracket, problem);
+        }
+        let problem = problem.or_else(|| repeated_section(line));
         source.error(&span, problem.as_deref().unwrap_or_else(|| error.message()))
     })?;
     let root = Table::new(source, ROOT, root.span(), root.get_ref());
     let run = root.need("run")?.table()?.named("[run]").under(set);
-    // First, because a newer edition may have keys that are unknown here.
-    let edition = edition(&run)?;
     for section in ["cluster", "node", "link", "uplink", "step", "expect"] {
         root.take(section);
     }
@@ -103,6 +97,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let until = run.recover(run.need("until").and_then(|value| value.parsed(time)))?;
     let logs = run.read("logs", |value| logs(&value))?.flatten();
     run.text("description")?;
+    let is_older_file = retired::edition(&run)?;
     run.finish()?;
     let section = root.need("cluster")?;
     let cluster = section.table()?.named("[cluster]").under(set);
@@ -110,23 +105,10 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let preset = Preset::read(set)?;
     let names = cluster_names(&cluster)?;
     let (profile, configs) = source
-        .recover(agent_config::read(&root, &cluster, set, &names, edition))?
+        .recover(agent_config::read(&root, &cluster, &names))?
         .unwrap_or_else(|| (Profile::Lan, names.all.iter().map(|_| None).collect()));
     super::budget::copied(&section, names.all.len())?;
-    // A deployed agent joins in HashiCorp's encoding, which the other nodes must read too.
-    let wire = if configs.iter().any(Option::is_some) {
-        Wire::Auto
-    } else {
-        wire.unwrap_or(edition.wire)
-    };
-    let mut nodes = nodes(
-        &cluster,
-        &names,
-        configs,
-        &default_node(edition, profile, wire),
-        preset,
-        edition,
-    )?;
+    let mut nodes = nodes(&cluster, &names, configs, &default_node(profile), preset)?;
     let starts = [
         ("join", Start::Join),
         ("joined", Start::Joined),
@@ -135,14 +117,12 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     let join_ports = cluster.read("join_ports", |value| joins::ports(&value))?;
-    let per_host = cluster.read("per_host", |value| agent_config::per_host(&value, edition))?;
-    let has_mdns = cluster.read("mdns", |value| joins::mdns(&value, &nodes, edition))?;
+    let per_host = cluster.read("per_host", |value| agent_config::per_host(&value))?;
+    let has_mdns = cluster.read("mdns", |value| joins::mdns(&value, &nodes))?;
     let has_mdns = has_mdns.unwrap_or(false);
     cluster.finish()?;
-    overrides(&root, &names, preset, edition, &mut nodes)?;
-    if edition.obeys_agent_config {
-        joins::apply_agent_configs(&mut nodes, has_mdns);
-    }
+    overrides(&root, &names, preset, &mut nodes)?;
+    joins::apply_agent_configs(&mut nodes, has_mdns);
     let retry = set.read("retry_join", |value| {
         retry_join(&value, &names, nodes.len())
     })?;
@@ -157,7 +137,7 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
         tunables::apply_agent_keys(set, node)?;
         if let Some(retry_join) = &mut node.serf.retry_join {
             retry_join.interval = node.retry_interval.unwrap_or(retry_join.interval);
-            retry_join.replay |= node.agent_config.is_some() && node.options.replay;
+            retry_join.replay |= node.options.replay;
             retry_join.max = node.retry_max.unwrap_or(retry_join.max);
         }
         if let Some(snapshot) = &mut node.serf.snapshot {
@@ -174,7 +154,8 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     let mut scenario = Scenario {
         file: file.to_owned(),
         title,
-        edition,
+        coalesces_by_default: !is_older_file,
+        tolerates_idle_parts: text.lines().any(|line| line.starts_with(DRAWN_MARK)),
         seed,
         plays,
         // After a recorded mistake, no step is too late.
@@ -209,13 +190,9 @@ fn with_wire(source: &Source<'_>, set: &Table<'_>, wire: Option<Wire>) -> Parsed
     scenario.doubts = doubtful_names(&scenario);
     scenario.doubts.extend(source.warnings());
     scenario.doubts.extend(set.source.warnings_without_lines());
-    if edition.obeys_agent_config {
-        let origin = cluster.take("agent_config").unwrap_or(section);
-        conflicts::check(&scenario)
-            .map_err(|problem| origin.error(format!("agent_config: {problem}")))?;
-    } else {
-        scenario.doubts.extend(ignored::warnings(&scenario));
-    }
+    let origin = cluster.take("agent_config").unwrap_or(section);
+    conflicts::check(&scenario)
+        .map_err(|problem| origin.error(format!("agent_config: {problem}")))?;
     check(&cluster, &scenario)?;
     Ok(scenario)
 }
@@ -239,19 +216,6 @@ fn repeated_section(line: &str) -> Option<String> {
         .trim_matches(['[', ']']);
     let is_list = ["node", "link", "uplink", "step", "expect"].contains(&name);
     is_list.then(|| format!("to have several sections of this kind, begin each with [[{name}]]"))
-}
-
-fn edition(run: &Table<'_>) -> Parsed<&'static Edition> {
-    let Some(value) = run.take("edition") else {
-        return Ok(&EDITIONS[0]);
-    };
-    let newest = EDITIONS.len() as i64;
-    if let Ok(number) = value.number(newest + 1, i64::MAX) {
-        return Err(value.error(format!(
-            "edition {number} needs a newer sim: this one knows editions 1 to {newest}"
-        )));
-    }
-    Ok(&EDITIONS[value.number(1, newest)? as usize - 1])
 }
 
 /// Returns a warning for each valid name that was probably meant as several nodes.
@@ -302,7 +266,8 @@ pub(super) fn cluster_names(cluster: &Table<'_>) -> Parsed<Names> {
     Ok(Names::of(names))
 }
 
-fn default_node(edition: &Edition, profile: Profile, wire: Wire) -> NodeSpec {
+/// Returns the node that `serf agent` starts without any setting.
+fn default_node(profile: Profile) -> NodeSpec {
     NodeSpec {
         agent_config: None,
         has_previous_config: false,
@@ -316,7 +281,7 @@ fn default_node(edition: &Edition, profile: Profile, wire: Wire) -> NodeSpec {
         like: Like::Villein,
         swim: SwimConfig::new(profile),
         serf: SerfConfig {
-            coalesce: edition.coalesce,
+            coalesce: Some(Coalesce::AGENT),
             ..SerfConfig::new(profile)
         },
         options: villein_core::Options::default(),
@@ -327,17 +292,17 @@ fn default_node(edition: &Edition, profile: Profile, wire: Wire) -> NodeSpec {
         tags: Tags::new(),
         label: String::new(),
         key: None,
-        wire,
-        any_address: false,
+        wire: Wire::Auto,
+        any_address: true,
         advertise: None,
         nat: None,
         moves: false,
         compress: true,
-        persist: edition.persist,
+        persist: false,
         down: false,
         drift_ppm: 0,
         answers: BTreeMap::new(),
-        concurrency: edition.concurrency,
+        concurrency: Concurrency::ONE_AT_A_TIME,
     }
 }
 
@@ -348,14 +313,13 @@ fn nodes(
     configs: agent_config::Configs,
     default: &NodeSpec,
     preset: Option<Preset>,
-    edition: &Edition,
 ) -> Parsed<Vec<NodeSpec>> {
-    let join_targets = joins::targets(cluster, names, configs.len(), edition)?;
+    let join_targets = joins::targets(cluster, names, configs.len())?;
     let with = |config: Option<NodeConfig>| {
         let mut node = default.clone();
         let mut key = FIRST_KEY.to_owned();
         if let Some(config) = config {
-            config.files.apply(&mut node, edition);
+            config.files.apply(&mut node);
             node.agent_config = Some(config.files);
             node.has_previous_config = config.is_previous;
             node.profile = config.profile;
@@ -428,11 +392,10 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.persist = table.flag("persist", node.persist)?;
     node.options.replay = table.flag("replay", node.options.replay)?;
     node.options.direct_send = table.flag("direct_send", node.options.direct_send)?;
-    node.options.events_await_join =
-        table.flag("events_await_join", node.options.events_await_join)?;
+    retired::events_await_join(table)?;
     node.options.run_handlers = true;
     node.options.is_embedded = false;
-    node.options.reports_handled = node.concurrency.is_some();
+    node.options.reports_handled = true;
     node.options.bind_port = Some(PORT);
     if let Some(label) = table.text("label")? {
         node.label = label;
@@ -445,7 +408,6 @@ fn overrides(
     root: &Table<'_>,
     names: &Names,
     preset: Option<Preset>,
-    edition: &Edition,
     nodes: &mut [NodeSpec],
 ) -> Parsed<()> {
     for (gateway, item) in (0..).zip(root.items("node")?) {
@@ -459,7 +421,7 @@ fn overrides(
         let advertise = table.read("advertise", |value| advertised(&value, names))?;
         let nat = table.read("nat", |value| nat(&value, gateway))?;
         let balancer = table.read("balancer", |value| balancer(&value, nodes.len()))?;
-        let join_targets = joins::targets(&table, names, hosts.len(), edition)?;
+        let join_targets = joins::targets(&table, names, hosts.len())?;
         // `nodes` has applied these two.
         table.take("agent_config");
         table.take("previous");

@@ -53,7 +53,7 @@ pub(super) fn event(table: &Table<'_>, names: &Names) -> Parsed<Verb> {
         nodes: names.nodes(table)?,
         name: table.need("name")?.text()?.to_owned(),
         payload: optional_payload(table)?,
-        coalesce: table.flag("coalesce", false)?,
+        coalesce: table.read("coalesce", |value| value.flag())?,
         numbers: 1..count + 1,
     })
 }

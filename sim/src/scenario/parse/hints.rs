@@ -22,6 +22,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("nodes", &["from", "on", "hosts", "members"]),
     ("pause", &["freeze", "suspend"]),
     ("restart", &["start", "boot", "up", "reboot"]),
+    ("rolling", &["roll", "rollout", "rollingrestart"]),
     ("retry_max_attempts", &["retry_max", "retries"]),
     ("retry_join", &["retry_max", "retries"]),
     ("sees", &["status", "members", "alive", "failed"]),
@@ -33,7 +34,8 @@ const SYNONYMS: &[(&str, &[&str])] = &[
 ];
 
 /// Returns the valid word that was probably meant: a synonym, a similar spelling, a longer form, or one
-/// that is part of the wrong word, as `key` is of `rotate_key`.
+/// that is part of the wrong word, as `key` is of `rotate_key`. Of two such parts, the first one says
+/// more, as in `rolling_restart`.
 pub(crate) fn meant<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
     let wrong = wrong.to_lowercase();
     let distances = known
@@ -57,7 +59,7 @@ pub(crate) fn meant<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
     synonym()
         .or_else(misspelt)
         .or_else(longer)
-        .or_else(|| plain.rsplit('_').find_map(find))
+        .or_else(|| plain.split('_').find_map(find))
 }
 
 /// Returns a hint for an error: the word that was probably meant, if there is one, and all valid words

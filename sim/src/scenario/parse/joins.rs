@@ -8,7 +8,7 @@ use villein_core::{JoinTarget, RetryJoin};
 
 use super::read::{Parsed, Table, Value};
 use super::{Names, budget};
-use crate::scenario::{Edition, HostId, JoinPorts, NodeSpec, addr};
+use crate::scenario::{HostId, JoinPorts, NodeSpec, addr};
 use crate::units::SECOND;
 
 /// Parses a `retry_join`, of which this many `nodes` get a copy. Returns the function that gives a
@@ -29,7 +29,7 @@ pub(super) fn retry_join(
         let replay = table.read("replay", |value| value.flag())?;
         Ok(move |node: &mut NodeSpec| {
             let config = node.agent_config.as_deref();
-            node.options.replay &= config.is_none() || replay != Some(false);
+            node.options.replay &= replay != Some(false);
             node.has_own_retry_join = true;
             node.serf.retry_join = Some(RetryJoin {
                 targets: targets.clone(),
@@ -47,12 +47,8 @@ pub(super) fn targets(
     table: &Table<'_>,
     names: &Names,
     nodes: usize,
-    edition: &Edition,
 ) -> Parsed<Option<Vec<JoinTarget>>> {
     table.read("join_targets", |value| {
-        if !edition.obeys_agent_config {
-            return Err(value.error("join_targets needs edition = 2 in [run]"));
-        }
         let targets = names.targets(&value)?;
         if targets.is_empty() {
             return Err(value.error("join_targets needs at least one node"));
@@ -75,10 +71,7 @@ pub(super) fn ports(value: &Value<'_>) -> Parsed<JoinPorts> {
 }
 
 /// Parses `mdns`.
-pub(super) fn mdns(value: &Value<'_>, nodes: &[NodeSpec], edition: &Edition) -> Parsed<bool> {
-    if !edition.obeys_agent_config {
-        return Err(value.error("mdns needs edition = 2 in [run]"));
-    }
+pub(super) fn mdns(value: &Value<'_>, nodes: &[NodeSpec]) -> Parsed<bool> {
     let is_on = value.flag()?;
     // Each node that uses mDNS gets all such nodes as join targets.
     let count = nodes.iter().filter(|it| is_on && it.discovers()).count() as u64;

@@ -5,7 +5,7 @@
 use super::error::{Problem, ScenarioError};
 
 /// The smallest valid scenario, up to the keys of `[cluster]`.
-const HEAD: &str = "[run]\nedition = 2\nuntil = '1s'\n[cluster]\ncount = 1\n";
+const HEAD: &str = "[run]\nuntil = '1s'\n[cluster]\ncount = 1\n";
 
 /// A place for keys.
 struct Section {

@@ -7,10 +7,11 @@ use villein_core::internal::ranges::{self, RangeError};
 
 use self::cluster::NODES_MAX;
 use self::read::{Parsed, Source, Table, Value};
-use super::{Doubt, HostId, NodeSpec, Warning, addr};
+use super::{HostId, NodeSpec, addr};
 use crate::units::join;
 
 mod agent_config;
+mod brackets;
 mod budget;
 mod cluster;
 mod commands;
@@ -24,6 +25,7 @@ mod moves;
 mod pasted;
 pub(super) mod read;
 mod restarts;
+mod retired;
 mod settings;
 mod steps;
 mod tunables;
@@ -46,7 +48,6 @@ const NAMES_SHOWN: usize = 20;
 pub(super) fn selected(
     nodes: &[NodeSpec],
     words: &[String],
-    warnings: &mut BTreeSet<Warning>,
 ) -> Result<Option<Vec<HostId>>, String> {
     let value = Value {
         source: &Source::new("", ""),
@@ -59,7 +60,6 @@ pub(super) fn selected(
     let hosts: Vec<_> = hosts
         .collect::<Parsed<_>>()
         .map_err(|error| error.problem.to_string())?;
-    warnings.extend(value.source.warnings_without_lines());
     Ok((!hosts.is_empty()).then(|| hosts.concat()))
 }
 
@@ -113,8 +113,8 @@ impl Names {
         })
     }
 
-    /// Returns the nodes that a word selects: one name, `"*"` for all, `"a..d"` for those between two
-    /// nodes in the cluster's order, or a numbered range.
+    /// Returns the nodes that a word selects: one name, `"*"` for all, a numbered range, or
+    /// `"a..d"` for those between two nodes in the cluster's order.
     fn some(&self, word: &str, value: &Value<'_>, place: &str) -> Parsed<Vec<HostId>> {
         let hosts = self.select(word, value, place)?;
         budget::spend(value, hosts.len() as u64)?;
@@ -129,10 +129,12 @@ impl Names {
             return Ok(vec![host]);
         }
         let ends = word.split_once("..");
-        let are_nodes = |(first, last)| self.find(first).is_some() && self.find(last).is_some();
-        if !ends.is_some_and(are_nodes)
-            && let Some(names) = numbered_range(word).map_err(|problem| value.error(problem))?
-        {
+        if let Some(names) = numbered_range(word).map_err(|problem| value.error(problem))? {
+            // Between two existing nodes, the cluster may lack some numbers.
+            let are_nodes = |(first, last)| self.find(first).is_some() && self.find(last).is_some();
+            if ends.is_some_and(are_nodes) {
+                return Ok(names.iter().filter_map(|name| self.find(name)).collect());
+            }
             return names.iter().map(|name| one(name)).collect();
         }
         let (first, last) = ends.unwrap_or((word, word));
@@ -143,34 +145,7 @@ impl Names {
                 "invalid range \"{word}\" in {place}: the first node comes after the last one"
             )));
         }
-        if let Some(doubt) = self.doubt_about_range(word, first, last) {
-            value.warn(doubt);
-        }
         Ok((first.0..=last.0).map(HostId).collect())
-    }
-
-    /// Compares the nodes between two others with those that the numbers of the range select.
-    fn doubt_about_range(&self, word: &str, first: HostId, last: HostId) -> Option<Doubt> {
-        let numbered = BTreeSet::from_iter(numbered_range(word).ok()??);
-        let mut by_number = Vec::new();
-        let (mut added, mut omitted) = (Vec::new(), Vec::new());
-        for (index, name) in self.all.iter().enumerate() {
-            let is_between = (first.index()..=last.index()).contains(&index);
-            let has_number = numbered.contains(name);
-            by_number.extend(has_number.then_some(name.as_bytes()));
-            added.extend((is_between && !has_number).then(|| name.clone()));
-            omitted.extend((has_number && !is_between).then(|| name.clone()));
-        }
-        if added.is_empty() && omitted.is_empty() {
-            return None;
-        }
-        by_number.sort_by_cached_key(|it| ranges::natural_order(it));
-        Some(Doubt::Range {
-            word: word.to_owned(),
-            added,
-            omitted,
-            by_number: String::from_utf8_lossy(&ranges::fold(by_number.into_iter())).into_owned(),
-        })
     }
 
     /// Parses a word that selects nodes, or a list of such words.

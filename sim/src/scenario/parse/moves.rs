@@ -37,7 +37,7 @@ pub(super) fn assign_addresses(source: &Source<'_>, scenario: &mut Scenario) -> 
             let node = &mut scenario.nodes[host.index()];
             node.moves = true;
             // An agent that is bound to an address would not follow its host.
-            node.any_address |= scenario.edition.chooses_address;
+            node.any_address = true;
         }
     }
     Ok(())

@@ -149,6 +149,8 @@ pub(crate) struct Table<'a> {
     /// Values that take the place of the table's own.
     over: Option<&'a Self>,
     asked: RefCell<BTreeSet<&'static str>>,
+    /// The valid keys that no hint lists.
+    unlisted: RefCell<BTreeSet<&'static str>>,
     /// Set once a mistake in one of its keys has been recorded.
     has_failed: Cell<bool>,
 }
@@ -167,6 +169,7 @@ impl<'a> Table<'a> {
             table,
             over: None,
             asked: RefCell::default(),
+            unlisted: RefCell::default(),
             has_failed: Cell::new(false),
         }
     }
@@ -186,6 +189,13 @@ impl<'a> Table<'a> {
     pub(crate) fn take(&self, key: &'static str) -> Option<Value<'a>> {
         self.asked.borrow_mut().insert(key);
         let over = self.over.and_then(|over| over.take(key));
+        over.or_else(|| self.values().find(|value| value.what == key))
+    }
+
+    /// Same as [`Self::take`], for a key that the hint about an unknown one must not list.
+    pub(crate) fn take_unlisted(&self, key: &'static str) -> Option<Value<'a>> {
+        self.unlisted.borrow_mut().insert(key);
+        let over = self.over.and_then(|over| over.take_unlisted(key));
         over.or_else(|| self.values().find(|value| value.what == key))
     }
 
@@ -321,7 +331,7 @@ impl<'a> Table<'a> {
     pub(crate) fn finish(&self) -> Parsed<()> {
         let asked = self.asked.borrow();
         for (name, value) in self.entries() {
-            if !asked.contains(name.as_str()) {
+            if !asked.contains(name.as_str()) && !self.unlisted.borrow().contains(name.as_str()) {
                 self.recover::<()>(Err(value.error(Problem::UnknownKey {
                     hint: hint(&name, asked.iter().copied()).into(),
                     key: name.into(),

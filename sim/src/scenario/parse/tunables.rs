@@ -128,22 +128,11 @@ pub(super) fn apply_agent_keys(
         .or(node.retry_max);
     let rejoins = table.read("rejoin_after_leave", |value| value.flag())?;
     node.rejoin_after_leave = rejoins.or(node.rejoin_after_leave);
-    let needs_queue =
-        |value: &Value<'_>| value.error(format!("{} needs edition = 2 in [run]", value.what));
-    if let Some(value) = table.take("event_handler_concurrency") {
-        let limits = node
-            .concurrency
-            .as_mut()
-            .ok_or_else(|| needs_queue(&value))?;
-        limits.events = value.number(1, CONCURRENCY_MAX)? as usize;
-    }
-    if let Some(value) = table.take("run_concurrency") {
-        let limits = node
-            .concurrency
-            .as_mut()
-            .ok_or_else(|| needs_queue(&value))?;
-        limits.runs = value.number(0, CONCURRENCY_MAX)? as usize;
-    }
+    let limits = &mut node.concurrency;
+    let events = table.number("event_handler_concurrency", 1, CONCURRENCY_MAX)?;
+    limits.events = events.unwrap_or(limits.events);
+    let runs = table.number("run_concurrency", 0, CONCURRENCY_MAX)?;
+    limits.runs = runs.unwrap_or(limits.runs);
     Ok(())
 }
 

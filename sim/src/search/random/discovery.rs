@@ -122,8 +122,12 @@ impl Discovery {
 
     /// Sends an event that each new agent must handle `count` times.
     fn send(&mut self, at: u64, sender: &str, name: &str, count: u64) {
-        self.writer
-            .with(at, "event", [sender], &format!("name = {name:?}"));
+        self.writer.with(
+            at,
+            "event",
+            [sender],
+            &format!("name = {name:?}, coalesce = false"),
+        );
         self.writer.expect_event(&self.new, name, count);
     }
 
@@ -270,8 +274,12 @@ impl Discovery {
     fn new_site(&mut self) -> u64 {
         self.new = numbered("new", 6 + self.draw.below(5));
         self.others.push("recent".to_owned());
-        self.writer
-            .with(1_000, "event", ["old1"], "name = \"before\", count = 20");
+        self.writer.with(
+            1_000,
+            "event",
+            ["old1"],
+            "name = \"before\", count = 20, coalesce = false",
+        );
         self.writer
             .with(12_000, "join", ["recent"], "targets = [\"old1\"]");
         self.publish(0, self.new.clone());

@@ -27,7 +27,10 @@ impl RandomScenario {
                 self.writer.table(at, "link", &link);
             }
             17..19 => self.command(at, "event", 20, |more| {
-                format!("name = \"storm\", payload = \"{{}}\", count = {}", 1 + more)
+                format!(
+                    "name = \"storm\", coalesce = false, payload = \"{{}}\", count = {}",
+                    1 + more
+                )
             }),
             19 => self.command(at, "query", 3, |relay| {
                 format!("name = \"load\", ack = true, relay_factor = {relay}")

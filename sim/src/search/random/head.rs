@@ -68,12 +68,12 @@ impl RandomScenario {
             self.writer.on(0, "cut", islands);
             self.heal_later(10_000);
         }
-        // Agents without `bind` announce their address in another form. Which ones do is not drawn,
+        // Agents with `bind` announce their address in another form. Which ones do is not drawn,
         // because one more draw would change all later ones, and so the scenario of every seed.
         if seed.is_multiple_of(4) {
             let parts = if seed.is_multiple_of(8) { 1 } else { 2 };
             let some = &self.names[..self.names.len().div_ceil(parts)];
-            let _ = write!(text, "\n[[node]]\nname = {some:?}\nany_address = true\n");
+            let _ = write!(text, "\n[[node]]\nname = {some:?}\nany_address = false\n");
         }
         // With the tag, a partition that outlasts `reconnect_timeout` does not heal by itself.
         if matches!(seed % 32, 6 | 18) && self.forgets.is_none() {
@@ -133,14 +133,9 @@ impl RandomScenario {
                 "keyring_file = true\n",
                 self.encrypted && self.operations.chance(60),
             ),
-            ("persist = false\n", self.draw.chance(30)),
+            ("persist = true\n", self.draw.chance(30)),
             ("replay = true\n", self.traffic.chance(15)),
             ("direct_send = false\n", self.traffic.chance(15)),
-            // Not a draw, which would give each seed other faults.
-            (
-                "events_await_join = true\n",
-                self.names.len().is_multiple_of(2),
-            ),
         ] {
             if wanted {
                 *text += line;
@@ -186,9 +181,9 @@ impl RandomScenario {
             );
         }
         // The rules for these settings depend most on what happens between two scans of a list.
-        let (coalescing, forgetting) = if self.is_large() { (50, 30) } else { (20, 10) };
-        if self.draw.chance(coalescing) {
-            text.push_str(", coalesce = true");
+        let (coalescing, forgetting) = if self.is_large() { (70, 30) } else { (60, 10) };
+        if !self.draw.chance(coalescing) {
+            text.push_str(", coalesce = false");
         }
         if self.operations.chance(forgetting) {
             let timeout = 10_000 + self.operations.below(20_000);

@@ -225,8 +225,12 @@ impl Incident {
         self.writer.with(starts, "restart", [SPARE], &keys);
         // Right after the start, the bounds of an age are too wide to prove that the event is new.
         let sent = starts + 3_000 + self.draw.below(20_000);
-        self.writer
-            .with(sent, "event", [sender], "name = \"later\"");
+        self.writer.with(
+            sent,
+            "event",
+            [sender],
+            "name = \"later\", coalesce = false",
+        );
         let heals = sent + self.draw.below(30_000);
         self.writer.on(heals, "heal", "all");
         self.writer.expect_event(SPARE, "past", 0);

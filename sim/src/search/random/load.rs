@@ -106,7 +106,7 @@ impl Load {
         let mut text = format!("wire = {wire:?}\nsnapshot = true\n");
         let _ = writeln!(text, "encrypt = {}", self.draw.chance(30));
         text += "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
-        text += "config = { user_event_bytes = 9216, coalesce = true }\n";
+        text += "config = { user_event_bytes = 9216 }\n";
         let delay = self.draw.one_of(self.delays);
         let loss = if has_loss {
             self.draw.one_of(&[0, 1, 1, 5])
@@ -345,7 +345,8 @@ impl Load {
         let (one, others) = self.one();
         let (count, bytes) = self.draw.one_of(&[(3_000, 10), (1_000, 400), (20, 3_000)]);
         let payload = "x".repeat(bytes);
-        let keys = format!("name = \"last\", count = {count}, payload = {payload:?}");
+        let keys =
+            format!("name = \"last\", count = {count}, coalesce = false, payload = {payload:?}");
         self.writer.with(BEGIN, "event", &one, &keys);
         self.writer.on(BEGIN + self.draw.below(20), "leave", &one);
         self.streams.push(("last".to_owned(), count));
@@ -359,7 +360,8 @@ impl Load {
         let (one, others) = self.one();
         let (count, bytes) = self.draw.one_of(&[(400, 1_100), (100, 4_500), (55, 9_000)]);
         let payload = "x".repeat(bytes);
-        let keys = format!("name = \"load\", count = {count}, payload = {payload:?}");
+        let keys =
+            format!("name = \"load\", count = {count}, coalesce = false, payload = {payload:?}");
         let event = format!("event = {{ nodes = [{:?}], {keys} }}", others[0]);
         self.writer.on(BEGIN, "cut", [&one, &others]);
         self.writer.step(

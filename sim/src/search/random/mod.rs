@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use crate::draw::{Draw, Purpose};
+use crate::scenario::DRAWN_MARK;
 use crate::scenario::writer::ScenarioWriter;
-use crate::scenario::{EDITIONS, Edition};
 
 mod calm;
 mod crowds;
@@ -129,7 +129,6 @@ impl Profile {
 
 /// A scenario while it is being drawn.
 struct RandomScenario {
-    edition: &'static Edition,
     draw: Draw,
     /// The draws for events, queries and balancers.
     traffic: Draw,
@@ -261,17 +260,10 @@ fn ordinary_scenario(seed: u64) -> String {
     format!("{run}{head}{}", random.writer)
 }
 
-/// Returns the edition of a seed. Remainders of the seed select the kind of scenario, so the
-/// parity of its bits gives each kind both editions equally often.
-fn edition(seed: u64) -> &'static Edition {
-    &EDITIONS[seed.count_ones() as usize % 2]
-}
-
 /// Returns the beginning of the file. `until` is in milliseconds.
 fn run_section(seed: u64, title: &str, until: u64) -> String {
-    let edition = edition(seed).number;
     format!(
-        "# Drawn by `sim sweep`, seed {seed}.\n[run]\nedition = {edition}\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n"
+        "{DRAWN_MARK}, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n"
     )
 }
 
@@ -292,7 +284,6 @@ impl RandomScenario {
         let processes = vec![ProcessState::Running; names.len()];
         let no = vec![false; names.len()];
         Self {
-            edition: edition(seed),
             draw,
             traffic: Draw::new(!seed, Purpose::RandomScenario),
             has_large_messages: operations.chance(25),

@@ -5,6 +5,10 @@
 
 use super::{Profile, RandomScenario, some_of};
 use crate::scenario::{Address, HostId};
+use crate::scenario::{CONFIRM_INTERVAL, SCAN_INTERVAL};
+
+/// The longest time that an agent takes to notice a move, in milliseconds.
+const FOLLOWING: u64 = (SCAN_INTERVAL.as_millis() + CONFIRM_INTERVAL.as_millis()) as u64;
 
 impl RandomScenario {
     /// Moves some hosts around the times of the faults, in three of ten scenarios.
@@ -41,29 +45,17 @@ impl RandomScenario {
     pub(super) fn move_in_calm(&mut self, at: u64, profile: Profile) -> u64 {
         let node = self.operations.index(self.names.len());
         let (host, name) = (self.final_hosts[node].clone(), &self.final_names[node]);
-        let followed = at + self.following() + profile.converges;
+        let followed = at + FOLLOWING + profile.converges;
         let addresses = format!("addresses = {{ {name} = {host:?} }}");
         self.writer.expect_by(followed, &addresses);
         self.switch(at, &[host]);
         followed + 15_000
     }
 
-    /// Returns the longest time that an agent takes to notice a move.
-    fn following(&self) -> u64 {
-        let scans = self.edition.address_scans;
-        scans.map_or(0, |it| {
-            (it.interval + it.confirm_interval).as_millis() as u64
-        })
-    }
-
     /// Returns the time by which all agents are at the addresses of their hosts, if the faults end `at`
     /// this time.
     pub(super) fn after_moves(&self, at: u64) -> u64 {
-        if self.has_moves {
-            at + self.following()
-        } else {
-            at
-        }
+        if self.has_moves { at + FOLLOWING } else { at }
     }
 
     /// Returns the join target that reaches a member in the calm phase.

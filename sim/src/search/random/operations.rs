@@ -75,7 +75,10 @@ impl RandomScenario {
         let payload = format!("payload = \"{at} {}\"", self.large_payload());
         let relays = self.operations.below(3);
         let (verb, keys) = match self.operations.below(4) {
-            0 => ("event", format!("name = \"large\", {payload}")),
+            0 => (
+                "event",
+                format!("name = \"large\", coalesce = false, {payload}"),
+            ),
             1 => ("query", format!("name = \"load\", {payload}")),
             2 => ("query", format!("name = \"dump\", relay_factor = {relays}")),
             _ => ("run", "name = \"dump\", timeout = \"8s\"".to_owned()),

@@ -43,7 +43,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let (title, settings, situation) = draw.one_of(&SITUATIONS);
     let head = format!(
         "[cluster]\nnodes = [\"a\", \"b\", \"c\", \"y\", \"z\"]\n{settings}\nwire = {:?}\ndirect_send = {}\n\
-        events_await_join = true\nconfig = {{ coalesce = true }}\n\n[link]\ndelay = {:?}\n",
+        \n[link]\ndelay = {:?}\n",
         draw.one_of(&["native", "auto", "memberlist"]),
         draw.chance(80),
         draw.one_of(&["0.2ms", "1ms..5ms", "5ms..50ms"]),
@@ -51,8 +51,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut writer = ScenarioWriter::default();
     let last = situation(&mut draw, &mut writer);
     writer.expect("delivered = true");
-    // Only a process with a queue of handlers records attempts.
-    if title == CRASHES && super::edition(seed).number > 1 {
+    if title == CRASHES {
         writer.expect("events = { kind = \"user\", name = \"kill\", max = 2 }");
     }
     let run = super::run_section(seed, title, last + SETTLES);
@@ -156,7 +155,12 @@ fn old_event(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
 fn merge(draw: &mut Draw, writer: &mut ScenarioWriter) -> u64 {
     writer.with(1_000, "join", ["b"], "targets = [\"a\"]");
     writer.with(1_000, "join", ["z"], "targets = [\"y\"]");
-    writer.with(3_000, "event", ["a"], "name = \"past\", count = 20");
+    writer.with(
+        3_000,
+        "event",
+        ["a"],
+        "name = \"past\", count = 20, coalesce = false",
+    );
     writer.with(BEGIN, "join", ["c"], "targets = [\"a\"]");
     send(writer, BEGIN + 5_000, "y", "wipe");
     let merges = BEGIN + 5_000 + EXPIRES + draw.below(60_000);

@@ -34,13 +34,11 @@ pub(super) fn scenario(seed: u64) -> String {
         names: (1..=count).map(|number| format!("n{number}")).collect(),
         writer: ScenarioWriter::default(),
     };
-    let mut head = rollout.head();
-    if super::edition(seed).concurrency.is_some() {
-        let (events, runs) = rollout.draw.one_of(&[(1, 0), (1, 0), (1, 1), (3, 0)]);
-        head = format!(
-            "config = {{ event_handler_concurrency = {events}, run_concurrency = {runs} }}\n{head}"
-        );
-    }
+    let head = rollout.head();
+    let (events, runs) = rollout.draw.one_of(&[(1, 0), (1, 0), (1, 1), (3, 0)]);
+    let head = format!(
+        "config = {{ event_handler_concurrency = {events}, run_concurrency = {runs} }}\n{head}"
+    );
     let mut starts = vec![BEGIN];
     starts.extend((0..rollout.draw.below(3)).map(|_| BEGIN + rollout.draw.below(LASTS / 2)));
     for &at in &starts {

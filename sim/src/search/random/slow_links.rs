@@ -133,7 +133,7 @@ impl SlowLinks {
         let sender = [self.draw.one_of(&self.names[..=self.distant.len()])];
         let every = self.draw.one_of(&[100, 200, 1_000]);
         let bytes = self.draw.one_of(&[50, 400]);
-        let keys = format!("name = \"reading\", payload = {{ bytes = {bytes} }}");
+        let keys = format!("name = \"reading\", coalesce = false, payload = {{ bytes = {bytes} }}");
         for number in 0..self.draw.one_of(&[5_000, LOAD]) / every {
             self.writer
                 .with(self.begin + number * every, "event", &sender, &keys);
@@ -157,7 +157,7 @@ impl SlowLinks {
         let near = &self.names[self.distant.len()..];
         // Each host behind the link needs its own copies.
         let count = self.draw.one_of(&[20, 40]) / self.distant.len() as u64;
-        let keys = "name = \"report\", payload = { bytes = 8000 }";
+        let keys = "name = \"report\", coalesce = false, payload = { bytes = 8000 }";
         for number in 0..count {
             let at = self.begin + number * LOAD / 2 / count;
             self.writer.with(at, "event", &near[..1], keys);

@@ -20,7 +20,7 @@ pub(super) fn some_events(
     for number in 0..=draw.below(3) {
         let at = from + draw.below(until - from);
         let sender = [draw.one_of(names)];
-        let keys = format!("name = \"notice\", payload = \"{number}\"");
+        let keys = format!("name = \"notice\", coalesce = false, payload = \"{number}\"");
         writer.with(at, "event", sender, &keys);
     }
     writer.expect("delivered = true");
@@ -61,7 +61,8 @@ impl RandomScenario {
                 );
                 self.writer.with(at, "run", sender, &keys);
             } else if self.traffic.chance(70) {
-                let keys = format!("name = \"deploy\", payload = \"{fault}.{number}\"");
+                let keys =
+                    format!("name = \"deploy\", coalesce = false, payload = \"{fault}.{number}\"");
                 self.writer.with(at, "event", sender, &keys);
             } else {
                 let keys = format!("name = \"load\", ack = {}", self.traffic.chance(70));

@@ -33,7 +33,7 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut draw = Draw::new(seed, Purpose::RandomScenario);
     let head = format!(
         "[cluster]\ncount = {}\nstart = \"joined\"\nwire = {:?}\nsnapshot = {}\ndirect_send = {}\n\
-        events_await_join = true\nconfig = {{ coalesce = true }}\n\n[link]\ndelay = {:?}\n",
+        \n[link]\ndelay = {:?}\n",
         draw.one_of(&[3, 5, 12]),
         draw.one_of(&["native", "auto", "memberlist"]),
         draw.chance(50),

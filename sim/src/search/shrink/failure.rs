@@ -48,6 +48,8 @@ impl Failure {
         let failure = match first {
             play::Failure::Differs(_) => Self::Differs,
             play::Failure::Broken(violation) => Self::Broken(violation.broken.rule, violation.at),
+            // The shrinker's scenarios tolerate such steps.
+            play::Failure::Idle(_) => return None,
             play::Failure::Unmet(_) => Self::Unmet(outcome.unmet.clone()),
         };
         Some((failure, first.to_string()))

@@ -37,6 +37,7 @@ use std::time::Duration;
 use villein_core::Time;
 use villein_core::internal::time::nanos;
 
+use crate::play::{Outcome, play_caught};
 use crate::scenario::{Counted, Expectation, Scenario, ScenarioError, config_paths};
 use crate::units::{SECOND, TimeExt};
 use baseline::Baseline;
@@ -53,6 +54,8 @@ pub enum ShrinkError {
     Scenario(ScenarioError),
     /// The scenario does not fail with this seed.
     Passes,
+    /// It fails only because the step or the expectation in this line does nothing.
+    Idle(usize),
 }
 
 /// Maximum number of candidates that are played. The smallest scenario found by then is the result.
@@ -99,11 +102,16 @@ pub fn shrink(
     let wanted = Scenario::parse_with(file, text, settings).map_err(ShrinkError::Scenario)?;
     let mut document = Document::parse(file, text);
     settings::write(&mut document, settings, &wanted);
-    let scenario = Scenario::parse(file, &document.to_string()).map_err(ShrinkError::Scenario)?;
+    let scenario =
+        tolerant(Scenario::parse(file, &document.to_string()).map_err(ShrinkError::Scenario)?);
     // A second play doubles the cost of every candidate, so it is used only if one does not fail.
     let failure = Failure::of(&scenario, PlayCount::Once)
         .or_else(|| Failure::of(&scenario, PlayCount::Twice));
-    let (failure, summary) = failure.ok_or(ShrinkError::Passes)?;
+    let Some((failure, summary)) = failure else {
+        let outcome = play_caught(&wanted, wanted.seed, false);
+        let idle = outcome.as_ref().and_then(Outcome::failed_line);
+        return Err(idle.map_or(ShrinkError::Passes, ShrinkError::Idle));
+    };
     if failure.plays_needed() == PlayCount::Twice {
         // With `plays = 1`, `sim run` might not show the failure of the result.
         document.remove(&["run", "plays"]);
@@ -123,6 +131,13 @@ pub fn shrink(
     shrinker.work(Duration::ZERO);
     config_paths::relocate(&mut shrinker.document.root, file.as_ref(), out);
     Ok(shrinker.document.result(&shrinker.summary))
+}
+
+/// Makes a scenario pass although some of its parts are idle. The removal of one part often leaves
+/// another one idle, which then goes next.
+const fn tolerant(mut scenario: Scenario) -> Scenario {
+    scenario.tolerates_idle_parts = true;
+    scenario
 }
 
 /// The smallest scenario so far.
@@ -195,7 +210,10 @@ impl Shrinker<'_> {
         if !is_allowed || text == self.document.to_string() {
             return None;
         }
-        Some((document, Scenario::parse(&self.scenario.file, &text).ok()?))
+        Some((
+            document,
+            tolerant(Scenario::parse(&self.scenario.file, &text).ok()?),
+        ))
     }
 
     /// Accepts a change if the scenario still fails in the same way. Returns `true` if it does.

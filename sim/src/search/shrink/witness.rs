@@ -47,7 +47,9 @@ impl Witness {
         if let Self::Program(like) = self {
             settings.push(format!("like={}", like.name()));
         }
-        let Ok(variant) = Scenario::parse_with(&scenario.file, text, &settings) else {
+        let Ok(variant) =
+            Scenario::parse_with(&scenario.file, text, &settings).map(super::tolerant)
+        else {
             return false;
         };
         let is_met = |outcome: &Outcome| outcome.meets(unmet.index);

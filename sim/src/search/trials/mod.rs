@@ -13,8 +13,9 @@ use std::sync::atomic::AtomicBool;
 use villein_core::Time;
 
 use crate::play::{Outcome, play_timed};
-use crate::scenario::{Scenario, Warning, WarningGroup};
+use crate::scenario::{Miss, Scenario, Warning, WarningGroup};
 use crate::workers::work;
+use crate::world::Owed;
 
 pub use table::{json, seed_to_inspect, text};
 
@@ -69,6 +70,10 @@ pub struct Trial<'a> {
     pub scores: Vec<Score>,
     /// The seeds in which a safety rule was broken or the core panicked, by the rule.
     pub broken: BTreeMap<&'static str, Vec<u64>>,
+    /// The seeds in which a step has never acted, by the line of the step, each with the problem of the first seed.
+    pub idle_steps: BTreeMap<usize, (Vec<u64>, Miss)>,
+    /// The deliveries that `delivered` has checked in all runs.
+    pub owed: Owed,
     /// The warnings, by their group.
     warnings: BTreeMap<WarningGroup, CommonWarning>,
 }
@@ -105,6 +110,8 @@ impl<'a> Trial<'a> {
             digests: 0,
             scores: vec![Score::default(); scenario.expects.len()],
             broken: BTreeMap::new(),
+            idle_steps: BTreeMap::new(),
+            owed: Owed::default(),
             warnings: BTreeMap::new(),
         }
     }
@@ -153,6 +160,15 @@ impl<'a> Trial<'a> {
                 }
             }
         }
+        for miss in &outcome.idle_steps {
+            let entry = self.idle_steps.entry(miss.line);
+            let (seeds, first) = entry.or_insert_with(|| (Vec::new(), miss.clone()));
+            // Several steps can share a line.
+            if !seeds.contains(&seed) && insert(seeds, seed) == 0 {
+                first.clone_from(miss);
+            }
+        }
+        self.owed.add(&outcome.owed);
         for warning in &outcome.warnings {
             self.add_warning(seed, warning);
         }

@@ -55,6 +55,16 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
                 "{label}{warning} ({seeds} of {played} seeds, such as {seed})"
             ));
         }
+        let deliveries = trial.owed.explained().into_iter();
+        lines.extend(deliveries.map(|line| format!("{label}{line}")));
+        for (line, (seeds, miss)) in &trial.idle_steps {
+            lines.push(format!(
+                "{label}line {line}: the step never acted: {} ({} of {played} seeds, such as {})",
+                miss.problem,
+                seeds.len(),
+                seeds[0]
+            ));
+        }
         for (rule, seeds) in &trial.broken {
             lines.push(format!(
                 "{label}invariant violated: {rule} ({} of {played} seeds, such as {})",
@@ -265,7 +275,9 @@ pub fn seed_to_inspect(trial: &Trial<'_>) -> Option<u64> {
     let scores = trial.scores.iter().filter(|score| !score.failed.is_empty());
     let most = scores.rev().max_by_key(|score| score.failed.len());
     let broken = trial.broken.values().map(|seeds| seeds[0]).min();
-    broken.or_else(|| most?.worst_seed())
+    broken
+        .or_else(|| most?.worst_seed())
+        .or_else(|| trial.failed.first().copied())
 }
 
 /// Formats the results as JSON: an object for each expectation of a configuration, and one for its
@@ -297,6 +309,7 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
             "kind": "seeds", "configuration": label, "scenario": scenario.file, "options": options(scenario),
             "settings": Value::from_iter(trial.scenario.settings()),
             "range": [seeds.start, seeds.end], "played": trial.played, "failed": trial.failed,
+            "idle_steps": Value::from_iter(trial.idle_steps.keys().copied()), "deliveries": trial.owed.json(),
             "broken": trial.broken, "warnings": Value::from_iter(warnings),
             "repeat": seed_to_inspect(trial).map(|seed| repeat(scenario, seed)),
         }));

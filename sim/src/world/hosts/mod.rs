@@ -46,6 +46,10 @@ pub(crate) use self::backlog::{Gate, Inbound, LaterInputs};
 pub(crate) use self::handler_queue::{HandlerQueue, Job, Waiting};
 pub(crate) use self::process::Stage;
 
+/// An input is stamped up to this much late. A real one never ties with a timer, as steps that are a
+/// second apart would with the quiet period of coalescing. So each tie can go either way.
+pub(super) const INPUT_JITTER: Duration = Duration::from_micros(1);
+
 /// The way in which a host is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Down {
@@ -188,11 +192,11 @@ impl Host {
 
     /// Returns the queue of a process whose handlers take turns.
     pub(crate) fn handlers(&self) -> Option<&HandlerQueue> {
-        self.process()?.handlers.as_ref()
+        Some(&self.process()?.handlers)
     }
 
     pub(crate) fn handlers_mut(&mut self) -> Option<&mut HandlerQueue> {
-        self.process_mut()?.handlers.as_mut()
+        Some(&mut self.process_mut()?.handlers)
     }
 
     /// Returns the notes about the last input. Only Villein's core has any.
@@ -416,7 +420,7 @@ impl<'a> Hosts<'a> {
     /// Draws the time that a handler takes. One that needs all of its timeout must miss it, even
     /// though that timeout counts from an input that was stamped late.
     pub(crate) fn handler_time(&mut self, answer: &HandlerAnswer) -> Duration {
-        answer.after.draw(&mut self.timing) + self.scenario.edition.input_jitter.unwrap_or_default()
+        answer.after.draw(&mut self.timing) + INPUT_JITTER
     }
 
     /// Gives the next process of a host another name.

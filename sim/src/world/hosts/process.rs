@@ -33,8 +33,7 @@ pub(crate) enum Stage {
 pub(crate) struct Process {
     pub(super) node: Agent,
     pub(crate) stage: Stage,
-    /// Set if its handlers take turns.
-    pub(super) handlers: Option<HandlerQueue>,
+    pub(super) handlers: HandlerQueue,
     /// Set if it scans the addresses of its host.
     pub(crate) address_watch: Option<AddressWatch>,
     /// True time of the next wake-up, or [`Time::MAX`]. Other wake-ups in the queue are stale.
@@ -46,7 +45,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    fn new(node: Agent, handlers: Option<HandlerQueue>) -> Self {
+    fn new(node: Agent, handlers: HandlerQueue) -> Self {
         Self {
             node,
             stage: Stage::Running,
@@ -134,16 +133,12 @@ impl Hosts<'_> {
             Like::Serf => {
                 let is_old = self.scenario.start == Start::Joined && now == Time::ZERO;
                 let draw = model_draw(self.seed, host, life);
-                let edition = self.scenario.edition;
-                Agent::Serf(Box::new(Model::new(
-                    config, edition, draw, at, &saved, is_old,
-                )))
+                Agent::Serf(Box::new(Model::new(config, draw, at, &saved, is_old)))
             }
         };
-        let limits = self.scenario.nodes[host.index()].concurrency;
-        let handlers = limits.map(|limits| match state.like {
-            Like::Villein => HandlerQueue::new(limits),
-            Like::Serf => HandlerQueue::new(Concurrency::ONE_AT_A_TIME),
+        let handlers = HandlerQueue::new(match state.like {
+            Like::Villein => self.scenario.nodes[host.index()].concurrency,
+            Like::Serf => Concurrency::ONE_AT_A_TIME,
         });
         state.life = Life::Up(Process::new(node, handlers));
         state.last_at = at;

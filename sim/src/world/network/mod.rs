@@ -288,8 +288,7 @@ impl<'a> Network<'a> {
 
     /// Returns `true` if a host cannot send to an address, because its network interface is down.
     pub(crate) fn lacks_route(&self, from: HostId, to: SocketAddr, hosts: &Hosts<'_>) -> bool {
-        self.links.is_unplugged(from)
-            && !(self.scenario.edition.has_loopback && hosts.at(to) == Some(from))
+        self.links.is_unplugged(from) && hosts.at(to) != Some(from)
     }
 
     /// Counts a datagram that a host cannot send, because its network interface is down.

@@ -6,7 +6,7 @@
 //! to `Finished` or `Gone`.
 //!
 //! A segment that meets a cut is sent again after 200 ms, 400 ms, … After about 25 s both ends
-//! receive a timeout. A handshake has the times of the edition.
+//! receive a timeout. A handshake has times of its own.
 //! Corruption does not affect streams, because TCP has a checksum.
 //!
 //! On a route with a rate, a segment first waits for the congestion window (`window.rs`), and then in
@@ -28,13 +28,17 @@ use super::traffic::{SEGMENT_PAYLOAD, ack_bytes, segment_bytes};
 use super::trail::LossCause;
 use super::window::Window;
 use super::{Arrival, Network};
-use crate::scenario::{Address, Edition, HostId, LinkProperty, Route, addr};
+use crate::scenario::{Address, HostId, LinkProperty, Route, addr};
 use crate::world::hosts::{Down, Hosts, Inbound};
 use crate::world::schedule::{Schedule, WorldEvent};
 
 /// The times between the retransmissions of a segment, in milliseconds. A stream times out after
 /// all of them, which takes 25.4 s.
 const TIMEOUTS: &[u64] = &[200, 400, 800, 1_600, 3_200, 6_400, 12_800];
+/// Those of a handshake, as in Linux since 6.5. Older kernels omit the attempts after 2, 4 and 5 s.
+const HANDSHAKE_TIMEOUTS: &[u64] = &[
+    1_000, 1_000, 1_000, 1_000, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000,
+];
 /// Time until a connection to a host that does not exist fails.
 const NO_ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of bytes per read.
@@ -146,9 +150,9 @@ impl Segment {
     }
 
     /// Returns the times between its retransmissions. Each repeated `Syn` gets a new answer.
-    const fn timeouts(&self, edition: &Edition) -> &'static [u64] {
+    const fn timeouts(&self) -> &'static [u64] {
         match self {
-            Self::Syn | Self::SynAck | Self::Refuse => edition.handshake_timeouts,
+            Self::Syn | Self::SynAck | Self::Refuse => HANDSHAKE_TIMEOUTS,
             Self::Ack | Self::Data(_) | Self::Fin | Self::Rst => TIMEOUTS,
         }
     }
@@ -493,7 +497,7 @@ impl Network<'_> {
             let Ok(wait) = self.uplinks.enqueue(route, size, now) else {
                 self.faults.queue_drops += 1;
                 self.traffic.on_sent(route.from, size);
-                let timeouts = end.unsent[0].timeouts(self.scenario.edition);
+                let timeouts = end.unsent[0].timeouts();
                 if end.window.on_drop(now, timeouts).is_err() {
                     self.break_off(sender.connection, StreamError::TimedOut, schedule);
                     break;
@@ -528,7 +532,7 @@ impl Network<'_> {
         schedule: &mut Schedule,
     ) {
         self.count_sent(route, segment.sizes().0);
-        let timeouts = segment.timeouts(self.scenario.edition);
+        let timeouts = segment.timeouts();
         let travel_time = self
             .links
             .segment_travel_time(route, timeouts, &mut self.faults);
@@ -560,7 +564,7 @@ impl Network<'_> {
         }
         let opens = matches!(oldest.segment, Segment::Syn);
         let is_abandoned = opens && end.retransmissions > 0 && end.is_closed();
-        if is_abandoned && self.scenario.edition.close_ends_handshake {
+        if is_abandoned {
             self.break_off(sender.connection, StreamError::TimedOut, schedule);
             return None;
         }
@@ -612,7 +616,7 @@ impl Network<'_> {
         let Some(end) = self.streams.end(sender) else {
             return;
         };
-        let timeouts = end.in_flight[0].segment.timeouts(self.scenario.edition);
+        let timeouts = end.in_flight[0].segment.timeouts();
         let Some(&timeout) = timeouts.get(end.retransmissions) else {
             return self.break_off(sender.connection, StreamError::TimedOut, schedule);
         };

@@ -405,16 +405,27 @@ impl<'a> Observer<'a> {
             let warning = equal.map(|name| Warning::EqualEvents { line, name });
             self.judge.warnings.extend(warning);
         }
-        match ExpectCheck::new(world, &self.judge, &self.deliveries, expect).unmet() {
-            None => {
-                self.judge.met += 1;
-                let Expect { line, ref what, .. } = self.scenario.expects[expect];
-                if let Some(reason) = world.vacuity(what, &self.judge.shut_down) {
-                    self.judge.warnings.push(Warning::Vacuous { line, reason });
-                }
+        let wanted @ &Expect { line, .. } = &self.scenario.expects[expect];
+        let check = ExpectCheck::new(world, &self.judge, &self.deliveries, expect);
+        let mut unmet = check.unmet();
+        let mut vacuity = self.scenario.vacuity(wanted);
+        if unmet.is_none() {
+            vacuity = vacuity.or_else(|| world.vacuity(&wanted.what, &self.judge.shut_down));
+            if !self.scenario.tolerates_idle_parts {
+                unmet = vacuity.take().map(|reason| check.unmet_as_vacuous(reason));
             }
+        }
+        let warning = vacuity.map(|reason| Warning::Vacuous { line, reason });
+        self.judge.warnings.extend(warning);
+        match unmet {
+            None => self.judge.met += 1,
             Some(unmet) => self.judge.unmet.push(unmet),
         }
+    }
+
+    /// Returns `true` if the last process of a host has shut itself down.
+    pub(crate) fn has_shut_down(&self, host: HostId) -> bool {
+        self.judge.shut_down.contains(&host)
     }
 
     /// Returns the results.

@@ -341,3 +341,16 @@ fn the_time_axis_shows_full_queues_and_failed_rotations() {
     page.fill("#search", "keys rotate");
     page.wait_for(".entry.failed", "rotate");
 }
+
+#[test]
+fn a_bracket_that_is_not_closed_is_marked_in_its_own_line() {
+    if !has_chromium() {
+        return;
+    }
+    let server = Server::start(Some(SCENARIO));
+    let mut page = open(&server);
+    let script = [("5s", "cut = [['a', 'b'], ['*']"), ("9s", "heal = 'all'")];
+    page.fill("#text", &format!("{SCENARIO}{}", crate::steps(&script)));
+    page.wait_for("#error", "line 11: a [ in this line is not closed");
+    page.wait_for("div.wrong", "cut = ");
+}

@@ -83,8 +83,8 @@ pub(super) fn play(nodes: u32, mixed: bool, seed: u64, measure: Measure) -> Samp
 fn scenario(nodes: u32, mixed: bool, victim: HostId) -> Scenario {
     let count = nodes + 1;
     let mut text = format!(
-        "[run]\nuntil = \"1h\"\n[cluster]\ncount = {count}\nprofile = \"lan\"\nstart = \"joined\"\nwire = \"auto\"\n\
-         compress = false\npersist = false\n\
+        "[run]\nuntil = \"1h\"\n[cluster]\ncount = {count}\nprofile = \"lan\"\nstart = \"joined\"\n\
+         compress = false\nany_address = false\nconfig = {{ coalesce = false }}\n\
          [link]\ndelay = \"0.2ms..2ms\"\n[[node]]\nname = \"n{count}\"\ndown = true\n"
     );
     let is_upstream = |host: u32| mixed && host % 2 == 1;

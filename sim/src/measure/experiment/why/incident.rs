@@ -226,7 +226,7 @@ impl Draft {
         } = self;
         format!(
             "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until_ms}ms\"\n\n\
-             [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nsnapshot = {snapshot}\n\
+             [cluster]\ncount = {hosts}\nstart = \"joined\"\nsnapshot = {snapshot}\n\
              {network}{spares}{writer}"
         )
     }

@@ -6,38 +6,61 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::{Range, RangeInclusive};
+use std::io::Write as _;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use villein_core::Time;
 
-use crate::play::{Collectors, Plays, Verdict, play_collecting};
+use self::stored::Stored;
+use crate::describe::words::escaped_lines;
+use crate::play::{Collectors, Outcome, Plays, Verdict, play_collecting};
 use crate::report;
 use crate::scenario::Scenario;
 use crate::workers::work;
 
-/// The number of seeds with which [`repeat`] tries, and the inputs that it aims at: a few seconds.
-const REPEATS: RangeInclusive<u64> = 2..=19;
-const REPEAT_INPUTS: u64 = 500_000;
+pub mod luck;
+pub mod stored;
 
 /// Runs the scenario in a file with its own seed, and returns its snapshot, as
 /// `sim run FILE --format=snapshot` prints it. Pass that to `insta::assert_snapshot!`.
 ///
+/// It writes the warnings of that command to standard error, where the test harness does not capture
+/// them. One of them says that other seeds give another snapshot, for which it runs up to 19 more.
+///
 /// # Errors
-/// The file is unreadable or invalid, or the run has failed an expectation or an invariant.
+/// The file is unreadable or invalid, the run has failed, or a `.snap` file of `sim run` beside the
+/// scenario differs.
 pub fn snapshot(path: impl AsRef<Path>) -> Result<String, SnapshotError> {
-    let scenario = Scenario::load(path.as_ref()).map_err(|error| SnapshotError {
-        report: error.to_string(),
+    let invalid = |report| SnapshotError {
+        report,
         exit_code: 2,
+    };
+    let scenario = Scenario::load(path.as_ref()).map_err(|error| invalid(error.to_string()))?;
+    let stored = Stored::beside(path.as_ref()).map_err(invalid)?;
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let taken = take(
+        &scenario,
+        scenario.seed,
+        Plays::of(&scenario, threads),
+        &|_| {},
+    )
+    .map_err(|failed| SnapshotError {
+        report: failed.report,
+        exit_code: failed.exit_code,
     })?;
-    take(&scenario, scenario.seed, Plays::of(&scenario, 2), &|_| {})
-        .map(|taken| taken.text)
-        .map_err(|failed| SnapshotError {
-            report: failed.report,
-            exit_code: failed.exit_code,
-        })
+    let warn = |text: String| _ = std::io::stderr().write_all(text.as_bytes());
+    warn(taken.warning_lines(&scenario));
+    if let Some(difference) = stored.and_then(|it| it.difference(&scenario, &taken)) {
+        return Err(SnapshotError {
+            report: difference.report,
+            exit_code: 1,
+        });
+    }
+    warn(luck::warning(&scenario, &taken, threads, |_| String::new()).unwrap_or_default());
+    Ok(taken.text)
 }
 
 /// Why a scenario has no snapshot. Both `Display` and `Debug` print what `sim run` would, so that a
@@ -76,7 +99,7 @@ pub struct FailedRun {
     pub seed: u64,
     /// Its first failure, in one line.
     pub summary: String,
-    /// The line of its first unmet expectation.
+    /// The line of the expectation or the step that has failed.
     pub line: Option<usize>,
     /// What `sim run` prints for it.
     pub report: String,
@@ -95,6 +118,40 @@ pub struct Taken {
     pub warnings: Vec<String>,
     /// The number of inputs in its run, as a measure of the work.
     pub inputs: u64,
+}
+
+impl Taken {
+    /// Returns the snapshot of a run that has passed, and whose scenario has no options for the timeline.
+    pub fn of(scenario: &Scenario, outcome: &Outcome) -> Self {
+        Self {
+            text: report::snapshot(scenario, outcome),
+            seeds: vec![outcome.seed],
+            inputs: outcome.inputs,
+            warnings: outcome.warnings.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    /// Returns the warnings as lines for standard error.
+    pub fn warning_lines(&self, scenario: &Scenario) -> String {
+        escaped_lines(
+            self.warnings
+                .iter()
+                .map(|it| format!("{}: {it}", scenario.file)),
+        )
+    }
+
+    /// Returns its name in a diff.
+    pub fn label(&self) -> String {
+        match self.seeds.len() - 1 {
+            0 => format!("seed {}", self.seeds[0]),
+            more => format!("seed {} and {more} more", self.seeds[0]),
+        }
+    }
+}
+
+/// Returns the number of runs that have given these snapshots.
+pub fn count_seeds<'a>(taken: impl IntoIterator<Item = &'a Taken>) -> usize {
+    taken.into_iter().map(|it| it.seeds.len()).sum()
 }
 
 /// Takes the snapshot of one seed. A second play verifies determinism.
@@ -122,52 +179,12 @@ pub fn take(
         return Err(FailedRun {
             seed,
             summary: report::summary(scenario, &outcome),
-            line: outcome.unmet.first().map(|unmet| unmet.line),
+            line: outcome.failed_line(),
             report: report::text(scenario, &outcome),
             exit_code: outcome.verdict.exit_code(),
         });
     }
-    Ok(Taken {
-        text: report::snapshot(scenario, &outcome),
-        seeds: vec![seed],
-        inputs: outcome.inputs,
-        warnings: outcome.warnings.iter().map(ToString::to_string).collect(),
-    })
-}
-
-/// What other seeds make of a snapshot.
-pub struct Repeats {
-    /// The seeds that were tried. They follow that of the snapshot.
-    pub seeds: Range<u64>,
-    /// The seeds with another result, each with its snapshot unless its run has failed.
-    pub others: BTreeMap<u64, Option<String>>,
-}
-
-/// Tries to repeat a snapshot with the next seeds. A large scenario gets fewer of them.
-pub fn repeat(scenario: &Scenario, taken: &Taken, threads: usize) -> Repeats {
-    let count = (REPEAT_INPUTS / taken.inputs.max(1)).clamp(*REPEATS.start(), *REPEATS.end());
-    let first = taken.seeds[0].saturating_add(1).min(u64::MAX - count);
-    let seeds = first..first + count;
-    let mut others = BTreeMap::new();
-    work(
-        seeds.clone(),
-        threads,
-        &AtomicBool::new(false),
-        |seed| {
-            (
-                seed,
-                take(scenario, seed, Plays::Once, &|_| {})
-                    .ok()
-                    .map(|it| it.text),
-            )
-        },
-        |(seed, text)| {
-            if text.as_ref() != Some(&taken.text) {
-                others.insert(seed, text);
-            }
-        },
-    );
-    Repeats { seeds, others }
+    Ok(Taken::of(scenario, &outcome))
 }
 
 /// Takes the snapshots of many seeds, until `stop` is set. Returns the distinct ones, the most

@@ -1,34 +1,20 @@
-//! The rules in which edition 2 follows the agent. `dev/conformance/` compares them with real ones.
+//! The rules in which the model follows the agent. `dev/conformance/` compares them with real ones.
 
 use std::collections::BTreeSet;
 
-use villein_core::Time;
+use villein_core::{GossipAddr, Time};
 use villein_daemon::config::{AgentConfig, CommandLine, check_serf, plan, start_options};
-use villein_sim::play::{Verdict, play_once};
+use villein_sim::play::play_once;
 use villein_sim::report;
 use villein_sim::scenario::{Concurrency, HostId, Scenario};
-use villein_sim::search::random;
 use villein_sim::testing::World;
 
-use crate::incident::sim;
 use crate::{expects, joined, met, play, play_with, run, steps, warnings, write};
 
 const SLOW_HANDLER: &str = "answers = { slow = { payload = 'x', after = '2s' } }\n";
 
-fn in_edition_2(text: &str) -> String {
-    text.replace("[run]\n", "[run]\nedition = 2\n")
-}
-
-/// Checks that a scenario meets its expectations in edition 2, and not without it.
-#[track_caller]
-fn only_edition_2_meets(text: &str) {
-    met(&play(&in_edition_2(text)));
-    let old = play(text);
-    assert!(old.verdict == Verdict::Failed && old.broken.is_none());
-}
-
 fn snapshot(text: &str) -> String {
-    let scenario = Scenario::parse("x", &in_edition_2(text)).unwrap();
+    let scenario = Scenario::parse("x", text).unwrap();
     report::snapshot(&scenario, &play_once(&scenario, 1))
 }
 
@@ -38,10 +24,9 @@ fn a_node_has_the_settings_of_the_daemon() {
     let file = "agent_config = 'agent.json'";
     for (settings, keys) in [("", ""), ("", file), (tuned, file)] {
         let dir = tempfile::tempdir().unwrap();
-        // The first exception: a node is bound to its host's address, unless it has `any_address`.
-        let json = format!(r#"{{"node_name": "a", "bind": "10.0.0.1"{settings}}}"#);
+        let json = format!(r#"{{"node_name": "a"{settings}}}"#);
         write(&dir, "agent.json", &json);
-        write(&dir, "x.toml", &in_edition_2(&joined("a", "1s", keys)));
+        write(&dir, "x.toml", &joined("a", "1s", keys));
         let mut line = CommandLine::default();
         line.flags.config_paths.push(dir.path().join("agent.json"));
         let mut agent = AgentConfig::load(&line).unwrap();
@@ -52,11 +37,15 @@ fn a_node_has_the_settings_of_the_daemon() {
         let (plan, stored) = (plan(&agent).unwrap(), check_serf(&mut agent).unwrap());
         let mut daemon = start_options(agent, plan, stored, line).driver;
 
-        // The second: only this lets a node encrypt with a reproducible seed.
+        // The one exception: only this lets a node encrypt with a reproducible seed.
         daemon.config.simulation = true;
-        // The third: a scenario opts in, because stored ones expect an event to be sent at once.
-        assert!(std::mem::take(&mut daemon.node.events_await_join));
         // These are no differences. The driver sets them when it opens its files and sockets.
+        assert_eq!(
+            (daemon.advertise, daemon.bind.ip().is_unspecified()),
+            (None, true)
+        );
+        daemon.config.advertise = GossipAddr::in_16_bytes("10.0.0.1:7946".parse().unwrap());
+        daemon.config.sends_from_advertise = false;
         assert_eq!(daemon.files.snapshot, None);
         daemon.config.serf.snapshot = None;
         daemon.node.bind_port = Some(daemon.bind.port());
@@ -67,63 +56,14 @@ fn a_node_has_the_settings_of_the_daemon() {
         let [simulated, real] = configs.map(|it| format!("{it:?}"));
         assert_eq!(simulated, real);
         assert_eq!(scenario.nodes[0].options, daemon.node);
-        assert_eq!(scenario.nodes[0].concurrency, Some(concurrency));
-    }
-}
-
-#[test]
-fn the_header_names_the_edition_and_an_unknown_one_needs_a_newer_sim() {
-    let text = joined("a b", "1s", "");
-    assert!(run(&text, "").1.contains(", edition 1\n"));
-    assert_eq!(run(&in_edition_2(&text), "--set edition=1"), run(&text, ""));
-    assert!(run(&text, "--set edition=2").1.contains(", edition 2\n"));
-    let future = text.replace("[run]", "[run]\nedition = 3") + "new_key = 1";
-    let (code, output) = run(&future, "");
-    assert!(
-        code == 2 && output.contains("x.toml:2: edition 3 needs a newer sim"),
-        "{output}"
-    );
-    let (code, output) = run(&text, "--set run_concurrency=2");
-    assert!(
-        code == 2 && output.contains("needs edition = 2"),
-        "{output}"
-    );
-}
-
-#[test]
-fn a_shrunk_scenario_keeps_its_edition() {
-    let dir = tempfile::tempdir().unwrap();
-    let text = joined("a b", "20s", "")
-        + &steps(&[("1s", "crash = 'b'")])
-        + &expects(&["never_events = ['member-failed']"]);
-    write(&dir, "old.toml", &text);
-    write(&dir, "new.toml", &in_edition_2(&text));
-    for (words, has_it) in [
-        ("old.toml", false),
-        ("new.toml", true),
-        ("old.toml --set edition=2", true),
-    ] {
-        let (code, small) = sim(&dir, &format!("shrink {words}"));
-        assert_eq!(
-            (code, small.contains("edition = 2")),
-            (0, has_it),
-            "{small}"
-        );
-    }
-}
-
-#[test]
-fn half_of_each_kind_of_random_scenario_has_edition_2() {
-    for kind in 0..32 {
-        let is_new = |seed| random::scenario(seed).contains("edition = 2");
-        assert_ne!(is_new(kind), is_new(kind + 32));
+        assert_eq!(scenario.nodes[0].concurrency, concurrency);
     }
 }
 
 #[test]
 fn the_age_of_a_joined_cluster_depends_on_the_seed() {
     let text = joined("a b c", "5s", "") + &expects(&["never_events = ['member-join']"]);
-    let scenario = Scenario::parse("x", &in_edition_2(&text)).unwrap();
+    let scenario = Scenario::parse("x", &text).unwrap();
     let age = |seed| World::checked(&scenario, seed).now().since(Time::ZERO);
     let quarters = BTreeSet::from_iter((0..20).map(|seed| age(seed).as_secs() / 16));
     assert_eq!(quarters, [0, 1, 2, 3].into());
@@ -133,7 +73,7 @@ fn the_age_of_a_joined_cluster_depends_on_the_seed() {
 #[test]
 fn an_old_cluster_has_resolved_its_join_targets() {
     let retry = "retry_join = { targets = ['seed.example'], interval = '1s', max = 1 }";
-    let text = in_edition_2(&joined("a b", "5s", retry));
+    let text = joined("a b", "5s", retry);
     let (code, output) = run(&text, "");
     assert!(
         code == 1 && output.contains("give it a target that runs"),
@@ -147,7 +87,7 @@ fn an_old_cluster_has_resolved_its_join_targets() {
 #[test]
 fn ageing_uses_up_no_join_attempts() {
     let retry = "retry_join = { targets = ['seed.example'], interval = '5s', max = 1 }";
-    let text = in_edition_2(&joined("a b", "10s", retry))
+    let text = joined("a b", "10s", retry)
         + &steps(&[("0.5s", "dns = { 'seed.example' = ['a', 'b'] }")])
         + &expects(&["shutdown = []"]);
     let (code, output) = run(&text, "--seeds 0..5");
@@ -159,10 +99,13 @@ fn a_waiting_event_is_not_delivered_yet() {
     let text = joined("a b", "5s", SLOW_HANDLER)
         + &steps(&[
             ("1s", "query = { nodes = 'a', name = 'slow' }"),
-            ("1.5s", "event = { nodes = 'a', name = 'e' }"),
+            (
+                "1.5s",
+                "event = { nodes = 'a', name = 'e', coalesce = false }",
+            ),
         ])
         + &expects(&["by = '2.5s'\ndelivered = true", "delivered = true"]);
-    let outcome = play(&in_edition_2(&text));
+    let outcome = play(&text);
     assert_eq!((outcome.unmet.len(), outcome.met), (1, 1));
 }
 
@@ -172,20 +115,23 @@ fn a_new_process_with_a_snapshot_waits_for_an_old_query_handler() {
         + &steps(&[
             ("1s", "query = { nodes = 'a', name = 'slow' }"),
             ("1.5s", "restart = 'b'"),
-            ("2s", "event = { nodes = 'a', name = 'e' }"),
+            (
+                "2s",
+                "event = { nodes = 'a', name = 'e', coalesce = false }",
+            ),
         ])
         + &expects(&["at = 'b'\nfrom = '3s'\nevents = { kind = 'user', count = 1 }"]);
-    only_edition_2_meets(&text);
-    assert_eq!(play_with(&text, &["edition=2", "snapshot=false"]).met, 0);
+    met(&play(&text));
+    assert_eq!(play_with(&text, &["snapshot=false"]).met, 0);
 }
 
 #[test]
 fn a_tie_with_the_quiet_period_goes_either_way() {
-    let event = "every = '1s'\ntimes = 2\nevent = { nodes = 'a', name = 'e', coalesce = true }";
+    let event = "every = '1s'\ntimes = 2\nevent = { nodes = 'a', name = 'e' }";
     let text = joined("a", "5s", "")
         + &steps(&[("1s", event)])
         + &expects(&["events = { kind = 'user', count = 1 }"]);
-    let scenario = Scenario::parse("x", &in_edition_2(&text)).unwrap();
+    let scenario = Scenario::parse("x", &text).unwrap();
     let results = BTreeSet::from_iter((0..10).map(|seed| play_once(&scenario, seed).met));
     assert_eq!(results, [0, 1].into());
 }
@@ -204,7 +150,7 @@ fn a_handler_that_needs_all_of_its_timeout_is_too_late() {
             "at = 'a'\nreplies = '2 timeout'",
             "at = 'a'\nreplies = '0 answers'",
         ]);
-    let (code, output) = run(&in_edition_2(&text), "--seeds 0..8");
+    let (code, output) = run(&text, "--seeds 0..8");
     assert_eq!(code, 0, "{output}");
 }
 
@@ -213,7 +159,7 @@ fn the_senders_of_one_step_race_but_precede_the_next_step() {
     let query = ("1s", "query = { nodes = ['a', 'b'], name = 'slow' }");
     let results = |list: &[_], wanted| {
         let text = joined("a b", "6s", SLOW_HANDLER) + &steps(list) + &expects(&[wanted]);
-        let scenario = Scenario::parse("x", &in_edition_2(&text)).unwrap();
+        let scenario = Scenario::parse("x", &text).unwrap();
         BTreeSet::from_iter((0..40).map(|seed| play_once(&scenario, seed).met))
     };
     assert_eq!(
@@ -239,7 +185,9 @@ fn a_move_takes_two_scans() {
         "by = '15s'\naddresses = { c = 'c' }",
         "from = '30s'\nnever_events = ['member-join', 'member-update']",
     ];
-    only_edition_2_meets(&(joined("a b c", "60s", "") + &steps(&moves) + &expects(&wanted)));
+    met(&play(
+        &(joined("a b c", "60s", "") + &steps(&moves) + &expects(&wanted)),
+    ));
 }
 
 #[test]
@@ -255,10 +203,10 @@ fn queries_take_turns_up_to_the_concurrency() {
                 "at = 'a'\nanswers = {{ name = 'slow', count = {count} }}"
             )])
     };
-    only_edition_2_meets(&with_answers(2));
+    met(&play(&with_answers(2)));
     met(&play_with(
         &with_answers(4),
-        &["edition=2", "event_handler_concurrency=2"],
+        &["event_handler_concurrency=2"],
     ));
 }
 
@@ -267,7 +215,10 @@ fn a_run_keeps_events_waiting_unless_runs_have_their_own_queue() {
     let text = joined("a b", "10s", SLOW_HANDLER)
         + &steps(&[
             ("1s", "run = { nodes = 'a', name = 'slow' }"),
-            ("2s", "event = { nodes = 'a', name = 'e' }"),
+            (
+                "2s",
+                "event = { nodes = 'a', name = 'e', coalesce = false }",
+            ),
         ]);
     let handled = |window| {
         text.clone()
@@ -275,11 +226,8 @@ fn a_run_keeps_events_waiting_unless_runs_have_their_own_queue() {
                 "{window}\nevents = {{ kind = 'user', count = 1 }}"
             )])
     };
-    only_edition_2_meets(&handled("from = '3s'"));
-    met(&play_with(
-        &handled("by = '2.1s'"),
-        &["edition=2", "run_concurrency=1"],
-    ));
+    met(&play(&handled("from = '3s'")));
+    met(&play_with(&handled("by = '2.1s'"), &["run_concurrency=1"]));
 }
 
 #[test]
@@ -289,16 +237,22 @@ fn a_stop_leaves_waiting_events_to_the_next_process() {
         "20s",
         &format!("{SLOW_HANDLER}snapshot = true\nreplay = true"),
     ) + &steps(&[
-        ("0.5s", "event = { nodes = 'a', name = 'handled' }"),
+        (
+            "0.5s",
+            "event = { nodes = 'a', name = 'handled', coalesce = false }",
+        ),
         ("1s", "query = { nodes = 'a', name = 'slow' }"),
-        ("1.5s", "event = { nodes = 'a', name = 'waiting' }"),
+        (
+            "1.5s",
+            "event = { nodes = 'a', name = 'waiting', coalesce = false }",
+        ),
         ("2s", "stop = 'b'"),
         ("5s", "restart = 'b'"),
     ]) + &expects(&[
         "at = 'b'\nfrom = '5s'\nevents = { kind = 'user', count = 1 }",
         "delivered = true",
     ]);
-    only_edition_2_meets(&text);
+    met(&play(&text));
 }
 
 #[test]
@@ -306,11 +260,14 @@ fn a_leave_waits_for_the_last_handlers() {
     let text = joined("a b", "10s", &SLOW_HANDLER.replace("2s", "5s"))
         + &steps(&[
             ("1s", "query = { nodes = 'a', name = 'slow' }"),
-            ("1.1s", "event = { nodes = 'a', name = 'e' }"),
+            (
+                "1.1s",
+                "event = { nodes = 'a', name = 'e', coalesce = false }",
+            ),
             ("1.2s", "leave = 'b'"),
         ])
         + &expects(&["at = 'b'\nfrom = '5.9s'\nevents = { kind = 'user', count = 1 }"]);
-    only_edition_2_meets(&text);
+    met(&play(&text));
 }
 
 #[test]
@@ -326,7 +283,7 @@ fn a_stop_sends_the_accepted_events_first() {
         "config = { user_event_bytes = 9216 }\n[link]\ndelay = '50ms'",
     ) + &steps(&[("1s", &event), ("1s", "stop = 'a'")])
         + &expects(&["at = ['b', 'c']\nevents = { kind = 'user', count = 1 }"]);
-    only_edition_2_meets(&text);
+    met(&play(&text));
 }
 
 #[test]
@@ -338,7 +295,7 @@ fn a_query_from_the_end_of_a_pause_is_answered() {
             ("5.5s", "resume = 'c'"),
         ])
         + &expects(&["at = 'a'\nanswers = { name = 'q', count = 3 }"]);
-    only_edition_2_meets(&text);
+    met(&play(&text));
 }
 
 #[test]
@@ -358,7 +315,7 @@ fn a_pause_keeps_the_order_of_events() {
             ("7s", "resume = 'b'"),
         ])
         + &expects(&["in_order = true"]);
-    met(&play(&in_edition_2(&text)));
+    met(&play(&text));
 }
 
 #[test]
@@ -370,7 +327,7 @@ fn a_syn_is_repeated_after_seven_seconds() {
             ("7.5s", "heal = 'all'"),
         ])
         + &expects(&["at = 'b'\nfrom = '8s'\nby = '8.1s'\nreplies = 'contacted 1'"]);
-    only_edition_2_meets(&text);
+    met(&play(&text));
 }
 
 #[test]
@@ -381,22 +338,20 @@ fn an_unplugged_host_reaches_only_itself() {
             ("2s", "join = { nodes = 'a', targets = ['a', 'b'] }"),
         ])
         + &expects(&["at = 'a'\nreplies = 'contacted 1'"]);
-    only_edition_2_meets(&text);
+    met(&play(&text));
 }
 
 #[test]
 fn hashicorps_agent_repeats_an_update_with_later_member_events() {
-    let text = joined(
-        "a b c",
-        "20s",
-        "like = 'serf-0.9'\nconfig = { coalesce = true }",
-    ) + &steps(&[
-        ("4s", "tags = { nodes = 'b', set = { v = '1' } }"),
-        ("8s", "event = { nodes = 'a', name = 'e', coalesce = true }"),
-        ("12s", "leave = 'c'"),
-    ]) + &expects(&["at = 'a'\nevents = { kind = 'member-update', count = 2 }"]);
-    only_edition_2_meets(&text);
-    assert_eq!(warnings(&play(&in_edition_2(&text))), [""; 0]);
+    let text = joined("a b c", "20s", "like = 'serf-0.9'")
+        + &steps(&[
+            ("4s", "tags = { nodes = 'b', set = { v = '1' } }"),
+            ("8s", "event = { nodes = 'a', name = 'e' }"),
+            ("12s", "leave = 'c'"),
+        ])
+        + &expects(&["at = 'a'\nevents = { kind = 'member-update', count = 2 }"]);
+    met(&play(&text));
+    assert_eq!(warnings(&play(&text)), [""; 0]);
 }
 
 #[test]
@@ -407,8 +362,7 @@ fn a_start_without_an_address_gets_a_warning() {
             .concat()
             .contains("b starts while it is unplugged")
     };
-    assert!(warns(&["edition=2", "any_address=true"]));
-    assert!(!warns(&["edition=2"]) && !warns(&["any_address=true"]));
+    assert!(warns(&[]) && !warns(&["any_address=false"]));
 }
 
 #[test]
@@ -462,4 +416,28 @@ fn a_snapshot_shortens_long_values_and_still_shows_their_changes() {
         .zip(other.lines())
         .filter(|(one, other)| one != other);
     assert_eq!(changed.count(), 6);
+}
+
+#[test]
+fn an_event_at_boot_waits_for_the_join() {
+    let text = joined(
+        "a b",
+        "30s",
+        "retry_join = { targets = 'a' }\n[[node]]\nname = 'b'\ndown = true",
+    ) + &steps(&[
+        ("1s", "event = { nodes = 'a', name = 'booted', count = 3 }"),
+        ("20s", "restart = 'b'"),
+        (
+            "20s",
+            "event = { nodes = 'b', name = 'booted', payload = 'b' }",
+        ),
+    ]) + &expects(&["events = { kind = 'user', payload = 'b', count = 1 }"]);
+    met(&play(&text));
+}
+
+#[test]
+fn replay_applies_to_a_retry_join() {
+    let keys = "replay = true\nretry_join = { targets = 'a' }";
+    let scenario = Scenario::parse("x", &joined("a b", "1s", keys)).unwrap();
+    assert!(scenario.nodes[1].serf.retry_join.as_ref().unwrap().replay);
 }
