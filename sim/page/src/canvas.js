@@ -19,13 +19,14 @@ function paint(canvas, height, width = canvas.parentElement.clientWidth) {
   return { pen, width, height };
 }
 
-const xOf = (time, width) => GUTTER + (time / data.end) * (width - GUTTER - MARGIN);
-const timeOf = (x, width) => clamp(Math.round(((x - GUTTER) / (width - GUTTER - MARGIN)) * data.end), 0, data.end);
+const plotWidth = (width) => Math.max(1, width - GUTTER - MARGIN);
+const xOf = (time, width) => GUTTER + (time / data.end) * plotWidth(width);
+const timeOf = (x, width) => clamp(Math.round(((x - GUTTER) / plotWidth(width)) * data.end), 0, data.end);
 
 // Round times that are at least `room` pixels apart.
 function ticks(width, room) {
   // The labels of a wall clock end at hundredths of a second.
-  const least = Math.max(data.wall === null ? 0 : 10, (data.end * room) / Math.max(1, width - GUTTER - MARGIN));
+  const least = Math.max(data.wall === null ? 0 : 10, (data.end * room) / plotWidth(width));
   const round = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1e3, 2e3, 5e3, 1e4, 3e4, 6e4, 12e4, 3e5, 6e5, 18e5, 36e5, 72e5, 216e5, 864e5];
   const step = round.find((step) => step >= least) ?? Math.ceil(least);
   const times = [];

@@ -229,7 +229,7 @@ function drawArea(canvas, series, unit) {
     }
   }
   pen.fillStyle = colour("rule");
-  pen.fillRect(GUTTER, bottom, width - GUTTER - MARGIN, 1);
+  pen.fillRect(GUTTER, bottom, plotWidth(width), 1);
   pen.fillStyle = colour("faint");
   pen.textAlign = "right";
   pen.fillText(`${short(most)}${unit}`, GUTTER - 8, 10);

@@ -14,8 +14,8 @@ function layOut() {
   pen.font = "11px system-ui, sans-serif";
   const longest = Math.ceil(names.reduce((most, name) => Math.max(most, pen.measureText(name).width), 0));
   const left = Math.min(longest, 90) + 10;
-  // Tall enough to use, low enough to leave the timeline its room.
-  const room = Math.min(width - left, Math.max(260, window.innerHeight * 0.58));
+  // Tall enough to use, low enough to leave the timeline its room. A hidden or narrow page has no room at all.
+  const room = clamp(width - left, 1, Math.max(260, window.innerHeight * 0.58));
   const exact = Math.min(room / count, 40);
   const cell = exact < SMALL ? exact : Math.floor(exact * ratio) / ratio;
   const flat = longest + 4 <= cell;
