@@ -275,14 +275,22 @@ function play(on) {
   if (!on) return;
   if (time >= data.end) setTime(0);
   let last = performance.now();
-  let exact = time;
+  let exact = time, reached = time;
   const frame = (now) => {
+    // Whoever jumps to a time wants to look at it.
+    if (time !== reached) return play(false);
     exact += (now - last) * (speed ?? data.end / 30000);
     last = now;
     setTime(exact);
+    reached = time;
     if (time >= data.end) play(false); else playing = requestAnimationFrame(frame);
   };
   playing = requestAnimationFrame(frame);
+}
+
+// Playing replaces the rows of a list, and a click is lost if its row goes before the button is released.
+function pauseOnPress(list) {
+  list.addEventListener("pointerdown", () => play(false));
 }
 
 function key(event) {
@@ -325,6 +333,8 @@ function listen() {
   element("lost").addEventListener("change", filterTimeline);
   element("unfold").addEventListener("change", filterTimeline);
   element("timeline").addEventListener("scroll", drawTimeline);
+  pauseOnPress(element("timeline"));
+  pauseOnPress(element("cause"));
   document.addEventListener("keydown", key);
   timeChart(element("axis"), (at) => clock(at));
   timeChart(element("steps"), tellBar, (at, x, y) => setTime(barAt(x, y)?.bar.from ?? at));

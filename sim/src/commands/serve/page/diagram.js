@@ -230,6 +230,8 @@ list.addEventListener("keydown", (event) => {
   event.preventDefault();
   setTime(to);
 });
+pauseOnPress(list);
+pauseOnPress(part("stages"));
 kinds.addEventListener("change", drawDiagram);
 part("unpin").addEventListener("click", () => select(state.selection));
 on(["cursor", "trace"], drawDiagram);

@@ -31,6 +31,7 @@ declare const playing: number;
 
 declare function show(report: object): void;
 declare function setTime(time: number): void;
+declare function pauseOnPress(list: HTMLElement): void;
 declare function hasView(beliefs: Beliefs, node: number): boolean;
 declare function nameAt(node: number, time: number): string;
 declare function labels(pen: CanvasRenderingContext2D, room: number): string[];
