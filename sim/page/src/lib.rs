@@ -75,7 +75,7 @@ pub struct Page<'a, N> {
     pub health: Option<&'a [(u64, N, u8)]>,
     /// The traffic, if it is known.
     pub traffic: Option<&'a Traffic>,
-    /// Events and queries: the text, and the time and node of each delivery.
+    /// Events and queries: the text, and the time and node of each node's first delivery.
     pub spreads: &'a [(String, Vec<(u64, N)>)],
     /// Timeline entries: time, kind, nodes, and a text, a list of members, or an object with both
     /// as `text` and `about`.

@@ -250,7 +250,7 @@ function drawSpreads() {
     const first = heard[0][0], length = Math.max(1, heard[heard.length - 1][0] - first);
     pen.fillStyle = fill;
     heard.forEach(([at], place) => {
-      const x = ((at - first) / length) * (width - 2), tall = ((place + 1) / Math.max(count, heard.length)) * (height - 2);
+      const x = ((at - first) / length) * (width - 2), tall = ((place + 1) / count) * (height - 2);
       const next = place + 1 < heard.length ? ((heard[place + 1][0] - first) / length) * (width - 2) : width;
       pen.fillRect(x, height - 1 - tall, Math.max(1, next - x), tall);
     });

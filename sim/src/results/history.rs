@@ -8,7 +8,7 @@
 //! time in milliseconds and the node that it is about. A *place* is the index of a host, and so of
 //! its row and column on the page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use villein_core::{LamportTime, MemberView, Name, QueryId, Status, SwimState, Time};
@@ -70,8 +70,8 @@ struct Watched {
     next: Time,
 }
 
-/// How one user event or query has spread: its text, and for each delivery the time in milliseconds
-/// and the receiving node.
+/// How one user event or query has spread: its text, and for each node that it has reached the time
+/// of the first delivery in milliseconds.
 pub(crate) type Spread = (String, Vec<(u64, HostId)>);
 
 /// Identifies a user event or a query, together with its text.
@@ -117,8 +117,8 @@ pub struct History {
     pub(crate) spreads: Vec<Spread>,
     /// The index in `spreads` of each user event or query, by its identity and its text.
     spread_of: BTreeMap<(SpreadId, String), usize>,
-    /// Number of deliveries in all `spreads`.
-    heard: usize,
+    /// The index in `spreads` and the node of each delivery.
+    heard: BTreeSet<(usize, HostId)>,
     pub(crate) timeline: Timeline,
     /// Empty for recordings.
     pub(crate) story: Story,
@@ -156,7 +156,7 @@ impl History {
             },
             spreads: Vec::new(),
             spread_of: BTreeMap::new(),
-            heard: 0,
+            heard: BTreeSet::new(),
             timeline: Timeline::with_room(ENTRIES_MAX),
             story: Story::default(),
             end: 0,
@@ -291,16 +291,20 @@ impl History {
     pub(crate) fn hear(&mut self, now: Time, host: HostId, id: SpreadId, text: &str) {
         let key = (id, text.to_owned());
         let known = self.spread_of.get(&key).copied();
-        if self.heard == HEARD_MAX || known.is_none() && self.spreads.len() == SPREADS_MAX {
+        // A restarted node can receive an event again, which does not spread it any further.
+        if known.is_some_and(|place| self.heard.contains(&(place, host))) {
+            return;
+        }
+        if self.heard.len() == HEARD_MAX || known.is_none() && self.spreads.len() == SPREADS_MAX {
             self.left_out.heard += 1;
             return;
         }
-        self.heard += 1;
         let place = known.unwrap_or_else(|| {
             self.spreads.push((text.to_owned(), Vec::new()));
             self.spread_of.insert(key, self.spreads.len() - 1);
             self.spreads.len() - 1
         });
+        self.heard.insert((place, host));
         self.spreads[place].1.push((now.whole_millis(), host));
     }
 
