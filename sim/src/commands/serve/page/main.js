@@ -28,6 +28,12 @@ function arrange() {
   part("outcome").append(part("findings"), part("explanation"), part("notes"));
 }
 
+function chooseStart() {
+  // The report chooses the cell of the first failure, but the ring must not show one node's view unasked.
+  select([]);
+  if (time === data.end && data.findings.length === 0) setTime(Math.min(FIRST_STEP_AT, data.end / 2));
+}
+
 function connectPlayer() {
   const [cursor, speeds] = [typed("cursor", HTMLInputElement), typed("speed", HTMLSelectElement)];
   speed = Number(speeds.value);
@@ -40,13 +46,13 @@ function connectPlayer() {
   on(["cursor"], () => {
     if (document.activeElement !== cursor) cursor.valueAsNumber = time / 1000;
   });
-  let shouldRewind = location.hash === "";
+  let shouldChooseStart = location.hash === "";
   on(["run"], () => {
     if (!state.run) return;
     // Steps get round times from the slider.
     typed("slider", HTMLInputElement).step = data.end >= 60_000 ? "1000" : "100";
-    if (shouldRewind && time === data.end && data.findings.length === 0) setTime(Math.min(FIRST_STEP_AT, data.end / 2));
-    shouldRewind = false;
+    if (shouldChooseStart) chooseStart();
+    shouldChooseStart = false;
   });
 }
 
