@@ -12,15 +12,16 @@ function drawAxis() {
   }
 }
 
-// The editor shows only the first rows without scrolling, and uplinks can take many.
 const LANES = ["rotation", "cut", "unplug", "link", "crash", "pause", "stall", "disk", "clock", "forged", "dns", "members", "settings", "asked", "uplink"];
 const LANE_COLOURS = { cut: "cut", unplug: "cut", link: "link", uplink: "link", rotation: "failed", crash: "crash", pause: "pause", stall: "stall", disk: "stall" };
 const LANE_NAMES = { cut: "cuts", unplug: "interfaces", link: "links", uplink: "uplinks", rotation: "rotations", crash: "processes", pause: "pauses", stall: "stalls", disk: "disks", clock: "clocks", forged: "forged packets", dns: "DNS", members: "members", settings: "tags and keys", asked: "events, queries" };
-const LANE_ROW = 18;
+const LANE_ROW = 18, LANE_ROWS_MAX = 6;
+// A bar of an uplink is a full queue. Unlike the settings of a link, that is a result of the run.
+const barColour = ({ lane, until }) => colour(lane === "uplink" && until !== null ? "failed" : (LANE_COLOURS[lane] ?? "other"));
 // What is drawn where, for the pointer.
 let drawnBars = [];
 
-// Bars of one lane that overlap stand in rows of their own.
+// Bars of one lane that overlap stand in rows of their own, unless they are repetitions.
 function placeBars(width) {
   drawnBars = [];
   const lanes = [];
@@ -28,15 +29,16 @@ function placeBars(width) {
   for (const lane of new Set([...LANES, ...data.bars.map((bar) => bar.lane)])) {
     const bars = data.bars.filter((bar) => bar.lane === lane);
     if (bars.length === 0) continue;
-    const ends = [];
+    const ends = [], texts = [];
     const first = row;
     for (const bar of bars) {
       const left = xOf(bar.from, width);
       const right = bar.until === null ? left + 8 : Math.max(left + 2, xOf(bar.until, width));
-      let place = ends.findIndex((end) => end <= left + 1);
-      if (place < 0 && ends.length < 6) place = ends.push(0) - 1;
-      if (place < 0) place = ends.length - 1;
+      let place = texts.indexOf(bar.text);
+      if (place < 0) place = ends.findIndex((end) => end <= left + 1);
+      if (place < 0) place = Math.min(ends.length, LANE_ROWS_MAX - 1);
       ends[place] = right + (bar.until === null ? 0 : 1);
+      texts[place] = bar.text;
       drawnBars.push({ bar, left, right, row: first + place });
     }
     row += ends.length;
@@ -60,7 +62,7 @@ function drawSteps() {
 
 function drawBar(pen, { bar, left, right, row }, width) {
   const top = row * LANE_ROW + 2, middle = top + (LANE_ROW - 4) / 2;
-  pen.fillStyle = colour(LANE_COLOURS[bar.lane] ?? "other");
+  pen.fillStyle = barColour(bar);
   const next = drawnBars.filter((other) => other.row === row && other.left > left).reduce((least, other) => Math.min(least, other.left), width - 4);
   if (bar.until === null) {
     pen.beginPath();
