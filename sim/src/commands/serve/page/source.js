@@ -28,6 +28,19 @@ function goTo(line) {
   scrollTo(line);
 }
 
+let codeHeight = 0;
+
+// A message above or below the text takes room from it, which must not hide the line that is being edited.
+function keepLineInView() {
+  const code = part("code");
+  const line = document.activeElement === area ? area.value.slice(0, area.selectionEnd).split("\n").length : changed.from;
+  const row = copy.children[line - 1];
+  if (row instanceof HTMLElement && row.offsetTop < code.scrollTop + codeHeight) {
+    code.scrollTop = Math.max(code.scrollTop, row.offsetTop + row.offsetHeight - code.clientHeight);
+  }
+  codeHeight = code.clientHeight;
+}
+
 function showText() {
   changed = { from: 0, to: -1 };
   if (area.value === state.text) return;
@@ -95,3 +108,4 @@ area.addEventListener("input", () => setText(area.value, "typed"));
 part("error").addEventListener("click", () => goTo(state.error?.line || 1));
 on(["text"], showText);
 on(["text", "run"], drawOutcome);
+new ResizeObserver(keepLineInView).observe(part("code"));
