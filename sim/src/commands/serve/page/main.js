@@ -59,10 +59,15 @@ function connectPlayer() {
 document.addEventListener("keydown", (event) => {
   const isTyping = event.target instanceof Element && event.target.matches("textarea, input:not([type=range], [type=checkbox])");
   const isCommand = event.ctrlKey || event.metaKey;
+  // Windows reports AltGr, which types letters, as Ctrl+Alt.
+  const command = isCommand && !event.altKey ? event.key.toLowerCase() : "";
+  // The browser's own history of the scenario's text lacks what the buttons have done.
+  const hasOurHistory = !isTyping || event.target === part("text");
   // Enter must then select the entry, and not press the button that was used before.
   if (["n", "p"].includes(event.key) && !isTyping && !isCommand) part("timeline").focus();
-  if (isCommand && event.key === "s") save();
-  else if (isCommand && event.key.toLowerCase() === "z" && !isTyping) part(event.shiftKey ? "redo" : "undo").click();
+  if (command === "s") save();
+  else if (command === "z" && hasOurHistory) part(event.shiftKey ? "redo" : "undo").click();
+  else if (command === "y" && hasOurHistory) part("redo").click();
   else if (event.key === "Escape" && !isTyping && state.run) select([]);
   else return;
   event.preventDefault();

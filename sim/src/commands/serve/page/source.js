@@ -41,13 +41,25 @@ function keepLineInView() {
   codeHeight = code.clientHeight;
 }
 
+/**
+ * Replaces the textarea's text. That moves its caret to the very end, so it is put behind the change.
+ * @param {string} text
+ */
+function replaceText(text) {
+  const old = area.value;
+  let kept = 0;
+  while (kept < Math.min(old.length, text.length) && old.at(-1 - kept) === text.at(-1 - kept)) kept++;
+  area.value = text;
+  area.setSelectionRange(text.length - kept, text.length - kept);
+}
+
 function showText() {
   changed = { from: 0, to: -1 };
   if (area.value === state.text) return;
   const [before, after] = [area.value.split("\n"), state.text.split("\n")];
   const from = after.findIndex((line, place) => line !== before[place]) + 1;
   const isFirst = area.value === "";
-  area.value = state.text;
+  replaceText(state.text);
   if (isFirst || from === 0) return;
   // A new table begins like the one that it has pushed down.
   const start = after[from - 2]?.startsWith("[[") && after.length > before.length ? from - 1 : from;

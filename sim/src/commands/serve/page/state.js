@@ -56,25 +56,26 @@ export function select(nodes) {
 // A run waits for a pause in the typing, in milliseconds.
 const TYPING_PAUSE = 300;
 let typingTimer = 0;
-let wasTyped = false;
+let isTyping = false;
 let running = Promise.resolve();
 
 /**
- * Replaces the text, and runs it. Typing is undone as a whole, back to the last text that has run.
+ * Replaces the text, and runs it. Typing is undone back to its last pause.
  * @param {string} text
  * @param {"typed" | "edited" | "restored"} how
  */
 export function setText(text, how) {
-  if (how === "edited" || (how === "typed" && !wasTyped)) state.past.push(state.text);
+  if (how === "edited" || (how === "typed" && !isTyping)) state.past.push(state.text);
   if (how !== "restored") state.undone = [];
-  wasTyped = how === "typed";
+  isTyping = how === "typed";
   state.text = text;
   announce("text");
   clearTimeout(typingTimer);
   const start = () => {
+    isTyping = false;
     running = runText();
   };
-  if (wasTyped) typingTimer = setTimeout(start, TYPING_PAUSE);
+  if (isTyping) typingTimer = setTimeout(start, TYPING_PAUSE);
   else start();
 }
 
@@ -128,7 +129,6 @@ async function runText() {
 function showRun(run, tracing) {
   // The report measures its elements, so they must be visible.
   document.body.classList.remove("empty");
-  wasTyped &&= run.text !== state.text;
   state.run = run;
   state.trace = null;
   if (tracing) awaitTrace(tracing);
