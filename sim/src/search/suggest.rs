@@ -138,7 +138,8 @@ impl<'a> Survey<'a> {
         ))
     }
 
-    /// Like [`Self::views_after`], but prefers the failure of a member to its being forgotten later.
+    /// Returns the views at the end of a phase, but prefers the failure of a member to its being
+    /// forgotten later.
     pub fn outcome(&self, phase: &Range<Time>) -> Suggestion {
         let logs = self.logs.iter().flatten();
         let changes = logs.flat_map(|log| during(log, phase).windows(2));
@@ -146,15 +147,25 @@ impl<'a> Survey<'a> {
         let forgotten = reaps.map(|it| it[1].0).min();
         // Another seed may forget it a little earlier.
         let end = forgotten.map(|at| phase.start + at.since(phase.start) * 3 / 4);
-        let early = end.map(|end| (self.views_after(&(phase.start..end)), end));
+        let early = end.map(|end| (self.views_at_end(&(phase.start..end)), end));
         match early {
             Some((early, end)) if early.is_settled_by(end) && !early.slowest.is_zero() => early,
-            _ => self.views_after(phase),
+            _ => self.views_at_end(phase),
         }
     }
 
-    /// Returns the views at the end of a span. The deadline can be later than that.
+    /// Returns the views at the end of a span within a phase. The deadline is never before that of
+    /// the phase's outcome, because views also stand still while a step has not taken effect yet.
     pub fn views_after(&self, span: &Range<Time>) -> Suggestion {
+        let mut found = self.views_at_end(span);
+        if let Some(phase) = phases(&self.scenario).iter().find(|it| span.end <= it.end) {
+            found.by = found.by.max(self.outcome(phase).by);
+        }
+        found
+    }
+
+    /// Returns the views at the end of a span. The deadline can be later than that.
+    fn views_at_end(&self, span: &Range<Time>) -> Suggestion {
         let (mut views, mut slowest, mut least) = (Vec::new(), Duration::ZERO, Duration::ZERO);
         for host in 0..self.scenario.nodes.len() {
             let logs = Vec::from_iter(self.logs.iter().map(|it| during(&it[host], span)));

@@ -23,6 +23,7 @@ use villein_core::Time;
 use villein_sim::report;
 use villein_sim::report::html::editor::{self, Progress};
 use villein_sim::scenario::Scenario;
+use villein_sim::search::suggest::{Suggestion, phases};
 
 use self::edit::EditorAction;
 use self::file::File;
@@ -203,10 +204,9 @@ impl Site {
             Call::Delete { text, index } => json!(edit::delete(&text, &self.parse(&text)?, index)?),
             Call::Seed { text } => json!(edit::next_seed(&text, &self.parse(&text)?)?),
             Call::Expect { text, job, at } => {
-                // No play can end before the steps at 0 s.
-                let (scenario, at) = (self.parse(&text)?, time(at.max(1)));
+                let scenario = self.parse(&text)?;
                 let play = |progress: Progress<'_>| {
-                    let found = super::suggest::at(&scenario, at, progress);
+                    let found = suggest(&scenario, time(at), progress);
                     let found = found.map_err(|problem| Refusal::new(Status::Invalid, problem));
                     progress(100).then_some(found).transpose()
                 };
@@ -233,6 +233,20 @@ impl Site {
         jobs::check_size(&scenario)?;
         Ok(scenario)
     }
+}
+
+/// Returns the views that follow from the last step at or before the cursor.
+fn suggest(scenario: &Scenario, at: Time, progress: Progress<'_>) -> Result<Suggestion, String> {
+    if phases(scenario).iter().all(|phase| phase.start != at) {
+        return super::suggest::at(scenario, at, progress);
+    }
+    // An expectation is checked before the steps at its time, which the page already shows.
+    let found = super::suggest::at(scenario, at + Duration::from_millis(1), progress)?;
+    if found.slowest.is_zero() {
+        let message = "no view changes before the next step or the end; choose a later time";
+        return Err(message.to_owned());
+    }
+    Ok(found)
 }
 
 fn time(millis: u32) -> Time {

@@ -47,9 +47,7 @@ function addStep(id) {
 }
 
 function addExpectation() {
-  // An expectation is checked before all that happens at its time, which the page already shows.
-  const at = Math.min(data.end, flow.at.includes(time) ? time + 1 : time);
-  edit("expect", { at }, (...texts) => {
+  edit("expect", { at: time }, (...texts) => {
     // Other seeds may need a later deadline, and the next step must not come before it.
     const [old, all] = texts.map((text) => [...text.matchAll(/\bby = "([\d.]+)s"/g)].map((it) => Number(it[1]) * 1000));
     setTime(Math.max(time, all.find((by, place) => by !== old[place]) ?? 0));
