@@ -4,7 +4,7 @@
 use std::str::FromStr as _;
 
 use serde::Deserialize;
-use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, Value};
+use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, RawString, Table, Value};
 use villein_core::Time;
 use villein_sim::Seconds;
 use villein_sim::scenario::{Scenario, Step};
@@ -12,6 +12,9 @@ use villein_sim::search::suggest::Suggestion;
 
 use super::http::{Refusal, Status};
 use crate::commands::notation;
+
+/// Marks a place in a document, so that it can be found in the text. TOML has no NUL.
+const MARK: &str = "\0";
 
 /// The action of a step.
 #[derive(Deserialize)]
@@ -38,14 +41,7 @@ pub(super) fn step(
     nodes: &[String],
     verb: &EditorAction,
 ) -> Result<String, Refusal> {
-    let mut document = parse(text)?;
-    insert(
-        &mut document,
-        ("step", "at"),
-        at,
-        [verb.step(scenario, nodes)?],
-    );
-    Ok(document.to_string())
+    insert(text, ("step", "at"), at, [verb.step(scenario, nodes)?])
 }
 
 /// Returns the text with an expectation for each group of hosts that have the same view.
@@ -58,11 +54,9 @@ pub(super) fn expect(
     if tables.is_empty() {
         return Err(Refusal::new(Status::Invalid, "no node runs at this time"));
     }
-    let mut document = parse(text)?;
-    for keys in tables {
-        insert(&mut document, ("expect", "by"), suggestion.by, keys);
-    }
-    Ok(document.to_string())
+    tables.into_iter().try_fold(text.to_owned(), |text, keys| {
+        insert(&text, ("expect", "by"), suggestion.by, keys)
+    })
 }
 
 /// Moves the step with this index by some milliseconds. It keeps its place in the text.
@@ -87,18 +81,62 @@ pub(super) fn delete(text: &str, scenario: &Scenario, index: usize) -> Result<St
     find(scenario, index)?;
     let mut document = parse(text)?;
     if let Some(steps) = document["step"].as_array_mut() {
-        steps.remove(index);
+        remove_inline(steps, index);
     } else if let Some(step) = document["step"][index].as_table_mut() {
-        // Comments belong to the header, so it is marked and cut from the text. TOML has no NUL.
+        // Comments belong to the header, so it is marked and cut from the text.
         step.clear();
-        step.decor_mut().set_suffix("\0");
+        step.decor_mut().set_suffix(MARK);
     }
     let text = document.to_string();
-    let Some((before, after)) = text.split_once("\0\n") else {
+    let Some((before, after)) = text.split_once(&format!("{MARK}\n")) else {
         return Ok(text);
     };
     let before = before.trim_end_matches(|char| char != '\n');
     Ok(format!("{}\n{after}", before.trim_end()))
+}
+
+/// Removes a value from an array. A comment behind a comma is stored with the next value, although
+/// it is about the previous one.
+fn remove_inline(array: &mut Array, index: usize) {
+    let removed = array.remove(index);
+    let next = array.get(index);
+    let gap = next.map_or_else(|| Some(array.trailing()), |it| it.decor().prefix());
+    let before = raw(removed.decor().prefix());
+    let after = [raw(removed.decor().suffix()), raw(gap)].concat();
+    let gap = match (before.rsplit_once('\n'), after.split_once('\n')) {
+        // The value has a line to itself, so the comment on that line is its own.
+        (Some((above, _)), Some((_, below))) => format!("{above}\n{below}"),
+        (_, None) if next.is_some() => before.to_owned(),
+        _ => format!("{}{after}", before.trim_end_matches([' ', '\t'])),
+    };
+    match array.get_mut(index) {
+        Some(next) => next.decor_mut().set_prefix(gap),
+        None => array.set_trailing(gap),
+    }
+}
+
+/// Appends a value to an array, below the comments at its end.
+fn push_inline(array: &mut Array, mut value: Value) {
+    let mut end = raw(Some(array.trailing())).to_owned();
+    let mut indentation = String::new();
+    if let Some(last) = array.iter_mut().last() {
+        let decor = last.decor_mut();
+        end.insert_str(0, raw(decor.suffix()));
+        decor.set_suffix("");
+        indentation.extend(raw(decor.prefix()).rsplit('\n').next());
+    }
+    if let Some((comments, last_line)) = end.rsplit_once('\n') {
+        let prefix = format!("{comments}\n{indentation}");
+        value.decor_mut().set_prefix(prefix);
+        end = format!("\n{last_line}");
+    }
+    array.set_trailing(end);
+    array.push_formatted(value);
+}
+
+/// Returns the whitespace and the comments in a part of a document.
+fn raw(part: Option<&RawString>) -> &str {
+    part.and_then(RawString::as_str).unwrap_or_default()
 }
 
 fn find(scenario: &Scenario, index: usize) -> Result<&Step, Refusal> {
@@ -172,11 +210,12 @@ fn list(scenario: &Scenario, names: &[String]) -> Result<Value, Refusal> {
 
 /// Adds a table to a section, after all whose time is not later.
 fn insert(
-    document: &mut DocumentMut,
+    text: &str,
     (section, time_key): (&str, &'static str),
     at: Time,
     keys: impl IntoIterator<Item = (&'static str, Value)>,
-) {
+) -> Result<String, Refusal> {
+    let mut document = parse(text)?;
     let time = (time_key, Value::from(Seconds::at(at).exact()));
     let mut table = Table::from_iter([time].into_iter().chain(keys));
     let first_position = |section| {
@@ -201,11 +240,41 @@ fn insert(
             let mut all = Vec::from_iter(std::mem::take(tables));
             let place = all.iter().rposition(is_before).map_or(0, |it| it + 1);
             table.set_position(front.filter(|_| place == 0));
+            mark(&mut table);
             all.insert(place, table);
             *tables = all.into_iter().collect();
         }
-        Item::Value(Value::Array(tables)) => tables.push(table.into_inline_table()),
+        Item::Value(Value::Array(tables)) => push_inline(tables, table.into_inline_table().into()),
         // The scenario's parser accepts no other form.
         Item::None | Item::Value(_) | Item::Table(_) => {}
     }
+    let text = document.to_string();
+    Ok(match Vec::from_iter(text.split(MARK))[..] {
+        [before, table, after] => place_below_comments(before, table, after),
+        _ => text,
+    })
+}
+
+/// Marks the start and the end of a table.
+fn mark(table: &mut Table) {
+    table.decor_mut().set_prefix(MARK);
+    if let Some((_, Item::Value(last))) = table.iter_mut().last() {
+        last.decor_mut().set_suffix(MARK);
+    }
+}
+
+/// Joins a new table with the text around it. A document stores each comment with what follows it,
+/// but a comment at the end of a table or of the file is about what comes before.
+fn place_below_comments(before: &str, table: &str, after: &str) -> String {
+    // The first line is the rest of the table's last one.
+    let lines = Vec::from_iter(after.lines().skip(1));
+    let is_comment = |line: &str| line.trim_start().starts_with('#');
+    let is_blank = |line: &str| line.trim().is_empty();
+    let comments = match lines.iter().position(|it| !is_comment(it) && !is_blank(it)) {
+        Some(header) => lines[..header].iter().position(|it| is_blank(it)),
+        None => lines.iter().rposition(|it| is_comment(it)).map(|it| it + 1),
+    };
+    let (above, below) = lines.split_at(comments.unwrap_or(0));
+    let lines = [above, &["", table], below, &[""]].concat();
+    format!("{before}{}", lines.join("\n"))
 }
