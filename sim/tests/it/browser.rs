@@ -123,17 +123,37 @@ impl Browser {
         }
     }
 
+    /// Waits until the page has drawn a whole frame, and so has handled all changes of its layout.
+    pub(crate) fn wait_for_frame(&mut self) {
+        let frames =
+            "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))";
+        let params = json!({ "expression": frames, "awaitPromise": true });
+        self.call("Runtime.evaluate", params);
+    }
+
+    pub(crate) fn resize(&mut self, width: u32, height: u32) {
+        let window =
+            json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
+        self.call("Emulation.setDeviceMetricsOverride", window);
+        self.wait_for_frame();
+    }
+
     /// Clicks the middle of the first element that matches a selector.
     pub(crate) fn click(&mut self, selector: &str) {
+        self.click_around(selector, |_| {});
+    }
+
+    /// Like [`Self::click`], but calls `meanwhile` while the button is down.
+    pub(crate) fn click_around(&mut self, selector: &str, meanwhile: impl FnOnce(&mut Self)) {
         let place = self.evaluate(&format!(
             "{{ const it = document.querySelector({selector:?}); it.scrollIntoView({{ block: 'nearest' }});
             const box = it.getBoundingClientRect(); [box.x + box.width / 2, box.y + box.height / 2] }}"
         ));
         assert!(place.is_array(), "there is no {selector}");
-        for kind in ["mousePressed", "mouseReleased"] {
-            let event = json!({ "type": kind, "x": place[0], "y": place[1], "button": "left", "clickCount": 1 });
-            self.call("Input.dispatchMouseEvent", event);
-        }
+        let event = |kind| json!({ "type": kind, "x": place[0], "y": place[1], "button": "left", "clickCount": 1 });
+        self.call("Input.dispatchMouseEvent", event("mousePressed"));
+        meanwhile(self);
+        self.call("Input.dispatchMouseEvent", event("mouseReleased"));
     }
 
     /// Presses a key such as `Enter` or `Ctrl+s`.
@@ -155,6 +175,11 @@ impl Browser {
         self.evaluate(&format!(
             "{{ const it = document.querySelector({selector:?}); it.focus(); it.select() }}"
         ));
+        self.insert(text);
+    }
+
+    /// Types a text at the caret.
+    pub(crate) fn insert(&mut self, text: &str) {
         self.call("Input.insertText", json!({ "text": text }));
     }
 }

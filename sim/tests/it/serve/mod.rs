@@ -7,8 +7,11 @@ use std::process::{Child, Command, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
+mod edits;
+mod layout;
 mod page;
 mod requests;
+mod views;
 
 /// A server in a directory of its own.
 struct Server {

@@ -17,7 +17,7 @@ nodes = ["a", "b", "c", "d", "e"]
 start = "joined"
 "#;
 
-fn open(server: &Server) -> Browser {
+pub(super) fn open(server: &Server) -> Browser {
     let mut page = Browser::open(&server.url());
     page.wait_for("#verdict", "as expected");
     page
@@ -25,7 +25,7 @@ fn open(server: &Server) -> Browser {
 
 /// Waits until the page has a text, and shows its run.
 #[track_caller]
-fn wait_for_run(page: &mut Browser, text: &str) {
+pub(super) fn wait_for_run(page: &mut Browser, text: &str) {
     page.wait_for("body:not(.outdated) #text", text);
 }
 
@@ -150,7 +150,7 @@ fn markup_stays_text_and_an_error_keeps_the_last_run() {
     wait_for_run(&mut page, "5s");
     assert_eq!(page.text("#time, .host .label, #error"), "5.00s\nx\ny");
 
-    // Undo goes back only to the last text that has run.
+    // Undo goes back only to the last pause in the typing.
     page.fill("#text", "[typo");
     page.wait_for("#error", "line 1");
     page.click("#undo");
