@@ -204,7 +204,10 @@ fn a_bracket_that_is_not_closed_is_named_in_its_own_line() {
             "cut = [\n['a'],\n['b']",
             "x.toml:8: a [ in this line is not closed",
         ),
-        ("cut = [\n['a'],\n['b]]", "x.toml:10: a string in this line is not closed"),
+        (
+            "cut = [\n['a'],\n['b]]",
+            "x.toml:10: a string in this line is not closed",
+        ),
     ] {
         let script = super::steps(&[("1s", action), ("2s", "heal = 'all'")]);
         assert_output(&run(&joined("a b", "5s", &script), ""), 2, &[wanted]);

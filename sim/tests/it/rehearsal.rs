@@ -269,7 +269,7 @@ fn slow_tune_names_its_settings_and_warns_if_they_change_nothing() {
             "3 nodes, profile=local",
         ),
         (
-            "tune --nodes 3 --seeds 1 --set profile=local --against persist=false",
+            "tune --nodes 3 --seeds 1 --set profile=local --against persist=true",
             0,
             "warning: B has exactly the results of A",
         ),

@@ -109,7 +109,7 @@ fn a_busy_scenario_shrinks_to_what_its_failure_needs() {
 }
 
 const OLD_POD: &str = r#"
-run = { until = "3m", seed = 5 }
+run = { until = "3m" }
 cluster = { nodes = ["p0", "p1", "p2", "p3", "p4", "fresh"], start = "joined" }
 node = [{ name = "fresh", down = true }]
 step = [
@@ -118,7 +118,7 @@ step = [
     { at = "2m", heal = "all" },
     { at = "2s", event = { nodes = "p0", name = "noise", coalesce = false } },
 ]
-expect = [{ from = "2m", by = "2m15s", shutdown = ["p2"] }]
+expect = [{ from = "2m", by = "2m10s", shutdown = ["p2"] }]
 "#;
 
 #[test]

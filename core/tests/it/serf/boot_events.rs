@@ -4,7 +4,7 @@ use crate::*;
 
 /// Returns a node that has just been asked to send an event.
 fn booted(targets: &[&str]) -> SingleNode {
-    let mut single = SingleNode::new(|config| {
+    let mut single = SingleNode::with_options(&Options::default(), |config| {
         if !targets.is_empty() {
             config.serf.retry_join = retry_join(targets, 30 * SECOND, 0);
         }
@@ -127,7 +127,7 @@ fn a_leave_or_a_stop_sends_a_waiting_event_first() {
 
 #[test]
 fn the_first_waiting_events_are_promised_and_sent_at_a_stop_whatever_their_size() {
-    let mut single = SingleNode::new(|config| {
+    let mut single = SingleNode::with_options(&Options::default(), |config| {
         config.serf.retry_join = retry_join(&["seeds.example"], 30 * SECOND, 0);
         config.serf.user_event_bytes = 9_216;
     });

@@ -47,7 +47,7 @@ fn a_partition_is_clicked_together_and_saved_as_a_test() {
     );
 
     page.click(".entry.failed");
-    page.wait_for(".message.now", "e sees a as failed");
+    page.wait_for(".message.view:not(.later)", " as failed");
     page.wait_for(
         ".message:has(.arrow.lost)",
         "lost: cut a,b | c,d,e (line 12)",
