@@ -298,6 +298,7 @@ fn run(
         let [first, second] = both(first, second, plays == Plays::SideBySide, progress);
         (first, Some(second))
     };
+    excuse_changed_steps(scenario, seeds[0], &mut played);
     let mut seen = played.seen;
     seen.unmet.sort_by_key(|unmet| unmet.at);
     let mut verdict =
@@ -410,7 +411,20 @@ fn compare(
     Some(Verdict::Differs { from, first })
 }
 
-/// Finds the expectations that fail only because `event` steps coalesce without saying so. It plays
+/// Turns the failure of a step into a warning if only the command line has made that step idle, as
+/// `--set loss=0%` does to one that ends a loss.
+fn excuse_changed_steps(scenario: &Scenario, seed: u64, played: &mut Played) {
+    if let Some(written) = &scenario.as_written
+        && !played.idle_steps.is_empty()
+    {
+        let always = first_play(written, seed, Detail::Verdict, &|_| {}).idle_steps;
+        let is_excused = |miss: &mut Miss| always.iter().all(|it| it.line != miss.line);
+        let excused = played.idle_steps.extract_if(.., is_excused);
+        played.warnings.extend(excused.map(Warning::Step));
+    }
+}
+
+/// Finds the failed expectations that `event` steps affect by coalescing without saying so. It runs
 /// the scenario once more without that.
 fn implied_coalescing(scenario: &Scenario, seed: u64, unmet: &[Unmet]) -> Vec<Warning> {
     let is_about_events = |it: &&Unmet| scenario.expects[it.index].what.is_about_user_events();
@@ -424,12 +438,16 @@ fn implied_coalescing(scenario: &Scenario, seed: u64, unmet: &[Unmet]) -> Vec<Wa
     let Some(outcome) = play_caught(&plain, seed, false) else {
         return Vec::new();
     };
-    let explained = suspects.into_iter().filter(|it| outcome.meets(it.index));
-    let warning = |unmet: &Unmet| Warning::ImpliedCoalescing {
-        line: unmet.line,
-        steps: steps.clone(),
+    let warning = |unmet: &Unmet| {
+        let plain = outcome.unmet.iter().find(|it| it.index == unmet.index);
+        let is_affected = outcome.broken.is_none() && plain.is_none_or(|it| it.seen != unmet.seen);
+        is_affected.then(|| Warning::ImpliedCoalescing {
+            line: unmet.line,
+            steps: steps.clone(),
+            is_only_cause: plain.is_none(),
+        })
     };
-    explained.map(warning).collect()
+    suspects.into_iter().filter_map(warning).collect()
 }
 
 /// Warns about hosts that are still apart at the end. That is easily overlooked, because `plug` does

@@ -123,6 +123,8 @@ impl Agent {
     /// includes the change. The feed ends when the agent ends: after the last clone was dropped, or
     /// after [`Event::NameTaken`]. It does not end with [`Agent::leave`].
     ///
+    /// Unlike the handlers of `serf agent`, a feed gets each event at once, even one that coalesces.
+    ///
     /// With [`Builder::replay`] or a [snapshot](Builder::snapshot), the first feed also has the user
     /// events that have arrived since the start. For the snapshot, an event counts as handled when it
     /// arrives, even if nobody has read it.

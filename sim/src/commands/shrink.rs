@@ -74,7 +74,7 @@ impl Shrink {
             }
             (Err(ShrinkError::Idle(line)), _) => {
                 console::complain_line(format!(
-                    "{file}:{line}: the scenario fails only because this part does nothing, so there is nothing to shrink; `sim run` gives the reason"
+                    "{file}:{line}: the scenario fails only because this step never acts or this expectation checks nothing, so there is nothing to shrink; `sim run` gives the reason"
                 ));
                 return Ok(ExitCode::FAILURE);
             }

@@ -8,7 +8,7 @@ use villein_sim::report::repeat;
 use villein_sim::scenario::Scenario;
 use villein_sim::search::suggest::{Survey, phases};
 use villein_sim::snapshots::stored::{self, Difference, FILE_BYTES_MAX, Stored};
-use villein_sim::snapshots::{FailedRun, Taken, count_seeds, luck};
+use villein_sim::snapshots::{FailedRun, Taken, count_seeds, stability};
 
 use super::console;
 use super::file_result::FileResult;
@@ -52,13 +52,13 @@ pub(super) fn conclude(
     }
 }
 
-/// Returns a warning if other seeds do not repeat a snapshot, which then records the luck of its own seed.
-pub(super) fn warning_of_luck(
+/// Returns a warning if other seeds do not repeat a snapshot.
+pub(super) fn warning_of_chance(
     scenario: &Scenario,
     taken: &Taken,
     threads: usize,
 ) -> Option<String> {
-    luck::warning(scenario, taken, threads, |seeds| {
+    stability::warning(scenario, taken, threads, |seeds| {
         wait(scenario, seeds, threads)
     })
 }
@@ -180,7 +180,7 @@ fn disagreement(scenario: &Scenario, taken: &[Taken], threads: usize) -> Option<
         "{} seeds give {} different snapshots. {}{wait} To inspect this one:",
         count_seeds(taken),
         taken.len(),
-        luck::advice(scenario, usual, other)
+        stability::advice(scenario, usual, other)
     );
     Some(FileResult {
         report: diff.clone() + &escaped_lines([&advice, &command, &format!("FAILED    {message}")]),

@@ -20,6 +20,7 @@ mod agent_config;
 #[cfg(feature = "cli")]
 pub mod config_paths;
 mod expect;
+mod futile;
 mod link;
 mod node;
 mod parse;
@@ -163,6 +164,9 @@ pub struct Scenario {
     /// `true` if a step that never acts and an expectation that checks nothing only get a warning.
     /// That suits a scenario whose parts a program has chosen.
     pub(crate) tolerates_idle_parts: bool,
+    /// The scenario as its file has it, if the command line has changed it. A step that acts there only
+    /// gets a warning if it never acts here.
+    pub as_written: Option<Arc<Self>>,
     /// Seed to use if the command line gives none.
     pub seed: u64,
     /// Number of plays per `sim run`: 2 shows that the scenario is deterministic, 1 is for

@@ -37,6 +37,8 @@ pub enum Vacuity {
     EmptyText,
     /// The count has neither a lower nor an upper limit.
     NoLimit,
+    /// `delivered` has excused every delivery.
+    AllExcused,
     /// It forbids or counts something about this member, which never exists.
     AbsentMember(String),
 }
@@ -85,6 +87,7 @@ impl fmt::Display for Vacuity {
                 f,
                 "the expectation has checked nothing, because no process is ever named {name}; use the name that a restart gives it"
             ),
+            Self::AllExcused => f.write_str("the expectation has checked nothing, because it has excused every delivery"),
             Self::NoLimit => f.write_str("min = 0 allows any count; give count or max"),
         }
     }
@@ -104,6 +107,11 @@ impl Scenario {
             .any(|it| {
                 matches!(it, Verb::Event { .. }) || matches!(it.command(), Some(Command::Query(_)))
             })
+    }
+
+    /// Returns `true` if a step sends a query.
+    pub(crate) fn sends_query(&self) -> bool {
+        self.has_verb(|it| matches!(it.command(), Some(Command::Query(_))))
     }
 
     /// Returns `true` if a handler responds with exactly this payload.
@@ -178,6 +186,13 @@ impl Scenario {
             } if !has_step(&|it| sends(it, *query, name)) => {
                 Some(Vacuity::NothingSent("a message with that name"))
             }
+            Counted::Received {
+                query: false,
+                payload: Some(payload),
+                ..
+            } if !has_step(&|it| sends_payload(it, payload)) => {
+                Some(Vacuity::NothingSent("an event with that payload"))
+            }
             Counted::Received { query: true, .. } | Counted::Answers(_)
                 if !has_step(&is_query) && !has_step(&is_run) =>
             {
@@ -201,4 +216,9 @@ fn sends(verb: &Verb, is_query: bool, wanted: &str) -> bool {
         (Verb::Run { .. }, _) => is_query,
         _ => false,
     }
+}
+
+/// Returns `true` if a step may send an event with this payload.
+fn sends_payload(verb: &Verb, wanted: &str) -> bool {
+    matches!(verb, Verb::Event { payload, numbers, .. } if is_numbered(payload, numbers, wanted))
 }

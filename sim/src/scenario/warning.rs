@@ -31,12 +31,14 @@ pub enum Warning {
     KeyChanged,
     /// A run has failed, and a query selects by tags that the nodes would get from a `tags_file`.
     TagsFileUnread,
-    /// An expectation has failed, and would be met with `coalesce = false` in some `event` steps.
+    /// An expectation has failed, and would see something else with `coalesce = false` in some `event` steps.
     ImpliedCoalescing {
         /// Line of the expectation in the scenario file.
         line: usize,
         /// The lines of those steps.
         steps: Vec<usize>,
+        /// `true` if it would then be met.
+        is_only_cause: bool,
     },
     /// An expectation checks nothing, and that is not what fails the run.
     Vacuous {
@@ -132,6 +134,10 @@ pub enum StepProblem {
     },
     /// The step starts a run with this name, for which no node has a handler.
     NoAnswers(String),
+    /// The step selects members by this tag and pattern, which no node ever has.
+    UnknownTag(String),
+    /// The step rotates the key, and no node could save a new one.
+    NoKeyringFile,
     /// A node has refused the command of the step.
     Refused {
         /// The node.
@@ -189,6 +195,8 @@ pub enum NoEffectReason {
     InquiryUnsupported,
     /// There is no running process to pause.
     AlreadyFrozen,
+    /// The process is paused for the rest of the run, so it never reads a command.
+    StaysFrozen,
     /// There is no paused process to resume.
     NotFrozen,
     /// The activities are stalled already.
@@ -257,7 +265,10 @@ impl StepProblem {
                 nodes: without_digits(nodes),
                 reason: *reason,
             },
-            Self::UnknownKey { .. } | Self::NoAnswers(_) => self.clone(),
+            Self::UnknownKey { .. }
+            | Self::NoAnswers(_)
+            | Self::UnknownTag(_)
+            | Self::NoKeyringFile => self.clone(),
             Self::Refused { node, reply } => Self::Refused {
                 node: without_digits(node),
                 reply: without_digits(reply),
@@ -316,11 +327,12 @@ impl Warning {
                 "agent_config has a tags_file, which the simulator does not read, so the nodes have no tags. \
                  Give them in the scenario: add a [[node]] with name = \"*\" and tags = { role = \"web\" }",
             ),
-            Self::ImpliedCoalescing { line, steps } => write!(
+            Self::ImpliedCoalescing { line, steps, is_only_cause } => write!(
                 f,
-                "line {line}: the expectation fails because events coalesce, as those of `serf event` do: \
+                "line {line}: the expectation fails{} because events coalesce, as those of `serf event` do: \
                  handlers get only the newest one of a name, 1 to 3 s later. \
                  If you send them with -coalesce=false, write coalesce = false in the event step (line {})",
+                if *is_only_cause { "" } else { " for another reason, but has seen less" },
                 join(steps, ", ")
             ),
             Self::Vacuous { line, reason } => write!(f, "line {line}: {reason}"),
@@ -391,6 +403,13 @@ impl fmt::Display for StepProblem {
                 f,
                 "no node ever has the key {name:?}, so removing it has no effect; the keys are {known:?}"
             ),
+            Self::UnknownTag(tag) => write!(
+                f,
+                "no node ever has the tag {tag}, so the step selects nobody; give tags in a [[node]]"
+            ),
+            Self::NoKeyringFile => {
+                f.write_str("a rotation needs encrypt = true and keyring_file = true in [cluster]")
+            }
             Self::NoAnswers(name) => write!(
                 f,
                 "no node has a handler for {name:?}: only answers count, not the handlers in an agent's configuration; add answers = {{ {name:?} = \"ok\" }} to a [[node]] with name = \"*\""
@@ -430,6 +449,7 @@ impl fmt::Display for NoEffectReason {
             Self::RunUnsupported => "HashiCorp's agent has no serf run",
             Self::InquiryUnsupported => "HashiCorp's agent cannot ask that",
             Self::AlreadyFrozen => "it is already frozen",
+            Self::StaysFrozen => "it is frozen, and no later step resumes it",
             Self::NotFrozen => "it is not frozen",
             Self::AlreadyStalled => "it is already stalled",
             Self::NotStalled => "it is not stalled",

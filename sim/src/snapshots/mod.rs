@@ -21,7 +21,7 @@ use crate::report;
 use crate::scenario::Scenario;
 use crate::workers::work;
 
-pub mod luck;
+pub mod stability;
 pub mod stored;
 
 /// Runs the scenario in a file with its own seed, and returns its snapshot, as
@@ -59,7 +59,7 @@ pub fn snapshot(path: impl AsRef<Path>) -> Result<String, SnapshotError> {
             exit_code: 1,
         });
     }
-    warn(luck::warning(&scenario, &taken, threads, |_| String::new()).unwrap_or_default());
+    warn(stability::warning(&scenario, &taken, threads, |_| String::new()).unwrap_or_default());
     Ok(taken.text)
 }
 

@@ -1,7 +1,7 @@
 //! The snapshot that is stored beside a scenario: `NAME.snap` for `NAME.toml`.
 //!
-//! A stored snapshot that nothing compares would pass for a test. So whatever runs a scenario as it is
-//! written also compares that file.
+//! A stored snapshot that nothing compares would pass for a test. So `sim run` and `snapshot` compare
+//! that file whenever they run a scenario as it is written.
 
 use std::fs::File;
 use std::io::Read as _;

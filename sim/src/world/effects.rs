@@ -6,21 +6,22 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use villein_core::{Command, CommandError, JoinTarget, Reply, Status};
 
 use crate::describe::words;
 use crate::scenario::{
-    Block, DiskFault, HostId, KeyOperation, Miss, NoEffectReason, Step, StepProblem, Verb, across,
-    key_names, one_way,
+    Block, DiskFault, HostId, Miss, NoEffectReason, Step, StepProblem, Verb, across, one_way,
 };
 use crate::units::Delay;
 use crate::world::World;
 use crate::world::hosts::Host;
 use crate::world::missed_steps::Origin;
 use crate::world::state::WorldState;
+
+/// The time by which the end of a leave can differ between seeds.
+const LEAVE_SPREAD: Duration = Duration::from_secs(2);
 
 /// Returns `true` if a reply says that its command has changed nothing.
 fn is_refusal(reply: &Reply) -> bool {
@@ -34,18 +35,28 @@ fn is_refusal(reply: &Reply) -> bool {
     matches!(reply, Reply::Keys(outcome) if outcome.errors > 0 && outcome.errors == outcome.nodes)
 }
 
-/// Returns `true` if a command is refused whatever has happened before.
-const fn is_invalid(reply: &Reply) -> bool {
+/// Returns `true` if a node has refused a command because of its state at that moment.
+const fn is_untimely(reply: &Reply) -> bool {
     matches!(
         reply,
         Reply::Failed(
-            CommandError::EventTooLong { .. }
-                | CommandError::EncodedEventTooLong { .. }
-                | CommandError::QueryTooLong { .. }
-                | CommandError::ReservedQuery
-                | CommandError::Unsupported
-                | CommandError::TagsTooLong(_)
+            CommandError::NotAlive
+                | CommandError::LeaveInProgress
+                | CommandError::NotLeft
+                | CommandError::Busy
         )
+    )
+}
+
+/// Returns `true` if a step is an operator's command.
+const fn is_command(verb: &Verb) -> bool {
+    matches!(
+        verb,
+        Verb::Command { .. }
+            | Verb::Leave { .. }
+            | Verb::Event { .. }
+            | Verb::Run { .. }
+            | Verb::Ask { .. }
     )
 }
 
@@ -75,8 +86,12 @@ impl World<'_> {
                 step: step_text,
                 reason,
             };
-            (problem, step.actions(), self.origin(reason, verb.nodes()))
-        } else if let Some(problem) = state.futility(verb) {
+            (
+                problem,
+                step.actions(),
+                self.origin(verb, reason, verb.nodes()),
+            )
+        } else if let Some(problem) = self.scenario.futility(verb) {
             (problem, step.actions(), Origin::Scenario)
         } else if let Some((hosts, reason)) = state.missed_nodes(verb) {
             let problem = StepProblem::SomeNodes {
@@ -85,7 +100,7 @@ impl World<'_> {
                 reason,
             };
             let actions = hosts.len() as u64 * verb.count();
-            (problem, actions, self.origin(reason, &hosts))
+            (problem, actions, self.origin(verb, reason, &hosts))
         } else {
             return;
         };
@@ -95,14 +110,14 @@ impl World<'_> {
     /// Records a command of a step if it was refused, unless an expectation is about that. `text` has
     /// the command and the reply.
     pub(super) fn note_refusal(&mut self, step: &Step, host: HostId, reply: &Reply, text: &str) {
-        if !is_refusal(reply) || self.state().expects_reply(|part| text.contains(part)) {
+        if !is_refusal(reply) || self.scenario.expects_reply(|part| text.contains(part)) {
             return;
         }
         let problem = StepProblem::Refused {
             node: self.hosts[host].name().to_string(),
             reply: text.to_owned(),
         };
-        let origin = if !is_invalid(reply) && self.scenario.has_random_faults() {
+        let origin = if is_untimely(reply) && self.scenario.has_random_faults() {
             Origin::Chance
         } else {
             Origin::Scenario
@@ -120,14 +135,8 @@ impl World<'_> {
     }
 
     /// Tells whether a step might act at these hosts with another seed.
-    fn origin(&self, reason: NoEffectReason, hosts: &[HostId]) -> Origin {
-        // The times of a rolling restart, and of one that a handler causes, differ between seeds.
-        let is_down_by_chance = |&host: &HostId| {
-            let mut answers = self.scenario.nodes[host.index()].answers.values();
-            self.is_rolling(host)
-                || answers.any(|it| it.restart.is_some())
-                || (self.observer.has_shut_down(host) && self.scenario.has_random_faults())
-        };
+    fn origin(&self, verb: &Verb, reason: NoEffectReason, hosts: &[HostId]) -> Origin {
+        let is_down_by_chance = |&host: &HostId| self.is_down_by_chance(host, verb);
         let is_chance = (reason == NoEffectReason::NoProcess
             && hosts.iter().any(is_down_by_chance))
             || (reason == NoEffectReason::UnknownMember && self.scenario.has_random_faults());
@@ -136,6 +145,26 @@ impl World<'_> {
         } else {
             Origin::Scenario
         }
+    }
+
+    /// Returns `true` if a host that has no process might have one at this step with another seed.
+    fn is_down_by_chance(&self, host: HostId, verb: &Verb) -> bool {
+        let Some(&ended_at) = self.orderly_ends.get(&host) else {
+            return self.is_rolling(host);
+        };
+        let restarts_it = |verb: &Verb| {
+            let Verb::Run { run, .. } = verb else {
+                return false;
+            };
+            let answer = self.scenario.answer(host, &run.name);
+            answer.is_some_and(|it| it.restart.is_some())
+        };
+        let races_a_leave =
+            matches!(verb, Verb::Crash { .. }) && self.now().since(ended_at) < LEAVE_SPREAD;
+        self.is_rolling(host)
+            || races_a_leave
+            || self.scenario.has_verb(restarts_it)
+            || (self.observer.has_shut_down(host) && self.scenario.has_random_faults())
     }
 }
 
@@ -160,35 +189,6 @@ impl WorldState<'_> {
         hosts.retain(|host| reason(host).is_some());
         let first = reason(hosts.first()?)?;
         Some((hosts, first))
-    }
-
-    /// Returns the problem of a command that can have no effect, although no node refuses it.
-    fn futility(&self, verb: &Verb) -> Option<StepProblem> {
-        let scenario = self.scenario;
-        if let Verb::Run { run, .. } = verb {
-            let name = String::from_utf8_lossy(&run.name);
-            let is_expected = self.expects_reply(|part| part.contains("no-handler"));
-            (!scenario.has_handler(&name) && !is_expected)
-                .then(|| StepProblem::NoAnswers(name.into_owned()))
-        } else if let Verb::Key {
-            operation: KeyOperation::Remove(name),
-            ..
-        } = verb
-        {
-            let known = BTreeSet::from_iter(key_names(scenario, scenario.seed).into_values());
-            (!known.is_empty() && !known.contains(name.as_str())).then(|| StepProblem::UnknownKey {
-                name: name.clone(),
-                known: known.iter().map(ToString::to_string).collect(),
-            })
-        } else {
-            None
-        }
-    }
-
-    /// Returns `true` if the text of an expected reply passes a test.
-    fn expects_reply(&self, test: impl FnMut(&str) -> bool) -> bool {
-        let expects = self.scenario.expects.iter();
-        expects.filter_map(|it| it.what.reply()).any(test)
     }
 
     /// Returns the reason why a step changes none of its links, if it does not.
@@ -305,6 +305,9 @@ impl WorldState<'_> {
             Verb::Crash { power: true, .. } => (all(&Host::is_off), NoEffectReason::NoPower),
             // All other steps need a process.
             _ if all(&|host| host.node().is_none()) => (true, NoEffectReason::NoProcess),
+            _ if is_command(verb) && nodes.iter().all(|&host| self.stays_frozen(host)) => {
+                (true, NoEffectReason::StaysFrozen)
+            }
             Verb::Run { .. } => (
                 all(&|host| host.core().is_none()),
                 NoEffectReason::RunUnsupported,
@@ -351,6 +354,15 @@ impl WorldState<'_> {
             | Verb::Forge { .. } => return None,
         };
         if is_useless { Some(reason) } else { None }
+    }
+
+    /// Returns `true` if a process is frozen, and no later step resumes it.
+    fn stays_frozen(&self, host: HostId) -> bool {
+        let now = self.schedule.scenario_time();
+        let mut later = self.scenario.steps.iter().skip_while(|it| it.at < now);
+        !self.hosts[host].runs()
+            && self.hosts[host].node().is_some()
+            && !later.any(|it| matches!(&it.verb, Verb::Resume(nodes) if nodes.contains(&host)))
     }
 
     /// Returns `true` if a node or a step has a join target with this name.

@@ -1,8 +1,8 @@
 //! Counts how often each `[[step]]` has missed, as `effects.rs` finds it.
 //!
 //! A step that never acts is a mistake in the scenario, which then tests less than it says. So it
-//! fails the run. But a crowd in which one node is down, or a command that a lost packet has
-//! thwarted, is ordinary in a test of faults.
+//! fails the run. But in a test of faults, it is normal that one of a step's nodes is down, or that a
+//! command fails because of a lost packet.
 //!
 //! Invariant: a step with a miss gets either one failure or one warning, about its first miss.
 
@@ -21,7 +21,7 @@ pub(super) enum Origin {
 
 struct Misses {
     first: Miss,
-    /// The number of single actions that have missed, apart from those that chance has thwarted.
+    /// The number of single actions that would miss with every seed.
     certain: u64,
 }
 

@@ -117,6 +117,8 @@ pub struct World<'a> {
     /// `true` if a step changes keys.
     changes_keys: bool,
     missed_steps: MissedSteps,
+    /// The true time at which the last process of each host has exited, unless it has crashed.
+    orderly_ends: BTreeMap<HostId, Time>,
     /// Warnings about starts of processes, and about rolling restarts.
     warnings: BTreeSet<Warning>,
     /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
@@ -170,6 +172,7 @@ impl<'a> World<'a> {
             endings: BTreeMap::new(),
             changes_keys: scenario.has_verb(|it| matches!(it, Verb::Key { .. })),
             missed_steps: MissedSteps::default(),
+            orderly_ends: BTreeMap::new(),
             warnings: BTreeSet::new(),
             outputs: Vec::new(),
             tick: &|_| {},

@@ -259,6 +259,9 @@ impl World<'_> {
         self.network.close_streams(host, down, &mut self.schedule);
         if exit == Exit::Orderly {
             self.hosts.finish_writes(host, &mut self.schedule);
+            self.orderly_ends.insert(host, self.now());
+        } else {
+            self.orderly_ends.remove(&host);
         }
         self.report_dropped_events(host);
         self.endings.remove(&host);

@@ -35,6 +35,11 @@ fn an_expectation_that_checks_nothing_fails() {
             "events = { kind = 'user', name = 'y', max = 2 }",
             "with that name",
         ),
+        (
+            "event = { nodes = 'a', name = 'x', payload = 'v{}' }",
+            "events = { kind = 'user', payload = 'v11', count = 0 }",
+            "with that payload",
+        ),
         (crash, "tags_agree = true", "no node has any"),
         (crash, "can_decrypt = true", "no node has a key"),
         (query, "at = 'a'\nreplies = '3'", "write answers = {"),
@@ -112,6 +117,26 @@ fn a_step_that_never_acts_fails_even_beside_random_faults() {
             "no process runs there",
         ),
         ("heal = 'all'", "nothing is cut"),
+        (
+            "key = { nodes = 'a', rotate = 'second' }",
+            "needs encrypt = true and keyring_file",
+        ),
+        (
+            "key = { nodes = 'a', remove = 'first' }",
+            "the step had no effect at a",
+        ),
+        (
+            "query = { nodes = 'a', name = 'q', tags = { role = 'wbe' } }",
+            "the tag role=wbe",
+        ),
+        (
+            "run = { nodes = 'a', name = 'up', tags = { role = 'wbe' } }",
+            "the tag role=wbe",
+        ),
+        (
+            "pause = 'b'\n[[step]]\nat = '6s'\nleave = 'b'",
+            "no later step resumes it",
+        ),
         ("resume = ['a', 'b']", "it is not frozen"),
         (large, "exceeds configured limit"),
         (
@@ -124,7 +149,7 @@ fn a_step_that_never_acts_fails_even_beside_random_faults() {
         ),
     ] {
         let output = run_steps(
-            "encrypt = true\n[link]\nloss = '1%'",
+            "encrypt = true\nanswers = { up = { payload = '', restart = '5s' } }\n[link]\nloss = '1%'",
             &[CRASH, ("5s", step)],
         );
         assert_output(&output, 1, &["FAILED    1 step never acted", wanted]);
@@ -177,7 +202,7 @@ fn a_step_that_misses_only_some_nodes_or_repetitions_warns() {
 }
 
 #[test]
-fn a_step_that_chance_has_thwarted_warns() {
+fn a_step_that_misses_by_chance_warns() {
     let gives_up = "[[node]]\nname = 'c'\nretry_join = { targets = 'a', interval = '1s', max = 1 }\n\
                     [link]\nrefuse = '100%'\n";
     let text = joined(
@@ -191,6 +216,37 @@ fn a_step_that_chance_has_thwarted_warns() {
     let rolling = ("1s", "rolling = { nodes = 'c', down = '10s' }");
     let output = run_steps("", &[rolling, ("5s", "leave = 'c'")]);
     assert_output(&output, 0, &["warning", "no process runs there"]);
+}
+
+#[test]
+fn a_crash_may_race_a_leave_but_not_follow_it_much_later() {
+    let crash_at = |at| run_steps("", &[("5s", "leave = 'c'"), (at, "crash = 'c'")]);
+    assert_output(&crash_at("7.5s"), 0, &["warning", "no process runs there"]);
+    assert_output(&crash_at("20s"), 1, &["never acted"]);
+}
+
+#[test]
+fn a_step_that_only_a_setting_has_made_idle_warns() {
+    let script = steps(&[("5s", "link = { loss = '0%' }")]);
+    let text = joined("a b", "9s", &format!("[link]\nloss = '5%'\n{script}"));
+    assert_output(
+        &run(&text, "--set loss=0%"),
+        0,
+        &["warning", "had no effect"],
+    );
+    let idle = text + &steps(&[("6s", "heal = 'all'")]);
+    assert_output(&run(&idle, "--set loss=0%"), 1, &["1 step never acted"]);
+}
+
+#[test]
+fn delivered_fails_if_it_has_excused_everything() {
+    let script = steps(&[
+        ("1s", "unplug = 'a'"),
+        ("2s", "event = { nodes = 'a', name = 'x' }"),
+        ("2.1s", "crash = 'a'"),
+    ]);
+    let text = joined("a b c", "30s", &(script + &expects(&["delivered = true"])));
+    assert_output(&run(&text, ""), 1, &["has excused every delivery"]);
 }
 
 #[test]

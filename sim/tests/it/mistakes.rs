@@ -215,6 +215,12 @@ fn a_bracket_that_is_not_closed_is_named_in_its_own_line() {
 }
 
 #[test]
+fn a_header_that_is_not_closed_is_not_taken_for_a_repeated_one() {
+    let output = run(&joined("a b", "5s", "[[step]"), "");
+    assert_output(&output, 2, &["x.toml:6: unclosed"]);
+}
+
+#[test]
 fn a_rolling_restart_is_not_taken_for_a_restart() {
     for action in [
         "rolling_restart",

@@ -48,10 +48,13 @@ fn an_expectation_that_fails_through_implied_coalescing_says_so() {
         let wanted = [BECAUSE, "write coalesce = false in the event step (line 8)"];
         assert_output(&run(&two_events("", 2), flags), 1, &wanted);
     }
-    for other in [two_events("", 3), two_events(", coalesce = true", 2)] {
-        let (code, output) = run(&other, "");
-        assert!(code == 1 && !output.contains(BECAUSE), "{output}");
-    }
+    assert_output(
+        &run(&two_events("", 3), ""),
+        1,
+        &["fails for another reason, but"],
+    );
+    let (code, output) = run(&two_events(", coalesce = true", 2), "");
+    assert!(code == 1 && !output.contains(BECAUSE), "{output}");
 }
 
 #[test]

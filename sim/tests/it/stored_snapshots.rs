@@ -47,6 +47,8 @@ fn a_stale_snapshot_fails_unless_the_command_changes_the_run() {
             &["-    a,b: c failed", "x.snap differs"],
         );
     }
+    let (_, printed) = sim(&dir, "run t/x.toml --format=snapshot");
+    assert!(printed.starts_with("at 0s: "), "{printed}");
     let (code, json) = sim(&dir, "run t --format=json");
     let last = json.lines().last().unwrap();
     assert!(

@@ -4,6 +4,7 @@ use std::io::{BufWriter, IsTerminal as _};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein::internal::files::durable::{OutputFile, write_output};
@@ -130,6 +131,9 @@ impl RunArgs {
         selection.has_packets = self.packets;
         let is_rollout = scenario.nodes.iter().any(|it| it.has_previous_config);
         scenario.flags = run_flags(settings, if is_rollout { &self.previous } else { &[] });
+        if !scenario.flags.is_empty() {
+            scenario.as_written = Scenario::parse(&scenario.file, text).ok().map(Arc::new);
+        }
         scenario.flags.extend(self.timeline_flags());
         Ok(scenario)
     }
@@ -174,10 +178,12 @@ impl RunArgs {
             return Ok(result);
         };
         if let Some(difference) = stored.and_then(|it| it.difference(scenario, &taken[0])) {
+            // The output may be meant for a comparison of the user's own.
+            console::print(&result.report);
             return Ok(difference.into());
         }
         if self.snapshot != Some(snapshot::Mode::Check) && self.seeds.is_none() {
-            result.errors.extend(snapshot::warning_of_luck(
+            result.errors.extend(snapshot::warning_of_chance(
                 scenario,
                 &taken[0],
                 commands::threads(self.jobs),
@@ -231,7 +237,7 @@ impl RunArgs {
         result
     }
 
-    /// Plays one seed. If it `wants_snapshot`, it also returns that, unless an option changes the timeline.
+    /// Runs one seed. If it `wants_snapshot`, it also returns that, unless an option changes the timeline.
     fn play_one(
         &self,
         scenario: &Scenario,

@@ -156,6 +156,7 @@ fn with_settings(source: &Source<'_>, set: &Table<'_>) -> Parsed<Scenario> {
         title,
         coalesces_by_default: !is_older_file,
         tolerates_idle_parts: text.lines().any(|line| line.starts_with(DRAWN_MARK)),
+        as_written: None,
         seed,
         plays,
         // After a recorded mistake, no step is too late.
@@ -210,10 +211,8 @@ fn other_format(source: &Source<'_>) -> Option<String> {
 /// Explains a syntax error in a line such as the second `[step]`.
 fn repeated_section(line: &str) -> Option<String> {
     let header = line.split('#').next()?.trim();
-    let name = header
-        .strip_prefix('[')?
-        .strip_suffix(']')?
-        .trim_matches(['[', ']']);
+    let inner = header.strip_circumfix('[', ']')?;
+    let name = inner.strip_circumfix('[', ']').unwrap_or(inner);
     let is_list = ["node", "link", "uplink", "step", "expect"].contains(&name);
     is_list.then(|| format!("to have several sections of this kind, begin each with [[{name}]]"))
 }

@@ -8,9 +8,9 @@ pub(super) fn edition(run: &Table<'_>) -> Parsed<bool> {
     let Some(value) = run.take_unlisted("edition") else {
         return Ok(false);
     };
-    let number = value.number(1, 2).map_err(|_| {
-        value.error("edition is the mark of an older file, and can only be 1 or 2; delete the key")
-    });
+    let number = value
+        .number(1, 2)
+        .map_err(|_| value.error("edition is obsolete, and can only be 1 or 2; delete the key"));
     run.recover(number)?;
     Ok(true)
 }

@@ -38,7 +38,7 @@ use crate::results::digest::RunHasher;
 use crate::results::history::History;
 use crate::results::recordings::{Given, Recordings};
 use crate::results::timeline::{EntrySink, Timeline};
-use crate::scenario::{Expect, Expectation, HostId, Scenario, TrafficUnit, Warning};
+use crate::scenario::{Expect, Expectation, HostId, Scenario, TrafficUnit, Vacuity, Warning};
 use crate::world::convergence::Agreement;
 use crate::world::deliveries::{Deliveries, Owed};
 use crate::world::handlers::Exit;
@@ -411,6 +411,12 @@ impl<'a> Observer<'a> {
         let mut vacuity = self.scenario.vacuity(wanted);
         if unmet.is_none() {
             vacuity = vacuity.or_else(|| world.vacuity(&wanted.what, &self.judge.shut_down));
+            if matches!(wanted.what, Expectation::Delivered)
+                && self.owed.is_all_excused()
+                && !self.scenario.sends_query()
+            {
+                vacuity.get_or_insert(Vacuity::AllExcused);
+            }
             if !self.scenario.tolerates_idle_parts {
                 unmet = vacuity.take().map(|reason| check.unmet_as_vacuous(reason));
             }

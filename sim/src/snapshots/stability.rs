@@ -1,6 +1,6 @@
-//! Finds out whether a snapshot records the luck of its seed, and what would make it stable.
+//! Finds out whether a snapshot depends on its seed, and what would make it stable.
 //!
-//! Advice that does not help costs its reader a run. So a remedy that can be tried here is.
+//! Wrong advice costs its reader a run. So the remedies that can be tried here are tried before they are named.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
