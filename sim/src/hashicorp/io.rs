@@ -11,7 +11,7 @@ use villein_core::internal::keyring::Keyring;
 use villein_core::internal::time::nanos;
 use villein_core::internal::types::SeqNo;
 use villein_core::internal::wire::memberlist::{self, PART_OVERHEAD, PacketForm};
-use villein_core::internal::wire::{Envelope, Message, SerfMessage};
+use villein_core::internal::wire::{Envelope, Intent, Message, SerfMessage};
 use villein_core::{
     Activity, Config, Event, LamportTime, Log, Name, Output, Persist, PersistId, QueryKey, Reply,
     RequestId, StreamId, Time,
@@ -37,6 +37,8 @@ pub(super) enum Timer {
     RetryJoin,
     /// A leaving member is pruned.
     Prune(Name),
+    /// The command that has asked for that goes on.
+    SpreadLeave(Intent, Wait),
     /// A command stops waiting for its broadcast.
     Wait(Wait),
     /// The leave has had time to spread.

@@ -235,6 +235,7 @@ impl Model {
                 .reconnect(Parts::new(io, &mut self.streams, roster)),
             Timer::RetryJoin => self.joins.retry(Parts::new(io, &mut self.streams, roster)),
             Timer::Prune(name) => roster.erase(io, &name),
+            Timer::SpreadLeave(intent, wait) => roster.spread_leave(io, intent, wait),
             Timer::Wait(wait) => self.end_wait(wait, true),
             Timer::Left(id) => io.reply(id, Reply::Left),
             Timer::Query(key) => self.queries.end(io, key),

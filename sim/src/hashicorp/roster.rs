@@ -8,6 +8,7 @@
 //! defect that the model keeps on purpose (deviations.md).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use villein_core::internal::wire::{Alive, Intent, SerfMessage, SerfState};
 use villein_core::{Event, LamportTime, Log, MemberEventKind, MemberInfo, Name, Status, Time};
@@ -146,8 +147,7 @@ impl Roster {
             report(io, MemberEventKind::Leave, info, Log::MemberLeaveForced);
         }
         if intent.prune && info.status == Status::Leaving {
-            let delay = io.config.serf.broadcast_timeout + io.config.serf.leave_propagate_delay;
-            io.after(delay, Timer::Prune(intent.node.clone()));
+            io.after(prune_delay(io), Timer::Prune(intent.node.clone()));
         } else if intent.prune {
             self.erase(io, &intent.node);
         }
@@ -167,6 +167,16 @@ impl Roster {
             ..intent(self.clock.0, node)
         };
         self.on_leave_intent(io, &intent);
+        // The command sleeps through the prune of a live member, and only then tells the others.
+        let member = self.members.get(node);
+        if prune && member.is_some_and(|it| it.info.status == Status::Leaving) {
+            io.after(prune_delay(io), Timer::SpreadLeave(intent, wait));
+        } else {
+            self.spread_leave(io, intent, wait);
+        }
+    }
+
+    pub(super) fn spread_leave(&self, io: &mut Io, intent: Intent, wait: Wait) {
         let is_other = |info: &MemberInfo| info.name != io.config.name;
         let is_heard = self.with_status(Status::Alive).any(is_other);
         let wait = io.wait(wait, is_heard);
@@ -234,6 +244,11 @@ fn intent(ltime: LamportTime, node: &Name) -> Intent {
         node: node.clone(),
         prune: false,
     }
+}
+
+/// Returns the time for which an agent waits before it prunes a member that is leaving.
+fn prune_delay(io: &Io) -> Duration {
+    io.config.serf.broadcast_timeout + io.config.serf.leave_propagate_delay
 }
 
 fn report(

@@ -32,7 +32,7 @@ fn is_refusal(reply: &Reply) -> bool {
             CommandError::ForceLeaveTimedOut | CommandError::NotKept(_)
         );
     }
-    matches!(reply, Reply::Keys(outcome) if outcome.errors > 0 && outcome.errors == outcome.nodes)
+    matches!(reply, Reply::Keys(outcome) if outcome.errors > 0 && outcome.errors == outcome.responses)
 }
 
 /// Returns `true` if a node has refused a command because of its state at that moment.

@@ -250,7 +250,10 @@ impl<'a> PendingCommands<'a> {
                 scaled(node.swim.stream_timeout * 2, exchanges as u64, 1)
                     + scaled(self.slowest_lookup, targets.len() as u64, 1)
             }
-            Command::Leave => broadcast * 2 + node.serf.leave_propagate_delay,
+            // HashiCorp's agent waits through a prune as through a leave.
+            Command::Leave | Command::ForceLeave { prune: true, .. } => {
+                broadcast * 2 + node.serf.leave_propagate_delay
+            }
             Command::Rejoin
             | Command::ForceLeave { .. }
             | Command::SetTags { .. }

@@ -326,7 +326,7 @@ fn a_syn_is_repeated_after_seven_seconds() {
             ("1s", "join = { nodes = 'b', targets = 'a' }"),
             ("7.5s", "heal = 'all'"),
         ])
-        + &expects(&["at = 'b'\nfrom = '8s'\nby = '8.1s'\nreplies = 'contacted 1'"]);
+        + &expects(&["at = 'b'\nfrom = '8s'\nby = '8.3s'\nreplies = 'contacted 1'"]);
     met(&play(&text));
 }
 
@@ -440,4 +440,32 @@ fn replay_applies_to_a_retry_join() {
     let keys = "replay = true\nretry_join = { targets = 'a' }";
     let scenario = Scenario::parse("x", &joined("a b", "1s", keys)).unwrap();
     assert!(scenario.nodes[1].serf.retry_join.as_ref().unwrap().replay);
+}
+
+#[test]
+fn a_repeated_syn_can_be_a_little_late() {
+    let text = joined("a b", "5s", "").replace("joined", "apart")
+        + &steps(&[
+            ("0s", "cut = [['a'], ['b']]"),
+            ("1s", "join = { nodes = 'b', targets = 'a' }"),
+            ("2.015s", "heal = 'all'"),
+        ])
+        + &expects(&["at = 'b'\nby = '2.1s'\nreplies = 'contacted 1'"]);
+    let scenario = Scenario::parse("x", &text).unwrap();
+    let results = BTreeSet::from_iter((0..10).map(|seed| play_once(&scenario, seed).met));
+    assert_eq!(results, [0, 1].into());
+}
+
+#[test]
+fn hashicorps_agent_prunes_a_live_member_before_it_tells_the_others() {
+    let text = joined("a b c", "20s", "like = 'serf-0.9'")
+        + &steps(&[
+            ("1s", "pause = 'c'"),
+            (
+                "1s",
+                "force_leave = { nodes = 'a', target = 'c', prune = true }",
+            ),
+        ])
+        + &expects(&["at = 'a'\nfrom = '7s'\nreplies = 'force-leave'"]);
+    met(&play(&text));
 }

@@ -289,6 +289,11 @@ impl Links {
         waited + link.delay.draw(&mut self.draw)
     }
 
+    /// Draws how late a timer of the kernel fires. Linux rounds one of a second or more up by about 3%.
+    pub(super) fn timer_slack(&mut self, timeout: Duration) -> Duration {
+        self.draw.duration_below(timeout / 32)
+    }
+
     /// Returns the cut or filter that stops a segment. A stateful filter stops only the one that
     /// opens a stream.
     pub(super) fn stops_segment(

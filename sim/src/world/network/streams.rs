@@ -620,7 +620,11 @@ impl Network<'_> {
         let Some(&timeout) = timeouts.get(end.retransmissions) else {
             return self.break_off(sender.connection, StreamError::TimedOut, schedule);
         };
-        let due = schedule.now() + Duration::from_millis(timeout);
+        let mut wait = Duration::from_millis(timeout);
+        if timeouts == HANDSHAKE_TIMEOUTS {
+            wait += self.links.timer_slack(wait);
+        }
+        let due = schedule.now() + wait;
         end.in_flight[0].due = due;
         end.last_due = end.last_due.max(due);
         end.retransmissions += 1;

@@ -54,7 +54,7 @@ fn a_partition_is_clicked_together_and_saved_as_a_test() {
     );
     page.wait_for(".message", "ping-req");
     page.click("#stages button");
-    page.wait_for(".message.now", "e sees a as suspect");
+    page.wait_for(".message.now", " sees a as suspect");
     page.fill("#cursor", "40");
     assert_eq!(
         page.evaluate("document.querySelector('.host title').textContent"),
@@ -314,7 +314,7 @@ fn the_time_axis_shows_full_queues_and_failed_rotations() {
         ("20s", "unplug = 'c'"),
         ("50s", "key = { nodes = 'a', rotate = 'second' }"),
     ]);
-    let settings = "encrypt = true\ncompress = false\n[uplink]\nnodes = 'b..c'\neach = true\nup = '256kbit/s'\nqueue = 4000\n";
+    let settings = "encrypt = true\nkeyring_file = true\ncompress = false\n[uplink]\nnodes = 'b..c'\neach = true\nup = '256kbit/s'\nqueue = 4000\n";
     let server = Server::start(Some(&crate::joined(
         "a b c",
         "2m",
