@@ -13,8 +13,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use villein_core::Time;
 
-use crate::check::Violation;
 use crate::check::expectations::Unmet;
+use crate::check::{Mismatch, Violation};
 use crate::describe::words::first_ten;
 use crate::draw::Purpose;
 use crate::faults::Faults;
@@ -427,7 +427,10 @@ fn excuse_changed_steps(scenario: &Scenario, seed: u64, played: &mut Played) {
 /// Finds the failed expectations that `event` steps affect by coalescing without saying so. It runs
 /// the scenario once more without that.
 fn implied_coalescing(scenario: &Scenario, seed: u64, unmet: &[Unmet]) -> Vec<Warning> {
-    let is_about_events = |it: &&Unmet| scenario.expects[it.index].what.is_about_user_events();
+    let is_about_events = |it: &&Unmet| {
+        scenario.expects[it.index].what.is_about_user_events()
+            && !matches!(it.seen, Mismatch::Vacuous(_))
+    };
     let suspects = Vec::from_iter(unmet.iter().filter(is_about_events));
     if suspects.is_empty() {
         return Vec::new();

@@ -206,6 +206,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) met: usize,
     /// Warnings about expectations.
     pub(crate) warnings: Vec<Warning>,
+    /// The `[[step]]`s, by their index, with a reply that an expectation looks for.
+    pub(crate) steps_with_expected_reply: BTreeSet<usize>,
     /// The hosts whose last process has shut itself down.
     pub(crate) shut_down: BTreeSet<HostId>,
     /// `true` if an expectation forbids a standing that [`Standing::is_brief`].
@@ -232,6 +234,7 @@ impl<'a> Judge<'a> {
             unmet: Vec::new(),
             met: 0,
             warnings: Vec::new(),
+            steps_with_expected_reply: BTreeSet::new(),
             shut_down: BTreeSet::new(),
             forbids_brief_status: scenario.expects.iter().any(|expect| {
                 matches!(&expect.what, Expectation::NeverSees(sees)
@@ -434,6 +437,12 @@ impl<'a> Judge<'a> {
             Counted::Replies { text, .. } => reply.text.contains(text) || line.contains(text),
             _ => false,
         };
+        let is_expected = |watch: &Watch<'_>| matches!(&watch.expect.what, Expectation::Count { what, min: 1.., .. } if is_counted(what));
+        if let Some(step) = reply.step
+            && self.watches.iter().any(is_expected)
+        {
+            self.steps_with_expected_reply.insert(step.table);
+        }
         count(
             &mut self.watches,
             &self.windows,

@@ -1,6 +1,7 @@
 //! Finds the commands that can do nothing in a scenario, although no node refuses them.
 //!
-//! Some users test exactly that. So a command does not count if an expectation is about its result.
+//! Some users test exactly that. So a query does not count if an expectation counts its responses, and
+//! `world/missed_steps.rs` drops a command whose reply is expected.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ impl Scenario {
     /// Returns the problem of such a command.
     pub(crate) fn futility(&self, verb: &Verb) -> Option<StepProblem> {
         match (verb, verb.command()) {
-            (Verb::Run { run, .. }, _) if !self.expects_reply(|_| true) => {
+            (Verb::Run { run, .. }, _) => {
                 let name = String::from_utf8_lossy(&run.name);
                 if !self.has_handler(&name) {
                     return Some(StepProblem::NoAnswers(name.into_owned()));
@@ -21,7 +22,7 @@ impl Scenario {
                 let mut tags = run.tags.iter();
                 tags.find_map(|(key, pattern)| self.unknown_tag(key, pattern))
             }
-            (_, Some(Command::Query(query))) if !self.expects_query_result() => {
+            (_, Some(Command::Query(query))) if !self.counts_query(&query.name) => {
                 query.filters.iter().find_map(|filter| match filter {
                     Filter::Tag { key, pattern } => self.unknown_tag(key, pattern),
                     Filter::Nodes(_) | Filter::Unreadable => None,
@@ -32,23 +33,22 @@ impl Scenario {
         }
     }
 
-    /// Returns `true` if the text of an expected reply passes a test.
-    pub(crate) fn expects_reply(&self, test: impl FnMut(&str) -> bool) -> bool {
-        let mut replies = self.expects.iter().filter_map(|it| it.what.reply());
-        replies.any(test)
-    }
-
-    fn expects_query_result(&self) -> bool {
-        self.expects.iter().any(|it| {
-            matches!(
-                it.what,
-                Expectation::Count {
-                    what: Counted::Replies { .. }
-                        | Counted::Answers(_)
-                        | Counted::Received { query: true, .. },
-                    ..
-                }
-            )
+    /// Returns `true` if an expectation counts the deliveries of a query, or the responses to it.
+    fn counts_query(&self, name: &[u8]) -> bool {
+        let is_it = |other: &String| other.as_bytes() == name;
+        self.expects.iter().any(|expect| match &expect.what {
+            Expectation::Count {
+                what: Counted::Answers(name),
+                ..
+            } => is_it(name),
+            Expectation::Count {
+                what:
+                    Counted::Received {
+                        query: true, name, ..
+                    },
+                ..
+            } => name.as_ref().is_none_or(is_it),
+            _ => false,
         })
     }
 
@@ -72,7 +72,7 @@ impl Scenario {
                     known: known.iter().map(ToString::to_string).collect(),
                 })
             }
-            KeyOperation::Rotate(_) if !self.expects_reply(|_| true) => {
+            KeyOperation::Rotate(_) => {
                 let mut nodes = self.nodes.iter();
                 let can_save = nodes.any(|it| it.key.is_some() && it.serf.keyring_file);
                 (!can_save).then_some(StepProblem::NoKeyringFile)

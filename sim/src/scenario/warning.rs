@@ -247,6 +247,18 @@ impl WarningGroup {
 }
 
 impl StepProblem {
+    /// Returns `true` if the reply to the step's command shows the problem.
+    pub(crate) const fn is_in_reply(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused { .. }
+                | Self::NoAnswers(_)
+                | Self::UnknownTag(_)
+                | Self::UnknownKey { .. }
+                | Self::NoKeyringFile
+        )
+    }
+
     /// Returns the problem without the numbers that can differ between seeds. That includes the
     /// digits in names and in quoted timeline entries, so `web1` and `web2` count as one node.
     fn without_numbers(&self) -> Self {

@@ -12,7 +12,8 @@ use villein_core::{Command, CommandError, JoinTarget, Reply, Status};
 
 use crate::describe::words;
 use crate::scenario::{
-    Block, DiskFault, HostId, Miss, NoEffectReason, Step, StepProblem, Verb, across, one_way,
+    Block, DiskFault, HostId, KeyOperation, Miss, NoEffectReason, Step, StepProblem, Verb, across,
+    one_way,
 };
 use crate::units::Delay;
 use crate::world::World;
@@ -20,8 +21,8 @@ use crate::world::hosts::Host;
 use crate::world::missed_steps::Origin;
 use crate::world::state::WorldState;
 
-/// The time by which the end of a leave can differ between seeds.
-const LEAVE_SPREAD: Duration = Duration::from_secs(2);
+/// For this long after its step, a leave has ended with some seeds and not with others.
+const LEAVE_RACE: Duration = Duration::from_secs(3);
 
 /// Returns `true` if a reply says that its command has changed nothing.
 fn is_refusal(reply: &Reply) -> bool {
@@ -57,6 +58,13 @@ const fn is_command(verb: &Verb) -> bool {
             | Verb::Event { .. }
             | Verb::Run { .. }
             | Verb::Ask { .. }
+            | Verb::Key {
+                operation: KeyOperation::Install(_)
+                    | KeyOperation::Use(_)
+                    | KeyOperation::Remove(_)
+                    | KeyOperation::List,
+                ..
+            }
     )
 }
 
@@ -81,9 +89,8 @@ impl World<'_> {
         let (state, verb) = (self.state(), &step.verb);
         let text = || words::abbreviated_verb(self.scenario, verb);
         let (problem, actions, origin) = if let Some(reason) = state.why_stays(verb, verb.nodes()) {
-            let step_text = text();
             let problem = StepProblem::NoEffect {
-                step: step_text,
+                step: text(),
                 reason,
             };
             (
@@ -107,10 +114,9 @@ impl World<'_> {
         self.note_miss(step, problem, actions, origin);
     }
 
-    /// Records a command of a step if it was refused, unless an expectation is about that. `text` has
-    /// the command and the reply.
+    /// Records a command of a step if it was refused. `text` has the command and the reply.
     pub(super) fn note_refusal(&mut self, step: &Step, host: HostId, reply: &Reply, text: &str) {
-        if !is_refusal(reply) || self.scenario.expects_reply(|part| text.contains(part)) {
+        if !is_refusal(reply) {
             return;
         }
         let problem = StepProblem::Refused {
@@ -149,9 +155,9 @@ impl World<'_> {
 
     /// Returns `true` if a host that has no process might have one at this step with another seed.
     fn is_down_by_chance(&self, host: HostId, verb: &Verb) -> bool {
-        let Some(&ended_at) = self.orderly_ends.get(&host) else {
+        if !self.orderly_ends.contains(&host) {
             return self.is_rolling(host);
-        };
+        }
         let restarts_it = |verb: &Verb| {
             let Verb::Run { run, .. } = verb else {
                 return false;
@@ -159,8 +165,15 @@ impl World<'_> {
             let answer = self.scenario.answer(host, &run.name);
             answer.is_some_and(|it| it.restart.is_some())
         };
-        let races_a_leave =
-            matches!(verb, Verb::Crash { .. }) && self.now().since(ended_at) < LEAVE_SPREAD;
+        let now = self.schedule.scenario_time();
+        let is_recent_leave = |step: &Step| {
+            matches!(&step.verb, Verb::Leave { nodes, .. } if nodes.contains(&host))
+                && step.at <= now
+                && now.since(step.at) <= LEAVE_RACE
+        };
+        // A node that is leaving refuses most commands, but not a signal.
+        let is_signal = !is_command(verb) || verb.command() == Some(&Command::Stop);
+        let races_a_leave = is_signal && self.scenario.steps.iter().any(is_recent_leave);
         self.is_rolling(host)
             || races_a_leave
             || self.scenario.has_verb(restarts_it)

@@ -4,9 +4,9 @@
 //! fails the run. But in a test of faults, it is normal that one of a step's nodes is down, or that a
 //! command fails because of a lost packet.
 //!
-//! Invariant: a step with a miss gets either one failure or one warning, about its first miss.
+//! Invariant: a step with an unexpected miss gets either one failure or one warning, about its first miss.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::scenario::{Miss, Scenario, Step, Warning};
 
@@ -42,14 +42,22 @@ impl MissedSteps {
         }
     }
 
-    /// Returns the steps that have never acted, and the warnings about the others.
-    pub(super) fn finish(self, scenario: &Scenario) -> (Vec<Miss>, Vec<Warning>) {
+    /// Returns the steps that have never acted, and the warnings about the others. The steps in
+    /// `expected` have got a reply that the scenario asks for, so they may be refused.
+    pub(super) fn finish(
+        self,
+        scenario: &Scenario,
+        expected: &BTreeSet<usize>,
+    ) -> (Vec<Miss>, Vec<Warning>) {
         let mut actions = BTreeMap::<usize, u64>::new();
         for step in scenario.steps.iter() {
             *actions.entry(step.series.table).or_default() += step.actions();
         }
         let (mut idle, mut warnings) = (Vec::new(), Vec::new());
         for (table, Misses { first, certain }) in self.0 {
+            if first.problem.is_in_reply() && expected.contains(&table) {
+                continue;
+            }
             if certain >= actions[&table] && !scenario.tolerates_idle_parts {
                 idle.push(first);
             } else {

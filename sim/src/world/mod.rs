@@ -117,8 +117,8 @@ pub struct World<'a> {
     /// `true` if a step changes keys.
     changes_keys: bool,
     missed_steps: MissedSteps,
-    /// The true time at which the last process of each host has exited, unless it has crashed.
-    orderly_ends: BTreeMap<HostId, Time>,
+    /// The hosts whose last process has exited without a crash.
+    orderly_ends: BTreeSet<HostId>,
     /// Warnings about starts of processes, and about rolling restarts.
     warnings: BTreeSet<Warning>,
     /// The buffer for the outputs of one input. It is reused, because there are millions of inputs.
@@ -172,7 +172,7 @@ impl<'a> World<'a> {
             endings: BTreeMap::new(),
             changes_keys: scenario.has_verb(|it| matches!(it, Verb::Key { .. })),
             missed_steps: MissedSteps::default(),
-            orderly_ends: BTreeMap::new(),
+            orderly_ends: BTreeSet::new(),
             warnings: BTreeSet::new(),
             outputs: Vec::new(),
             tick: &|_| {},
@@ -233,8 +233,8 @@ impl<'a> World<'a> {
         }
         self.observe(Observer::record_all_views);
         self.warn_about_rolling();
-        let (idle_steps, mut warnings) =
-            std::mem::take(&mut self.missed_steps).finish(self.scenario);
+        let (idle_steps, mut warnings) = std::mem::take(&mut self.missed_steps)
+            .finish(self.scenario, self.observer.steps_with_expected_reply());
         warnings.extend(std::mem::take(&mut self.warnings));
         Played {
             faults: self.faults(),

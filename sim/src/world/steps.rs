@@ -259,7 +259,7 @@ impl World<'_> {
         self.network.close_streams(host, down, &mut self.schedule);
         if exit == Exit::Orderly {
             self.hosts.finish_writes(host, &mut self.schedule);
-            self.orderly_ends.insert(host, self.now());
+            self.orderly_ends.insert(host);
         } else {
             self.orderly_ends.remove(&host);
         }

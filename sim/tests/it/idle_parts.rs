@@ -239,6 +239,18 @@ fn a_step_that_only_a_setting_has_made_idle_warns() {
 }
 
 #[test]
+fn only_its_own_reply_excuses_a_command() {
+    let script = [
+        ("1s", "join = { nodes = 'a', targets = 'b' }"),
+        ("2s", "run = { nodes = 'a', name = 'deploy' }"),
+    ];
+    for (reply, code) in [("contacted", 1), ("3 no-handler", 0)] {
+        let wanted = expects(&[&format!("at = 'a'\nreplies = '{reply}'")]);
+        assert_output(&run_steps(&wanted, &script), code, &[]);
+    }
+}
+
+#[test]
 fn delivered_fails_if_it_has_excused_everything() {
     let script = steps(&[
         ("1s", "unplug = 'a'"),

@@ -414,6 +414,7 @@ impl<'a> Observer<'a> {
             if matches!(wanted.what, Expectation::Delivered)
                 && self.owed.is_all_excused()
                 && !self.scenario.sends_query()
+                && !self.scenario.has_random_faults()
             {
                 vacuity.get_or_insert(Vacuity::AllExcused);
             }
@@ -432,6 +433,11 @@ impl<'a> Observer<'a> {
     /// Returns `true` if the last process of a host has shut itself down.
     pub(crate) fn has_shut_down(&self, host: HostId) -> bool {
         self.judge.shut_down.contains(&host)
+    }
+
+    /// Returns the `[[step]]`s, by their index, with a reply that an expectation looks for.
+    pub(crate) const fn steps_with_expected_reply(&self) -> &BTreeSet<usize> {
+        &self.judge.steps_with_expected_reply
     }
 
     /// Returns the results.
