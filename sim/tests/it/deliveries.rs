@@ -161,6 +161,34 @@ fn a_sender_warns_if_its_event_is_too_old_when_it_reconnects() {
 }
 
 #[test]
+fn an_event_that_the_join_target_skips_reaches_another_member_after_a_cut() {
+    let script = [
+        ("0s", "cut = [[\"late\"], [\"a\", \"b\"]]"),
+        ("16s", "event = { nodes = \"a\", name = \"first\" }"),
+        ("17s", "event = { nodes = \"late\", name = \"second\" }"),
+        ("20s", "restart = \"a\""),
+        ("22s", "heal = [[\"a\"], [\"late\"]]"),
+        ("50s", "heal = \"all\""),
+    ];
+    for seed in 1..=5 {
+        let cluster = format!(
+            r#"
+[run]
+seed = {seed}
+until = "120s"
+[cluster]
+nodes = ["a", "b", "late"]
+start = "apart"
+retry_join = {{ targets = ["a", "b"], interval = "5s" }}
+[link]
+delay = "1ms..5ms"
+"#
+        );
+        check(cluster, &script, &[DELIVERED]);
+    }
+}
+
+#[test]
 fn a_sender_warns_of_an_event_from_before_it_noticed_the_cut() {
     let script = [
         ("1s", "cut = [[\"a\"], [\"b\", \"c\"]]"),

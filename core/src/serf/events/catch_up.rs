@@ -16,8 +16,8 @@
 //!
 //! A trigger is a new event, the return of a member, or a sign that this node is behind or lacks an event
 //! below its mark. Each trigger restarts the count. A fast round lasts a probe interval, or less under
-//! load. Slow rounds cover the part of the log that push/pulls do not carry. An idle node sends
-//! nothing. At the end of a round, a node
+//! load. Slow rounds cover the part of the log that push/pulls do not carry, and offered events
+//! (`own.rs`). An idle node sends nothing. At the end of a round, a node
 //!
 //! 1. sends a *summary*, the digest of its events in a range of Lamport times, to a random member.
 //!    If the digests differ, the member replies with its own summary, and each fetches from the
@@ -265,11 +265,18 @@ impl CatchUp {
             ctx.arm_in(Timer::CatchUp, interval);
         } else if log.expiry().is_some() {
             // The log has an event or a hole below the window, so continue with a slow round.
-            ctx.arm_in(
-                Timer::CatchUp,
-                interval.saturating_mul(SLOW_ROUND_INTERVALS),
-            );
+            Self::plan_slow_round(ctx);
         }
+    }
+
+    /// Lets a slow round follow, unless a fast one does.
+    pub(super) fn plan_slow_round(ctx: &mut Ctx<'_>) {
+        let length = ctx
+            .config
+            .swim
+            .probe_interval
+            .saturating_mul(SLOW_ROUND_INTERVALS);
+        ctx.arm_if_idle(Timer::CatchUp, ctx.now + length);
     }
 
     /// Returns a summary of `range` that is not marked as a reply.

@@ -11,6 +11,10 @@
 //! unconfirmed while it was out of touch, and every member that a check asks then rejects it as too old.
 //! For other events that proves nothing, because those members may just have joined. The node stays
 //! quiet if it lists no member that can confirm.
+//!
+//! An event from before the join ends up below this node's own mark, where no summary and no push/pull
+//! compares it. The members within reach may all skip it, while one that would take it is cut off. So the
+//! node *offers* such events in each round, even after the warning, for as long as members keep events.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -29,6 +33,7 @@ use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::serf::events::check::{Check, SAMPLE};
 use crate::serf::events::log::{END, EventLog};
+use crate::serf::transport::control::Control;
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 
@@ -45,6 +50,7 @@ pub(super) struct OwnEvents {
     /// The Lamport times of the unconfirmed events. The log has all of them.
     unconfirmed: BTreeSet<LamportTime>,
     check: Check,
+    offer: Option<Offer>,
     /// The member that has last answered a check or a fetch.
     answerer: Option<Name>,
     /// Whether this node is in touch with its cluster. `None` before the end of the first input.
@@ -55,6 +61,13 @@ pub(super) struct OwnEvents {
     is_leaving: bool,
     too_old: Option<TooOld>,
     next_warning: Time,
+}
+
+/// The unconfirmed events below the mark.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Offer {
+    range: Range<LamportTime>,
+    until: Time,
 }
 
 /// The events for the next warning.
@@ -105,7 +118,57 @@ impl OwnEvents {
 
     /// Records that another member has this node's events in `range`.
     pub(super) fn confirm(&mut self, range: Range<LamportTime>) {
+        self.offer
+            .take_if(|it| range.start <= it.range.start && it.range.end <= range.end);
         self.take(range);
+    }
+
+    /// Begins to offer the unconfirmed events below a `mark` that has risen. Returns `false` if there are none.
+    pub(super) fn on_mark(&mut self, now: Time, mark: LamportTime) -> bool {
+        let Some(range) = self.unconfirmed_below(mark) else {
+            return false;
+        };
+        let start = self
+            .offer
+            .as_ref()
+            .map_or(range.start, |it| it.range.start.min(range.start));
+        self.offer = Some(Offer {
+            range: start..range.end,
+            until: now + limits::EVENTS_KEPT_FOR,
+        });
+        true
+    }
+
+    /// Asks a few members about the offered events, so that they fetch those. Returns `false` if there is
+    /// no offer.
+    pub(super) fn repeat_offer(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        log: &EventLog,
+        query_clock: LamportTime,
+    ) -> bool {
+        self.offer.take_if(|it| it.until <= ctx.now);
+        let Some(Offer { range, .. }) = &self.offer else {
+            return false;
+        };
+        // A running check asks the same.
+        if self.check.pending() == 0 {
+            let check = Control::Check {
+                range: range.clone(),
+                digest: log.digest(range.clone()),
+            };
+            for slot in draw_confirmers(ctx, ROUND_SAMPLE) {
+                check.send(ctx, slot, query_clock);
+            }
+        }
+        true
+    }
+
+    /// Returns the smallest range with all unconfirmed events below `until`, if there are any.
+    fn unconfirmed_below(&self, until: LamportTime) -> Option<Range<LamportTime>> {
+        let mut times = self.unconfirmed.range(..until).copied();
+        let first = times.next()?;
+        Some(first..times.next_back().unwrap_or(first).next())
     }
 
     pub(super) fn on_answer(&mut self, ctx: &Ctx<'_>, slot: Slot, reached: LamportTime) {
@@ -163,12 +226,10 @@ impl OwnEvents {
     }
 
     fn start_check(&mut self, ctx: &mut Ctx<'_>, until: LamportTime, size: usize, intervals: u32) {
-        let mut times = self.unconfirmed.range(..until).copied();
-        let Some(first) = times.next() else { return };
-        let range = first..times.next_back().unwrap_or(first).next();
-        let wire = ctx.config.wire;
-        let fits = |it: &Member| it.is_proven && it.may_be_villein(wire);
-        let members = ctx.draw_others(Purpose::PushPullPeer, size, fits);
+        let Some(range) = self.unconfirmed_below(until) else {
+            return;
+        };
+        let members = draw_confirmers(ctx, size);
         self.check = Check::new(ctx, range, members, intervals);
     }
 
@@ -253,4 +314,11 @@ impl OwnEvents {
                 && it.may_be_villein(wire)
         })
     }
+}
+
+/// Draws up to `count` members that can answer a check.
+fn draw_confirmers(ctx: &mut Ctx<'_>, count: usize) -> Vec<Slot> {
+    let wire = ctx.config.wire;
+    let fits = |it: &Member| it.is_proven && it.may_be_villein(wire);
+    ctx.draw_others(Purpose::PushPullPeer, count, fits)
 }

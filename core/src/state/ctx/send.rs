@@ -191,6 +191,22 @@ impl Ctx<'_> {
         self.send_packet(activity, to, messages, Piggyback::None);
     }
 
+    /// Returns `true` if one packet for `to` has room for all `messages`.
+    pub(crate) fn fit_one_packet(&self, to: To, messages: &[Message]) -> bool {
+        let mut encoded = Vec::new();
+        messages
+            .iter()
+            .for_each(|it| to.encoding.encode(it, &mut encoded));
+        self.packet_len(to, messages.len(), encoded.len()) <= self.config.swim.packet_bytes
+    }
+
+    /// Returns the length of a packet with `count` messages that take `bytes` together.
+    fn packet_len(&self, to: To, count: usize, bytes: usize) -> usize {
+        let parts = count.saturating_mul(to.encoding.part_overhead());
+        let overhead = to.encoding.packet_overhead(self.envelope());
+        overhead.saturating_add(parts).saturating_add(bytes)
+    }
+
     /// Sends one or two `messages` in one packet, and adds broadcasts as `piggyback` allows.
     pub(crate) fn send_packet(
         &mut self,
@@ -213,12 +229,7 @@ impl Ctx<'_> {
                 first_end = encoded.len();
             }
         }
-        let overhead = messages.len().saturating_mul(to.encoding.part_overhead());
-        let used = to
-            .encoding
-            .packet_overhead(self.envelope())
-            .saturating_add(encoded.len())
-            .saturating_add(overhead);
+        let used = self.packet_len(to, messages.len(), encoded.len());
         self.queues.scratch.picked.clear();
         // Add broadcasts only if they are queued in the receiver's encoding, because a packet
         // cannot mix encodings.
